@@ -152,6 +152,16 @@ pub enum KeyCondition {
     Equals(Body),
 }
 
+impl KeyCondition {
+    /// About how many bytes it has.
+    fn size(&self) -> usize {
+        match self {
+            Self::Equals(value) => value.as_str().len(),
+            Self::Always | Self::Present | Self::Vacant => 0,
+        }
+    }
+}
+
 /// When a value is to expire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Expiry {
@@ -198,8 +208,9 @@ impl KeyAction {
     #[must_use]
     pub fn size(&self) -> usize {
         match self {
-            Self::Set { value, .. } => value.as_str().len() + 32,
-            _ => 64,
+            Self::Set { value, condition, .. } => value.as_str().len() + condition.size() + 32,
+            Self::Delete { condition } => condition.size() + 64,
+            Self::Increment { .. } | Self::Expire { .. } => 64,
         }
     }
 }

@@ -16,6 +16,8 @@ use crate::meta::{META, MetaCommand, MetaOutcome, MetaRejection, Mode};
 use crate::mistakes::{Mistake, has};
 use crate::timing::{Instant, Now};
 
+/// The most bytes of a command, which goes to other nodes whole: the largest write, 64 MiB, and what goes with it.
+pub const MAX_COMMAND: usize = 72 << 20;
 /// How long a write that a leader proposed before it was replaced waits for what becomes of it.
 const WRITE_PATIENCE: Duration = Duration::from_secs(5);
 /// How long a read waits for its replica to catch up, or for a majority to confirm the leader.
@@ -183,6 +185,13 @@ impl<L: OrderedStore> Node<L> {
             Ok(bytes) => bytes,
             Err(error) => return self.refuse(token, Refusal::Impossible(error.to_string())),
         };
+        if bytes.len() > MAX_COMMAND {
+            let reason = format!(
+                "the operation has {} bytes, and {MAX_COMMAND} is the most",
+                bytes.len()
+            );
+            return self.refuse(token, Refusal::Impossible(reason));
+        }
         match group.propose(&Payload::Command(bytes)) {
             Some(at) => self.wait_for(id, at, token),
             None => self.refuse(

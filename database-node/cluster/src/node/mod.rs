@@ -51,6 +51,7 @@ use crate::wire::raft::RaftMessage;
 use crate::wire::{Envelope, Message, Peer, UNDERSTANDS};
 use applying::Applying;
 use clients::Clients;
+pub use clients::MAX_COMMAND;
 use clocks::{Clocks, Sample};
 pub use founding::Founder;
 pub use io::{

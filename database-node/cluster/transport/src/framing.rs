@@ -1,12 +1,13 @@
 //! Frames: a length of four bytes, and what has it. It begins with a version where it is no envelope, which has its own.
 
+use pliantdb_cluster::node::MAX_COMMAND;
 use pliantdb_core::protocol::{LENGTH, length_of, prefix};
 use quinn::{RecvStream, SendStream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The most bytes of a frame with an envelope: the largest write that there can be, 64 MiB, and what goes with it.
-pub(crate) const MAX_ENVELOPE: usize = 80 << 20;
+/// The most bytes of a frame with an envelope: the largest command that there can be, and what goes with it.
+pub(crate) const MAX_ENVELOPE: usize = MAX_COMMAND + (8 << 20);
 
 /// The version of what is said beside envelopes.
 const VERSION: u8 = 1;

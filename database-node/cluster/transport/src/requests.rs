@@ -18,8 +18,8 @@ use crate::shared::Shared;
 
 /// The most bytes of a request: the largest write that there can be, 64 MiB, and what goes with it.
 pub const MAX_REQUEST: usize = 80 << 20;
-/// The most bytes of an answer.
-pub const MAX_ANSWER: usize = 32 << 20;
+/// The most bytes of an answer: the largest value of a key before a write and after it, 64 MiB each, and what goes with them.
+pub const MAX_ANSWER: usize = 136 << 20;
 /// So many bytes of a request need no memory that others may have taken: a stream for each is bound enough.
 const SMALL: usize = 16 << 10;
 /// How long a request may wait for memory, and take to come.

@@ -11,7 +11,7 @@ use pliantdb_core::{
 use super::update::BATCH_BYTES;
 use super::{Readable, ViewRuntime, stored};
 use crate::catalog::ViewState;
-use crate::engine::Engine;
+use crate::engine::{Engine, MAX_WRITE_BYTES};
 use crate::error::StorageError;
 use crate::machine::{Pending, views};
 use crate::records::{LazyView, corrupt};
@@ -151,11 +151,16 @@ impl<S: OrderedStore> Engine<S> {
             let mut documents = stored(InSlot::scan(&snapshot, view, slot))?;
             while let Some(document) = readable(view, documents.next())? {
                 let entries = view.entries_of(&document)?;
-                bytes += document.id.as_str().len();
-                bytes += entries
-                    .iter()
-                    .map(|entry| entry.key.len() + entry.value.len())
-                    .sum::<usize>();
+                let its_bytes = entries.iter().map(|entry| entry.key.len() + entry.value.len());
+                let its_bytes = document.id.as_str().len() + its_bytes.sum::<usize>();
+                // Nor could the document be written again.
+                if its_bytes > MAX_WRITE_BYTES {
+                    return Err(view.failed(format!(
+                        "what it has of the document {} has {its_bytes} bytes, and {MAX_WRITE_BYTES} is the most",
+                        document.id
+                    )));
+                }
+                bytes += its_bytes;
                 found.push(IndexedDocument {
                     id: document.id,
                     revision: document.revision,

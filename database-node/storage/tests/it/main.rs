@@ -30,4 +30,5 @@ mod s3;
 mod snapshots;
 mod store;
 mod torn_log;
+mod view_builds;
 mod waiting;

@@ -12,6 +12,8 @@ use tokio::task::JoinSet;
 use crate::machines::{Machines, beat, beats, envelope, id, network_at, peer, receive, tell, until};
 
 const SOON: Duration = Duration::from_secs(10);
+/// For what is as large as can be, on a machine that has other things to do.
+const LARGE: Duration = Duration::from_secs(60);
 
 /// Two nodes, of which the second answers with what it was asked and who asked. `wait` waits for ever, `large` answers too
 /// much; who is being answered is counted.
@@ -26,6 +28,7 @@ fn two(machines: &Machines) -> (Network, Network, Arc<AtomicUsize>) {
             match request.as_ref() {
                 b"wait" => std::future::pending().await,
                 b"slow" => tokio::time::sleep(Duration::from_millis(300)).await,
+                b"largest" => return vec![7; MAX_ANSWER].into(),
                 b"large" => return vec![0; MAX_ANSWER + 1].into(),
                 large if large.len() == MAX_REQUEST => return Bytes::from_static(b"all of it"),
                 _ => {}
@@ -61,11 +64,9 @@ async fn a_request_is_answered_and_what_it_may_be_is_bounded() {
     let ask = |request: &'static [u8]| one.request(id(2), Bytes::from_static(request), SOON);
     assert_eq!(ask(b" asks").await, Ok(Bytes::from_static(b"n1 asks")));
     assert_eq!(ask(b"").await, Ok(Bytes::from_static(b"n1")));
-    // The largest back, less what is put before it, and the largest there.
-    let large = Bytes::from(vec![7; MAX_ANSWER - 2]);
-    let answer = one.request(id(2), large.clone(), SOON).await.unwrap();
-    assert!(answer.len() == MAX_ANSWER && answer.ends_with(&large));
-    let largest = one.request(id(2), vec![7; MAX_REQUEST].into(), SOON).await;
+    let largest = one.request(id(2), Bytes::from_static(b"largest"), LARGE).await;
+    assert!(largest.unwrap() == vec![7; MAX_ANSWER], "all of it, and as it was");
+    let largest = one.request(id(2), vec![7; MAX_REQUEST].into(), LARGE).await;
     assert_eq!(largest, Ok(Bytes::from_static(b"all of it")));
     let length = MAX_REQUEST + 1;
     let too_large = one.request(id(2), vec![0; length].into(), SOON).await;

@@ -54,12 +54,13 @@ impl Clustered {
     ) -> Result<(), NotDone> {
         match consistency {
             Consistency::Linearizable => self.confirm(group).await.map(drop),
-            Consistency::Quorum => {
-                let mark = self.leaders_mark(group, Freshness::Quorum).await?;
-                self.reach(group, mark).await.map(drop)
-            }
+            Consistency::Quorum => self.gather(group, Freshness::Quorum).await.map(drop),
             Consistency::AtLeast(position) => {
                 let mark = mark_of(group, position)?;
+                if group.heard.leader().is_none() && !self.handle.has(group.id, mark) {
+                    // For when the replica here is behind. Without a leader it may get there all the same.
+                    let _ = timeout(CATCHING_UP, self.leaders_mark(group, Freshness::Linearizable)).await;
+                }
                 let reached = self.catch_up_soon(group, mark).await;
                 if let Err(NotDone::Elsewhere(_)) = &reached {
                     // Positions can be made up, and the leader is not to wait for one that it does not have.
@@ -79,11 +80,17 @@ impl Clustered {
                 }
             }
             Consistency::Within(most) => {
+                // What the leader has is fresh enough, and while the replica here is behind it is there first.
+                if group.is_behind.load(Ordering::Relaxed)
+                    && let Ok(confirmed @ (Ok(_) | Err(NotDone::Elsewhere(_)))) =
+                        timeout(CATCHING_UP, self.confirm(group)).await
+                {
+                    return confirmed.map(drop);
+                }
                 let mut here = pin!(self.wait_for(group, Freshness::Within(most)));
                 match timeout(CATCHING_UP, here.as_mut()).await {
                     Ok(Ok(Ok(_))) => Ok(()),
                     Ok(Err(not_done)) => Err(not_done),
-                    // What the leader has is fresh enough.
                     Ok(Ok(Err(_))) => self.confirm(group).await.map(drop),
                     Err(_) => select! {
                         Ok(Ok(_)) = here => Ok(()),
@@ -101,9 +108,14 @@ impl Clustered {
             group.heard.note(mark);
             return Ok(mark);
         }
+        self.gather(group, Freshness::Linearizable).await
+    }
+
+    /// The same by the word of the leader, with all others who wait for that.
+    async fn gather(self: &Arc<Self>, group: &Arc<Group>, freshness: Freshness) -> Result<Mark, NotDone> {
         let (confirm, confirmed) = oneshot::channel();
         let starts = {
-            let mut rounds = group.waiting.rounds();
+            let mut rounds = group.waiting_for(freshness).rounds();
             rounds.waiting.push(confirm);
             !mem::replace(&mut rounds.is_running, true)
         };
@@ -111,11 +123,11 @@ impl Clustered {
             let (cluster, group) = (Arc::clone(self), Arc::clone(group));
             tokio::spawn(async move {
                 loop {
-                    let waiting = group.waiting.take();
+                    let waiting = group.waiting_for(freshness).take();
                     if waiting.is_empty() {
                         return;
                     }
-                    let result = cluster.confirm_once(&group).await;
+                    let result = cluster.confirm_once(&group, freshness).await;
                     for confirm in waiting {
                         // Fails only if nobody waits any more.
                         let _ = confirm.send(result.clone());
@@ -163,13 +175,12 @@ impl Clustered {
         }
     }
 
-    async fn confirm_once(self: &Arc<Self>, group: &Arc<Group>) -> Result<Mark, NotDone> {
-        let mark = self.leaders_mark(group, Freshness::Linearizable).await?;
-        self.reach(group, mark).await
-    }
-
-    /// Waits until the replica here has a mark of the leader. [`NotDone::Elsewhere`] tells who leads when it is far behind.
-    async fn reach(self: &Arc<Self>, group: &Arc<Group>, mark: Mark) -> Result<Mark, NotDone> {
+    async fn confirm_once(
+        self: &Arc<Self>,
+        group: &Arc<Group>,
+        freshness: Freshness,
+    ) -> Result<Mark, NotDone> {
+        let mark = self.leaders_mark(group, freshness).await?;
         match self.catch_up_soon(group, mark).await {
             Ok(reached) => reached.map_err(|refusal| NotDone::Later(refusal.to_string())),
             Err(not_done) => {

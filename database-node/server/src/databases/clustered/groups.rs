@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::applier::Watch;
-use pliantdb_cluster::node::{Mark, Refusal};
+use pliantdb_cluster::node::{Freshness, Mark, Refusal};
 use pliantdb_core::{GroupId, Position};
 use pliantdb_storage::group::GroupState;
 use pliantdb_storage::{Apis, AsyncDatabase, StateStore};
@@ -69,7 +69,8 @@ impl Heard {
 pub(super) struct Group {
     pub(super) id: GroupId,
     pub(super) heard: Arc<Heard>,
-    pub(super) waiting: Waiting,
+    waiting: Waiting,
+    waiting_for_quorum: Waiting,
     /// Whether the replica here is so far behind that what is read is not to wait for it.
     pub(super) is_behind: AtomicBool,
     /// Its database, while there is a replica here.
@@ -82,6 +83,7 @@ impl Group {
             id,
             heard: Arc::default(),
             waiting: Waiting::default(),
+            waiting_for_quorum: Waiting::default(),
             is_behind: AtomicBool::default(),
             database: RwLock::default(),
         }
@@ -98,6 +100,14 @@ impl Group {
         let before = std::mem::replace(&mut *held, database);
         drop(held);
         drop(before);
+    }
+
+    /// Who waits for the leader to confirm how far it has come.
+    pub(super) const fn waiting_for(&self, freshness: Freshness) -> &Waiting {
+        match freshness {
+            Freshness::Quorum => &self.waiting_for_quorum,
+            _ => &self.waiting,
+        }
     }
 
     /// How far it had come when the last answer was given here: whatever was answered is in that.
