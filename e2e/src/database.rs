@@ -216,7 +216,10 @@ impl<'a> Database<'a> {
     /// curl at an address, by a token, or without if that is empty. `path` follows `/v1/`.
     pub fn ask(address: &str, token: &str, arguments: &[&str], path: &str) -> Command {
         let mut curl = Command::new("curl");
-        curl.args(["--silent", "--show-error", "--fail-with-body", "--max-time", "5"])
+        // A node answers within 15 seconds, whatever it waits for.
+        let patience = ["--connect-timeout", "5", "--max-time", "20"];
+        curl.args(["--silent", "--show-error", "--fail-with-body"])
+            .args(patience)
             .args(arguments)
             .arg(format!("http://{address}:6480/v1/{path}"));
         if !token.is_empty() {

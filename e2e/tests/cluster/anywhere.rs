@@ -80,23 +80,23 @@ fn without_a_majority_nothing_is_acknowledged() {
     let database = Database::create(&namespace, "db", &json!({"nodes": 3, "mode": "Quorum"}));
     namespace.await_condition("db", "ModeReached", "True", "AsWanted");
     let (node, token) = (database.node("db-0"), database.token());
-    let put = || {
+    // Sooner than a stopped node is taken for one that hangs, and started anew.
+    let ask = |arguments: &[&str]| {
+        let arguments = [&["--max-time", "5"], arguments].concat();
         run(&mut Database::ask(
             &node,
             &token,
-            &["-X", "PUT", "--json", "1"],
+            &arguments,
             "default/things/one",
         ))
     };
+    let put = || ask(&["-X", "PUT", "--json", "1"]);
     put().ok();
     let others = ["db-1", "db-2"];
     for pod in others {
         database.signal(pod, "STOP");
     }
-    let (written, read) = (
-        put(),
-        run(&mut Database::ask(&node, &token, &[], "default/things/one")),
-    );
+    let (written, read) = (put(), ask(&[]));
     for pod in others {
         database.signal(pod, "CONT");
     }

@@ -8,6 +8,8 @@ use serde_json::{Value, json};
 const PODS: [&str; 3] = ["db-0", "db-1", "db-2"];
 /// By then no node takes another that is silent for one that is there.
 const SILENCE: Duration = Duration::from_secs(4);
+/// For what a stopped node would have to answer: it must go on before it is taken for one that hangs, and started anew.
+const SOON: [&str; 2] = ["--max-time", "5"];
 
 #[test]
 fn nodes_that_are_away_for_a_while_keep_what_is_promised() {
@@ -30,7 +32,7 @@ fn a_subscriber_is_told_of_what_it_missed(database: &Database<'_>) {
     let publish = || ask(database, "db-0", &["--json", "1"], "default/_topics/news");
     let path = "default/_subscribe?topic=news";
     let mut listener = Listener::at(&database.node("db-1"), &database.token(), path);
-    wait_for("a subscriber", Duration::from_secs(10), publish, |answer| {
+    wait_for("a subscriber", Duration::from_secs(30), publish, |answer| {
         answer.stdout.contains('1')
     });
     database.signal("db-1", "STOP");
@@ -46,18 +48,23 @@ fn a_replica_reads_by_itself_only_what_is_not_too_old(database: &Database<'_>) {
     let read = |staleness: &str| {
         let staleness = format!("Max-Staleness: {staleness}");
         let local = ["--header", "Consistency: local", "--header", &staleness];
-        ask(database, "db-2", &local, "default/things/ada")
+        ask(
+            database,
+            "db-2",
+            &[&SOON[..], &local].concat(),
+            "default/things/ada",
+        )
     };
     wait_for(
         "a replica of it",
-        Duration::from_secs(10),
+        Duration::from_secs(30),
         || read("5"),
         |answer| answer.success,
     );
     database.signal("db-0", "STOP");
     std::thread::sleep(SILENCE);
     let (old, young) = (read("60"), read("1"));
-    let linearizable = ask(database, "db-2", &[], "default/things/ada");
+    let linearizable = ask(database, "db-2", &SOON, "default/things/ada");
     database.signal("db-0", "CONT");
     assert_eq!(old.ok(), "1");
     young.refused();

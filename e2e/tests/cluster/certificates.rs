@@ -208,7 +208,7 @@ fn another_authority_takes_the_place_of_one_whose_key_has_leaked() {
     let another = || namespace.get("pod", "db-2");
     let old = another()["metadata"]["uid"].clone();
     namespace.kubectl(&["delete", "pod", "db-2"]).ok();
-    wait_for("another db-2", patience, another, |pod| {
+    wait_for("another db-2", 2 * patience, another, |pod| {
         pod["metadata"]["uid"] != old && pod["status"]["containerStatuses"][0]["ready"] == true
     });
     database.await_ready();

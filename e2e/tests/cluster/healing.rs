@@ -84,6 +84,10 @@ fn a_leader_that_keeps_crashing_is_replaced_when_its_owner_accepts_that_it_may_c
     let format = database.path("db-0", "/var/lib/pliantdb/data/FORMAT");
     std::fs::write(format, "nonsense").expect("written");
     database.kill("db-0");
+    let silent = || database.members("Silent");
+    wait_for("a silent leader", Duration::from_secs(60), silent, |silent| {
+        *silent == ["db-0"]
+    });
     let promotion = json!({"request": "r1", "node": "db-1", "force": "AcceptSplitBrain"});
     namespace
         .patch("db", &json!({"spec": {"promotion": promotion}}))

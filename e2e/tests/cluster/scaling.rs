@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use e2e::{CALM, Database, Load, Namespace, wait_for};
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// Asks for so many nodes, and waits until they and no others take part.
 #[track_caller]
@@ -89,7 +89,7 @@ fn voters_of_a_quorum_hand_over_what_they_hold_before_they_leave() {
 }
 
 #[test]
-fn a_service_that_is_refused_keeps_no_node_from_joining() {
+fn a_service_that_cannot_be_made_keeps_no_node_from_joining() {
     let _calm = CALM.read();
     let namespace = Namespace::new("quota");
     let database = Database::create(&namespace, "db", &json!({}));
@@ -108,5 +108,32 @@ fn a_service_that_is_refused_keeps_no_node_from_joining() {
         )
         .ok();
     namespace.await_condition("db", "Degraded", "False", "AsExpected");
+    database.await_ready();
+
+    // Nor does one that is held while it is deleted.
+    let hold = |finalizers: Value| {
+        let patch = json!({"metadata": {"finalizers": finalizers}}).to_string();
+        let service = [
+            "patch",
+            "service",
+            "db-replicas",
+            "--type=merge",
+            "--patch",
+            &patch,
+        ];
+        namespace.kubectl(&service).ok();
+    };
+    hold(json!(["example.test/held"]));
+    namespace
+        .kubectl(&["delete", "service", "db-replicas", "--wait=false"])
+        .ok();
+    namespace.patch("db", &json!({"spec": {"nodes": 3}})).ok();
+    database.await_members(3, Duration::from_secs(120));
+    namespace.await_condition("db", "Progressing", "True", "Waiting");
+    hold(json!([]));
+    let service = || namespace.get("service", "db-replicas");
+    wait_for("another Service", Duration::from_secs(60), service, |service| {
+        service["metadata"]["deletionTimestamp"].is_null() && service.is_object()
+    });
     database.await_ready();
 }

@@ -1,6 +1,7 @@
 //! What every reconciliation works with.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use k8s_openapi::NamespaceResourceScope;
 use kube::runtime::events::{Recorder, Reporter};
@@ -16,6 +17,10 @@ use crate::settings::Settings;
 
 /// How many clusters are reconciled at the same time.
 const TURNS: usize = 16;
+/// The longest pause after a failure.
+const PAUSE: Duration = Duration::from_secs(300);
+/// The longest pause after one beside the nodes: what else is beside them is not seen to meanwhile.
+const PAUSE_BESIDE: Duration = Duration::from_secs(60);
 
 /// What every reconciliation works with.
 pub struct Context {
@@ -31,6 +36,8 @@ pub struct Context {
     pub applied: Applied,
     /// What has failed, and when to try again.
     pub failures: Failures,
+    /// What has failed beside the nodes, as of Services, which keeps none of them from being helped.
+    pub failures_beside: Failures,
     /// Looks at clusters at rest.
     pub lookout: Lookout,
     /// The turns that clusters take, in the order in which they have come. The controller would take them in no order, and
@@ -51,7 +58,8 @@ impl Context {
             settings,
             metrics,
             applied: Applied::default(),
-            failures: Failures::default(),
+            failures: Failures::new(PAUSE),
+            failures_beside: Failures::new(PAUSE_BESIDE),
             lookout,
             turns: Semaphore::new(TURNS),
         })
@@ -80,6 +88,7 @@ impl Context {
     pub fn forget(&self, namespace: &str, name: &str) {
         self.applied.forget(namespace, name);
         self.failures.forget(namespace, name);
+        self.failures_beside.forget(namespace, name);
         self.lookout.forget(namespace, name);
     }
 }

@@ -11,12 +11,13 @@ use super::error::Failure;
 
 /// The first pause after a failure.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
-/// The longest pause after a failure.
-const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 
-/// The failures of the clusters that did not get on the last time, by namespace and name.
-#[derive(Default)]
-pub struct Failures(Mutex<HashMap<(String, String), Entry>>);
+/// The failures of the clusters that did not get on the last time.
+pub struct Failures {
+    longest_pause: Duration,
+    /// By namespace and name.
+    entries: Mutex<HashMap<(String, String), Entry>>,
+}
 
 /// What a failure belongs to: another cluster of the name, or another spec, begins anew.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,6 +63,14 @@ struct Entry {
 }
 
 impl Failures {
+    /// None yet. No pause after one is longer than that.
+    pub fn new(longest_pause: Duration) -> Self {
+        Self {
+            longest_pause,
+            entries: Mutex::default(),
+        }
+    }
+
     /// The failure whose pause is not over. A changed spec ends the pause: the change may be the cure.
     pub fn pending(&self, subject: &Subject, now: Instant) -> Option<Pending> {
         let failures = self.lock();
@@ -79,7 +88,7 @@ impl Failures {
         })
     }
 
-    /// Notes a failure. The pause is twice the one before, up to five minutes, less up to a quarter by
+    /// Notes a failure. The pause is twice the one before, up to the longest, less up to a quarter by
     /// `chance` (from 0 to 1), so that many clusters do not come back at the same moment.
     pub fn note(&self, subject: Subject, failure: Failure, now: Instant, chance: f64) -> Pending {
         let mut failures = self.lock();
@@ -87,7 +96,7 @@ impl Failures {
             .get(&subject.key())
             .filter(|entry| entry.subject.uid == subject.uid);
         let count = before.map_or(0, |entry| entry.count).saturating_add(1);
-        let again = pause(count).mul_f64(1.0 - chance / 4.0);
+        let again = pause(count).min(self.longest_pause).mul_f64(1.0 - chance / 4.0);
         let entry = Entry {
             subject,
             failure: failure.clone(),
@@ -109,14 +118,12 @@ impl Failures {
 
     fn lock(&self) -> MutexGuard<'_, HashMap<(String, String), Entry>> {
         // The map is whole between any two statements, also where a thread ended in a panic.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 fn pause(failures: u32) -> Duration {
-    FIRST_PAUSE
-        .saturating_mul(1 << failures.saturating_sub(1).min(16))
-        .min(LONGEST_PAUSE)
+    FIRST_PAUSE.saturating_mul(1 << failures.saturating_sub(1).min(16))
 }
 
 #[cfg(test)]
@@ -140,16 +147,25 @@ mod tests {
         }
     }
 
+    const LONGEST: Duration = Duration::from_secs(300);
+
     #[test]
-    fn pauses_double_up_to_five_minutes() {
-        let seconds: Vec<u64> = (1..=11).map(|failures| pause(failures).as_secs()).collect();
-        assert_eq!(seconds, [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);
-        assert_eq!(pause(u32::MAX), LONGEST_PAUSE);
+    fn pauses_double_up_to_the_longest() {
+        let (failures, now) = (Failures::new(LONGEST), Instant::now());
+        let pauses = (1..=11).map(|_| {
+            failures
+                .note(subject("a", 1), failure(), now, 0.0)
+                .again
+                .as_secs()
+        });
+        let pauses: Vec<u64> = pauses.collect();
+        assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);
+        assert!(pause(u32::MAX) > LONGEST);
     }
 
     #[test]
     fn nothing_is_tried_during_the_pause_unless_the_spec_changes() {
-        let (failures, now) = (Failures::default(), Instant::now());
+        let (failures, now) = (Failures::new(LONGEST), Instant::now());
         failures.note(subject("a", 1), failure(), now, 0.0);
         let second = failures.note(subject("a", 1), failure(), now, 0.0);
         assert_eq!((second.count, second.again), (2, Duration::from_secs(2)));
@@ -165,7 +181,7 @@ mod tests {
 
     #[test]
     fn a_success_and_another_cluster_begin_anew() {
-        let (failures, now) = (Failures::default(), Instant::now());
+        let (failures, now) = (Failures::new(LONGEST), Instant::now());
         failures.note(subject("a", 1), failure(), now, 0.0);
         failures.forget("store", "shop");
         assert_eq!(

@@ -141,5 +141,5 @@ fn cluster_of(pod: Pod) -> Option<ObjectRef<PliantCluster>> {
 }
 
 fn on_error(cluster: Arc<PliantCluster>, error: &Error, context: Arc<Context>) -> Action {
-    Action::requeue(reconcile::note_failure(&context, &cluster, error).again)
+    Action::requeue(reconcile::note_failure(&context.failures, &cluster, error).again)
 }

@@ -16,7 +16,7 @@ use super::apply::{apply, check_owner};
 use super::certificates::{self, Obstacle};
 use super::context::Context;
 use super::error::{Error, FailureKind, is_not_found};
-use super::failures::{Pending, Subject};
+use super::failures::{Failures, Pending, Subject};
 use super::fetch::{Observed, fetch};
 use super::known::Known;
 use super::lookout::Watched;
@@ -118,31 +118,48 @@ async fn attempt(
     access: &Access,
     nodes: Option<&Nodes>,
 ) -> (Verdict, Duration, Outcome) {
+    // What was begun is finished also in a pause: pods without a StatefulSet would not come back.
+    if cluster.spec.paused && !observed.sets.values().any(|set| set.is_being_remade()) {
+        let verdict = Verdict::doing(Doing::Pausing);
+        let again = again(&verdict, observed);
+        return (verdict, again, Outcome::Success);
+    }
+    // Before anything else can fail, and while it is not tried again: clients look for the leader by it.
+    let labelled = match steering::account(&observed.nodes) {
+        Some(status) => proceed::label_pods(context, observed, status).await,
+        None => Ok(()),
+    };
     let subject = Subject::of(cluster);
     if let Some(pending) = context.failures.pending(&subject, Instant::now()) {
-        return (Verdict::from(&pending), pending.again, Outcome::Pause);
+        let labels = labelled.map_err(|error| note_failure(&context.failures_beside, cluster, &error));
+        let again = labels.map_or_else(|labels| labels.again.min(pending.again), |()| pending.again);
+        return (Verdict::from(&pending), again, Outcome::Pause);
     }
-    match act(context, cluster, observed, access, nodes).await {
+    match act(context, cluster, observed, access, nodes, labelled).await {
         Ok(verdict) => {
             context
                 .failures
                 .forget(&cluster.namespace().unwrap_or_default(), &cluster.name_any());
-            let again = again(&verdict, observed);
+            let beside = context.failures_beside.pending(&subject, Instant::now());
+            let again = match (again(&verdict, observed), beside) {
+                (again, Some(beside)) => again.min(beside.again),
+                // Its pause is over already.
+                (again, None) if matches!(verdict.doing, Doing::Retrying(_)) => again.min(SOON),
+                (again, None) => again,
+            };
             (verdict, again, Outcome::Success)
         }
         Err(error) => {
-            let pending = note_failure(context, cluster, &error);
+            let pending = note_failure(&context.failures, cluster, &error);
             (Verdict::from(&pending), pending.again, Outcome::Error)
         }
     }
 }
 
 /// Remembers and logs a failure; gives what is remembered, with the pause before the next try.
-pub fn note_failure(context: &Context, cluster: &PliantCluster, error: &Error) -> Pending {
+pub fn note_failure(failures: &Failures, cluster: &PliantCluster, error: &Error) -> Pending {
     let now = Instant::now();
-    let pending = context
-        .failures
-        .note(Subject::of(cluster), error.failure(), now, rand::random());
+    let pending = failures.note(Subject::of(cluster), error.failure(), now, rand::random());
     let name = format!(
         "{}/{}",
         cluster.namespace().unwrap_or_default(),
@@ -178,16 +195,8 @@ async fn act(
     observed: &mut Observed,
     access: &Access,
     nodes: Option<&Nodes>,
+    labelled: Result<(), Error>,
 ) -> Result<Verdict, Error> {
-    // What was begun is finished also in a pause: pods without a StatefulSet would not come back.
-    if cluster.spec.paused && !observed.sets.values().any(|set| set.is_being_remade()) {
-        return Ok(Verdict::doing(Doing::Pausing));
-    }
-    // Before anything else can fail: clients look for the leader by it.
-    let labelled = match steering::account(&observed.nodes) {
-        Some(status) => proceed::label_pods(context, observed, status).await,
-        None => Ok(()),
-    };
     let valid = match validate(cluster, &context.settings) {
         Ok(valid) => valid,
         Err(errors) => return Ok(Verdict::invalid(errors)),
@@ -195,13 +204,7 @@ async fn act(
     for live in observed.sets.values().filter_map(|set| set.stateful_set.as_ref()) {
         check_owner(&valid, "StatefulSet", &live.metadata)?;
     }
-    let surrounded = surround(context, &valid, &observed.known).await;
-    // What is refused beside the nodes, as by a quota for Services, must not keep them from being helped.
-    let refused_beside = match labelled.and(surrounded) {
-        Ok(()) => None,
-        Err(error) if error.failure().kind == FailureKind::Refused => Some(error.to_string()),
-        Err(error) => return Err(error),
-    };
+    let beside = surround(context, cluster, &valid, observed, labelled).await?;
     token::ensure(context, &valid, access.admin.as_ref()).await?;
     let now = Timestamp::now();
     let issued = certificates::ensure(context, &valid, access.certificate.as_ref(), now).await?;
@@ -231,8 +234,12 @@ async fn act(
         Some(Obstacle::Problem(why)) => proceeded.problem = Some(Problem::NoCertificate(why)),
         None => {}
     }
-    if refused_beside.is_some() && proceeded.doing == Doing::Nothing {
-        proceeded.doing = Doing::Blocked;
+    let mut problem_beside = None;
+    if let Some(beside) = beside {
+        problem_beside = beside.problem;
+        if matches!(proceeded.doing, Doing::Nothing | Doing::Holding) {
+            proceeded.doing = beside.doing;
+        }
     }
     if let Some(status) = account {
         sets::release_volumes(context, observed, status).await?;
@@ -244,7 +251,7 @@ async fn act(
         problem: refused
             .map(Problem::ResizeRefused)
             .or(proceeded.problem)
-            .or(refused_beside.map(Problem::Refused))
+            .or(problem_beside)
             .or(wrong_windows.cloned().map(Problem::InvalidSpec)),
         cluster: Some(ClusterVerdict {
             mode: plan.mode,
@@ -256,8 +263,41 @@ async fn act(
     })
 }
 
+/// Sees to what is beside the nodes. What is refused of it, as by a quota for Services, keeps no nodes from being made, and
+/// whatever fails of it keeps none that are there from being helped: it has a pause of its own before the next try, and what
+/// there is to say of it is given.
+async fn surround(
+    context: &Context,
+    cluster: &PliantCluster,
+    valid: &ValidCluster,
+    observed: &Observed,
+    labelled: Result<(), Error>,
+) -> Result<Option<Verdict>, Error> {
+    let failures = &context.failures_beside;
+    let pending = failures.pending(&Subject::of(cluster), Instant::now());
+    if let (Ok(()), Some(pending)) = (&labelled, pending) {
+        return Ok(Some(Verdict::from(&pending)));
+    }
+    let surrounded = apply_surroundings(context, valid, &observed.known).await;
+    let Err(error) = labelled.and(surrounded) else {
+        failures.forget(&valid.namespace, &valid.name);
+        return Ok(None);
+    };
+    let mut sets = observed.sets.values();
+    let has_nodes = sets.any(|set| set.stateful_set.is_some() || set.is_being_remade());
+    let kind = error.failure().kind;
+    if !has_nodes && kind != FailureKind::Refused {
+        return Err(error);
+    }
+    Ok(Some(match kind {
+        // The watch tells when it is gone.
+        FailureKind::Waiting => Verdict::doing(Doing::Waiting(error.to_string())),
+        _ => Verdict::from(&note_failure(failures, cluster, &error)),
+    }))
+}
+
 /// Applies what changes nothing in a running node: all of it, whatever is refused.
-async fn surround(context: &Context, valid: &ValidCluster, known: &Known) -> Result<(), Error> {
+async fn apply_surroundings(context: &Context, valid: &ValidCluster, known: &Known) -> Result<(), Error> {
     let surroundings = build::surroundings(valid);
     let (account, budget) = (&surroundings.service_account, &surroundings.pod_disruption_budget);
     let services = surroundings.services.iter();
@@ -270,8 +310,12 @@ async fn surround(context: &Context, valid: &ValidCluster, known: &Known) -> Res
     let services = services.into_iter().map(|applied| applied.map(drop));
     let applied = [account.map(drop), budget.map(drop)].into_iter().chain(services);
     let errors = applied.filter_map(Result::err);
-    // One that may pass comes first: everything is tried again then.
-    let first = errors.min_by_key(|error| error.failure().kind == FailureKind::Refused);
+    // What needs a person comes first.
+    let first = errors.min_by_key(|error| match error.failure().kind {
+        FailureKind::Refused | FailureKind::NameTaken => 0,
+        FailureKind::Passing => 1,
+        FailureKind::Waiting => 2,
+    });
     first.map_or(Ok(()), Err)
 }
 

@@ -245,9 +245,18 @@ fn silent_leader(cluster: &PliantCluster, observed: &Observed) -> Option<String>
         ));
     }
     let next = steering::successor(status, |node| node.name != leader);
+    // One that keeps failing may come up at any moment: nothing proves that it is gone.
+    let keeps_failing = observed.placed.contains_key(leader)
+        && observed
+            .pods()
+            .any(|pod| pod.name_any() == leader && pods::trouble(pod).is_some());
+    let consent = match keeps_failing {
+        true => "--accept-split-brain",
+        false => "--old-leader-is-gone",
+    };
     Some(format!(
         "the leader {leader} is not heard, and nothing is written until it is back. If it is gone for good: kubectl pliant \
-         promote {} {} --force --old-leader-is-gone",
+         promote {} {} --force {consent}",
         cluster.name_any(),
         next.map_or("NODE", |next| &next.name)
     ))
@@ -368,26 +377,29 @@ fn degraded(cluster: &PliantCluster, observed: &Observed, verdict: &Verdict) -> 
         reason,
         message,
     };
-    match &verdict.problem {
-        Some(Problem::InvalidSpec(errors)) => {
+    let problem = verdict.problem.as_ref().map(|problem| match problem {
+        Problem::InvalidSpec(errors) => {
             let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
-            return found("InvalidSpec", errors.join("; "));
+            ("InvalidSpec", errors.join("; "))
         }
-        Some(Problem::ResizeRefused(message)) => return found("ResizeRefused", message.clone()),
-        Some(Problem::NameTaken(message)) => return found("NameTaken", message.clone()),
-        Some(Problem::Refused(message)) => return found("Refused", message.clone()),
-        Some(Problem::NoCertificate(message)) => return found("NoCertificate", message.clone()),
-        Some(Problem::LeaderLost(message)) => return found("LeaderLost", message.clone()),
-        Some(Problem::DataLost(message)) => return found("DataLost", message.clone()),
-        Some(Problem::Failing(message)) => return found("Failing", message.clone()),
-        None => {}
-    }
-    match (silent_leader(cluster, observed), troubles(observed)) {
+        Problem::ResizeRefused(message) => ("ResizeRefused", message.clone()),
+        Problem::NameTaken(message) => ("NameTaken", message.clone()),
+        Problem::Refused(message) => ("Refused", message.clone()),
+        Problem::NoCertificate(message) => ("NoCertificate", message.clone()),
+        Problem::LeaderLost(message) => ("LeaderLost", message.clone()),
+        Problem::DataLost(message) => ("DataLost", message.clone()),
+        Problem::Failing(message) => ("Failing", message.clone()),
+    });
+    let trouble = problem.or_else(|| troubles(observed).map(|message| ("NodesFailing", message)));
+    match (silent_leader(cluster, observed), trouble) {
+        // These say more of the same.
+        (_, Some((reason @ ("LeaderLost" | "DataLost"), message))) => found(reason, message),
+        // A problem that lasts must not hide it.
         (Some(leader), trouble) => {
-            let trouble = trouble.map(|trouble| format!("; {trouble}"));
+            let trouble = trouble.map(|(_, message)| format!("; {message}"));
             found("LeaderSilent", leader + &trouble.unwrap_or_default())
         }
-        (None, Some(message)) => found("NodesFailing", message),
+        (None, Some((reason, message))) => found(reason, message),
         (None, None) => Finding {
             type_,
             status: false,
@@ -431,7 +443,7 @@ fn dated(finding: Finding, before: &[Condition], generation: Option<i64>, now: T
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::fetch::NodeSet;
+    use crate::cluster::fetch::{NodeSet, Placed};
     use crate::cluster::samples;
     use serde_json::json;
 
@@ -724,6 +736,40 @@ mod tests {
             message.ends_with("kubectl pliant promote shop shop-1 --force --old-leader-is-gone"),
             "{message}"
         );
+
+        // What else is wrong is told beside it.
+        let refused = Verdict {
+            problem: Some(Problem::Refused("a quota says no".into())),
+            ..Verdict::doing(Doing::Blocked)
+        };
+        let status = report(&samples::cluster(), &observed, &refused, 1);
+        assert_eq!(
+            reason(&status, ConditionType::Degraded),
+            found("True", "LeaderSilent")
+        );
+        let message = &status.conditions[2].message;
+        assert!(
+            message.ends_with("--old-leader-is-gone; a quota says no"),
+            "{message}"
+        );
+
+        // One that may come up at any moment is not gone.
+        let crashing = json!({"metadata": {"name": "shop-0"}, "status": {"containerStatuses": [{
+            "name": "node", "image": "i:1", "imageID": "", "ready": false, "restartCount": 4,
+            "state": {"waiting": {"reason": "CrashLoopBackOff"}},
+            "lastState": {"terminated": {"exitCode": 1, "message": "error: the data cannot be read"}}
+        }]}});
+        let set = observed.sets.get_mut("shop").expect("there");
+        set.pods = vec![serde_json::from_value(crashing).expect("a Pod")];
+        let placed = Placed {
+            machine: "a".into(),
+            may_run: true,
+        };
+        observed.placed.insert("shop-0".into(), placed);
+        let status = report(&samples::cluster(), &observed, &verdict, 1);
+        let message = &status.conditions[2].message;
+        let advice = "kubectl pliant promote shop shop-1 --force --accept-split-brain; shop-0 keeps failing";
+        assert!(message.contains(advice), "{message}");
     }
 
     #[test]
