@@ -9,8 +9,10 @@ use crate::timing::{Instant, Now, Timing};
 use crate::wire::raft::{Body, RaftMessage, Stamp};
 
 impl<L: OrderedStore> Group<L> {
+    /// How old that is at most which this replica can apply without hearing of anybody again.
     pub(crate) fn fresh(&self) -> Option<Fresh> {
-        self.fresh
+        let reached = self.next_fresh.filter(|next| next.committed <= self.committed());
+        reached.or(self.fresh)
     }
 
     /// Whether it has heard of a leader lately. One that does not vote never stops taking the last for its leader.
@@ -25,9 +27,20 @@ impl<L: OrderedStore> Group<L> {
         let Some(as_of) = stamp.asked_at else {
             return;
         };
-        if self.fresh.is_none_or(|fresh| fresh.as_of <= as_of) {
-            let committed = stamp.committed;
-            self.fresh = Some(Fresh { as_of, committed });
+        let (here, committed) = (self.committed(), stamp.committed);
+        if let Some(reached) = self.next_fresh.take_if(|next| next.committed <= here) {
+            self.fresh = Some(reached);
+        }
+        if self
+            .next_fresh
+            .or(self.fresh)
+            .is_some_and(|latest| as_of < latest.as_of)
+        {
+            return;
+        }
+        // One that is not reached yet stays: a replica that is always a little behind would never reach the latest.
+        if self.next_fresh.is_none_or(|next| committed <= next.committed) {
+            self.next_fresh = Some(Fresh { as_of, committed });
         }
     }
 

@@ -147,7 +147,10 @@ pub(crate) struct Group<L: OrderedStore> {
     campaigns: u64,
     writing: VecDeque<Writing>,
     heard: Option<Heard>,
+    /// The latest word of a leader that the log here has come up to.
     fresh: Option<Fresh>,
+    /// A later one that it had not come up to when it was heard.
+    next_fresh: Option<Fresh>,
     /// When the process began: it votes for nobody for a while.
     started: Instant,
     leadership: Option<Leadership>,
@@ -234,6 +237,7 @@ impl<L: OrderedStore> Group<L> {
             writing: VecDeque::new(),
             heard: None,
             fresh: None,
+            next_fresh: None,
             started: now.steady,
             leadership: None,
             order: None,

@@ -6,6 +6,7 @@ mod founding;
 mod sleep;
 mod snapshots;
 mod space;
+mod staleness;
 mod standing;
 mod stepping_aside;
 mod taking;
