@@ -30,7 +30,7 @@ pub struct Position {
     /// The consensus group that keeps the database.
     pub group: GroupId,
     /// In which life of the group: it begins another when it is forced to go on without most of its replicas. What the
-    /// numbers mean is the cluster's affair.
+    /// numbers mean is the cluster's affair; those of a later life are the greater.
     pub incarnation: [u32; 4],
     /// The term of the entry, or of the leader that answered.
     pub term: u64,
@@ -47,10 +47,10 @@ impl LatestPosition {
     pub fn note(&self, position: Option<Position>) {
         let Some(position) = position else { return };
         let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let life = |of: &Position| (of.group, of.incarnation);
-        let is_older = |latest: &Position| {
-            life(latest) == life(&position) && (latest.term, latest.index) > (position.term, position.index)
-        };
+        // Not by the term first: a replica that is behind answers in the latest term too.
+        let progress = |of: &Position| (of.incarnation, of.index, of.term);
+        let is_older =
+            |latest: &Position| latest.group == position.group && progress(latest) > progress(&position);
         if !latest.as_ref().is_some_and(is_older) {
             *latest = Some(position);
         }
@@ -120,6 +120,29 @@ mod tests {
         ] {
             let error = text.parse::<Position>().unwrap_err().to_string();
             assert!(error.contains("seven numbers"), "{error}");
+        }
+    }
+
+    #[test]
+    fn the_latest_position_never_goes_back() {
+        let latest = LatestPosition::default();
+        for (answered, expected, why) in [
+            ("1.0.0.1.0.5.100", "1.0.0.1.0.5.100", "a write"),
+            (
+                "1.0.0.1.0.6.90",
+                "1.0.0.1.0.5.100",
+                "a replica that is behind, in a later term",
+            ),
+            ("1.0.0.2.3.7.95", "1.0.0.2.3.7.95", "the group was forced"),
+            (
+                "1.0.0.1.0.6.120",
+                "1.0.0.2.3.7.95",
+                "a late answer of the life before",
+            ),
+            ("2.0.0.1.0.1.1", "2.0.0.1.0.1.1", "the database was made anew"),
+        ] {
+            latest.note(answered.parse().ok());
+            assert_eq!(latest.get().unwrap().to_string(), expected, "{why}");
         }
     }
 

@@ -398,6 +398,13 @@ fn steps(dice: &mut Dice, wishes: &Wishes) -> Vec<Step> {
             steps.push(second);
         }
     }
+    // No quorum begins with a full disk, so the mode is switched back when there is room again.
+    let full = steps.iter().find(|step| matches!(step.fault, Fault::Disk { .. }));
+    if let Some(freed) = full.map(|full| full.after + full.lasts + Duration::from_millis(100))
+        && let Some(switch) = steps.iter_mut().find(|step| step.fault == Fault::Switch)
+    {
+        switch.lasts = switch.lasts.max(freed.saturating_sub(switch.after));
+    }
     steps
 }
 

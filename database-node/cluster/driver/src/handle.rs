@@ -94,6 +94,12 @@ impl<L: OrderedStore> Handle<L> {
         self.standings.read(group, |standing| standing.told(now))
     }
 
+    /// A mark that has everything which was read so far of the replica of a group that is here; `None` when that answers nobody.
+    #[must_use]
+    pub fn committed(&self, group: GroupId) -> Option<Mark> {
+        self.standings.of(group).map(|standing| standing.committed())
+    }
+
     /// Whether the replica of a group that is here is known to have a mark.
     #[must_use]
     pub fn has(&self, group: GroupId, mark: Mark) -> bool {

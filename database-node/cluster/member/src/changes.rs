@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::giving::Giving;
 use crate::questions::{Hidden, Question, Reply, Seen, decode, decode_reply, encode, encode_reply};
 use crate::renewing::is_keeper;
+use crate::room::DiskRoom;
 
 /// How long somebody who leads the meta group is looked for, and waited for.
 const PATIENCE: Duration = Duration::from_secs(15);
@@ -94,6 +95,12 @@ impl Asker {
         }
     }
 
+    /// Whether another node says that its disk is too full for writes.
+    pub(crate) async fn is_disk_full(&self, node: NodeId) -> bool {
+        let until = Instant::now() + SHORT_PATIENCE;
+        self.request(node, &Question::DiskFull, until).await == Ok(Reply::DiskFull(true))
+    }
+
     async fn done(&self, question: Question) -> Result<(MetaOutcome, u64), ChangeError> {
         match self.ask(question).await? {
             Reply::Changed(outcome, at) => Ok((outcome, at)),
@@ -149,6 +156,7 @@ impl Asker {
                 | Reply::Overview(_)
                 | Reply::Certificate { .. }
                 | Reply::Token(_)
+                | Reply::DiskFull(_)
                 | Reply::Authority { .. } => return Ok(reply),
                 Reply::Refused(rejection) => return Err(ChangeError::Refused(Box::new(rejection))),
                 Reply::Rejected(reason) | Reply::NotHere(reason) => {
@@ -188,7 +196,9 @@ impl Asker {
     ) -> Result<Reply, RequestError> {
         let left = until.saturating_duration_since(Instant::now());
         let bytes = match question {
-            Question::Overview => self.network.inquire(node, encode(question), left).await?,
+            Question::Overview | Question::DiskFull => {
+                self.network.inquire(node, encode(question), left).await?
+            }
             // They wait for a majority.
             _ => self.network.request(node, encode(question), left).await?,
         };
@@ -201,6 +211,7 @@ impl Asker {
 pub(crate) async fn answer_bytes(
     handle: Handle<StateStore>,
     giving: Option<Arc<Giving>>,
+    room: DiskRoom,
     from: NodeId,
     bytes: Bytes,
 ) -> Bytes {
@@ -209,6 +220,7 @@ pub(crate) async fn answer_bytes(
             let meta = handle.known().borrow().meta.clone();
             give(giving, meta, from, question).await
         }
+        Ok(Question::DiskFull) => Reply::DiskFull(room.is_full()),
         Ok(question) => {
             let changes = matches!(question, Question::Change(_) | Question::Force { .. });
             match answer(&handle, question).await {

@@ -96,6 +96,15 @@ impl Member {
         self.room.check(bytes, false)
     }
 
+    /// Whether the disk of a node is known to be too full for writes. It is not of one that does not answer within three seconds,
+    /// or whose version does not know the question.
+    pub async fn is_disk_full(&self, node: NodeId) -> bool {
+        match self.node() == Some(node) {
+            true => self.room.is_full(),
+            false => self.asker.is_disk_full(node).await,
+        }
+    }
+
     /// Until when the certificate is good that it shows other nodes. One by the cluster's own authority is renewed before.
     #[must_use]
     pub fn certificate_expires(&self) -> SystemTime {

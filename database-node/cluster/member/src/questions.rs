@@ -40,6 +40,8 @@ pub(crate) enum Question {
     },
     /// Of one that has it: the authority itself, for a node that is to have it.
     Authority,
+    /// Of any node: whether its disk is too full for writes.
+    DiskFull,
 }
 
 /// A text that is not shown.
@@ -109,6 +111,8 @@ pub(crate) enum Reply {
     /// A change was made, and is in that entry of the meta group's log or one before it. It goes as [`Reply::Done`] with the
     /// number behind it, of which nodes of the version before read the first part.
     Changed(MetaOutcome, u64),
+    /// Whether the node's disk is too full for writes.
+    DiskFull(bool),
 }
 
 impl Reply {
@@ -127,7 +131,11 @@ impl Question {
         match self {
             Self::Change(command) => Some(Ask::Change(command)),
             Self::Force { leader, consent } => Some(Ask::Force { leader, consent }),
-            Self::Overview | Self::Certify { .. } | Self::MakeToken { .. } | Self::Authority => None,
+            Self::Overview
+            | Self::Certify { .. }
+            | Self::MakeToken { .. }
+            | Self::Authority
+            | Self::DiskFull => None,
         }
     }
 }
@@ -223,6 +231,7 @@ mod tests {
                 lifetime: Duration::from_millis(90_500),
             },
             Question::Authority,
+            Question::DiskFull,
         ];
         expect_file!["recorded/questions.txt"]
             .assert_eq(&lines(questions.iter().map(|asked| encode(asked).into())));
@@ -248,6 +257,7 @@ mod tests {
             Reply::NotHere("not here".to_owned()),
             Reply::Refused(MetaRejection::UnknownNode(NodeId::new(9))),
             Reply::Changed(MetaOutcome::Done, 300),
+            Reply::DiskFull(true),
         ];
         expect_file!["recorded/replies.txt"]
             .assert_eq(&lines(replies.map(|reply| encode_reply(reply).into())));

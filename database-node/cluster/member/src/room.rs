@@ -44,6 +44,12 @@ impl DiskRoom {
         self.0.disk.check_write(unflushed, bytes, frees)
     }
 
+    /// Whether writes are refused for want of room.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        matches!(self.check(0, false), Err(StorageError::DiskFull { .. }))
+    }
+
     /// Bytes free on the disk, and how many must stay free for writes to be taken.
     ///
     /// # Errors

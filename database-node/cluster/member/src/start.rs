@@ -154,7 +154,7 @@ pub(crate) async fn start(opening: Opening) -> Result<Member, StartError> {
     let driven = spawn_blocking(driving).await;
     let (driver, room, directory, identity) = driven.map_err(|error| unusable(io::Error::other(error)))??;
     let handle = driver.handle().clone();
-    network.start(hooks(&handle, giving.clone(), services));
+    network.start(hooks(&handle, giving.clone(), room.clone(), services));
     network.set_giver(giving.as_ref().and_then(|giving| giving.giver()));
     let network = Arc::new(network);
     let asker = Asker { handle, network };
@@ -244,15 +244,21 @@ async fn join(asker: Asker, token: u128, seeds: Vec<String>) {
         .await;
 }
 
-fn hooks(handle: &Handle<StateStore>, giving: Option<Arc<Giving>>, services: Option<Services>) -> Hooks {
+fn hooks(
+    handle: &Handle<StateStore>,
+    giving: Option<Arc<Giving>>,
+    room: DiskRoom,
+    services: Option<Services>,
+) -> Hooks {
     let (receiver, answering) = (handle.clone(), handle.clone());
     Hooks::new(move |envelope, bytes| receiver.receive_sized(envelope, bytes))
         .answering(move |from, question| {
             let (handle, giving, services) = (answering.clone(), giving.clone(), services.clone());
+            let room = room.clone();
             async move {
                 match (crate::services::received(&question), services) {
                     (Some(question), Some(services)) => services.answer(from, question).await,
-                    _ => answer_bytes(handle, giving, from, question).await,
+                    _ => answer_bytes(handle, giving, room, from, question).await,
                 }
             }
         })

@@ -31,15 +31,24 @@ pub struct Standing {
 }
 
 impl Standing {
+    /// The mark of what is known here to be committed. The state of this replica has nothing beyond it, for it is published
+    /// before it is applied.
+    #[must_use]
+    pub const fn committed(&self) -> Mark {
+        Mark {
+            incarnation: self.incarnation,
+            term: self.term,
+            index: self.committed,
+        }
+    }
+
     /// The mark of everything that anybody was told of by now: whoever has applied it reads as if there were one copy. `None`
     /// when this replica does not lead beyond doubt.
     #[must_use]
     pub fn told(&self, now: Instant) -> Option<Mark> {
-        self.leads_until.filter(|until| now < *until).map(|_| Mark {
-            incarnation: self.incarnation,
-            term: self.term,
-            index: self.committed,
-        })
+        self.leads_until
+            .filter(|until| now < *until)
+            .map(|_| self.committed())
     }
 
     /// The same, if it is applied here: the state of this replica may be read now.

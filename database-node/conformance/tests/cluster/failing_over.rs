@@ -136,24 +136,34 @@ fn reads_as_fresh_as_is_asked_for_by_every_door_of_every_node() {
     let nodes = Nodes::start(Kind::Quorum);
     nodes.runtime().block_on(async {
         let written = nodes.local(0).create_database::<Shop>("shop").await.unwrap();
-        written.key_value("n").set(COUNTER, &7).await.unwrap();
-        let least = Consistency::AtLeast(written.position().unwrap());
-        for consistency in [
-            Consistency::Linearizable,
-            Consistency::Quorum,
-            least,
-            Consistency::Within(SOON),
-        ] {
+        let mut value = 0;
+        // Each read comes right after a write of its own, which a replica need not have yet.
+        let mut write = async || {
+            value += 1;
+            written.key_value("n").set(COUNTER, &value).await.unwrap();
+            (Some(value), written.position().unwrap())
+        };
+        let consistencies = [
+            |_| Consistency::Linearizable,
+            |_| Consistency::Quorum,
+            Consistency::AtLeast,
+            |_| Consistency::Within(Duration::ZERO),
+        ];
+        for consistency in consistencies {
             for number in 0..NODES {
                 let here = nodes.local(number).database::<Shop>("shop").await.unwrap();
-                let here = here.with_consistency(consistency);
-                assert_eq!(here.key_value("n").get::<u64>(COUNTER).await.unwrap(), Some(7));
+                let (value, position) = write().await;
+                let here = here.with_consistency(consistency(position));
+                assert_eq!(here.key_value("n").get::<u64>(COUNTER).await.unwrap(), value);
                 assert!(here.position().is_some());
                 for address in [&nodes.quic()[number], &nodes.websocket()[number]] {
                     let client = connect(address, false).await;
                     let there = client.database::<Shop>("shop").await.unwrap();
-                    let there = there.with_consistency(consistency);
-                    assert_eq!(there.key_value("n").get::<u64>(COUNTER).await.unwrap(), Some(7));
+                    let (value, position) = write().await;
+                    let there = there.with_consistency(consistency(position));
+                    assert_eq!(there.key_value("n").get::<u64>(COUNTER).await.unwrap(), value);
+                    let old = there.with_consistency(Consistency::Within(SOON));
+                    assert!(old.key_value("n").get::<u64>(COUNTER).await.unwrap().is_some());
                 }
             }
         }

@@ -4,13 +4,13 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
-use pliantdb_cluster::meta::{Consent, Failover, MetaCommand, MetaOutcome};
+use pliantdb_cluster::meta::{Consent, Failover, MetaCommand, MetaOutcome, NodeState};
 use pliantdb_cluster::{META, Meta, Mode, NodeId};
 use pliantdb_cluster_member::{ChangeError, NodeStatus, Status};
 use pliantdb_cluster_transport::TokenError;
 use pliantdb_core::admin;
-use pliantdb_storage::StorageError;
 
 use super::{Cluster, status};
 
@@ -59,8 +59,7 @@ impl Cluster {
     pub(crate) async fn status(&self) -> Done<admin::ClusterStatus> {
         let status = self.member.status().await;
         let status = status.map_err(|error| AdminError::Undecided(error.to_string()))?;
-        let disk_full = matches!(self.member.check_room(0), Err(StorageError::DiskFull { .. }));
-        Ok(status::shown(status, disk_full))
+        Ok(status::shown(status, self.member.room().is_full()))
     }
 
     /// A token with which one node can join.
@@ -143,8 +142,32 @@ impl Cluster {
                 let status = self.member.status().await;
                 let status = status.map_err(|error| AdminError::Undecided(error.to_string()))?;
                 refuse_without(&gone(&status))?;
+                if to == Mode::Quorum {
+                    self.refuse_full_disks(&status).await?;
+                }
                 self.begin(to).await
             }
+        }
+    }
+
+    /// Any node that stays may come to vote and to lead, and one whose disk is full would refuse what is written.
+    async fn refuse_full_disks(&self, status: &Status) -> Done {
+        let staying = status.nodes.iter().filter(|node| node.state == NodeState::Active);
+        let asking: Vec<_> = staying
+            .map(|node| async {
+                self.member
+                    .is_disk_full(node.node)
+                    .await
+                    .then_some(node.name.as_str())
+            })
+            .collect();
+        let full: Vec<_> = join_all(asking).await.into_iter().flatten().collect();
+        match full.is_empty() {
+            true => Ok(()),
+            false => Err(AdminError::Refused(format!(
+                "a quorum begins when every node takes writes, and the disk of {} is too full: make room there, or drain it",
+                full.join(", ")
+            ))),
         }
     }
 
@@ -363,7 +386,7 @@ fn with_names(text: &impl fmt::Display, meta: &Meta) -> String {
 mod tests {
     use std::collections::BTreeMap;
 
-    use pliantdb_cluster::meta::{NodeRecord, NodeState};
+    use pliantdb_cluster::meta::NodeRecord;
 
     use super::*;
 

@@ -65,7 +65,10 @@ async fn a_request_is_answered_and_what_it_may_be_is_bounded() {
     assert_eq!(ask(b" asks").await, Ok(Bytes::from_static(b"n1 asks")));
     assert_eq!(ask(b"").await, Ok(Bytes::from_static(b"n1")));
     let largest = one.request(id(2), Bytes::from_static(b"largest"), LARGE).await;
-    assert!(largest.unwrap() == vec![7; MAX_ANSWER], "all of it, and as it was");
+    assert!(
+        largest.unwrap() == vec![7; MAX_ANSWER],
+        "all of it, and as it was"
+    );
     let largest = one.request(id(2), vec![7; MAX_REQUEST].into(), LARGE).await;
     assert_eq!(largest, Ok(Bytes::from_static(b"all of it")));
     let length = MAX_REQUEST + 1;

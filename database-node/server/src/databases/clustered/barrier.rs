@@ -294,17 +294,12 @@ impl Clustered {
 
 /// The mark of a position that is of the group.
 fn mark_of(group: &Group, position: Position) -> Result<Mark, NotDone> {
-    let Position {
-        group: of,
-        incarnation,
-        term,
-        index,
-    } = position;
-    match of == group.id {
+    match position.group == group.id {
         true => Ok(Mark {
-            incarnation: Incarnation::of_numbers(incarnation),
-            term,
-            index,
+            incarnation: Incarnation::of_numbers(position.incarnation),
+            // Nothing is waited for by it, and a client's word of it is not to be noted as heard.
+            term: group.heard.term(),
+            index: position.index,
         }),
         false => Err(NotDone::Error(Error::Invalid(format!(
             "the position {position} is one of another database, or of a deleted one: this one has positions that begin with \

@@ -23,7 +23,7 @@ use super::lending::Borrowed;
 use super::{Clustered, NotDone};
 use crate::databases::HeldSnapshot;
 use crate::dispatch::Terms;
-use crate::executor::MAX_PAGE_BYTES;
+use crate::executor::{MAX_PAGE_BYTES, too_large};
 
 /// How long another node may take to answer.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(90);
@@ -108,7 +108,7 @@ impl Clustered {
         let group = self.group(database).await?;
         if let Some(here) = self.read_here(&group, consistency).await? {
             let found = here.get_within(&collection, &id, within).await?;
-            return Ok((found, group.position()));
+            return Ok((found, self.position(&group)));
         }
         let ids = vec![id];
         let read = self.get(database, &group, collection, ids, consistency);
@@ -135,11 +135,14 @@ impl Clustered {
         let group = self.group(database).await?;
         if let Some(here) = self.read_here(&group, consistency).await? {
             let found = here.get_multiple_within(collection, ids, MAX_PAGE_BYTES).await?;
-            return Ok((found, group.position()));
+            return Ok((found, self.position(&group)));
         }
         let read = self.get(database, &group, collection, ids, consistency);
-        let (documents, position) = read.await?;
-        Ok((Some(documents), position))
+        match read.await {
+            Ok((documents, position)) => Ok((Some(documents), position)),
+            Err(error) if error == too_large() => Ok((None, None)),
+            Err(error) => Err(error),
+        }
     }
 
     async fn get(
@@ -292,6 +295,11 @@ impl Clustered {
         }
     }
 
+    /// The position of what was just read or written here.
+    fn position(&self, group: &Group) -> Option<Position> {
+        group.position(self.handle.committed(group.id))
+    }
+
     /// Whether that is still the group of the database.
     fn is_there(&self, database: &DatabaseHandle, group: GroupId) -> Result<(), Error> {
         match self.find(database)? {
@@ -351,7 +359,7 @@ impl Clustered {
                 if is_one_write {
                     group.heard.set_leader(Some(self.node));
                 }
-                Ok((product, group.position()))
+                Ok((product, self.position(group)))
             }
             Err(Error::Busy) if is_one_proposal => Err(match group.heard.leader() {
                 Some(node) if node != self.node => NotDone::Elsewhere(Some(node)),
@@ -390,7 +398,6 @@ impl Clustered {
                 group.heard.set_leader(Some(node));
                 Ok((product, position))
             }
-            Told::Done(Err(error), _) => Err(NotDone::Error(error)),
             _ => Err(NotDone::Error(Error::unexpected_answer())),
         }
     }
@@ -406,6 +413,7 @@ impl Clustered {
             Ok(Told::Elsewhere(other)) => Err(NotDone::Elsewhere(other.filter(|other| *other != node))),
             Ok(Told::Later(reason)) => Err(NotDone::Later(reason)),
             Ok(Told::Unknown(reason)) => Err(NotDone::Unknown(reason)),
+            Ok(Told::Done(Err(error), _)) => Err(NotDone::Error(error)),
             Ok(told) => Ok(told),
             Err(error) => {
                 group.heard.set_leader(None);

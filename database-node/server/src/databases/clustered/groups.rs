@@ -43,13 +43,7 @@ impl Heard {
     /// Notes how far the group had come.
     pub(super) fn note(&self, at: Mark) {
         let mut latest = self.latest();
-        // An entry of an earlier term can be applied after a read of a later one was answered, and is behind it all the same.
-        let is_later = latest.mark.is_none_or(|mark| {
-            (mark.incarnation, mark.index, mark.term) < (at.incarnation, at.index, at.term)
-        });
-        if is_later {
-            latest.mark = Some(at);
-        }
+        latest.mark = further(latest.mark, Some(at));
     }
 
     /// The term of the furthest answer that was given here; 0 before the first.
@@ -110,10 +104,17 @@ impl Group {
         }
     }
 
-    /// How far it had come when the last answer was given here: whatever was answered is in that.
-    pub(super) fn position(&self) -> Option<Position> {
-        self.heard.latest().mark.map(|mark| position_of(self.id, mark))
+    /// A position that has whatever was answered here, when the replica here has `committed` so much: a read finds all that
+    /// is applied, which may be more than it has waited for.
+    pub(super) fn position(&self, committed: Option<Mark>) -> Option<Position> {
+        further(self.heard.latest().mark, committed).map(|mark| position_of(self.id, mark))
     }
+}
+
+fn further(one: Option<Mark>, other: Option<Mark>) -> Option<Mark> {
+    // An entry of an earlier term can be applied after a read of a later one was answered, and is behind it all the same.
+    let marks = one.into_iter().chain(other);
+    marks.max_by_key(|mark| (mark.incarnation, mark.index, mark.term))
 }
 
 /// A mark as clients have it.

@@ -48,6 +48,16 @@ fn is(answer: &Answer, status: u16) {
     assert_eq!(answer.status, status, "{}", answer.body);
 }
 
+/// Waits until a node's own replica has a document: replicas follow after a write was acknowledged.
+fn await_replica(node: &Node, path: &str, document: &Value) {
+    let start = Instant::now();
+    let local = [("Consistency", "local")];
+    while send_with(node, "", "GET", path, &Value::Null, &local).json() != *document {
+        assert!(start.elapsed().as_secs() < 30, "{}", node.log());
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
 #[test]
 fn whoever_is_known_to_one_node_is_known_to_all() {
     let places = Places::new();
@@ -120,6 +130,8 @@ fn what_was_written_by_one_node_is_read_by_all() {
     is(&read, 200);
     assert!(!read.header("position").is_empty());
     let local = [("Consistency", "local"), ("Max-Staleness", "30")];
+    // Where it is known to have arrived.
+    await_replica(&b, "/v1/shop/items/y", &json!(1));
     is(
         &send_with(&b, "", "GET", "/v1/shop/items/y", &Value::Null, &local),
         200,
@@ -176,6 +188,7 @@ fn a_replica_that_hears_no_leader_reads_only_what_is_not_too_old() {
         let local = [("Consistency", "local"), ("Max-Staleness", staleness)];
         send_with(&b, "", "GET", "/v1/default/items/x", &Value::Null, &local).status
     };
+    await_replica(&b, "/v1/default/items/x", &json!(1));
     assert_eq!(read("5"), 200);
     drop(a);
     std::thread::sleep(Duration::from_secs(3));
@@ -207,6 +220,7 @@ fn a_replica_that_is_far_behind_keeps_nobody_waiting() {
             is(&written, 200);
             assert_eq!(read(&[]), number);
             assert_eq!(read(&[("At-Least", written.header("position"))]), number);
+            assert!(read(&[("Consistency", "local")]).is_number());
             let listed = send(&c, "", "GET", "/v1/default/items", &Value::Null);
             assert!(listed.body.contains(&number.to_string()), "{}", listed.body);
         }
@@ -216,6 +230,81 @@ fn a_replica_that_is_far_behind_keeps_nobody_waiting() {
     until(&a, is_at_rest);
     let local = [("Consistency", "local"), ("Max-Staleness", "5")];
     assert_eq!(read(&local), 9);
+}
+
+#[test]
+fn whoever_reads_by_the_position_of_the_last_answer_never_goes_back() {
+    let places = Places::new();
+    let [a, b, c] = places.three();
+    let path = "/v1/default/items/x";
+    let read = |node: &Node, after: &Answer| {
+        send_with(
+            node,
+            "",
+            "GET",
+            path,
+            &Value::Null,
+            &[("At-Least", after.header("position"))],
+        )
+    };
+    let first = send(&a, "", "PUT", path, &json!(1));
+    await_replica(&b, path, &json!(1));
+    b.without_thread("node-applier", || {
+        is(&send(&a, "", "PUT", path, &json!(2)), 200);
+        let start = Instant::now();
+        // It is given more than it asks for.
+        let later = loop {
+            let answer = read(&c, &first);
+            if answer.json() == 2 {
+                break answer;
+            }
+            assert!(start.elapsed().as_secs() < 30, "{}", c.log());
+        };
+        assert_eq!(read(&b, &later).json(), 2);
+    });
+}
+
+#[test]
+fn too_many_bytes_at_once_are_refused_alike_by_a_node_that_asks_another() {
+    let places = Places::new();
+    let [a, b, _c] = places.three();
+    b.without_thread("node-applier", || {
+        let ids: Vec<String> = (0..17).map(|id| id.to_string()).collect();
+        let large = json!("a".repeat(1_000_000));
+        for id in &ids {
+            is(
+                &send(&a, "", "PUT", &format!("/v1/default/items/{id}"), &large),
+                201,
+            );
+        }
+        for node in [&a, &b] {
+            let refused = send(node, "", "POST", "/v1/default/items/_get", &json!(ids));
+            assert!(refused.body.contains("answer-too-large"), "{}", refused.body);
+        }
+    });
+}
+
+#[test]
+fn no_quorum_begins_with_a_full_disk_whichever_node_is_asked() {
+    let places = Places::new();
+    let a = places.found("a", &[]);
+    let _b = places.join("b", &token(&a), &[]);
+    let c = places.join("c", &token(&a), &[]);
+    until(&a, |status| names(status).len() == 3 && is_at_rest(status));
+    drop(c);
+    let c = places.found("c", &["--min-free-space", "1000000Gi"]);
+    // It listens at another port, of which the others have to hear.
+    let address = c.address.to_string();
+    until(&a, |status| status["nodes"][2].to_string().contains(&address));
+    for node in [&a, &c] {
+        let refused = administer(node, "PUT", "/mode", &json!({"mode": "Quorum"}));
+        is(&refused, 409);
+        assert!(
+            refused.body.contains("the disk of c is too full"),
+            "{}",
+            refused.body
+        );
+    }
 }
 
 #[test]
