@@ -135,19 +135,25 @@ async fn attempt(
         let again = labels.map_or_else(|labels| labels.again.min(pending.again), |()| pending.again);
         return (Verdict::from(&pending), again, Outcome::Pause);
     }
+    let failed_beside = context.failures_beside.pending(&subject, Instant::now());
     match act(context, cluster, observed, access, nodes, labelled).await {
         Ok(verdict) => {
             context
                 .failures
                 .forget(&cluster.namespace().unwrap_or_default(), &cluster.name_any());
             let beside = context.failures_beside.pending(&subject, Instant::now());
+            let count = |pending: &Option<Pending>| pending.as_ref().map(|pending| pending.count);
+            let outcome = match count(&beside) > count(&failed_beside) {
+                true => Outcome::Error,
+                false => Outcome::Success,
+            };
             let again = match (again(&verdict, observed), beside) {
                 (again, Some(beside)) => again.min(beside.again),
                 // Its pause is over already.
                 (again, None) if matches!(verdict.doing, Doing::Retrying(_)) => again.min(SOON),
                 (again, None) => again,
             };
-            (verdict, again, Outcome::Success)
+            (verdict, again, outcome)
         }
         Err(error) => {
             let pending = note_failure(&context.failures, cluster, &error);
@@ -179,13 +185,15 @@ fn again(verdict: &Verdict, observed: &Observed) -> Duration {
         return AT_REST;
     };
     // Nobody tells when there is room on a disk again.
-    if verdict.doing == Doing::Blocked || matches!(found.mode, steering::Reached::Missing(_)) {
-        return STUCK;
-    }
+    let longest = match verdict.doing == Doing::Blocked || matches!(found.mode, steering::Reached::Missing(_))
+    {
+        true => STUCK,
+        false => AT_REST,
+    };
     // Exactly when a maintenance window opens or closes.
     let now = Timestamp::now();
     let change = windows::next_change(&found.windows, found.again, now);
-    change.map_or(AT_REST, |change| change.min(AT_REST))
+    change.map_or(longest, |change| change.min(longest))
 }
 
 /// Does what is to be done next, and says what that was.
@@ -199,7 +207,13 @@ async fn act(
 ) -> Result<Verdict, Error> {
     let valid = match validate(cluster, &context.settings) {
         Ok(valid) => valid,
-        Err(errors) => return Ok(Verdict::invalid(errors)),
+        Err(errors) => {
+            // So that it is tried again soon: the leader's Service is needed whatever the spec says.
+            if let Err(error) = labelled {
+                note_failure(&context.failures_beside, cluster, &error);
+            }
+            return Ok(Verdict::invalid(errors));
+        }
     };
     for live in observed.sets.values().filter_map(|set| set.stateful_set.as_ref()) {
         check_owner(&valid, "StatefulSet", &live.metadata)?;
@@ -278,26 +292,33 @@ async fn surround(
     if let (Ok(()), Some(pending)) = (&labelled, pending) {
         return Ok(Some(Verdict::from(&pending)));
     }
-    let surrounded = apply_surroundings(context, valid, &observed.known).await;
-    let Err(error) = labelled.and(surrounded) else {
+    let mut errors: Vec<Error> = labelled.err().into_iter().collect();
+    errors.extend(apply_surroundings(context, valid, &observed.known).await);
+    // What needs a person comes first.
+    errors.sort_by_key(|error| match error.failure().kind {
+        FailureKind::Refused | FailureKind::NameTaken => 0,
+        FailureKind::Passing => 1,
+        FailureKind::Waiting => 2,
+    });
+    let mut sets = observed.sets.values();
+    let has_nodes = sets.any(|set| set.stateful_set.is_some() || set.is_being_remade());
+    let is_no_refusal = |error: &Error| error.failure().kind != FailureKind::Refused;
+    if !has_nodes && let Some(at) = errors.iter().position(is_no_refusal) {
+        return Err(errors.swap_remove(at));
+    }
+    let Some(error) = errors.first() else {
         failures.forget(&valid.namespace, &valid.name);
         return Ok(None);
     };
-    let mut sets = observed.sets.values();
-    let has_nodes = sets.any(|set| set.stateful_set.is_some() || set.is_being_remade());
-    let kind = error.failure().kind;
-    if !has_nodes && kind != FailureKind::Refused {
-        return Err(error);
-    }
-    Ok(Some(match kind {
+    Ok(Some(match error.failure().kind {
         // The watch tells when it is gone.
         FailureKind::Waiting => Verdict::doing(Doing::Waiting(error.to_string())),
-        _ => Verdict::from(&note_failure(failures, cluster, &error)),
+        _ => Verdict::from(&note_failure(failures, cluster, error)),
     }))
 }
 
-/// Applies what changes nothing in a running node: all of it, whatever is refused.
-async fn apply_surroundings(context: &Context, valid: &ValidCluster, known: &Known) -> Result<(), Error> {
+/// Applies what changes nothing in a running node: all of it, whatever fails. Gives what has.
+async fn apply_surroundings(context: &Context, valid: &ValidCluster, known: &Known) -> Vec<Error> {
     let surroundings = build::surroundings(valid);
     let (account, budget) = (&surroundings.service_account, &surroundings.pod_disruption_budget);
     let services = surroundings.services.iter();
@@ -309,14 +330,7 @@ async fn apply_surroundings(context: &Context, valid: &ValidCluster, known: &Kno
     );
     let services = services.into_iter().map(|applied| applied.map(drop));
     let applied = [account.map(drop), budget.map(drop)].into_iter().chain(services);
-    let errors = applied.filter_map(Result::err);
-    // What needs a person comes first.
-    let first = errors.min_by_key(|error| match error.failure().kind {
-        FailureKind::Refused | FailureKind::NameTaken => 0,
-        FailureKind::Passing => 1,
-        FailureKind::Waiting => 2,
-    });
-    first.map_or(Ok(()), Err)
+    applied.filter_map(Result::err).collect()
 }
 
 /// Writes the status where it has changed, and publishes what has. Tells whether anything has.

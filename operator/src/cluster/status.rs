@@ -231,8 +231,9 @@ fn silent(observed: &Observed) -> String {
 
 /// What it means that the leader is not heard, where nobody replaces it by himself.
 fn silent_leader(cluster: &PliantCluster, observed: &Observed) -> Option<String> {
-    // Else nobody has asked all the others.
-    let status = steering::account(&observed.nodes).filter(|status| status.supervised)?;
+    // Else nobody has asked all the others. Of two nodes only the leader would.
+    let status =
+        steering::account(&observed.nodes).filter(|status| status.supervised || status.nodes.len() == 2)?;
     let leader = status.leader.as_deref()?;
     if matches!(observed.nodes.get(leader), Some(Standing::Member(_))) {
         return None;
@@ -244,7 +245,10 @@ fn silent_leader(cluster: &PliantCluster, observed: &Observed) -> Option<String>
             "the leader {leader} is not heard; another node replaces it after the delay"
         ));
     }
-    let next = steering::successor(status, |node| node.name != leader);
+    let next = match status.supervised {
+        true => steering::successor(status, |node| node.name != leader),
+        false => status.nodes.iter().find(|node| node.name != leader),
+    };
     // One that keeps failing may come up at any moment: nothing proves that it is gone.
     let keeps_failing = observed.placed.contains_key(leader)
         && observed
@@ -716,6 +720,26 @@ mod tests {
         assert_eq!(kept.conditions[3..], first.conditions[3..]);
         cluster.metadata.generation = Some(4);
         assert_eq!(report(&cluster, &observed(true), &failed, 3).conditions.len(), 3);
+    }
+
+    #[test]
+    fn of_two_nodes_the_leader_is_missed_though_nobody_is_left_to_decide() {
+        let mut nodes = steering::samples::status("shop-0", &["shop-0", "shop-1"]);
+        (nodes.node, nodes.supervised) = (Some("shop-1".into()), false);
+        for node in &mut nodes.nodes {
+            (node.silent_seconds, node.lag) = (None, None);
+        }
+        let mut observed = observed(true);
+        observed
+            .nodes
+            .insert("shop-1".into(), Standing::Member(Box::new(nodes)));
+        let status = report(&samples::cluster(), &observed, &Verdict::doing(Doing::Nothing), 1);
+        assert_eq!(
+            reason(&status, ConditionType::Degraded),
+            found("True", "LeaderSilent")
+        );
+        let message = &status.conditions[2].message;
+        assert!(message.contains("promote shop shop-1 --force"), "{message}");
     }
 
     #[test]

@@ -51,6 +51,8 @@ pub struct World {
     last_node: usize,
     /// Nodes of which there are only volumes.
     pub strays: BTreeSet<String>,
+    /// Nodes whose volumes have the databases of a node that was alone, as after a restore.
+    pub restored: BTreeSet<String>,
     /// Nodes that are not reached.
     pub silent: BTreeSet<String>,
     /// The image that each StatefulSet says.
@@ -72,6 +74,7 @@ impl World {
             reported: Reported::default(),
             last_node: 0,
             strays: BTreeSet::new(),
+            restored: BTreeSet::new(),
             silent: BTreeSet::new(),
             images: BTreeMap::new(),
             runs: BTreeMap::new(),
@@ -104,16 +107,18 @@ impl World {
 
     pub fn standings(&self) -> BTreeMap<String, Standing> {
         let seen = self.seen();
-        let standing = |has_volume: bool| match (&seen, has_volume) {
+        let standing = |name: &str, has_volume: bool| match (&seen, has_volume) {
             (Some(status), true) => Standing::Member(Box::new(status.clone())),
-            _ => Standing::Awaits { has_databases: false },
+            _ => Standing::Awaits {
+                has_databases: self.restored.contains(name),
+            },
         };
         self.pods
             .iter()
             .map(
                 |(name, has_volume)| match self.silent.contains(name) || !self.is_up(name) {
                     true => (name.clone(), Standing::Silent("no answer".into())),
-                    false => (name.clone(), standing(*has_volume)),
+                    false => (name.clone(), standing(name, *has_volume)),
                 },
             )
             .collect()

@@ -35,7 +35,21 @@ pub(super) fn first(situation: &Situation<'_>) -> Next {
     }
     let volumes_wait = situation.volumes.iter().all(|node| situation.awaits(node));
     let all_wait = volumes_wait && wanted.iter().all(|node| situation.awaits(node));
-    match (situation.founded, situation.wanted_nodes().next()) {
+    // Databases of a node that was alone, as a backup is restored, can only be those of the founder.
+    let has_databases = |node: &String| {
+        matches!(
+            situation.nodes.get(node),
+            Some(Standing::Awaits { has_databases: true })
+        )
+    };
+    let restored: Vec<String> = situation.wanted_nodes().filter(has_databases).collect();
+    let founder = restored.first().cloned().or(situation.wanted_nodes().next());
+    match (situation.founded, founder) {
+        (None, _) if restored.len() > 1 => Next::Problem(Problem::DataLost(format!(
+            "the volumes of {} each have databases of their own, and a cluster begins with those of one: delete the claims and \
+             pods of the others",
+            restored.join(", ")
+        ))),
         (None, Some(node)) if volumes_wait && situation.awaits(&node) => Next::Do(Step::Found { node }),
         (Some(_), _) if all_wait => Next::Problem(Problem::DataLost(
             "every node has come up with an empty volume, though there was a database: bring the volumes back, or delete this \

@@ -183,6 +183,15 @@ fn forced(
             ));
         }
     }
+    // The nodes would answer that nothing has to be forced, and that would be the end of the request.
+    if let Some(node) =
+        gone().find(|node| replaced.contains(&node.name.as_str()) && status.supervised && is_heard(node))
+    {
+        return waits(format!(
+            "{} does not answer, but the others have heard it a moment ago",
+            node.name
+        ));
+    }
     // Whoever is left decides alone only when there is nobody left to decide with.
     let left = status.nodes.len() - gone().count();
     let alone = match (status.supervised, left) {

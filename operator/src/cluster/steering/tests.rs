@@ -102,6 +102,8 @@ fn a_lost_leader_is_explained_and_replaced_when_its_owner_says_so() {
     let three = wanted(3, Mode::OneLeader);
     world.settle(&three);
     world.lose_volume("shop-0");
+    // The node that it was is heard no more.
+    world.status.as_mut().expect("a cluster").nodes[0].silent_seconds = Some(6.0);
     let Next::Problem(Problem::LeaderLost(why)) = world.plan(&three).next else {
         panic!("it must be told");
     };
@@ -169,8 +171,38 @@ fn nobody_is_forced_while_the_old_leader_may_run() {
         "{}",
         promotion.message
     );
+    // The nodes would refuse it for good, for they have heard it a moment ago.
+    let plan = world.plan(&ask(Consent::AcceptSplitBrain));
+    assert_eq!(
+        plan.promotion.map(|promotion| promotion.phase),
+        Some(PromotionPhase::Waiting)
+    );
+    world.status.as_mut().expect("a cluster").nodes[0].silent_seconds = Some(6.0);
     let plan = world.plan(&ask(Consent::AcceptSplitBrain));
     assert!(matches!(plan.next, Next::Do(Step::Force { .. })), "{plan:?}");
+}
+
+#[test]
+fn the_node_whose_volume_has_databases_founds_the_cluster() {
+    let mut world = World::new();
+    let three = wanted(3, Mode::OneLeader);
+    world.pods = ["shop-0", "shop-1", "shop-2"]
+        .map(|pod| (pod.into(), false))
+        .into();
+    world.restored.insert("shop-1".into());
+    let next = world.plan(&three).next;
+    assert!(
+        matches!(&next, Next::Do(Step::Found { node }) if node == "shop-1"),
+        "{next:?}"
+    );
+
+    // Which of two is meant only their owner knows.
+    world.restored.insert("shop-2".into());
+    let next = world.plan(&three).next;
+    assert!(
+        matches!(&next, Next::Problem(Problem::DataLost(why)) if why.contains("shop-1, shop-2")),
+        "{next:?}"
+    );
 }
 
 #[test]
