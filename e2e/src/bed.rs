@@ -270,6 +270,13 @@ impl Drop for Alone {
 pub struct MachineCut(String);
 
 impl MachineCut {
+    /// Runs a command on the machine, as a client would that is cut off with it.
+    pub fn run_there(&self, command: &Command) -> Output {
+        run(Bed::machine("exec", &self.0)
+            .arg(command.get_program())
+            .args(command.get_args()))
+    }
+
     /// Cuts off a machine, by the name of its Node.
     pub fn new(node: &str) -> Self {
         run(&mut Bed::machine("cut", node)).ok();

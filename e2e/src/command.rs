@@ -41,6 +41,11 @@ impl Output {
         self.stderr
     }
 
+    /// Whether it is of a curl that was answered with this status of HTTP, which is one of a failure.
+    pub fn failed_with(&self, status: u16) -> bool {
+        self.stderr.contains(&format!("returned error: {status}"))
+    }
+
     /// The standard output as JSON.
     ///
     /// # Panics

@@ -10,6 +10,9 @@ use crate::command::{Output, run, wait_for};
 use crate::namespace::Namespace;
 use crate::process;
 
+/// Has curl ask for what a node's own replica has.
+const LOCAL: [&str; 2] = ["--header", "Consistency: local"];
+
 /// A PliantCluster of one node with a small volume.
 #[derive(Debug)]
 pub struct Database<'a> {
@@ -213,6 +216,61 @@ impl<'a> Database<'a> {
         run(&mut Self::ask(&self.address(), &self.token(), arguments, path))
     }
 
+    /// The same at one node.
+    pub fn curl_at(&self, pod: &str, arguments: &[&str], path: &str) -> Output {
+        run(&mut Self::ask(&self.node(pod), &self.token(), arguments, path))
+    }
+
+    /// Waits until a node's own replica has a document: replicas follow after a write was acknowledged.
+    ///
+    /// # Panics
+    /// When it has not within a minute.
+    #[track_caller]
+    pub fn await_replica(&self, pod: &str, id: &str) {
+        wait_for(
+            &format!("the document {id} at {pod}"),
+            Duration::from_secs(60),
+            || self.curl_at(pod, &LOCAL, &format!("default/things/{id}")),
+            |answer| answer.success,
+        );
+    }
+
+    /// Waits until the replicas of all nodes have the same documents in a collection, with the same revisions; gives how many.
+    ///
+    /// # Panics
+    /// When they have not within a minute.
+    #[track_caller]
+    pub fn await_equal_replicas(&self, collection: &str) -> usize {
+        let documents = |pod: &String| {
+            let (mut all, mut after) = (Vec::new(), String::new());
+            loop {
+                let page = self
+                    .curl_at(pod, &LOCAL, &format!("default/{collection}?limit=1000{after}"))
+                    .json();
+                all.extend(page["documents"].as_array().expect("documents").clone());
+                match page["next"].as_str() {
+                    Some(next) => after = format!("&after={next}"),
+                    None => return all,
+                }
+            }
+        };
+        let compare = || {
+            let replicas: Vec<_> = self.members("Active").iter().map(documents).collect();
+            let counts: Vec<_> = replicas.iter().map(Vec::len).collect();
+            (
+                replicas.len() > 1 && replicas.iter().all(|replica| *replica == replicas[0]),
+                counts,
+            )
+        };
+        let (_, counts) = wait_for(
+            "equal replicas",
+            Duration::from_secs(60),
+            compare,
+            |(are_equal, _)| *are_equal,
+        );
+        counts[0]
+    }
+
     /// curl at an address, by a token, or without if that is empty. `path` follows `/v1/`.
     pub fn ask(address: &str, token: &str, arguments: &[&str], path: &str) -> Command {
         let mut curl = Command::new("curl");
@@ -226,6 +284,41 @@ impl<'a> Database<'a> {
             curl.args(["--header", &format!("Authorization: Bearer {token}")]);
         }
         curl
+    }
+
+    /// Runs the nodes' image once in a pod of its own, with what `container` says besides, and gives what it has printed.
+    ///
+    /// # Panics
+    /// When it fails, or has not ended in a minute and a half.
+    #[track_caller]
+    pub fn run_pod(&self, name: &str, mut container: Value, volumes: &Value) -> String {
+        container["name"] = name.into();
+        container["image"] = self.status()["image"].take();
+        container["securityContext"] = json!({
+            "allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true, "capabilities": {"drop": ["ALL"]}
+        });
+        let pod = json!({
+            "apiVersion": "v1", "kind": "Pod", "metadata": {"name": name},
+            "spec": {
+                "restartPolicy": "Never",
+                "automountServiceAccountToken": false,
+                "securityContext": {
+                    "runAsNonRoot": true, "runAsUser": 65532, "fsGroup": 65532, "seccompProfile": {"type": "RuntimeDefault"}
+                },
+                "containers": [container],
+                "volumes": volumes
+            }
+        });
+        self.namespace.apply(&pod).ok();
+        let phase = wait_for(
+            &format!("the end of the pod {name}"),
+            Duration::from_secs(90),
+            || self.namespace.get("pod", name)["status"]["phase"].clone(),
+            |phase| phase == "Succeeded" || phase == "Failed",
+        );
+        let said = self.namespace.kubectl(&["logs", name]).ok();
+        assert_eq!(phase, "Succeeded", "{said}");
+        said
     }
 
     /// Stores a document.

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use e2e::{CALM, Database, Listener, Namespace, run, wait_for};
+use pliantdb_client::{Connection, Consistency};
 use serde_json::{Value, json};
+
+use crate::doors::by_websocket;
 
 const PODS: [&str; 3] = ["db-0", "db-1", "db-2"];
 
@@ -56,6 +59,14 @@ fn any_node_answers_alike_and_messages_reach_who_listens_at_another() {
     database.without_thread("db-2", "node-applier", || {
         ask(one, &token, &["-X", "PUT", "--json", "2"], "default/things/one").ok();
         assert_eq!(ask(third, &token, &[], "default/things/one").ok(), "2");
+        // Nor does it answer with less than was written, to whoever says how far that was.
+        let writer = by_websocket(&database, "db-1");
+        writer.key_value("n").set("n", &3).expect("written");
+        let position = writer.position().expect("a position");
+        let reader = by_websocket(&database, "db-2").with_consistency(Consistency::AtLeast(position));
+        assert_eq!(reader.key_value("n").get::<u32>("n"), Ok(Some(3)));
+        let after = ["--header", &format!("At-Least: {position}")];
+        assert_eq!(ask(third, &token, &after, "default/_kv/n/n").ok(), "3");
     });
 
     // Each message reaches each subscriber.
@@ -79,28 +90,20 @@ fn without_a_majority_nothing_is_acknowledged() {
     let namespace = Namespace::new("majority");
     let database = Database::create(&namespace, "db", &json!({"nodes": 3, "mode": "Quorum"}));
     namespace.await_condition("db", "ModeReached", "True", "AsWanted");
-    let (node, token) = (database.node("db-0"), database.token());
-    // Sooner than a stopped node is taken for one that hangs, and started anew.
-    let ask = |arguments: &[&str]| {
-        let arguments = [&["--max-time", "5"], arguments].concat();
-        run(&mut Database::ask(
-            &node,
-            &token,
-            &arguments,
-            "default/things/one",
-        ))
-    };
-    let put = || ask(&["-X", "PUT", "--json", "1"]);
-    put().ok();
+    let ask = |arguments: &[&str]| database.curl_at("db-0", arguments, "default/things/one");
+    let put = ["-X", "PUT", "--json", "1"];
+    ask(&put).ok();
     let others = ["db-1", "db-2"];
     for pod in others {
         database.signal(pod, "STOP");
     }
-    let (written, read) = (put(), ask(&[]));
+    // Sooner than a stopped node is taken for one that hangs, and started anew.
+    let soon = ["--max-time", "5"];
+    let (written, read) = (ask(&[&soon[..], &put].concat()), ask(&soon));
     for pod in others {
         database.signal(pod, "CONT");
     }
     assert!(!written.success && !read.success, "{written:?} {read:?}");
     database.await_ready();
-    put().ok();
+    ask(&put).ok();
 }

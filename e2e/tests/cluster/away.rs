@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
-use e2e::{CALM, Database, Listener, Namespace, Output, run, wait_for};
+use chaos::clients::http::request_id;
+use e2e::{CALM, Database, Listener, Namespace, run, wait_for};
+use pliantdb_client::{Connection, Error, Subscriber};
 use serde_json::{Value, json};
+
+use crate::doors::by_websocket;
 
 const PODS: [&str; 3] = ["db-0", "db-1", "db-2"];
 /// By then no node takes another that is silent for one that is there.
@@ -18,18 +22,15 @@ fn nodes_that_are_away_for_a_while_keep_what_is_promised() {
     let database = Database::create(&namespace, "db", &json!({"nodes": 3}));
     assert_eq!(database.status()["leader"], "db-0");
     a_subscriber_is_told_of_what_it_missed(&database);
+    a_key_that_was_deleted_meanwhile_is_refused_there_too(&database);
+    a_write_with_an_id_is_made_once_and_a_client_knows_of_its_lost_connection(&database);
     a_replica_reads_by_itself_only_what_is_not_too_old(&database);
     a_leader_that_is_stopped_in_good_order_is_replaced_only_where_its_owner_wants_that(&database);
     what_only_the_old_leader_had_is_kept(&database);
 }
 
-fn ask(database: &Database<'_>, pod: &str, arguments: &[&str], path: &str) -> Output {
-    let (node, token) = (database.node(pod), database.token());
-    run(&mut Database::ask(&node, &token, arguments, path))
-}
-
 fn a_subscriber_is_told_of_what_it_missed(database: &Database<'_>) {
-    let publish = || ask(database, "db-0", &["--json", "1"], "default/_topics/news");
+    let publish = || database.curl_at("db-0", &["--json", "1"], "default/_topics/news");
     let path = "default/_subscribe?topic=news";
     let mut listener = Listener::at(&database.node("db-1"), &database.token(), path);
     wait_for("a subscriber", Duration::from_secs(30), publish, |answer| {
@@ -43,17 +44,75 @@ fn a_subscriber_is_told_of_what_it_missed(database: &Database<'_>) {
     database.await_ready();
 }
 
+fn a_key_that_was_deleted_meanwhile_is_refused_there_too(database: &Database<'_>) {
+    let role = json!({"permissions": ["read on collection shop/orders"]}).to_string();
+    let key = json!({"name": "till", "roles": ["clerk"]}).to_string();
+    database
+        .curl_at("db-0", &["-X", "PUT", "--json", "{}"], "shop")
+        .ok();
+    database
+        .curl_at("db-1", &["-X", "PUT", "--json", &role], "_roles/clerk")
+        .ok();
+    let key = database.curl_at("db-2", &["--json", &key], "_keys").json();
+    let key = key["key"].as_str().expect("a key");
+    let read = |pod, path| run(&mut Database::ask(&database.node(pod), key, &[], path));
+    for pod in PODS {
+        read(pod, "shop/orders").ok();
+        assert!(read(pod, "default/things").failed_with(403), "{pod}");
+    }
+    database.signal("db-2", "STOP");
+    std::thread::sleep(SILENCE);
+    let deleted = database.curl_at("db-0", &["-X", "DELETE"], "_keys/till");
+    let at_another = read("db-1", "shop/orders");
+    database.signal("db-2", "CONT");
+    deleted.ok();
+    assert!(at_another.failed_with(401), "{at_another:?}");
+    wait_for(
+        "the key to be refused",
+        Duration::from_secs(30),
+        || read("db-2", "shop/orders"),
+        |answer| answer.failed_with(401),
+    );
+    database.await_ready();
+}
+
+fn a_write_with_an_id_is_made_once_and_a_client_knows_of_its_lost_connection(database: &Database<'_>) {
+    let id = format!("Idempotency-Key: {}", request_id().expect("an id"));
+    let count_everywhere = || {
+        for pod in PODS {
+            let counted = database.curl_at(
+                pod,
+                &["--header", &id, "--json", "{}"],
+                "default/_kv/visits/home/_increment",
+            );
+            assert_eq!(counted.json()["value"], 1, "{pod}");
+        }
+    };
+    count_everywhere();
+    let remote = by_websocket(database, "db-0");
+    let messages = remote.subscribe(&["news"]).expect("a subscription");
+    database.kill("db-0");
+    let read = || database.curl_at("db-0", &[], "default/_kv/visits/home");
+    wait_for("its restart", Duration::from_secs(90), read, |answer| {
+        answer.success
+    });
+    count_everywhere();
+    assert_eq!(read().ok(), "1");
+    wait_for(
+        "word of missing messages",
+        Duration::from_secs(60),
+        || messages.try_receive().err(),
+        |told| matches!(told, Some(Error::Lagged(_))),
+    );
+    database.await_ready();
+}
+
 fn a_replica_reads_by_itself_only_what_is_not_too_old(database: &Database<'_>) {
     database.put("ada", &json!(1));
     let read = |staleness: &str| {
         let staleness = format!("Max-Staleness: {staleness}");
         let local = ["--header", "Consistency: local", "--header", &staleness];
-        ask(
-            database,
-            "db-2",
-            &[&SOON[..], &local].concat(),
-            "default/things/ada",
-        )
+        database.curl_at("db-2", &[&SOON[..], &local].concat(), "default/things/ada")
     };
     wait_for(
         "a replica of it",
@@ -64,8 +123,11 @@ fn a_replica_reads_by_itself_only_what_is_not_too_old(database: &Database<'_>) {
     database.signal("db-0", "STOP");
     std::thread::sleep(SILENCE);
     let (old, young) = (read("60"), read("1"));
-    let linearizable = ask(database, "db-2", &SOON, "default/things/ada");
+    let linearizable = database.curl_at("db-2", &SOON, "default/things/ada");
+    let put = [&SOON[..], &["-X", "PUT", "--json", "1"]].concat();
+    let written = database.curl_at("db-2", &put, "default/things/alan");
     database.signal("db-0", "CONT");
+    written.refused();
     assert_eq!(old.ok(), "1");
     young.refused();
     linearizable.refused();
@@ -107,12 +169,7 @@ fn what_only_the_old_leader_had_is_kept(database: &Database<'_>) {
     }
     // What is sent to them meanwhile would be there when they go on.
     std::thread::sleep(SILENCE);
-    let written = ask(
-        database,
-        &old,
-        &["-X", "PUT", "--json", "2"],
-        "default/things/grace",
-    );
+    let written = database.curl_at(&old, &["-X", "PUT", "--json", "2"], "default/things/grace");
     database.signal(&old, "STOP");
     for pod in &others {
         database.signal(pod, "CONT");
@@ -130,14 +187,7 @@ fn what_only_the_old_leader_had_is_kept(database: &Database<'_>) {
         |promotion| promotion["phase"] == "Done",
     );
     // As long as nobody was answered by the next leader, the group may yet go on with what the old one has.
-    let write = || {
-        ask(
-            database,
-            others[0],
-            &["-X", "PUT", "--json", "3"],
-            "default/things/after",
-        )
-    };
+    let write = || database.curl_at(others[0], &["-X", "PUT", "--json", "3"], "default/things/after");
     wait_for(
         "a write by the next leader",
         Duration::from_secs(60),

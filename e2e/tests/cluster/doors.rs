@@ -4,18 +4,30 @@ use std::process::Command;
 use std::time::Duration;
 
 use e2e::{CALM, Database, Namespace, run, wait_for};
+use pliantdb_client::blocking::{Client, RemoteDatabase};
 use pliantdb_client::{
     AsyncClient, Collection, Connection, Credentials, Options, Secret, StorageConnection, Subscriber, Trust,
 };
 use rcgen::{CertificateParams, KeyPair};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::runtime::Runtime;
 
 #[derive(Debug, PartialEq, Serialize, Deserialize, Collection)]
 #[collection(name = "things")]
 struct Thing {
     name: String,
+}
+
+/// The database `default` by the Rust client, at one node: no other is to help.
+pub fn by_websocket(database: &Database<'_>, pod: &str) -> RemoteDatabase {
+    let options = Options {
+        credentials: Some(Credentials::Token(Secret::new(database.token()))),
+        finds_nodes: false,
+        ..Options::default()
+    };
+    let client = Client::connect(&format!("ws://{}:6480", database.node(pod)), options).expect("a client");
+    client.database::<()>("default").expect("a database")
 }
 
 #[test]
@@ -136,20 +148,10 @@ async fn every_door() {
     );
 
     // A program in a pod, which knows the database by the name of its Service.
-    let image = namespace.get("pliantcluster", "shop")["status"]["image"].clone();
-    namespace.apply(&client_pod(&image)).ok();
-    wait_for(
-        "the program in a pod",
-        Duration::from_secs(90),
-        || namespace.get("pod", "client")["status"]["phase"].clone(),
-        |phase| phase == "Succeeded" || phase == "Failed",
-    );
-    let said = namespace.kubectl(&["logs", "client"]).ok();
-    assert_eq!(
-        namespace.get("pod", "client")["status"]["phase"],
-        "Succeeded",
-        "{said}"
-    );
+    let said = by_a_pod(&Database {
+        namespace: &namespace,
+        name: "shop",
+    });
     assert!(said.contains("by HTTP") && !said.contains(&token), "{said}");
     let by_pod = quic
         .collection::<Thing>()
@@ -176,32 +178,19 @@ async fn every_door() {
     );
 }
 
-/// A pod that writes and reads by the shell of the node's image.
-fn client_pod(image: &Value) -> Value {
-    json!({
-        "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "client"},
-        "spec": {
-            "restartPolicy": "Never",
-            "automountServiceAccountToken": false,
-            "securityContext": {
-                "runAsNonRoot": true, "runAsUser": 65532, "fsGroup": 65532, "seccompProfile": {"type": "RuntimeDefault"}
-            },
-            "containers": [{
-                "name": "client", "image": image,
-                "args": [
-                    "shell", "--server", "pliant://shop", "--ca-file", "/tls/tls.crt",
-                    "-c", "put things pod {\"name\": \"by a pod\"}", "-c", "get things http"
-                ],
-                "env": [{
-                    "name": "PLIANT_TOKEN",
-                    "valueFrom": {"secretKeyRef": {"name": "shop-admin", "key": "token"}}
-                }],
-                "volumeMounts": [{"name": "tls", "mountPath": "/tls", "readOnly": true}],
-                "securityContext": {
-                    "allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true, "capabilities": {"drop": ["ALL"]}
-                }
-            }],
-            "volumes": [{"name": "tls", "secret": {"secretName": "shop-tls", "defaultMode": 288}}]
-        }
-    })
+/// Writes and reads by the shell of the node's image.
+fn by_a_pod(database: &Database<'_>) -> String {
+    let container = json!({
+        "args": [
+            "shell", "--server", "pliant://shop", "--ca-file", "/tls/tls.crt",
+            "-c", "put things pod {\"name\": \"by a pod\"}", "-c", "get things http"
+        ],
+        "env": [{
+            "name": "PLIANT_TOKEN",
+            "valueFrom": {"secretKeyRef": {"name": "shop-admin", "key": "token"}}
+        }],
+        "volumeMounts": [{"name": "tls", "mountPath": "/tls", "readOnly": true}]
+    });
+    let volumes = json!([{"name": "tls", "secret": {"secretName": "shop-tls", "defaultMode": 288}}]);
+    database.run_pod("client", container, &volumes)
 }

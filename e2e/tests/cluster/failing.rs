@@ -14,6 +14,8 @@ fn a_node_that_cannot_start_says_why_in_the_status_and_in_events() {
         message.starts_with("db-0 keeps failing: ") && message.contains("morse"),
         "{message}"
     );
+    // It is published after the status.
+    namespace.await_event("NodesFailing");
     let events = namespace
         .kubectl(&["get", "events", "--field-selector", "reason=NodesFailing"])
         .ok();

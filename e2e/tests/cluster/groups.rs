@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use e2e::{Bed, CALM, Database, Namespace, Output, run, wait_for};
+use e2e::{Bed, CALM, Database, Load, Namespace, Output, run, wait_for};
 use serde_json::{Value, json};
 
 #[test]
@@ -54,6 +54,7 @@ fn groups_of_nodes_are_reached_by_their_services_and_looked_after_by_the_plugin(
         || put("one"),
         is_written,
     );
+    let load = Load::on(&database);
     pliant(&["promote", "db", "db-small-0"]).ok();
     assert_eq!(status()["leader"], "db-small-0");
     wait_for(
@@ -65,6 +66,7 @@ fn groups_of_nodes_are_reached_by_their_services_and_looked_after_by_the_plugin(
 
     pliant(&["switch", "db", "quorum", "--wait"]).ok();
     assert_eq!(status()["mode"]["current"], "Quorum");
+    load.end();
     let shown = pliant(&["shell", "db", "--", "-c", "get things two"]).ok();
     assert!(shown.starts_with("two\t"), "{shown}");
     let logs = pliant(&["logs", "db", "--since", "10m"]).ok();

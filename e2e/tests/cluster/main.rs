@@ -1,6 +1,6 @@
 //! The operator and its databases on a real Kubernetes, as users meet them: kubectl, helm and curl.
 //! Run by `e2e/test cluster`.
-#![allow(clippy::expect_used)]
+#![allow(clippy::expect_used, clippy::print_stdout)]
 
 mod alone;
 mod anywhere;

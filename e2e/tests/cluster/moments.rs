@@ -1,12 +1,12 @@
 //! Snapshots and backups are of one moment, whichever node makes them.
 
 use e2e::{CALM, Database, Namespace};
-use pliantdb_client::blocking::{Client, RemoteSnapshot};
-use pliantdb_client::{
-    Collection, Connection, Credentials, Options, Secret, StorageConnection, TakeSnapshot,
-};
+use pliantdb_client::blocking::RemoteSnapshot;
+use pliantdb_client::{Collection, Connection, TakeSnapshot};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+
+use crate::doors::by_websocket;
 
 /// On each node's volume; a real one would be an object store, and survive the volume.
 const PLACE: &str = "/var/lib/pliantdb/backups";
@@ -30,24 +30,44 @@ fn any_node_has_snapshots_and_those_with_all_data_make_backups() {
     }
     let refusals: Vec<_> = pods
         .into_iter()
-        .filter_map(|pod| back_up(&database, pod))
+        .filter_map(|pod| Some((pod, back_up(&database, pod)?)))
         .collect();
-    let [refusal] = refusals.as_slice() else {
+    let [(refuser, refusal)] = refusals.as_slice() else {
         panic!("one node has no replica: {refusals:?}");
     };
     assert!(refusal.contains("have one make it that has: db-"), "{refusal}");
+    let maker = pods.into_iter().find(|pod| pod != refuser).expect("a backup");
+    become_another_cluster(&database, maker);
+}
+
+/// Restores the backup of a node into the volume of a node-to-be, which is not the first of its cluster.
+fn become_another_cluster(database: &Database<'_>, maker: &str) {
+    let namespace = database.namespace;
+    let claim = json!({
+        "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data-restored-1"},
+        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "256Mi"}}}
+    });
+    namespace.apply(&claim).ok();
+    let container = json!({
+        "args": ["restore", "--from", "/old/backups", "--data", "/var/lib/pliantdb/data"],
+        "volumeMounts": [{"name": "old", "mountPath": "/old", "readOnly": true}, {"name": "data", "mountPath": "/var/lib/pliantdb"}]
+    });
+    let volumes = json!([
+        {"name": "old", "persistentVolumeClaim": {"claimName": format!("data-{maker}"), "readOnly": true}},
+        {"name": "data", "persistentVolumeClaim": {"claimName": "data-restored-1"}}
+    ]);
+    database.run_pod("restore", container, &volumes);
+    let restored = Database::create(namespace, "restored", &json!({"nodes": 2}));
+    assert_eq!(restored.status()["leader"], "restored-1");
+    restored.await_replica("restored-0", &format!("last-{maker}"));
+    assert!(restored.await_equal_replicas("things") > 8);
+    restored.kill("restored-1");
+    restored.await_document(&format!("last-{maker}"), &json!(1));
 }
 
 /// Takes a snapshot by a node when there are so many documents already, and two more then.
 fn see_one_moment(database: &Database<'_>, pod: &str, there: usize) {
-    let options = Options {
-        credentials: Some(Credentials::Token(Secret::new(database.token()))),
-        // No other node is to help.
-        finds_nodes: false,
-        ..Options::default()
-    };
-    let client = Client::connect(&format!("ws://{}:6480", database.node(pod)), options).expect("a client");
-    let remote = client.database::<()>("default").expect("a database");
+    let remote = by_websocket(database, pod);
     let count = |snapshot: &RemoteSnapshot| {
         let things = snapshot.collection::<Thing>().list().all();
         things.expect("the documents").len()

@@ -96,6 +96,10 @@ fn a_service_that_cannot_be_made_keeps_no_node_from_joining() {
     namespace
         .kubectl(&["create", "quota", "none", "--hard=services.loadbalancers=0"])
         .ok();
+    let quota = || namespace.get("quota", "none");
+    wait_for("the quota to count", Duration::from_secs(120), quota, |quota| {
+        quota["status"]["used"].is_object()
+    });
     let services = json!({"spec": {"services": {"any": {"type": "LoadBalancer"}}}});
     namespace.patch("db", &services).ok();
     namespace.await_condition("db", "Degraded", "True", "Refused");

@@ -26,7 +26,11 @@ fn a_document_survives_kill_minus_nine() {
     let database = Database::create(&namespace, "db", &json!({}));
     for round in 1..=3 {
         let document = json!({"round": round});
-        database.put(&format!("round-{round}"), &document);
+        // At the pod: its Service may yet drop it for a moment, for it has just restarted.
+        let put = ["-X", "PUT", "--json", &document.to_string()];
+        database
+            .curl_at("db-0", &put, &format!("default/things/round-{round}"))
+            .ok();
         database.kill("db-0");
         wait_for(
             "a restart",

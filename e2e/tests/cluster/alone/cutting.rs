@@ -23,6 +23,14 @@ fn is_apart(namespace: &Namespace, pod: &str) -> bool {
     !machines.contains(&machine(namespace, pod))
 }
 
+/// Has each node of a database on a machine of its own: the operator only prefers that.
+fn spread(name: &str) -> Value {
+    json!({"topologySpreadConstraints": [{
+        "maxSkew": 1, "topologyKey": "kubernetes.io/hostname", "whenUnsatisfiable": "DoNotSchedule",
+        "labelSelector": {"matchLabels": {"app.kubernetes.io/instance": name}}
+    }]})
+}
+
 /// Lets a node lead.
 fn promote(database: &Database<'_>, node: &str) {
     let promotion = json!({"request": format!("to-{node}"), "node": node});
@@ -59,10 +67,12 @@ fn await_write(database: &Database<'_>) {
 fn when_a_machine_is_cut_off_a_quorum_goes_on_and_a_leader_is_replaced_where_its_owner_wants_that() {
     let calm = CALM.read();
     let namespace = Namespace::new("cutting");
-    let automatic = json!({"nodes": 3, "failover": {"policy": "Automatic", "delay": "5s"}});
+    let failover = json!({"policy": "Automatic", "delay": "5s"});
+    let automatic = json!({"nodes": 3, "failover": failover, "podTemplate": spread("led")});
     // Both start at the same time.
     namespace.apply(&Database::manifest("led", &automatic)).ok();
-    let quorum = Database::create(&namespace, "quorum", &json!({"nodes": 3, "mode": "Quorum"}));
+    let quorum = json!({"nodes": 3, "mode": "Quorum", "podTemplate": spread("quorum")});
+    let quorum = Database::create(&namespace, "quorum", &quorum);
     namespace.await_condition("quorum", "ModeReached", "True", "AsWanted");
     let led = Database::create(&namespace, "led", &automatic);
     let document = json!({"name": "Ada"});
@@ -84,14 +94,32 @@ fn when_a_machine_is_cut_off_a_quorum_goes_on_and_a_leader_is_replaced_where_its
     let load = Load::on(&quorum);
     std::thread::sleep(Duration::from_secs(2));
 
+    let (address, token) = (led.node(old), led.token());
     let (cut, began) = (MachineCut::new(&gone), Instant::now());
     let leader = await_leader(&led, |leader| *leader != old);
-    led.await_document("ada", &document);
-    await_write(&led);
+    std::thread::scope(|scope| {
+        // The old leader serves nobody any more, not even clients on its side. It cannot know whether its log will count.
+        let put = ["-X", "PUT", "--json", "1"];
+        for (arguments, problem) in [
+            (&[][..], "problems/unavailable"),
+            (&put, "problems/unknown-outcome"),
+        ] {
+            let mut curl = Database::ask(&address, &token, arguments, "default/things/fenced");
+            let cut = &cut;
+            scope.spawn(move || {
+                let answer = cut.run_there(curl.args(["--max-time", "40"]));
+                assert!(!answer.success && answer.stdout.contains(problem), "{answer:?}");
+            });
+        }
+        led.await_document("ada", &document);
+        await_write(&led);
+    });
     std::thread::sleep(CUT.saturating_sub(began.elapsed()));
     drop(cut);
     led.await_ready();
     assert_eq!(led.status()["leader"], leader, "it stays");
+    let fenced = led.curl_at(leader.as_str().expect("a name"), &[], "default/things/fenced");
+    assert!(fenced.failed_with(404), "{fenced:?}");
     quorum.await_ready();
     quorum.await_members(3, Duration::from_secs(60));
     drop(alone);
@@ -104,7 +132,11 @@ fn when_a_machine_is_cut_off_a_quorum_goes_on_and_a_leader_is_replaced_where_its
 fn a_leader_whose_pod_was_deleted_by_force_is_not_gone_while_its_machine_may_run() {
     let calm = CALM.read();
     let namespace = Namespace::new("fencing");
-    let database = Database::create(&namespace, "db", &json!({"nodes": 3}));
+    let database = Database::create(
+        &namespace,
+        "db",
+        &json!({"nodes": 3, "podTemplate": spread("db")}),
+    );
     let document = json!({"name": "Ada"});
     database.put("ada", &document);
     drop(calm);

@@ -3,7 +3,7 @@
 use e2e::{Bed, CALM, Database, Load, Namespace};
 use serde_json::json;
 
-use crate::switching::{MOMENTS, switch_while};
+use crate::switching::{at_each_moment, switch_while};
 
 #[test]
 fn the_mode_changes_though_the_operator_or_the_api_server_goes() {
@@ -14,16 +14,13 @@ fn the_mode_changes_though_the_operator_or_the_api_server_goes() {
 
     let alone = Bed::alone();
     let load = Load::on(&database);
-    // There and back.
-    let mut amid = [0; 2];
-    for moment in MOMENTS.into_iter().flat_map(|moment| [moment; 2]) {
-        amid[0] += u32::from(switch_while(&database, moment, Bed::kill_operator));
-        amid[1] += u32::from(switch_while(&database, moment, Bed::kill_api_server));
+    for kill in [Bed::kill_operator, Bed::kill_api_server] {
+        at_each_moment(|moment| switch_while(&database, moment, kill));
     }
-    assert!(!amid.contains(&0), "each change had ended before: {amid:?}");
     database.await_ready();
     let came = load.end();
     drop(alone);
-    println!("switched twelve times, without the operator or the API server for a while: {came:?}");
+    println!("switched without the operator or the API server for a while: {came:?}");
     assert!(came.operations > 100, "{came:?}");
+    came.without_a_stop();
 }
