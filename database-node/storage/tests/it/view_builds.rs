@@ -33,6 +33,7 @@ fn a_view_that_makes_too_much_of_a_document_fails_once_and_says_so() {
     let text = "a".repeat(1 << 20);
     let book = database.collection::<Plain>().insert(Plain(text)).unwrap();
     database.storage().unwrap().close().unwrap();
+    drop(database);
 
     let database = Database::open::<Book>(folder.path()).unwrap();
     let error = database.view::<Pages>().query().unwrap_err().to_string();
