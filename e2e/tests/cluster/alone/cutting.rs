@@ -91,6 +91,9 @@ fn when_a_machine_is_cut_off_a_quorum_goes_on_and_a_leader_is_replaced_where_its
         .find(|pod| machine(&namespace, pod) == gone)
         .expect("a node on each machine");
     promote(&led, old);
+    // A node hands a write on to whoever did its last one. What came of that it could not know behind the cut.
+    let put = ["-X", "PUT", "--json", "1"];
+    led.curl_at(old, &put, "default/things/before").ok();
     let load = Load::on(&quorum);
     std::thread::sleep(Duration::from_secs(2));
 
@@ -98,17 +101,14 @@ fn when_a_machine_is_cut_off_a_quorum_goes_on_and_a_leader_is_replaced_where_its
     let (cut, began) = (MachineCut::new(&gone), Instant::now());
     let leader = await_leader(&led, |leader| *leader != old);
     std::thread::scope(|scope| {
-        // The old leader serves nobody any more, not even clients on its side. It cannot know whether its log will count.
-        let put = ["-X", "PUT", "--json", "1"];
-        for (arguments, problem) in [
-            (&[][..], "problems/unavailable"),
-            (&put, "problems/unknown-outcome"),
-        ] {
+        // The old leader serves nobody any more, not even clients on its side, and says that it has done nothing.
+        for arguments in [&[][..], &put] {
             let mut curl = Database::ask(&address, &token, arguments, "default/things/fenced");
             let cut = &cut;
             scope.spawn(move || {
                 let answer = cut.run_there(curl.args(["--max-time", "40"]));
-                assert!(!answer.success && answer.stdout.contains(problem), "{answer:?}");
+                assert!(answer.failed_with(503), "{answer:?}");
+                assert!(answer.stdout.contains("problems/unavailable"), "{answer:?}");
             });
         }
         led.await_document("ada", &document);
