@@ -8,3 +8,8 @@ pub fn tell(metric: &str, rounds: &[f64], goal: Goal) {
         println!("{line}");
     }
 }
+
+/// Prints resident bytes of the operator, in MiB and beside their goal.
+pub fn tell_memory(metric: &str, bytes: u64) {
+    tell(metric, &[bytes as f64 / f64::from(1 << 20)], Goal::Below(40.0));
+}

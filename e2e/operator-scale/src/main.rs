@@ -20,6 +20,7 @@ mod network;
 mod nodes;
 mod operator;
 mod rest;
+mod restart;
 
 use std::path::Path;
 
@@ -44,20 +45,28 @@ async fn main() -> Result<(), Failure> {
     let network = Network::new(network.parse()?);
     let client = Client::try_default().await?;
     let nodes = Nodes::new(client.clone(), network);
-    let operator = Operator::start(program.as_ref(), kubeconfig.as_ref(), network)?;
+    let start = || Operator::start(program.as_ref(), kubeconfig.as_ref(), network);
     // Whoever plays the nodes ends only when it fails.
     tokio::select! {
-        measured = measure(client.clone(), &operator, log.as_ref()) => measured,
+        measured = measure(client.clone(), start, log.as_ref()) => measured,
         failed = machine::run(&client, &nodes) => failed.map(|never| match never {}),
     }
 }
 
-async fn measure(client: Client, operator: &Operator, log: &Path) -> Result<(), Failure> {
+async fn measure(
+    client: Client,
+    start: impl Fn() -> Result<Operator, Failure>,
+    log: &Path,
+) -> Result<(), Failure> {
+    let operator = start()?;
     let mut audit = Audit::open(log)?;
-    let fleet = Fleet::create(client.clone(), usize::try_from(number("SCALE_CLUSTERS", 200)?)?).await?;
+    let clusters = number("SCALE_CLUSTERS", 200)?;
+    let fleet = Fleet::create(client.clone(), usize::try_from(clusters)?).await?;
     let mut changes = Changes::new(client, &fleet);
     changes
-        .run(operator, &mut audit, number("SCALE_ROUNDS", 3)?)
+        .run(&operator, &mut audit, number("SCALE_ROUNDS", 3)?)
         .await?;
-    rest::run(operator, &mut audit, number("SCALE_REST_SECONDS", rest::CYCLE)?).await
+    rest::run(&operator, &mut audit, number("SCALE_REST_SECONDS", rest::CYCLE)?).await?;
+    drop(operator);
+    restart::run(&start()?, clusters).await
 }

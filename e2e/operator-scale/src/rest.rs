@@ -6,7 +6,7 @@ use load::Failure;
 use tokio::time::{Instant, sleep};
 
 use crate::audit::Audit;
-use crate::figures::{Goal, tell};
+use crate::figures::{Goal, tell, tell_memory};
 use crate::operator::Operator;
 
 /// Seconds within which the operator looks at every cluster once, whatever happens.
@@ -24,9 +24,8 @@ pub async fn run(operator: &Operator, audit: &mut Audit, seconds: u64) -> Result
     let minutes = began.elapsed().as_secs_f64() / 60.0;
     let (cpu, calls) = (process.cpu()? - cpu, audit.take()?);
     let reconciliations = operator.reconciliations().await? - reconciliations;
-    let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
-    tell("at_rest_rss_mib", &[mib(process.resident()?)], Goal::Below(40.0));
-    tell("largest_rss_mib", &[mib(process.peak()?)], Goal::None);
+    tell_memory("at_rest_rss_mib", process.resident()?);
+    tell_memory("largest_rss_mib", process.peak()?);
     tell("at_rest_cpu_s_per_min", &[cpu / minutes], Goal::None);
     tell(
         "at_rest_api_writes_per_min",

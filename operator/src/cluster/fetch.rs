@@ -104,14 +104,14 @@ pub async fn fetch(context: &Context, cluster: &PliantCluster) -> Result<Observe
     let (stateful_sets, pods, mut claims, config_maps, services, accounts, budgets) = tokio::try_join!(
         list::<StatefulSet>(context, &namespace, &own),
         list::<Pod>(context, &namespace, &own),
-        list::<PersistentVolumeClaim>(context, &namespace, if is_founded { &own } else { &all }),
+        list_claims(context, &namespace, &name, if is_founded { &own } else { &all }),
         list::<ConfigMap>(context, &namespace, &own),
         list_metadata::<Service>(context, &namespace, &own),
         list_metadata::<ServiceAccount>(context, &namespace, &own),
         list_metadata::<PodDisruptionBudget>(context, &namespace, &own)
     )?;
     if is_founded && !pods.iter().all(|pod| has_claim(pod, &claims)) {
-        claims = list(context, &namespace, &all).await?;
+        claims = list_claims(context, &namespace, &name, &all).await?;
     }
 
     let mut sets: BTreeMap<String, NodeSet> = wanted(cluster)
@@ -172,6 +172,20 @@ where
     let found = context.api::<K>(namespace).list(which).await;
     let found = found.map_err(Error::api(format!("list the {}s", K::kind(&()))))?;
     Ok(found.items)
+}
+
+/// The claims that may be a cluster's by their names. Those of others are dropped at once: a namespace may have hundreds.
+async fn list_claims(
+    context: &Context,
+    namespace: &str,
+    cluster: &str,
+    which: &ListParams,
+) -> Result<Vec<PersistentVolumeClaim>, Error> {
+    let prefix = names::claim(&format!("{cluster}-"));
+    let mut claims: Vec<PersistentVolumeClaim> = list(context, namespace, which).await?;
+    claims.retain(|claim| claim.name_any().starts_with(&prefix));
+    claims.shrink_to_fit();
+    Ok(claims)
 }
 
 async fn list_metadata<K>(

@@ -66,6 +66,8 @@ use lookout::Lookout;
 
 /// How soon to see again whether PliantClusters can be read.
 const RETRY: Duration = Duration::from_secs(5);
+/// How many of the clusters' objects a watch reads at once when it begins: they are in memory together.
+const PAGE: u32 = 25;
 
 /// Runs the controller until `stop`; a reconciliation that has begun is finished. `ready` says whether all
 /// PliantClusters have been seen.
@@ -78,9 +80,24 @@ pub async fn run(
 ) {
     let (lookout, woken) = Lookout::new();
     let context = Context::new(client, settings, metrics, lookout);
-    let managed = || watcher::Config::default().labels(&names::managed_selector());
+    let managed = || {
+        watcher::Config::default()
+            .labels(&names::managed_selector())
+            .page_size(PAGE)
+    };
+    // Not in pages: the store has what is read anew only after the last, and a cluster that it has not is passed over.
+    let all = watcher::Config {
+        page_size: None,
+        ..watcher::Config::default()
+    };
     let (clusters, writer) = reflector::store();
-    let specs = watcher(context.watched::<PliantCluster>(), watcher::Config::default())
+    let specs = watcher(context.watched::<PliantCluster>(), all)
+        // A reconciliation reads its cluster anew, so what is large of it is not kept.
+        .modify(|cluster| {
+            cluster.metadata.managed_fields = None;
+            cluster.metadata.annotations = None;
+            cluster.status = None;
+        })
         .reflect(writer)
         .applied_objects()
         // Another spec, and the end, are another generation. Another status is not: the operator has written it itself.

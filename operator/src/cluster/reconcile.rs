@@ -47,12 +47,9 @@ pub async fn reconcile(cluster: Arc<PliantCluster>, context: Arc<Context>) -> Re
         return Ok(Action::await_change());
     };
     let began = Instant::now();
-    let result = turn(
-        &context,
-        &cluster.namespace().unwrap_or_default(),
-        &cluster.name_any(),
-    )
-    .await;
+    let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+    // Boxed, or each that waits for its turn would have the memory for it already.
+    let result = Box::pin(turn(&context, &namespace, &name)).await;
     let outcome = result.as_ref().map_or(Outcome::Error, |(_, outcome)| *outcome);
     context.metrics.reconciled(outcome, began.elapsed());
     result.map(|(action, _)| action)
