@@ -143,7 +143,7 @@ pub async fn fetch(context: &Context, cluster: &PliantCluster) -> Result<Observe
     });
     let volumes = claims.iter().filter(|claim| {
         // Those that were made for a node say whose they are; others are known by the names of nodes.
-        let is_labelled = claim.labels().get(names::INSTANCE_LABEL) == Some(&name);
+        let is_labelled = names::is_of_cluster(claim.labels(), &name);
         let mut found = sets.values().flat_map(|set| &set.claims);
         volumes::is_bound(claim)
             && (is_labelled || found.any(|found| found.metadata.name == claim.metadata.name))
@@ -244,6 +244,7 @@ fn read_record(config_map: &ConfigMap) -> Option<Record> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::samples::{self, api::Api};
     use serde_json::{Value, json};
 
     fn pod(name: &str, owner: Option<&str>) -> Pod {
@@ -252,6 +253,26 @@ mod tests {
             .map(|uid| json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "shop", "uid": uid, "controller": true}))
             .collect();
         serde_json::from_value(json!({"metadata": {"name": name, "ownerReferences": owners}})).expect("a Pod")
+    }
+
+    #[tokio::test]
+    async fn volumes_of_other_programs_and_clusters_are_not_those_of_nodes() {
+        let api = Api::default();
+        for (name, labels) in [
+            // Restored by hand, and left by a group that is asked for no more.
+            ("data-shop-0", json!({})),
+            ("data-shop-east-0", json!(names::labels("shop"))),
+            // Of a Helm release that is called as the cluster is, and of another cluster.
+            ("data-shop-postgresql-0", json!({names::INSTANCE_LABEL: "shop"})),
+            ("data-shop-west-0", json!(names::labels("shop-west"))),
+        ] {
+            let claim = json!({"metadata": {"name": name, "labels": labels}, "status": {"phase": "Bound"}});
+            let path = format!("/api/v1/namespaces/store/persistentvolumeclaims/{name}");
+            api.objects().by_path.insert(path, claim);
+        }
+        let observed = fetch(&samples::context(&api), &samples::cluster()).await;
+        let volumes = Vec::from_iter(observed.expect("read").volumes);
+        assert_eq!(volumes, ["shop-0", "shop-east-0"]);
     }
 
     #[test]

@@ -33,6 +33,12 @@ pub fn cluster_selector(cluster: &str) -> String {
     format!("{MANAGED_BY_LABEL}={FIELD_MANAGER},{INSTANCE_LABEL}={cluster}")
 }
 
+/// Whether [`cluster_selector`] selects an object with these labels. The instance alone may be that of any program.
+pub fn is_of_cluster(labels: &BTreeMap<String, String>, cluster: &str) -> bool {
+    let label = |key| labels.get(key).map(String::as_str);
+    label(MANAGED_BY_LABEL) == Some(FIELD_MANAGER) && label(INSTANCE_LABEL) == Some(cluster)
+}
+
 /// The labels of every object of a cluster.
 pub fn labels(cluster: &str) -> BTreeMap<String, String> {
     [
