@@ -60,12 +60,12 @@ impl Gathered {
             (ApiResource::erase::<ConfigMap>(&()), &labelled),
             (ApiResource::erase::<PodDisruptionBudget>(&()), &labelled),
         ];
-        let mut names = BTreeSet::new();
+        let mut objects = BTreeSet::new();
         for (kind, params) in kinds {
             let api = Api::<DynamicObject>::namespaced_with(access.client.clone(), &access.namespace, &kind);
             let listed = api.list(params).await.map_err(Failure::from);
             let listed = listed.map(|list| {
-                names.extend(list.items.iter().map(ResourceExt::name_any));
+                objects.extend(list.items.iter().map(|item| (kind.kind.clone(), item.name_any())));
                 json!(list.items)
             });
             self.add(format!("{}.json", kind.plural), listed);
@@ -73,8 +73,9 @@ impl Gathered {
         let events = access.api::<Event>().list(&ListParams::default()).await;
         let events = events.map_err(Failure::from).map(|list| {
             let is_of_it = |event: &&Event| {
-                let name = event.involved_object.name.as_ref();
-                name.is_some_and(|name| names.contains(name))
+                let about = &event.involved_object;
+                let about = about.kind.clone().zip(about.name.clone());
+                about.is_some_and(|about| objects.contains(&about))
             };
             json!(list.items.iter().filter(is_of_it).collect::<Vec<_>>())
         });

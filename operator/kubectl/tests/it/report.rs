@@ -26,11 +26,15 @@ fn a_report_has_everything_but_secrets() {
             "data": {"token": SECRET},
         }),
     );
-    let event = |name, message| json!({"metadata": {}, "involvedObject": {"name": name}, "message": message});
+    let event = |name, message| json!({"metadata": {}, "involvedObject": {"kind": "Pod", "name": name}, "message": message});
     api.put(&format!("{core}/events/a"), event("shop-0", SECRET));
     api.put(
         &format!("{core}/events/b"),
         event("another", "not of this cluster"),
+    );
+    api.put(
+        &format!("{core}/events/c"),
+        event("shop", "only called as the cluster is"),
     );
     api.put("/version", json!({
         "major": "1", "minor": "36", "gitVersion": "v1.36.0", "gitCommit": "", "gitTreeState": "", "buildDate": "",
