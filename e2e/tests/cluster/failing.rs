@@ -1,6 +1,8 @@
 //! What keeps a database from running is told where its owner looks.
 
-use e2e::{Bed, CALM, Database, Namespace};
+use std::time::Duration;
+
+use e2e::{Bed, CALM, Database, Namespace, wait_for};
 use serde_json::json;
 
 #[test]
@@ -50,6 +52,37 @@ fn a_name_that_is_taken_is_left_alone_and_told() {
         name: "db",
     }
     .await_ready();
+}
+
+#[test]
+fn the_volume_of_another_program_is_not_mounted_and_the_nodes_are_still_looked_after() {
+    let _calm = CALM.read();
+    let namespace = Namespace::new("neighbour");
+    let claim = json!({
+        "apiVersion": "v1", "kind": "PersistentVolumeClaim",
+        "metadata": {"name": "data-db-2", "labels": {"app.kubernetes.io/name": "postgresql"}},
+        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "256Mi"}}}
+    });
+    namespace.apply(&claim).ok();
+    let database = Database::create(&namespace, "db", &json!({"nodes": 2}));
+    let spec = json!({"nodes": 3, "promotion": {"request": "r1", "node": "db-1"}});
+    namespace.patch("db", &json!({"spec": spec})).ok();
+    let message = namespace.await_condition("db", "Degraded", "True", "NameTaken");
+    assert!(message.contains("data-db-2"), "{message}");
+    let patience = Duration::from_secs(120);
+    wait_for(
+        "another leader",
+        patience,
+        || database.status(),
+        |status| status["leader"] == "db-1",
+    );
+    assert_eq!(namespace.get("statefulset", "db")["spec"]["replicas"], 2);
+
+    namespace
+        .kubectl(&["label", "pvc", "data-db-2", "app.kubernetes.io/name-"])
+        .ok();
+    database.await_members(3, patience);
+    namespace.await_condition("db", "Degraded", "False", "AsExpected");
 }
 
 #[test]

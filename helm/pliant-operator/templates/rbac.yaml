@@ -45,7 +45,7 @@ rules:
   # Deleted are only volumes of nodes that have left their cluster, when others have all that was in them.
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
-    verbs: [list, patch, delete]
+    verbs: [get, list, patch, delete]
   # Of clusters with spec.tls.issuer CertManager.
   - apiGroups: [cert-manager.io]
     resources: [certificates]

@@ -38,6 +38,16 @@ pub enum Error {
         /// The object's name.
         name: String,
     },
+    /// A node would mount a volume that is somebody else's.
+    #[error(
+        "the PersistentVolumeClaim {name}, which a new node would mount, is somebody else's by its label {label}; give the PliantCluster or the node group another name, or remove that label if the volume is meant for the node"
+    )]
+    VolumeTaken {
+        /// The claim's name.
+        name: String,
+        /// The label, as `key=value`.
+        label: String,
+    },
     /// An object of an earlier time must be gone before a new one can take its place.
     #[error("the {kind} {name} is still being deleted")]
     Terminating {
@@ -94,7 +104,7 @@ impl Error {
             Self::Api { source, .. } if is_namespace_terminating(source) => FailureKind::Waiting,
             Self::Api { source, .. } if is_refusal(source) => FailureKind::Refused,
             Self::Api { .. } | Self::Node { .. } | Self::Certificate { .. } => FailureKind::Passing,
-            Self::NameTaken { .. } => FailureKind::NameTaken,
+            Self::NameTaken { .. } | Self::VolumeTaken { .. } => FailureKind::NameTaken,
             Self::Terminating { .. } => FailureKind::Waiting,
         };
         Failure {

@@ -174,7 +174,7 @@ where
     Ok(found.items)
 }
 
-/// The claims that may be a cluster's by their names. Those of others are dropped at once: a namespace may have hundreds.
+/// The claims that may be a cluster's. Those of others are dropped at once: a namespace may have hundreds.
 async fn list_claims(
     context: &Context,
     namespace: &str,
@@ -183,7 +183,9 @@ async fn list_claims(
 ) -> Result<Vec<PersistentVolumeClaim>, Error> {
     let prefix = names::claim(&format!("{cluster}-"));
     let mut claims: Vec<PersistentVolumeClaim> = list(context, namespace, which).await?;
-    claims.retain(|claim| claim.name_any().starts_with(&prefix));
+    claims.retain(|claim| {
+        claim.name_any().starts_with(&prefix) && names::foreign_label(claim.labels(), cluster).is_none()
+    });
     claims.shrink_to_fit();
     Ok(claims)
 }
@@ -244,7 +246,6 @@ fn read_record(config_map: &ConfigMap) -> Option<Record> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::samples::{self, api::Api};
     use serde_json::{Value, json};
 
     fn pod(name: &str, owner: Option<&str>) -> Pod {
@@ -253,26 +254,6 @@ mod tests {
             .map(|uid| json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "shop", "uid": uid, "controller": true}))
             .collect();
         serde_json::from_value(json!({"metadata": {"name": name, "ownerReferences": owners}})).expect("a Pod")
-    }
-
-    #[tokio::test]
-    async fn volumes_of_other_programs_and_clusters_are_not_those_of_nodes() {
-        let api = Api::default();
-        for (name, labels) in [
-            // Restored by hand, and left by a group that is asked for no more.
-            ("data-shop-0", json!({})),
-            ("data-shop-east-0", json!(names::labels("shop"))),
-            // Of a Helm release that is called as the cluster is, and of another cluster.
-            ("data-shop-postgresql-0", json!({names::INSTANCE_LABEL: "shop"})),
-            ("data-shop-west-0", json!(names::labels("shop-west"))),
-        ] {
-            let claim = json!({"metadata": {"name": name, "labels": labels}, "status": {"phase": "Bound"}});
-            let path = format!("/api/v1/namespaces/store/persistentvolumeclaims/{name}");
-            api.objects().by_path.insert(path, claim);
-        }
-        let observed = fetch(&samples::context(&api), &samples::cluster()).await;
-        let volumes = Vec::from_iter(observed.expect("read").volumes);
-        assert_eq!(volumes, ["shop-0", "shop-east-0"]);
     }
 
     #[test]

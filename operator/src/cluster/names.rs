@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 /// The field manager of everything that the operator applies.
 pub const FIELD_MANAGER: &str = "pliant-operator";
 const NAME_LABEL: &str = "app.kubernetes.io/name";
+const NAME: &str = "pliantdb";
 /// The label that names the cluster an object belongs to.
 pub const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
 /// The attribute by which a database cluster knows on which machine each node is: the name of a Kubernetes Node.
@@ -22,6 +23,8 @@ pub const VERSION_LABEL: &str = "app.kubernetes.io/version";
 
 /// The volume of a node, and the prefix of its claim's name.
 pub const DATA_VOLUME: &str = "data";
+/// What the name of each [`release`] ends with.
+pub const RELEASE_SUFFIX: &str = "-release";
 
 /// Selects every object that the operator manages, of all clusters.
 pub fn managed_selector() -> String {
@@ -39,10 +42,21 @@ pub fn is_of_cluster(labels: &BTreeMap<String, String>, cluster: &str) -> bool {
     label(MANAGED_BY_LABEL) == Some(FIELD_MANAGER) && label(INSTANCE_LABEL) == Some(cluster)
 }
 
+/// The label by which an object is another program's or another cluster's, as `key=value`; none if no label says so.
+pub fn foreign_label(labels: &BTreeMap<String, String>, cluster: &str) -> Option<String> {
+    let other = |key, own| {
+        let value = labels.get(key).filter(|value| *value != own)?;
+        Some(format!("{key}={value}"))
+    };
+    // Tools such as Argo CD put an instance of their own on whatever they apply.
+    let is_managed = labels.get(MANAGED_BY_LABEL).is_some_and(|by| by == FIELD_MANAGER);
+    other(NAME_LABEL, NAME).or(other(INSTANCE_LABEL, cluster).filter(|_| is_managed))
+}
+
 /// The labels of every object of a cluster.
 pub fn labels(cluster: &str) -> BTreeMap<String, String> {
     [
-        (NAME_LABEL, "pliantdb"),
+        (NAME_LABEL, NAME),
         (INSTANCE_LABEL, cluster),
         (COMPONENT_LABEL, "node"),
         (MANAGED_BY_LABEL, FIELD_MANAGER),
@@ -120,7 +134,7 @@ pub fn config_map(cluster: &str, fingerprint: &str) -> String {
 
 /// The ConfigMap in which the operator records what it last let the nodes of a StatefulSet run.
 pub fn release(set: &str) -> String {
-    format!("{set}-release")
+    format!("{set}{RELEASE_SUFFIX}")
 }
 
 /// The pod of a node, by its number in a StatefulSet.

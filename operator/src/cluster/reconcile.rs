@@ -236,7 +236,7 @@ async fn act(
     let mut agenda = Agenda::default();
     agenda.waiting.extend(issued.pending);
     agenda.waiting.extend(plan.pending.clone());
-    let refused = sets::run(context, cluster, &valid, observed, &mut agenda, now).await?;
+    let problem_of_sets = sets::run(context, cluster, &valid, observed, &mut agenda, now).await?;
     let account = steering::account(&observed.nodes);
     let restart = rollout::next(&observed.sets, account, &valid.schedule, &mut agenda, now);
     let mut proceeded = proceed::next(context, cluster, observed, nodes, &plan, restart, &mut agenda).await?;
@@ -244,6 +244,12 @@ async fn act(
         Some(Obstacle::Wait(why)) => proceeded.doing = Doing::Changing(why),
         Some(Obstacle::Problem(why)) => proceeded.problem = Some(Problem::NoCertificate(why)),
         None => {}
+    }
+    // No watch tells when the name is free.
+    if matches!(problem_of_sets, Some(Problem::NameTaken(_)))
+        && matches!(proceeded.doing, Doing::Nothing | Doing::Holding)
+    {
+        proceeded.doing = Doing::Blocked;
     }
     let mut problem_beside = None;
     if let Some(beside) = beside {
@@ -259,9 +265,9 @@ async fn act(
     let wrong_windows = Some(&valid.wrong_windows).filter(|wrong| !wrong.is_empty());
     Ok(Verdict {
         doing: proceeded.doing,
-        problem: refused
-            .map(Problem::ResizeRefused)
-            .or(proceeded.problem)
+        problem: proceeded
+            .problem
+            .or(problem_of_sets)
             .or(problem_beside)
             .or(wrong_windows.cloned().map(Problem::InvalidSpec)),
         cluster: Some(ClusterVerdict {

@@ -1,5 +1,6 @@
 //! The StatefulSets of a cluster: what their nodes run, how many there are, and their volumes.
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -13,12 +14,13 @@ use serde_json::json;
 
 use super::apply::{apply, check_owner, only_this};
 use super::context::Context;
-use super::error::{Error, answer, is_not_found, is_refusal};
+use super::error::{Error, FailureKind, answer, is_not_found, is_refusal};
 use super::fetch::{NodeSet, Observed};
 use super::known::Known;
 use super::release::{self, Held, Record};
 use super::schedule::Agenda;
 use super::validate::{Group, ValidCluster};
+use super::verdict::Problem;
 use super::{build, events, names, pods, rollout, steering, volumes};
 use crate::metrics::Verb;
 
@@ -28,7 +30,7 @@ const REMOVAL: Duration = Duration::from_secs(10);
 /// no other ever has.
 const REMOVED: &str = "pliantdb.dev/removed-node";
 
-/// Brings all StatefulSets to what is wanted. Gives the reason when volumes may not grow.
+/// Brings all StatefulSets to what is wanted. Gives what keeps one from it while the others go on.
 pub async fn run(
     context: &Context,
     cluster: &PliantCluster,
@@ -36,46 +38,83 @@ pub async fn run(
     observed: &mut Observed,
     agenda: &mut Agenda,
     now: Timestamp,
-) -> Result<Option<String>, Error> {
+) -> Result<Option<Problem>, Error> {
     let account = steering::account(&observed.nodes).cloned();
-    let mut refused = None;
+    let is_founded = cluster
+        .status
+        .as_ref()
+        .is_some_and(|status| status.cluster.is_some());
+    let mut problem = None;
     for group in &valid.groups {
-        let set = observed.sets.entry(group.set.clone()).or_default();
-        let plan = volumes::plan(&valid.volume_size, set.stateful_set.as_ref(), &set.claims);
-        // Volumes of a StatefulSet that is not there yet may be somebody else's.
-        let may_not_grow = match set.stateful_set {
-            Some(_) => grow(context, cluster, valid, &plan, set).await?,
-            None => None,
+        let found = match run_group(context, cluster, valid, group, observed, agenda, now).await {
+            // The nodes that are there must still be looked after. Nothing is founded without a volume that may have the data.
+            Err(error) if is_founded && error.failure().kind == FailureKind::NameTaken => {
+                Some(Problem::NameTaken(error.to_string()))
+            }
+            ran => ran?.map(Problem::ResizeRefused),
         };
-        if plan.remake_stateful_set && may_not_grow.is_none() {
-            remove_stateful_set(context, cluster, set).await?;
-        }
-        let (record, held) = settle_release(context, valid, group, set, &observed.known, now).await?;
-        let replicas = steering::replicas(&group.set, group.nodes, set.replicas(), account.as_ref());
-        run_nodes(
-            context,
-            valid,
-            group,
-            set,
-            record,
-            replicas,
-            may_not_grow.is_some(),
-        )
-        .await?;
-        match held {
-            Held::No => {}
-            Held::Begun(name) => agenda.begun.push(name),
-            Held::UntilAsked => agenda.is_held = true,
-            Held::Until(operation, permit) => agenda.waiting.push((operation, permit)),
-        }
-        refused = refused.or(may_not_grow);
+        problem = problem.or(found);
     }
     let is_left = |set: &str| valid.groups.iter().all(|group| group.set != set);
     let left = observed.sets.iter_mut().filter(|(name, _)| is_left(name));
     for (name, set) in left {
         retire(context, valid, name, set, account.as_ref()).await?;
     }
-    Ok(refused)
+    Ok(problem)
+}
+
+/// Brings the StatefulSet of a group to what is wanted. Gives the reason when volumes may not grow.
+async fn run_group(
+    context: &Context,
+    cluster: &PliantCluster,
+    valid: &ValidCluster,
+    group: &Group,
+    observed: &mut Observed,
+    agenda: &mut Agenda,
+    now: Timestamp,
+) -> Result<Option<String>, Error> {
+    let set = observed.sets.entry(group.set.clone()).or_default();
+    let account = steering::account(&observed.nodes);
+    let replicas = steering::replicas(&group.set, group.nodes, set.replicas(), account);
+    check_volumes(context, valid, &group.set, set.replicas()..replicas).await?;
+    let plan = volumes::plan(&valid.volume_size, set.stateful_set.as_ref(), &set.claims);
+    // Volumes of a StatefulSet that is not there yet may be somebody else's.
+    let may_not_grow = match set.stateful_set {
+        Some(_) => grow(context, cluster, valid, &plan, set).await?,
+        None => None,
+    };
+    if plan.remake_stateful_set && may_not_grow.is_none() {
+        remove_stateful_set(context, cluster, set).await?;
+    }
+    let (record, held) = settle_release(context, valid, group, set, &observed.known, now).await?;
+    let keep_claim_size = may_not_grow.is_some();
+    run_nodes(context, valid, group, set, record, replicas, keep_claim_size).await?;
+    match held {
+        Held::No => {}
+        Held::Begun(name) => agenda.begun.push(name),
+        Held::UntilAsked => agenda.is_held = true,
+        Held::Until(operation, permit) => agenda.waiting.push((operation, permit)),
+    }
+    Ok(may_not_grow)
+}
+
+/// Refuses new nodes that would get somebody else's volume: a StatefulSet mounts whichever claim has the name.
+async fn check_volumes(
+    context: &Context,
+    valid: &ValidCluster,
+    set: &str,
+    ordinals: Range<i32>,
+) -> Result<(), Error> {
+    let api = context.api::<PersistentVolumeClaim>(&valid.namespace);
+    for ordinal in ordinals {
+        let name = names::claim(&names::pod(set, ordinal));
+        let claim = api.get_metadata_opt(&name).await;
+        let claim = claim.map_err(Error::api(format!("read the volume {name}")))?;
+        if let Some(label) = claim.and_then(|claim| names::foreign_label(claim.labels(), &valid.name)) {
+            return Err(Error::VolumeTaken { name, label });
+        }
+    }
+    Ok(())
 }
 
 /// Settles what the nodes of a group run, and writes that down. Tells whether something is held back.
@@ -293,7 +332,7 @@ pub async fn release_volumes(
     Ok(())
 }
 
-/// Removes the configurations that no node runs any more, when all run what they are to run.
+/// Removes the configurations that no node runs any more and the records of groups that are gone, when all run what they are to run.
 pub async fn prune(context: &Context, valid: &ValidCluster, observed: &Observed) -> Result<(), Error> {
     let is_unfinished = |set: &NodeSet| {
         let live = set.stateful_set.as_ref();
@@ -311,7 +350,10 @@ pub async fn prune(context: &Context, valid: &ValidCluster, observed: &Observed)
         .filter_map(|volume| Some(volume.config_map.as_ref()?.name.as_str()))
         .collect();
     let prefix = names::config_prefix(&valid.name);
-    let is_old = |name: &str| name.starts_with(&prefix) && !in_use.contains(&name);
+    let is_old = |name: &str| match name.strip_suffix(names::RELEASE_SUFFIX) {
+        Some(set) => !observed.sets.contains_key(set),
+        None => name.starts_with(&prefix) && !in_use.contains(&name),
+    };
     let configs = observed.known.all::<ConfigMap>();
     for old in configs.filter(|config| config.name.as_deref().is_some_and(is_old)) {
         let name = old.name.clone().unwrap_or_default();

@@ -1,6 +1,7 @@
 //! Reconciliations on an API server in memory, without any pod.
 
 mod converging;
+mod neighbours;
 
 use std::sync::Arc;
 
@@ -15,6 +16,7 @@ use super::reconcile::reconcile;
 use super::samples::{self, api::Api};
 
 const CORE: &str = "/api/v1/namespaces/store";
+const SETS: &str = "/apis/apps/v1/namespaces/store/statefulsets";
 const CLUSTERS: &str = "/apis/pliantdb.dev/v1alpha1/namespaces/store/pliantclusters";
 
 /// A cluster whose database was founded, or was not yet.

@@ -16,8 +16,8 @@ use crate::metrics::Verb;
 /// whoever made it and whenever, stays as it is.
 ///
 /// # Errors
-/// When the API server does not answer, the Secret belongs to somebody else and has no token, or it was changed
-/// in the meantime.
+/// When the API server does not answer, the Secret is a service account's, belongs to somebody else and has no token, or
+/// was changed in the meantime.
 pub async fn ensure(context: &Context, cluster: &ValidCluster, live: Option<&Secret>) -> Result<(), Error> {
     let name = names::admin_secret(&cluster.name);
     let api = context.api::<Secret>(&cluster.namespace);
@@ -33,6 +33,11 @@ pub async fn ensure(context: &Context, cluster: &ValidCluster, live: Option<&Sec
             Err(error) => Err(Error::api(format!("create the Secret {name}"))(error)),
         };
     };
+    // Its key is called the same, and it is a credential for Kubernetes.
+    if live.type_.as_deref() == Some("kubernetes.io/service-account-token") {
+        let kind = "Secret".into();
+        return Err(Error::NameTaken { kind, name });
+    }
     if live
         .data
         .as_ref()

@@ -54,7 +54,8 @@ impl Wish {
         let spec = &mut cluster.spec;
         let set = match self.has_groups {
             true => {
-                let groups = json!([{"name": "east", "nodes": self.nodes}, {"name": "west", "nodes": 1}]);
+                // What the second has is called as the nodes' configurations are.
+                let groups = json!([{"name": "east", "nodes": self.nodes}, {"name": "config", "nodes": 1}]);
                 spec.node_groups = serde_json::from_value(groups).expect("groups");
                 "shop-east"
             }

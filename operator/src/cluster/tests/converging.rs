@@ -20,7 +20,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 use tokio_rustls::TlsAcceptor;
 
-use super::{CLUSTERS, CORE, api, turn};
+use super::{CLUSTERS, CORE, SETS, api, turn};
 use crate::cluster::build::ADMIN_PORT;
 use crate::cluster::context::Context;
 use crate::cluster::fingerprint::fingerprint;
@@ -32,7 +32,6 @@ use crate::cluster::samples::{self, cluster};
 use crate::cluster::steering::Step;
 use crate::nodes::{Standing, samples as node};
 
-const SETS: &str = "/apis/apps/v1/namespaces/store/statefulsets";
 /// More reconciliations than any change may take.
 const ROUNDS: usize = 250;
 /// So many in which nothing is written are rest: some wait for pods.
@@ -173,7 +172,7 @@ impl Bed {
 /// Where a pod is: the groups have networks of their own.
 fn place(pod: &str) -> Ipv4Addr {
     let (set, ordinal) = pod.rsplit_once('-').expect("a pod");
-    let network = ["shop", "shop-east", "shop-west"]
+    let network = ["shop", "shop-east", "shop-config"]
         .iter()
         .position(|name| *name == set);
     let ordinal: u8 = ordinal.parse().expect("a number");
@@ -435,6 +434,12 @@ async fn come_to(happenings: Vec<Happening>, last: Wish) {
     );
     assert_eq!(format!("{:?}", status.mode), format!("{:?}", wanted.spec.mode));
     let objects = bed.api.objects();
+    let paths = || objects.by_path.keys();
+    assert_eq!(
+        paths().filter(|path| path.ends_with("-release")).count(),
+        paths().filter(|path| path.starts_with(SETS)).count(),
+        "a group that is gone leaves its name to others"
+    );
     let cluster = &objects.by_path[&format!("{CLUSTERS}/{}", wanted.name_any())];
     let promotion = &cluster["status"]["promotion"]["phase"];
     assert!(
