@@ -101,10 +101,13 @@ pub async fn fetch(context: &Context, cluster: &PliantCluster) -> Result<Observe
         .status
         .as_ref()
         .is_some_and(|status| status.cluster.is_some());
-    let (stateful_sets, pods, mut claims, config_maps, services, accounts, budgets) = tokio::try_join!(
+    // In two rounds: each request that is under way has a connection of its own, and that keeps its buffers.
+    let (stateful_sets, pods, mut claims) = tokio::try_join!(
         list::<StatefulSet>(context, &namespace, &own),
         list::<Pod>(context, &namespace, &own),
         list_claims(context, &namespace, &name, if is_founded { &own } else { &all }),
+    )?;
+    let (config_maps, services, accounts, budgets) = tokio::try_join!(
         list::<ConfigMap>(context, &namespace, &own),
         list_metadata::<Service>(context, &namespace, &own),
         list_metadata::<ServiceAccount>(context, &namespace, &own),
