@@ -113,13 +113,7 @@ pub(crate) fn status(meta: &Meta, own: Option<NodeId>, seen: Option<&[Seen]>) ->
             silent: of_node.map(|seen| seen.silent),
             leads: replicas.iter().filter(|replica| is_leader(meta, replica)).count(),
             // Every node that was heard has told of its replica of the meta group at least.
-            lag: of_node.filter(|_| !reported.is_empty()).map(|_| {
-                replicas
-                    .iter()
-                    .map(|replica| lag(meta, seen, replica))
-                    .max()
-                    .unwrap_or(0)
-            }),
+            lag: (!reported.is_empty()).then(|| lag(meta, seen, *node, &replicas)),
             halted: replicas
                 .iter()
                 .filter_map(|replica| Some((replica.group, replica.halted.clone()?)))
@@ -173,13 +167,23 @@ fn is_current(meta: &Meta, replica: &Replica) -> bool {
     wanted == Some(&replica.replica)
 }
 
-/// By how many entries a replica is behind the one that leads.
-fn lag(meta: &Meta, seen: Option<&[Seen]>, replica: &Replica) -> u64 {
-    let all = seen.into_iter().flatten().flat_map(|seen| &seen.replicas);
-    let leader = all
-        .filter(|other| other.group == replica.group && is_leader(meta, other))
-        .max_by_key(|leader| leader.term);
-    leader.map_or(0, |leader| leader.last.index.saturating_sub(replica.applied))
+/// By how many entries the furthest of the replicas that a node is to have is behind. Of one that is not among those that it has
+/// `reported` it has nothing yet.
+fn lag(meta: &Meta, seen: Option<&[Seen]>, node: NodeId, reported: &[&Replica]) -> u64 {
+    let held = meta
+        .groups()
+        .iter()
+        .filter(|(_, record)| record.replicas.contains_key(&node));
+    let lags = held.map(|(group, _)| {
+        let own = reported.iter().filter(|replica| replica.group == *group);
+        let applied = own.map(|replica| replica.applied).min().unwrap_or(0);
+        let all = seen.into_iter().flatten().flat_map(|seen| &seen.replicas);
+        let leader = all
+            .filter(|other| other.group == *group && is_leader(meta, other))
+            .max_by_key(|leader| leader.term);
+        leader.map_or(0, |leader| leader.last.index.saturating_sub(applied))
+    });
+    lags.max().unwrap_or(0)
 }
 
 #[cfg(test)]
@@ -188,8 +192,9 @@ mod tests {
 
     use pliantdb_cluster::group::Role;
     use pliantdb_cluster::group::config::{GroupConfig, Members};
-    use pliantdb_cluster::meta::NodeRecord;
+    use pliantdb_cluster::meta::{MetaCommand, NodeRecord};
     use pliantdb_cluster::{Epoch, Incarnation, LogPoint, ReplicaId};
+    use pliantdb_core::SlotCount;
 
     use super::*;
 
@@ -215,8 +220,7 @@ mod tests {
         }
     }
 
-    #[test]
-    fn what_a_node_has_no_more_does_not_count() {
+    fn founded() -> Meta {
         let founder = NodeRecord {
             name: "first".to_owned(),
             token: 1,
@@ -224,7 +228,47 @@ mod tests {
             state: NodeState::Active,
             apply_version: 1,
         };
-        let meta = Meta::found(1, founder);
+        Meta::found(1, founder)
+    }
+
+    #[test]
+    fn a_replica_that_a_node_has_yet_to_get_lacks_everything() {
+        let mut meta = founded();
+        let create = MetaCommand::CreateDatabase {
+            name: "shop".parse().unwrap(),
+            slots: SlotCount::default(),
+        };
+        let add = MetaCommand::AddNode {
+            name: "second".to_owned(),
+            token: 2,
+            attributes: BTreeMap::new(),
+            apply_version: 1,
+        };
+        meta.apply(&create, 2).unwrap();
+        meta.apply(&add, 3).unwrap();
+        let seen = |node, role, groups| Seen {
+            node,
+            silent: Duration::ZERO,
+            replicas: Vec::from_iter(meta.groups().iter().take(groups).map(|(group, record)| Replica {
+                group: *group,
+                replica: record.replicas[&node],
+                ..report(1, role, 9, 9)
+            })),
+        };
+        let lag_with = |groups| {
+            let seen = [
+                seen(NodeId::FIRST, Role::Leader, 2),
+                seen(NodeId::new(2), Role::Follower, groups),
+            ];
+            status(&meta, None, Some(&seen)).nodes[1].lag
+        };
+        // Nothing, the meta group alone, and the database too.
+        assert_eq!([0, 1, 2].map(lag_with), [None, Some(9), Some(0)]);
+    }
+
+    #[test]
+    fn what_a_node_has_no_more_does_not_count() {
+        let meta = founded();
         let seen = |generation| {
             let (leader, old) = (
                 report(1, Role::Leader, 9, 9),
