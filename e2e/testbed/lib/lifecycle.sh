@@ -52,18 +52,32 @@ bed_up() { # [--nodes N]
 }
 
 # What follows the API server waits for longer after each failure: when that was killed several times, a Service that is made
-# then is known to some nodes 40 seconds later.
+# then is known to some nodes 40 seconds later. Namespaces, Services and their endpoints are each followed by themselves, so
+# one of each is made.
 bed_settle() {
     local name=settle-$$ address n
     wait_for 90 "answer of the API server" "$STATE/logs/control-kube-apiserver.log" api_ready
-    kubectl create service clusterip "$name" --tcp=80 >/dev/null
-    address=$(kubectl get service "$name" -o 'jsonpath={.spec.clusterIP}')
-    wait_for 90 "DNS to know a new Service" "$STATE/logs/control-coredns.log" dns_knows "$name.default.svc.cluster.local"
+    kubectl create namespace "$name" >/dev/null
+    kubectl -n "$name" create --validate=false -f - >/dev/null <<EOF
+apiVersion: v1
+kind: Service
+metadata: {name: probe}
+spec: {ports: [{port: 80}]}
+---
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {name: probe, labels: {kubernetes.io/service-name: probe}}
+addressType: IPv4
+ports: [{name: "", port: 80}]
+endpoints: [{addresses: [$CONTROL_IP], hostname: one}]
+EOF
+    address=$(kubectl -n "$name" get service probe -o 'jsonpath={.spec.clusterIP}')
+    wait_for 90 "DNS to know a new Service" "$STATE/logs/control-coredns.log" dns_knows "one.probe.$name.svc.cluster.local"
     for ((n = 1; n <= NODES; n++)); do
         ! node_reachable "$n" ||
             wait_for 90 "node$n to know a new Service" "$STATE/logs/node$n-kube-proxy.log" node_passes_on "$n" "$address"
     done
-    kubectl delete service "$name" >/dev/null
+    kubectl delete namespace "$name" --wait=false >/dev/null
 }
 
 bed_down() {

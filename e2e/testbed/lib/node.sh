@@ -107,7 +107,8 @@ node_ready() { # N: takes pods
 }
 
 node_passes_on() { # N ADDRESS: of a Service
-    [[ $(on_network "node$1" iptables-save) == *" $2/32 "* ]]
+    # Until it knows of an endpoint it has only a rule that rejects, in another table.
+    [[ $(on_network "node$1" iptables-save -t nat) == *" $2/32 "* ]]
 }
 
 node_command() { # stop|start|cut|heal N, or: exec N COMMAND...
