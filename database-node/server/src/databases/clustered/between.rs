@@ -112,6 +112,15 @@ impl Question {
             _ => Pace::Urgent,
         }
     }
+
+    /// Whether it may be asked again when nobody knows what came of it.
+    pub(super) fn can_be_repeated(&self) -> bool {
+        match self {
+            Self::Do(errand) => errand.work.can_be_repeated(errand.id),
+            Self::Propose { .. } | Self::Publish { .. } | Self::Lose { .. } => false,
+            _ => true,
+        }
+    }
 }
 
 /// How long a question takes. Those of one kind wait for each other, and not for the others.

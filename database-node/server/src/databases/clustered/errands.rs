@@ -427,7 +427,9 @@ impl Clustered {
         }
     }
 
-    /// Asks another node. It is not waited for any longer when another leads the group, of which something was asked.
+    /// Asks another node. When another comes to lead the group, what can be asked of that one is not waited for any longer.
+    /// Anything else is, while the connection lasts and up to [`ANSWERED_WITHIN`]: the node goes on with it, and nobody else
+    /// can say what came of it.
     pub(super) async fn ask(
         &self,
         node: NodeId,
@@ -443,7 +445,7 @@ impl Clustered {
                 Pace::Waiting => self.member().wait(node, &bytes, ANSWERED_WITHIN).await,
             }
         };
-        let answer = match group {
+        let answer = match group.filter(|_| question.can_be_repeated()) {
             None => asking.await?,
             Some(group) => {
                 let mut asking = pin!(asking);

@@ -139,6 +139,16 @@ struct InsertSome;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_custom_api_reads_what_it_has_written_when_another_node_leads_meanwhile() {
+    call_during_a_promotion(|[leader, _]| leader, Duration::ZERO).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_call_that_was_forwarded_is_answered_by_a_node_that_leads_no_longer() {
+    call_during_a_promotion(|[_, replica]| replica, Duration::from_secs(3)).await;
+}
+
+/// Calls at one of two nodes. The handler, at the first, goes on so long after the second has been promoted.
+async fn call_during_a_promotion(asked: fn([&Embedded; 2]) -> &Embedded, after: Duration) {
     let directory = tempfile::tempdir().unwrap();
     let (begun, begins) = sync_channel(1);
     let (go_on, goes_on) = sync_channel(1);
@@ -172,7 +182,8 @@ async fn a_custom_api_reads_what_it_has_written_when_another_node_leads_meanwhil
     let b = Server::builder(Settings::load(joining, None).unwrap());
     let b = b.embed().await.unwrap();
 
-    let database = a.databases().database::<()>("default").await.unwrap();
+    let databases = asked([&a, &b]).databases();
+    let database = databases.database::<()>("default").await.unwrap();
     let calling = tokio::spawn({
         let database = database.clone();
         async move { database.call(&InsertSome).await }
@@ -188,10 +199,11 @@ async fn a_custom_api_reads_what_it_has_written_when_another_node_leads_meanwhil
         assert!(began.elapsed() < PATIENCE);
         sleep(Duration::from_millis(50)).await;
     }
+    sleep(after).await;
     go_on.send(()).unwrap();
     let counted = calling.await.unwrap().unwrap();
     assert_eq!(counted, Ok((1..=20).collect()));
-    drop(database);
+    drop((database, databases));
     b.stop().await;
     a.stop().await;
 }
