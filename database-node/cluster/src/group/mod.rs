@@ -145,13 +145,15 @@ pub(crate) struct Group<L: OrderedStore> {
     lease: Duration,
     /// Counts elections that were begun, so that each waits for another time.
     campaigns: u64,
+    /// At so many more ticks it asks for votes again, as the first leader of its group.
+    early_campaigns: u32,
     writing: VecDeque<Writing>,
     heard: Option<Heard>,
     /// The latest word of a leader that the log here has come up to.
     fresh: Option<Fresh>,
     /// A later one that it had not come up to when it was heard.
     next_fresh: Option<Fresh>,
-    /// When the process began: it votes for nobody for a while.
+    /// Until when it may have promised a leader what it has forgotten: it votes for nobody for a while from then.
     started: Instant,
     leadership: Option<Leadership>,
     /// What a supervisor wants.
@@ -234,6 +236,7 @@ impl<L: OrderedStore> Group<L> {
             seed,
             lease: timing.leader_lease(),
             campaigns: 0,
+            early_campaigns: 0,
             writing: VecDeque::new(),
             heard: None,
             fresh: None,
@@ -392,7 +395,26 @@ impl<L: OrderedStore> Group<L> {
         if waited >= wait {
             self.campaigns += 1;
         }
+        if self.early_campaigns > 0 {
+            self.early_campaigns -= 1;
+            if self.raft.raft.state == StateRole::PreCandidate {
+                self.campaign();
+            }
+        }
         self.look();
+    }
+
+    /// Notes that it is a founder, made just now by a process that began at `started`: only an earlier process can have
+    /// promised anything in its name.
+    pub(crate) fn note_founded(&mut self, started: Instant) {
+        self.started = started;
+    }
+
+    /// Stands for election as the first leader, at once and at each tick until the others would: they may not have heard
+    /// of the group yet. It asks by pre-vote, which disturbs no leader that they have.
+    pub(crate) fn campaign_early(&mut self, timing: &Timing) {
+        self.early_campaigns = timing.election_ticks;
+        self.campaign();
     }
 
     /// Stands for election at once.

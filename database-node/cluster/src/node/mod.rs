@@ -132,6 +132,8 @@ pub struct Node<L: OrderedStore> {
     work: Work,
     outgoing: BTreeMap<Peer, Vec<Message>>,
     outputs: Vec<Output>,
+    /// When this process began.
+    started: Instant,
     last_tick: Instant,
     ticks: u64,
 }
@@ -172,6 +174,7 @@ impl<L: OrderedStore> Node<L> {
             work: Work::default(),
             outgoing: BTreeMap::new(),
             outputs: Vec::new(),
+            started: now.steady,
             last_tick: now.steady,
             ticks: 0,
             log,

@@ -388,8 +388,17 @@ impl<L: OrderedStore> Node<L> {
         };
         self.create_state(id, shard, &config);
         let log = new_record(replica, record.incarnation, FOUNDATION, record.epoch);
+        let is_to_lead =
+            record.leader == replica.node() && record.founders.voters.contains(&replica) && self.knows_all();
         if let Err(error) = self.make(now, id, log, config) {
-            self.log_failed(&error);
+            return self.log_failed(&error);
+        }
+        // Else the first write would wait for an election timeout, and whoever won would hand over a moment later.
+        if let Some(group) = self.groups.get_mut(&id).filter(|group| !group.is_alone()) {
+            group.note_founded(self.started);
+            if is_to_lead {
+                group.campaign_early(&self.settings.timing);
+            }
         }
     }
 

@@ -2,6 +2,13 @@
 
 use super::*;
 
+fn create(cluster: &mut Cluster, number: u64) {
+    cluster.change(MetaCommand::CreateDatabase {
+        name: format!("database-{number}").parse().unwrap(),
+        slots: SlotCount::try_from(4).unwrap(),
+    });
+}
+
 fn delete(cluster: &mut Cluster, number: usize) {
     let name = format!("database-{number}").parse().unwrap();
     cluster.change(MetaCommand::DeleteDatabase { name });
@@ -32,10 +39,7 @@ fn a_database_that_is_deleted_is_gone_everywhere() {
             ));
         }
         // Another of that name has nothing of it.
-        cluster.change(MetaCommand::CreateDatabase {
-            name: "database-0".parse().unwrap(),
-            slots: SlotCount::try_from(4).unwrap(),
-        });
+        create(&mut cluster, 0);
         let group = GroupId::new(3);
         cluster.until(100, |cluster| cluster.leader(group).is_some());
         cluster.pass(20);
@@ -73,4 +77,36 @@ fn who_was_away_deletes_it_when_it_is_back() {
     cluster.stop(away);
     cluster.start(away);
     assert!(!has(&cluster, away, GROUP), "also after a start");
+}
+
+#[test]
+fn a_new_database_is_led_at_once_and_by_the_node_that_stays_its_leader() {
+    let mut cluster = Cluster::asleep(3, 0, true);
+    // Each node has its turn, also the one that hears of the database before the others.
+    for number in 1..=3 {
+        let group = GroupId::new(number);
+        create(&mut cluster, number);
+        cluster.pass(1);
+        let leader = cluster.leader(group).expect("nobody waits for a timeout");
+        let first = cluster.write(leader, group);
+        cluster.pass(QUIET);
+        assert_eq!(cluster.write(leader, group).term, first.term);
+    }
+}
+
+#[test]
+fn a_new_database_is_led_by_another_when_its_leader_is_away() {
+    let mut cluster = Cluster::asleep(3, 0, true);
+    let away = (0..3).find(|host| !cluster.node(*host).leads(META)).unwrap();
+    cluster.stop(away);
+    for number in 1..=3 {
+        let group = GroupId::new(number);
+        create(&mut cluster, number);
+        cluster.until(QUIET, |cluster| cluster.leader(group).is_some());
+        cluster.write(cluster.leader(group).unwrap(), group);
+    }
+    cluster.start(away);
+    cluster.until(100, |cluster| {
+        (1..=3).any(|number| cluster.leader(GroupId::new(number)) == Some(away))
+    });
 }
