@@ -216,11 +216,13 @@ impl<L: OrderedStore> Node<L> {
         self.meta().map_or(own, |meta| meta.apply_version().min(own))
     }
 
-    fn wait_for(&mut self, id: GroupId, at: LogPoint, token: u64) {
+    /// Notes who waits for an entry that was just proposed.
+    pub(super) fn wait_for(&mut self, id: GroupId, at: LogPoint, token: u64) {
         let writes = self.clients.writes.entry(id).or_default();
-        // What waited here was of a term before, and this takes its place.
+        // What waited here was of a term before. Until something of a later one is committed, another replica that has it
+        // may come to lead and commit it (Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm", figure 8).
         if let Some((_, replaced)) = writes.insert(at.index, (at.term, token)) {
-            self.refuse(replaced, Refusal::NotLeader { leader: None });
+            self.refuse(replaced, Refusal::Unknown);
         }
         self.touched.insert(id);
     }
@@ -255,14 +257,15 @@ impl<L: OrderedStore> Node<L> {
         }
     }
 
-    /// Whoever waits for an entry up to this one waits in vain: another has taken its place.
+    /// Whoever waits for an entry up to this one, which is committed, waits in vain: another has taken its place. So does who
+    /// waits for one of an earlier term behind it, for the terms in a log never go back.
     pub(super) fn refuse_overwritten(&mut self, id: GroupId, at: LogPoint) {
         let Some(writes) = self.clients.writes.get_mut(&id) else {
             return;
         };
-        let later = writes.split_off(&(at.index + 1));
-        let gone = std::mem::replace(writes, later);
-        for (_, token) in gone.into_values() {
+        let gone = writes.extract_if(.., |index, (term, _)| *index <= at.index || *term < at.term);
+        let gone: Vec<u64> = gone.map(|(_, (_, token))| token).collect();
+        for token in gone {
             self.refuse(token, Refusal::NotLeader { leader: None });
         }
     }

@@ -3,6 +3,7 @@
 mod databases;
 mod force;
 mod founding;
+mod outcomes;
 mod sleep;
 mod snapshots;
 mod space;
