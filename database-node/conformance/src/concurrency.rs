@@ -91,13 +91,6 @@ pub fn clients_go_on_while_views_are_rebuilt<D: Door>() {
             std::thread::sleep(std::time::Duration::from_millis(1));
         }
     };
-    /// Also when something fails, or those who work would do so for ever.
-    struct Over<'a>(&'a AtomicBool);
-    impl Drop for Over<'_> {
-        fn drop(&mut self) {
-            self.0.store(true, Ordering::Relaxed);
-        }
-    }
     let done = std::thread::scope(|scope| {
         let working: Vec<_> = (0..CLIENTS)
             .map(|client| {
@@ -207,4 +200,14 @@ pub fn a_unique_view_is_built_under_contention<D: Door>() {
         matches!(twice, Error::Rejected(Rejection::NotUnique { .. })),
         "{twice:?}"
     );
+}
+
+/// Tells threads to end when it is dropped: also when a test fails, whose scope would else wait for them for ever.
+#[derive(Debug)]
+pub struct Over<'a>(pub &'a AtomicBool);
+
+impl Drop for Over<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
 }

@@ -19,10 +19,13 @@ pub mod feed;
 pub mod http;
 pub mod key_values;
 pub mod messages;
+pub mod ports;
 pub mod schema;
 pub mod snapshots;
 pub mod transactions;
 pub mod views;
+
+use std::time::Duration;
 
 use pliantdb_core::{Answer, Connection, Error, StorageConnection, TakeSnapshot};
 
@@ -30,6 +33,9 @@ use pliantdb_core::{Answer, Connection, Error, StorageConnection, TakeSnapshot};
 pub trait Door: Sync {
     /// What leads to the storage.
     type Storage: StorageConnection<Database: TakeSnapshot>;
+
+    /// How long a subscription that was dropped may still be counted.
+    const UNSUBSCRIBES_WITHIN: Duration = Duration::ZERO;
 
     /// A new, empty storage that answers [`schema::apis`] and keeps changes for [`feed::RETENTION`].
     fn open() -> Self;

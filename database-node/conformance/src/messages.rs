@@ -1,5 +1,7 @@
 //! PubSub.
 
+use std::time::Instant;
+
 use pliantdb_core::{Connection, Error, StorageConnection, Subscriber};
 
 use crate::schema::Shop;
@@ -44,6 +46,8 @@ pub fn reach_whom_they_concern<D: Door>() {
     }
     assert_eq!(elsewhere.try_receive(), Ok(None));
     drop(orders);
+    let until = Instant::now() + D::UNSUBSCRIBES_WITHIN;
+    while Instant::now() < until && door.wait(database.publish("orders.created", &4)).unwrap() == 2 {}
     assert_eq!(door.wait(database.publish("orders.created", &4)), Ok(1));
     for topic in ["", "a b", "a..b", "a.*"] {
         let error = door.wait(database.publish(topic, &1)).unwrap_err();

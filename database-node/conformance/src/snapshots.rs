@@ -1,15 +1,19 @@
 //! Databases as they were at one moment.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use pliantdb_core::{
     Connection, DocumentId, Error, FeedStart, Freshness, StorageConnection, Stored, TakeSnapshot, Transaction,
 };
 
+use crate::concurrency::Over;
 use crate::schema::{ByAge, ByCountry, ByEmail, Greet, Invoice, Order, Page, User, Words};
 use crate::views::later;
 use crate::{DatabaseOf, Door, SnapshotOf, shop};
+
+/// How long the key `soon` lives.
+const SOON: Duration = Duration::from_secs(2);
 
 /// Everything that can be read of the shop.
 #[derive(Debug, PartialEq)]
@@ -105,12 +109,8 @@ fn fill<D: Door>(door: &D, database: &DatabaseOf<D>, users: u32) {
     door.wait(database.collection::<Page>().insert(Page { title, text }))
         .unwrap();
     door.wait(database.key_value("n").set("k", &1)).unwrap();
-    door.wait(
-        database
-            .key_value("n")
-            .set_for("soon", &2, Duration::from_secs(2)),
-    )
-    .unwrap();
+    door.wait(database.key_value("n").set_for("soon", &2, SOON))
+        .unwrap();
 }
 
 /// Across collections, views, keys and changes, whatever is written since.
@@ -122,7 +122,15 @@ pub fn show_one_moment<D: Door>() {
     assert_eq!(door.wait(database.view::<ByCountry>().reduce()), Ok(10));
     door.wait(database.collection::<User>().overwrite(&id("000"), user(0)))
         .unwrap();
-    let snapshot = door.wait(database.snapshot()).unwrap();
+    // Only one that was taken within the key's lifetime has to have it.
+    let in_time = (0..10).find_map(|_| {
+        let began = Instant::now();
+        door.wait(database.key_value("n").set_for("soon", &2, SOON))
+            .unwrap();
+        let snapshot = door.wait(database.snapshot()).unwrap();
+        (began.elapsed() < SOON / 2).then_some(snapshot)
+    });
+    let snapshot = in_time.unwrap();
     let before = read(&door, &snapshot);
     assert_eq!((before.count, before.in_uk.len(), before.words), (10, 5, 10));
     assert_eq!(before.countries, [("DE".to_owned(), 5), ("UK".to_owned(), 5)]);
@@ -159,7 +167,7 @@ pub fn show_one_moment<D: Door>() {
     door.wait(database.view::<Words>().reduce()).unwrap();
     assert_eq!(read(&door, &snapshot), before);
     assert_eq!(read(&door, &snapshot.clone()), before, "again");
-    std::thread::sleep(Duration::from_millis(2100));
+    std::thread::sleep(SOON + Duration::from_millis(100));
     assert_eq!(door.wait(database.key_value("n").get::<u32>("soon")), Ok(None));
     assert_eq!(read(&door, &snapshot), before, "nothing expires in it");
     assert_eq!(read(&door, &empty).count, 0);
@@ -235,6 +243,7 @@ pub fn stay_whatever_happens<D: Door>() {
                 }
             }
         });
+        let over = Over(&is_over);
         let mut kept: Vec<(SnapshotOf<D>, Everything)> = Vec::new();
         for _ in 0..5 {
             let snapshot = door.wait(database.snapshot()).unwrap();
@@ -257,7 +266,7 @@ pub fn stay_whatever_happens<D: Door>() {
             door.wait(database.view::<Words>().reduce()).unwrap();
             kept.push((snapshot, found));
         }
-        is_over.store(true, Ordering::Relaxed);
+        drop(over);
         writing.join().unwrap();
         for (snapshot, found) in &kept {
             assert_eq!(read(&door, snapshot), *found);

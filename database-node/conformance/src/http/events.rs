@@ -85,8 +85,6 @@ impl Drop for Listener {
         // The server hears that, and hangs up.
         let _ = self.stream.shutdown(Shutdown::Write);
         let _ = self.reading.take().map(JoinHandle::join);
-        // It lets the subscription go an instant after the connection.
-        std::thread::sleep(Duration::from_millis(20));
     }
 }
 

@@ -177,6 +177,9 @@ macro_rules! door {
         impl Door for Http {
             type Storage = Client;
 
+            // The server lets it go after the connection, when it can tell nobody any more.
+            const UNSUBSCRIBES_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
+
             fn open() -> Self {
                 let lease = Lease::take(Kind::$kind);
                 let client = Client::of_many(lease.nodes().http());

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use pliantdb_cluster::Mode;
 use pliantdb_cluster::meta::MetaCommand;
 use pliantdb_cluster_member::{DatabaseStatus, Member, Status};
+use pliantdb_conformance::ports::lasting_address;
 use pliantdb_conformance::{feed, schema};
 use pliantdb_core::{Schema, StorageConnection};
 use pliantdb_server::config::{Inputs, Settings};
@@ -88,10 +89,9 @@ impl Nodes {
     }
 
     fn run(&self, number: usize, again_at: Option<(Addresses, SocketAddr)>) -> Running {
-        let any = SocketAddr::from(([127, 0, 0, 1], 0));
         let (http, quic, nodes_address) = match &again_at {
             Some((addresses, nodes)) => (addresses.http, addresses.quic, *nodes),
-            None => (any, any, any),
+            None => (lasting_address(), lasting_address(), lasting_address()),
         };
         let mut inputs = Inputs {
             data: Some(self.data(number)),

@@ -20,6 +20,9 @@ struct Http {
 impl Door for Http {
     type Storage = Client;
 
+    // The server lets it go after the connection, when it can tell nobody any more.
+    const UNSUBSCRIBES_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
+
     fn open() -> Self {
         let serving = Serving::start();
         Self {

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use pliantdb_conformance::ports::lasting_address;
 use pliantdb_conformance::{feed, schema};
 use pliantdb_core::Schema;
 use pliantdb_server::config::{Inputs, Settings};
@@ -46,8 +47,7 @@ impl Serving {
             runtime,
             running: None,
         };
-        let any = SocketAddr::from(([127, 0, 0, 1], 0));
-        serving.run(any, any);
+        serving.run(lasting_address(), lasting_address());
         serving
     }
 

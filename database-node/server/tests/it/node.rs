@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use nix::sys::ptrace;
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
+use pliantdb_conformance::ports::lasting_address;
 use serde_json::Value;
 
 /// How long anything may take before a test fails.
@@ -70,7 +71,7 @@ impl Node {
             .arg(data);
         for flag in ["--listen", "--quic-listen", "--admin-listen"] {
             if !arguments.contains(&flag) {
-                command.args([flag, "127.0.0.1:0"]);
+                command.args([flag, &lasting_address().to_string()]);
             }
         }
         command.args(arguments);

@@ -10,6 +10,7 @@ use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use pliantdb_client::blocking::Client;
 use pliantdb_client::{Error, Options, StorageConnection};
+use pliantdb_conformance::ports::lasting_address;
 use prost::Message;
 use tempfile::TempDir;
 
@@ -202,7 +203,7 @@ fn a_collector_that_is_away_holds_nothing_up() {
 
 #[test]
 fn a_collector_that_comes_back_gets_spans_again() {
-    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let address = lasting_address();
     let folder = tempfile::tempdir().unwrap();
     let node = start(&folder, &format!("http://{address}"), "100");
     node.get("/v1/default/c/a");

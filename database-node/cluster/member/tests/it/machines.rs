@@ -10,6 +10,7 @@ use pliantdb_cluster::node::Limits;
 use pliantdb_cluster::{NodeId, Timing};
 use pliantdb_cluster_member::{Certificates, Formation, Member, Options, StartError, Status};
 use pliantdb_cluster_transport::JoinToken;
+use pliantdb_conformance::ports::lasting_address;
 use pliantdb_core::GroupId;
 use pliantdb_storage::encryption::{KeyVault, MasterKey};
 use pliantdb_storage::memory::MemoryPlan;
@@ -36,7 +37,7 @@ impl Machines {
             directory: self.directory(name),
             name: name.to_owned(),
             attributes: BTreeMap::new(),
-            listen: "127.0.0.1:0".parse().unwrap(),
+            listen: lasting_address(),
             advertise: None,
             formation,
             certificates: Certificates::Own {

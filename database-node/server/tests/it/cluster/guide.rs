@@ -1,8 +1,9 @@
 //! The chapter of the guide on clusters, run as it stands there.
 
-use std::net::{TcpListener, UdpSocket};
 use std::path::Path;
 use std::process::Command;
+
+use pliantdb_conformance::ports::lasting_address;
 
 const GUIDE: &str = include_str!("../../../../../docs/guide/cluster.md");
 
@@ -15,27 +16,13 @@ fn commands() -> String {
     marked.collect()
 }
 
-/// Ports that nobody listens at, by TCP or UDP.
-fn free_ports(count: usize) -> Vec<u16> {
-    let mut held = Vec::new();
-    while held.len() < count {
-        let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = tcp.local_addr().unwrap();
-        if let Ok(udp) = UdpSocket::bind(address) {
-            held.push((tcp, udp));
-        }
-    }
-    held.iter()
-        .map(|(tcp, _)| tcp.local_addr().unwrap().port())
-        .collect()
-}
-
 #[test]
 fn works_as_written() {
     let folder = tempfile::tempdir().unwrap();
     let (mut script, mut replaced) = (commands(), Vec::new());
     let shown = (64..67).flat_map(|node| (80..84).map(move |door| format!("{node}{door}")));
-    for (shown, free) in shown.zip(free_ports(12)) {
+    for shown in shown {
+        let free = lasting_address().port();
         // In two steps, for a free one may look as one that is shown.
         script = script.replace(&format!("127.0.0.1:{shown}"), &format!("127.0.0.1:@{free}@"));
         replaced.push((format!("@{free}@"), free.to_string(), shown));

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use pliantdb_conformance::ports::lasting_address;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -29,7 +30,8 @@ impl Places {
 
     /// Starts a node that founds a cluster, or goes on.
     pub(super) fn found(&self, name: &str, more: &[&str]) -> Node {
-        let nodes = ["--nodes-listen", "127.0.0.1:0", "--node-name", name];
+        let address = lasting_address().to_string();
+        let nodes = ["--nodes-listen", &address, "--node-name", name];
         Node::start_with(&self.of(name), &[&nodes[..], more].concat())
     }
 

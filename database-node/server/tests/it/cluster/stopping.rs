@@ -5,6 +5,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use pliantdb_conformance::concurrency::Over;
 use serde_json::{Value, json};
 
 use super::nodes::{ADMIN, Places, is_at_rest, node, send, status, until};
@@ -80,8 +81,9 @@ fn writes_by_other_nodes_do_not_wait_for_an_election_when_the_leader_is_stopped(
         let other = nodes[(place + 1) % 3].address;
         let (written, is_over) = (Mutex::new(Written::default()), AtomicBool::new(false));
         let stopped = std::thread::scope(|scope| {
-            scope.spawn(|| write(other, round, &written, &is_over));
-            while written.lock().unwrap().acknowledged.len() < 20 {
+            let _over = Over(&is_over);
+            let writing = scope.spawn(|| write(other, round, &written, &is_over));
+            while written.lock().unwrap().acknowledged.len() < 20 && !writing.is_finished() {
                 std::thread::sleep(Duration::from_millis(5));
             }
             let stopped = Instant::now();
@@ -89,7 +91,6 @@ fn writes_by_other_nodes_do_not_wait_for_an_election_when_the_leader_is_stopped(
             assert!(nodes[place].wait().success(), "{}", nodes[place].log());
             // An election would have begun by then.
             std::thread::sleep(2 * ELECTION);
-            is_over.store(true, Ordering::Relaxed);
             stopped
         });
         let written = written.into_inner().unwrap();
