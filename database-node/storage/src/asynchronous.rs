@@ -11,8 +11,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use pliantdb_core::{
-    CollectionName, Connection, DatabaseName, Document, DocumentId, Error, FeedStart, Inbox, Message,
-    Request, RequestId, Response, Schema, Step, StorageConnection, Subscriber, TopicPattern, converse_async,
+    Change, ChangeAction, CollectionName, Connection, DatabaseName, Document, DocumentId, Error, FeedStart,
+    Inbox, Message, Operation, Request, RequestId, Response, Schema, Step, StorageConnection, Subscriber,
+    TopicPattern, converse_async,
 };
 use tokio::sync::oneshot;
 
@@ -22,6 +23,11 @@ use crate::error::StorageError;
 use crate::reading::{self, Found};
 use crate::retry::{LOOK_AGAIN, Retry};
 use crate::storage::{Options, Storage};
+
+/// Up to so many changes and bytes, a write's entries for eager views are made on the caller's thread: handing it to another
+/// would cost more. A larger one would hold up the runtime, and with it the heartbeats of a node.
+const SMALL_WRITE_CHANGES: usize = 128;
+const SMALL_WRITE_BYTES: usize = 64 << 10;
 
 /// What asynchronous calls give.
 pub(crate) type Future<T> = Pin<Box<dyn std::future::Future<Output = Result<T, Error>> + Send>>;
@@ -280,21 +286,29 @@ impl AsyncDatabase {
     }
 
     async fn write(&self, request: Request, id: Option<RequestId>) -> Result<Response, Error> {
+        let (engine, name) = (&self.0.engine, self.0.name());
         // Kept only where entries of views can turn out to be outdated, for bodies can be large.
-        if !self.0.engine.has_eager_views(self.0.name())? {
-            return self.try_to_write(request, id).await;
+        if !engine.has_eager_views(name)? {
+            return self.submit(engine.operation(name, request, id)?).await;
         }
         self.when_built(|| async {
+            let request = request.clone();
+            let operation = match &request {
+                Request::Transact(changes) if !is_small(changes) => {
+                    let database = self.0.clone();
+                    blocking(move || database.engine.operation(database.name(), request, id)).await
+                }
+                _ => engine.operation(name, request, id),
+            };
             // It may have been deleted meanwhile, and another have its name.
             self.0.entry()?;
-            self.try_to_write(request.clone(), id).await
+            self.submit(operation?).await
         })
         .await
     }
 
-    async fn try_to_write(&self, request: Request, id: Option<RequestId>) -> Result<Response, Error> {
+    async fn submit(&self, operation: Operation) -> Result<Response, Error> {
         let engine = &self.0.engine;
-        let operation = engine.operation(self.0.name(), request, id)?;
         let (done, outcome) = oneshot::channel();
         let done = Box::new(move |result| {
             // Fails only if the caller is gone.
@@ -307,6 +321,14 @@ impl AsyncDatabase {
         }
         answer(outcome.await.unwrap_or(Err(StorageError::Closed)))
     }
+}
+
+fn is_small(changes: &[Change]) -> bool {
+    let bytes = changes.iter().map(|change| match &change.action {
+        ChangeAction::Insert { body, .. } | ChangeAction::Put { body, .. } => body.as_str().len(),
+        ChangeAction::Delete { .. } | ChangeAction::Check { .. } => 0,
+    });
+    changes.len() <= SMALL_WRITE_CHANGES && bytes.sum::<usize>() <= SMALL_WRITE_BYTES
 }
 
 impl From<Database> for AsyncDatabase {

@@ -22,6 +22,7 @@ mod full_disk;
 mod groups;
 mod killed;
 mod killed_stores;
+mod large_writes;
 mod lazy_views;
 mod listing;
 mod model;
