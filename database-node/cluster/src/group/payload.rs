@@ -49,12 +49,8 @@ impl Payload {
     /// Its bytes.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let mut bytes = vec![VERSION];
         // Writing to memory and types without maps of unknown length: nothing can fail.
-        if let Ok(written) = postcard::to_extend(self, std::mem::take(&mut bytes)) {
-            bytes = written;
-        }
-        bytes
+        postcard::to_stdvec(&(VERSION, self)).unwrap_or_default()
     }
 
     /// What the bytes of an entry say; `None` for the empty one that a leader begins with.

@@ -289,7 +289,7 @@ impl Envelope {
     /// # Errors
     /// [`Malformed::Form`], which nothing that is sent causes.
     pub fn encode(&self) -> Result<Vec<u8>, Malformed> {
-        postcard::to_extend(self, vec![WIRE_VERSION]).map_err(|error| Malformed::Form(error.to_string()))
+        postcard::to_stdvec(&(WIRE_VERSION, self)).map_err(|error| Malformed::Form(error.to_string()))
     }
 
     /// What bytes say. The caller bounds their number.

@@ -242,7 +242,7 @@ pub(super) fn answer_too_large(length: usize) -> Error {
 
 /// As bytes, with the version before.
 pub(super) fn encode(value: &impl Serialize) -> Result<Bytes, Error> {
-    postcard::to_extend(value, vec![VERSION])
+    postcard::to_stdvec(&(VERSION, value))
         .map(Bytes::from)
         .map_err(Error::invalid)
 }
