@@ -47,7 +47,7 @@ async fn more(written: &AtomicU64, count: u64) {
 fn goes_on_without(stopped: usize, given: impl FnOnce(&Nodes) -> String) {
     let mut nodes = Nodes::start(Kind::Quorum);
     let address = given(&nodes);
-    let runtime = nodes.runtime().handle().clone();
+    let runtime = nodes.client_runtime().handle().clone();
     let (written, is_over) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
     let (database, messages, writing) = runtime.block_on(async {
         let client = connect(&address, true).await;
@@ -109,7 +109,7 @@ fn goes_on_by_web_socket() {
 #[test]
 fn sees_at_another_node_what_an_answer_told_of() {
     let nodes = Nodes::start(Kind::Quorum);
-    nodes.runtime().block_on(async {
+    nodes.client_runtime().block_on(async {
         let addresses = nodes.quic();
         let client = connect(&addresses[0], false).await;
         let database = client.create_database::<Shop>("shop").await.unwrap();
@@ -134,7 +134,7 @@ fn sees_at_another_node_what_an_answer_told_of() {
 #[test]
 fn reads_as_fresh_as_is_asked_for_by_every_door_of_every_node() {
     let nodes = Nodes::start(Kind::Quorum);
-    nodes.runtime().block_on(async {
+    nodes.client_runtime().block_on(async {
         let written = nodes.local(0).create_database::<Shop>("shop").await.unwrap();
         let mut value = 0;
         // Each read comes right after a write of its own, which a replica need not have yet.

@@ -113,7 +113,7 @@ impl Remote {
                 ..Options::default()
             };
             let connecting = AsyncClient::connect(&address, options);
-            nodes.runtime().block_on(connecting).unwrap()
+            nodes.client_runtime().block_on(connecting).unwrap()
         };
         Scattered(Arc::new(addresses(nodes).into_iter().map(connect).collect()))
     }
@@ -127,7 +127,7 @@ impl Remote {
         &self,
         answer: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> Result<T, Error> {
-        let runtime = self.lease.nodes().runtime();
+        let runtime = self.lease.nodes().client_runtime();
         runtime.block_on(runtime.spawn(answer)).unwrap()
     }
 }

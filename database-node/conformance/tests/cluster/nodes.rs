@@ -47,6 +47,8 @@ struct Running {
 pub struct Nodes {
     directory: TempDir,
     runtime: Runtime,
+    /// Of its own, as in another process: what a client computes must not hold up heartbeats.
+    client_runtime: Runtime,
     running: Vec<Running>,
 }
 
@@ -61,14 +63,17 @@ impl schema::Register for Registering {
 impl Nodes {
     /// A new cluster, of which the first founds it and the others join.
     pub fn start(kind: Kind) -> Self {
-        let runtime = RuntimeBuilder::new_multi_thread()
-            .worker_threads(2)
-            .enable_all()
-            .build()
-            .unwrap();
+        let runtime = || {
+            RuntimeBuilder::new_multi_thread()
+                .worker_threads(2)
+                .enable_all()
+                .build()
+                .unwrap()
+        };
         let mut nodes = Self {
             directory: tempfile::tempdir().unwrap(),
-            runtime,
+            runtime: runtime(),
+            client_runtime: runtime(),
             running: Vec::new(),
         };
         for number in 0..NODES {
@@ -226,9 +231,9 @@ impl Nodes {
             .collect()
     }
 
-    /// Runs what is asynchronous.
-    pub fn runtime(&self) -> &Runtime {
-        &self.runtime
+    /// Runs clients.
+    pub fn client_runtime(&self) -> &Runtime {
+        &self.client_runtime
     }
 }
 

@@ -99,7 +99,8 @@ fn reach_who_listens() {
 #[test]
 fn tell_a_slow_listener_what_it_missed() {
     let data = tempfile::tempdir().unwrap();
-    let node = Node::start(data.path());
+    // Who reads nothing for that long is not slow but gone, and publishing may take more than the usual 30 s.
+    let node = Node::start_with(data.path(), &["--request-timeout", "10m"]);
     let mut slow = Events::of(node.address, "/v1/default/_subscribe?topic=t", "");
     // More than the sockets between take.
     let large = format!("\"{}\"", "x".repeat(64 << 10));
