@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use pliantdb_core::{Body, CollectionName, DatabaseName, DocumentId, Listing, Precondition};
+use pliantdb_storage::memory::MemoryPlan;
+use pliantdb_storage::store::{Batch, Durability, OrderedStore, RocksStore, StoreError};
 use pliantdb_storage::{Options, Storage};
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -189,6 +191,44 @@ proptest! {
             if let Err(error) = read(directory.path(), documents) {
                 prop_assert!(error.len() > 20, "{:?} {:?}: {}", file, damage, error);
             }
+        }
+    }
+}
+
+/// RocksDB loops forever on such a record.
+#[test]
+fn a_record_type_of_recycled_logs_is_an_error() {
+    let memory = MemoryPlan::for_limit(16 << 20);
+    for (kind, record_type) in [
+        ("MANIFEST-", 5),
+        ("MANIFEST-", 11),
+        ("MANIFEST-", 131),
+        (".log", 5),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let store = RocksStore::create(directory.path(), memory).unwrap();
+        for key in [b"a", b"b", b"c"] {
+            let mut batch = Batch::default();
+            batch.put(key, b"value");
+            store.write(&batch, Durability::Synced).unwrap();
+        }
+        // A copy of the open store, so that it has a log.
+        let damaged = tempfile::tempdir().unwrap();
+        copy(directory.path(), damaged.path());
+        let mut files = fs::read_dir(damaged.path())
+            .unwrap()
+            .map(|entry| entry.unwrap().path());
+        let file = files.find(|file| file.to_str().unwrap().contains(kind)).unwrap();
+        let mut bytes = fs::read(&file).unwrap();
+        let second_record = 7 + usize::from(u16::from_le_bytes([bytes[4], bytes[5]]));
+        bytes[second_record + 6] = record_type;
+        fs::write(&file, bytes).unwrap();
+        for open in [RocksStore::open_read_only, RocksStore::open] {
+            let error = open(damaged.path(), memory).err();
+            assert!(
+                matches!(error, Some(StoreError::Corrupt(_))),
+                "{kind} {record_type}: {error:?}"
+            );
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The store on RocksDB.
 
 mod options;
+mod record_types;
 mod snapshot;
 
 use std::any::Any;
@@ -160,8 +161,9 @@ impl RocksStore {
     pub fn open_read_only(path: &Path, memory: MemoryPlan) -> Result<Self, StoreError> {
         let failed = |error| StoreError::Engine(format!("cannot use SYNCED in {}: {error}", path.display()));
         let acknowledged = SyncedFile::read(path).map_err(failed)?;
+        record_types::check_logs(path)?;
         let open = |options: &mut Options| DB::open_for_read_only(options, path, false);
-        let store = Self::open_by(memory, Kind::Database, open)?;
+        let store = Self::open_by(path, memory, Kind::Database, open)?;
         check_end(acknowledged, store.db.latest_sequence_number())?;
         Ok(store)
     }
@@ -189,12 +191,12 @@ impl RocksStore {
             DB::open(options, path)
         };
         if !kind.has_wal() {
-            return Self::open_by(memory, kind, open);
+            return Self::open_by(path, memory, kind, open);
         }
         let failed = |error| StoreError::Engine(format!("cannot use SYNCED in {}: {error}", path.display()));
         let acknowledged = SyncedFile::read(path).map_err(failed)?;
         let wal::Repaired { torn, end } = wal::repair(path, acknowledged, kind.recycles_wal())?;
-        let mut store = Self::open_by(memory, kind, open)?;
+        let mut store = Self::open_by(path, memory, kind, open)?;
         // What the log held is in tables now.
         let recovered = store.db.latest_sequence_number();
         // Of what is intact RocksDB must have read everything too. Where logs are not recycled it says what it cannot read.
@@ -207,10 +209,12 @@ impl RocksStore {
     }
 
     fn open_by(
+        path: &Path,
         memory: MemoryPlan,
         kind: Kind,
         open: impl FnOnce(&mut Options) -> Result<DB, rocksdb::Error>,
     ) -> Result<Self, StoreError> {
+        record_types::check_manifest(path)?;
         let cache = Cache::new_lru_cache(memory.cache);
         let mut options = options(&cache, memory, kind).map_err(store_error)?;
         let db = open(&mut options).map_err(|error| explain_log(store_error(error)))?;
