@@ -4,6 +4,7 @@
 //! database. A test that cannot go on panics: it is a test.
 #![allow(clippy::expect_used, clippy::panic, clippy::print_stderr)]
 
+mod admin_api;
 mod bed;
 mod command;
 mod database;
@@ -11,12 +12,13 @@ mod listener;
 mod load;
 mod namespace;
 mod process;
-mod switches;
+mod switch_log;
 
+pub use admin_api::{AdminApi, SwitchHold};
 pub use bed::{Alone, Bed, CALM, MachineCut, OperatorRestored, OutOfService};
 pub use command::{Output, run, run_with_input, wait_for};
 pub use database::Database;
 pub use listener::Listener;
 pub use load::{Came, Load};
 pub use namespace::Namespace;
-pub use switches::{Phase, Switches};
+pub use switch_log::SwitchLog;

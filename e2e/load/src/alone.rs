@@ -1,5 +1,7 @@
 //! Figures without a peer: what was measured in all rounds, beside a goal.
 
+use std::time::Duration;
+
 use crate::figures::{median, round, spread};
 
 /// A bound.
@@ -39,4 +41,15 @@ pub fn quantile<T: Copy + Into<f64>>(sorted: &[T], part: f64) -> f64 {
     sorted
         .get(at as usize)
         .map_or(f64::NAN, |figure| (*figure).into())
+}
+
+/// Prints latencies that a test measured, in milliseconds, beside their goal. Tests share their cores and so do not assert
+/// latencies; `e2e/bench latency` runs them one at a time and collects these lines.
+#[allow(clippy::print_stdout, reason = "the benchmark reads standard output")]
+pub fn report_latency(metric: &str, rounds: &[Duration], goal: Duration) {
+    let millis = |duration: &Duration| duration.as_secs_f64() * 1e3;
+    let rounds: Vec<f64> = rounds.iter().map(millis).collect();
+    if let Some(line) = line("latency", metric, &rounds, Goal::Below(millis(&goal))) {
+        println!("\n{line}");
+    }
 }

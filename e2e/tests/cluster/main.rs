@@ -7,6 +7,7 @@ mod anywhere;
 mod away;
 mod cert_manager;
 mod certificates;
+mod control_plane;
 mod doors;
 mod drift;
 mod editing;

@@ -33,10 +33,8 @@ fn nodes_restart_one_after_the_other_the_leader_last() {
 
 #[test]
 fn nodes_of_an_earlier_version_are_upgraded_while_clients_write() {
-    // There is none yet where this one is the first.
-    let Ok(previous) = std::env::var("PLIANT_E2E_PREVIOUS_IMAGE") else {
-        return;
-    };
+    let previous = std::env::var("PLIANT_E2E_PREVIOUS_IMAGE")
+        .expect("PLIANT_E2E_PREVIOUS_IMAGE is not set: run this test with e2e/test cluster");
     let _calm = CALM.read();
     let namespace = Namespace::new("upgrading");
     let spec = json!({"nodes": 3, "mode": "Quorum", "image": previous});

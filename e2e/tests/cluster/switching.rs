@@ -1,63 +1,76 @@
 //! One leader becomes a quorum and back while clients write.
 
-use std::process::Command;
 use std::time::{Duration, Instant};
 
-use e2e::{Bed, CALM, Database, Load, Namespace, Phase, Switches, run, wait_for};
-use jiff::Timestamp;
+use e2e::{AdminApi, Bed, CALM, Database, Load, Namespace, SwitchHold, SwitchLog, wait_for};
 use serde_json::json;
 
-/// Has a change of the mode disturbed, there and back, at each moment: as it is asked for, right after the nodes have ended
-/// it, and while it goes on. `disturb` gives whether it went on, as [`switch_while`] does.
-pub fn at_each_moment(mut disturb: impl FnMut(Option<Phase>) -> bool) {
-    for moment in [None, None, Some(Phase::Ended), Some(Phase::Ended)] {
-        disturb(moment);
+/// When, relative to a mode switch, a test injects a fault.
+#[derive(Clone, Copy, Debug)]
+pub enum Moment {
+    /// While the owner requests the switch.
+    Requested,
+    /// While the nodes hold the switch at a phase.
+    Held(SwitchHold),
+    /// Right after the nodes have completed it.
+    Completed,
+}
+
+/// Calls `switch` twice for each moment, once for each direction.
+pub fn at_each_moment(mut switch: impl FnMut(Moment)) {
+    for moment in [
+        Moment::Requested,
+        Moment::Held(SwitchHold::BeforeReconfiguration),
+        Moment::Held(SwitchHold::BeforeCompletion),
+        Moment::Completed,
+    ] {
+        switch(moment);
+        switch(moment);
     }
-    until_met_both_ways(|| disturb(Some(Phase::Begun)));
 }
 
-/// Has the mode changed there and back until `change` has met it under way in each direction: it may be over before.
-fn until_met_both_ways(mut change: impl FnMut() -> bool) {
-    let mut were_met = [false; 2];
-    let is_done = (0..8).any(|_| {
-        were_met = were_met.map(|was_met| change() || was_met);
-        were_met == [true; 2]
-    });
-    assert!(
-        is_done,
-        "each change had ended before, there or back: {were_met:?}"
-    );
-}
-
-/// Asks for the other mode, lets something happen at a moment, and waits until the mode is reached. Gives whether the change
-/// went on when that had happened.
-pub fn switch_while(database: &Database<'_>, moment: Option<Phase>, happens: impl FnOnce() + Send) -> bool {
+/// Requests the other mode, runs `fault` at the given moment, and waits until the cluster reaches the mode.
+pub fn switch_while(database: &Database<'_>, moment: Moment, fault: impl FnOnce() + Send) {
     let (namespace, name) = (database.namespace, database.name);
-    let switches = Switches::from_now(database);
     let mode = match database.status()["mode"]["current"] == "Quorum" {
         true => "OneLeader",
         false => "Quorum",
     };
-    let happened = std::thread::scope(|scope| {
-        let happening = scope.spawn(|| {
-            if let Some(phase) = moment {
-                switches.await_phase(phase);
-            }
-            happens();
-            Timestamp::now()
-        });
-        // It may be the API server that is away.
+    let request = || {
+        // The fault may have taken the API server down.
         wait_for(
-            "the API server to take the change",
+            "the API server to accept the change",
             Duration::from_secs(60),
             || namespace.patch(name, &json!({"spec": {"mode": mode}})),
-            |answer| answer.success,
+            |response| response.success,
         );
-        happening.join().expect("what was to happen")
-    });
+    };
+    match moment {
+        Moment::Requested => std::thread::scope(|scope| {
+            scope.spawn(fault);
+            request();
+        }),
+        Moment::Held(hold) => {
+            let admin = AdminApi::of(database);
+            admin.hold_switches(hold);
+            request();
+            admin.await_switch();
+            fault();
+            admin.release_switches();
+        }
+        Moment::Completed => {
+            let log = SwitchLog::from_now(database);
+            std::thread::scope(|scope| {
+                scope.spawn(|| {
+                    log.await_completion();
+                    fault();
+                });
+                request();
+            });
+        }
+    }
     Bed::await_api_server();
     await_mode(database, mode);
-    moment == Some(Phase::Begun) && happened < switches.ended()
 }
 
 fn await_mode(database: &Database<'_>, mode: &str) {
@@ -95,12 +108,11 @@ fn the_mode_changes_both_ways_under_load_and_nothing_is_lost() {
                 .expect("a pod");
             let restarts = || database.restarts(pod);
             let before = restarts();
-            let went_on = switch_while(&database, moment, || database.kill(pod));
+            switch_while(&database, moment, || database.kill(pod));
             wait_for("its restart", Duration::from_secs(60), restarts, |restarts| {
                 *restarts > before
             });
             database.await_ready();
-            went_on
         });
     }
 
@@ -130,37 +142,22 @@ fn while_the_mode_changes_only_what_both_modes_keep_is_promised() {
     let _calm = CALM.read();
     let namespace = Namespace::new("promising");
     let database = Database::create(&namespace, "db", &json!({"nodes": 3}));
-    // Not by kubectl, which takes about as long as a change.
-    let mut curl = Command::new("curl");
-    curl.args([
-        "--silent",
-        "--show-error",
-        "--fail-with-body",
-        "--insecure",
-        "--max-time",
-        "20",
-    ])
-    .args(["--oauth2-bearer", &database.token()])
-    .arg(format!("https://{}:6483/admin/v1/cluster", database.node("db-1")));
-    until_met_both_ways(|| {
-        let (before, began) = (run(&mut curl).json()["mode"].take(), Instant::now());
-        let mut was_met = false;
-        switch_while(&database, None, || {
-            loop {
-                let account = run(&mut curl).json();
-                let changes = account["switch"].is_object();
-                assert_eq!(
-                    account["survivesMinorities"],
-                    !changes && account["mode"] == "Quorum",
-                    "{account}"
-                );
-                was_met |= changes;
-                if account["mode"] != before {
-                    break;
+    let admin = AdminApi::of(&database);
+    let checked_status = || {
+        let status = admin.status("db-1");
+        let is_stable_quorum = status["switch"].is_null() && status["mode"] == "Quorum";
+        assert_eq!(status["survivesMinorities"], is_stable_quorum, "{status}");
+        status
+    };
+    at_each_moment(|moment| {
+        let (before, began) = (checked_status()["mode"].take(), Instant::now());
+        switch_while(&database, moment, || match moment {
+            Moment::Held(_) => assert!(checked_status()["switch"].is_object()),
+            Moment::Requested | Moment::Completed => {
+                while checked_status()["mode"] == before {
+                    assert!(began.elapsed() < Duration::from_secs(120), "still {before}");
                 }
-                assert!(began.elapsed() < Duration::from_secs(120), "{account}");
             }
         });
-        was_met
     });
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
-use pliantdb_cluster::node::{Answer, Ask, FoundError, Mark, Room};
+use pliantdb_cluster::node::{Answer, Ask, FoundError, Mark, Room, SwitchHold};
 use pliantdb_cluster::wire::{Envelope, Peer};
 use pliantdb_cluster::{Meta, Node};
 use pliantdb_core::GroupId;
@@ -173,6 +173,15 @@ impl<L: OrderedStore> Handle<L> {
     /// [`Stopped`].
     pub fn set_room(&self, room: Room) -> Result<(), Stopped> {
         self.inbox.put(Incoming::Space(room))
+    }
+
+    /// For tests: see [`Node::hold_switches`].
+    ///
+    /// # Errors
+    /// [`Stopped`].
+    pub fn hold_switches(&self, hold: Option<SwitchHold>) -> Result<(), Stopped> {
+        self.inbox
+            .put(Incoming::Call(Box::new(move |node| node.hold_switches(hold))))
     }
 
     /// Looks at the node, on its thread: that is to be quick.

@@ -65,6 +65,7 @@ use snapshots::Snapshots;
 pub use standing::Standing;
 use stepping_aside::SteppingAside;
 use supervisor::Supervisor;
+pub use supervisor::SwitchHold;
 
 /// What this node knows of the meta group, as of an entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -122,6 +123,8 @@ pub struct Node<L: OrderedStore> {
     room: Room,
     /// There while this node leads the meta group.
     supervisor: Option<Supervisor>,
+    /// Set only by tests.
+    switch_hold: Option<SwitchHold>,
     /// Who asked to force the meta group, until that is done.
     forced_meta: Option<(u64, crate::meta::Consent)>,
     /// What was found when the state was opened, until the replicas are.
@@ -168,6 +171,7 @@ impl<L: OrderedStore> Node<L> {
             clocks,
             room: Room::default(),
             supervisor: None,
+            switch_hold: None,
             forced_meta: None,
             found,
             batch: 0,

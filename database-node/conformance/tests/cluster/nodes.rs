@@ -104,6 +104,8 @@ impl Nodes {
             quic_listen: Some(quic.to_string()),
             admin_listen: Some("127.0.0.1:0".to_owned()),
             max_body_size: Some("64Mi".parse().unwrap()),
+            // Building a large view can take longer than the default on a busy machine.
+            request_timeout: Some("10m".to_owned()),
             nodes_listen: Some(nodes_address.to_string()),
             node_name: Some(format!("node-{number}")),
             ..Inputs::default()

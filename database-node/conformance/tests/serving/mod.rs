@@ -58,6 +58,8 @@ impl Serving {
             quic_listen: Some(quic_listen.to_string()),
             admin_listen: Some("127.0.0.1:0".to_owned()),
             max_body_size: Some("64Mi".parse().unwrap()),
+            // Building a large view can take longer than the default on a busy machine.
+            request_timeout: Some("10m".to_owned()),
             ..Inputs::default()
         };
         let settings = Settings::load(inputs, None).unwrap();

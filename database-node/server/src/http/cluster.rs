@@ -247,7 +247,7 @@ pub(super) fn may_change(caller: &Caller) -> Result<(), Error> {
     caller.check_need(&Need::Action(Action::Administer, Resource::Server))
 }
 
-fn cluster(app: &App) -> Result<&Cluster, Problem> {
+pub(super) fn cluster(app: &App) -> Result<&Cluster, Problem> {
     app.cluster.as_deref().ok_or_else(|| {
         let detail = "this node is alone: start it with nodesListen (--nodes-listen, PLIANT_NODES_LISTEN) to make it a node \
                       of a cluster";

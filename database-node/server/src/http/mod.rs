@@ -25,6 +25,8 @@ mod parameters;
 mod problem;
 mod routes;
 mod starting;
+#[cfg(feature = "test-hooks")]
+mod test_hooks;
 mod transactions;
 mod unread;
 mod views;
@@ -78,8 +80,11 @@ pub(crate) fn admin(app: Arc<App>) -> Router {
             .layer(from_fn_with_state(app.access().clone(), auth::identify)),
         false => metrics,
     };
-    // Whoever changes the cluster says who they are, on loopback too.
-    let cluster = cluster::router().layer(from_fn_with_state(app.access().clone(), auth::identify));
+    let cluster = cluster::router();
+    #[cfg(feature = "test-hooks")]
+    let cluster = cluster.merge(test_hooks::router());
+    // Cluster changes require authentication, on loopback too.
+    let cluster = cluster.layer(from_fn_with_state(app.access().clone(), auth::identify));
     let unprotected = framing::Unprotected(app.access().is_open() || !app.protect_admin);
     finish(
         metrics

@@ -6,6 +6,13 @@ use std::time::{Duration, Instant};
 
 use crate::node::Node;
 
+/// Longer than `Node::wait` waits, so a node that waits for one of them fails the test.
+const LONG_TIMEOUTS: [&str; 3] = [
+    "--shutdown-timeout=10m",
+    "--header-timeout=10m",
+    "--request-timeout=10m",
+];
+
 /// Sends the first part of a PUT; the node waits for the rest.
 fn half_a_put(node: &Node) -> TcpStream {
     let mut stream = TcpStream::connect(node.address).unwrap();
@@ -57,27 +64,23 @@ fn does_not_wait_longer_than_it_may() {
 #[test]
 fn idle_connections_do_not_hold_it_up() {
     let data = tempfile::tempdir().unwrap();
-    let mut node = Node::start(data.path());
+    let mut node = Node::start_with(data.path(), &LONG_TIMEOUTS);
     assert_eq!(node.get("/healthz").status, 200);
     let _silent = TcpStream::connect(node.address).unwrap();
     std::thread::sleep(Duration::from_millis(50));
-    let start = Instant::now();
     node.signal(rustix::process::Signal::INT);
     assert!(node.wait().success());
-    assert!(start.elapsed() < Duration::from_secs(3), "{:?}", start.elapsed());
 }
 
 #[test]
 fn a_second_signal_ends_it_at_once() {
     let data = tempfile::tempdir().unwrap();
-    let mut node = Node::start(data.path());
+    let mut node = Node::start_with(data.path(), &LONG_TIMEOUTS);
     node.put("/v1/default/c/a", "1");
     let _stream = half_a_put(&node);
     node.terminate();
     std::thread::sleep(Duration::from_millis(200));
-    let start = Instant::now();
     node.terminate();
     assert_eq!(node.wait().code(), Some(1));
-    assert!(start.elapsed() < Duration::from_secs(3));
     assert_eq!(Node::start(data.path()).get("/v1/default/c/a").body, "1");
 }

@@ -179,10 +179,7 @@ fn spans_are_sent_to_the_collector() {
 fn a_collector_that_is_away_holds_nothing_up() {
     // Takes connections and says nothing.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let gone = {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        listener.local_addr().unwrap()
-    };
+    let gone = lasting_address();
     for address in [silent.local_addr().unwrap(), gone] {
         let folder = tempfile::tempdir().unwrap();
         let mut node = start(&folder, &format!("http://{address}"), "20");

@@ -8,5 +8,4 @@ mod absence;
 mod cutting;
 mod leadership;
 mod pace;
-mod switching;
 mod upgrade;

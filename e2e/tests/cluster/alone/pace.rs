@@ -4,11 +4,12 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use e2e::{Bed, CALM, Database, Namespace, wait_for};
+use load::alone::report_latency;
 use load::pace::Paced;
 use serde_json::json;
 use tokio::runtime::Runtime;
 
-use crate::switching::switch_while;
+use crate::switching::{Moment, switch_while};
 
 /// 20 writes a second each.
 const CLIENTS: u32 = 25;
@@ -20,7 +21,7 @@ const ELECTION: Duration = Duration::from_millis(1_100);
 const ROUNDS: usize = 3;
 
 #[test]
-fn no_write_waits_for_long_while_the_mode_changes_or_a_leader_is_stopped() {
+fn paced_writes_succeed_during_switches_promotions_and_leader_restarts() {
     let calm = CALM.read();
     let namespace = Namespace::new("pace");
     let database = Database::create(&namespace, "db", &json!({"nodes": 3}));
@@ -39,17 +40,14 @@ fn no_write_waits_for_long_while_the_mode_changes_or_a_leader_is_stopped() {
     for _ in 0..ROUNDS {
         for waits in &mut waits {
             let load = runtime.block_on(async { Paced::begin(&nodes, Some(&token), CLIENTS) });
-            switch_while(&database, None, || {});
+            switch_while(&database, Moment::Requested, || {});
             let waited = runtime.block_on(load.end()).expect("every write is acknowledged");
             waits.push(waited.longest);
             database.await_ready();
         }
     }
-    println!("500 writes a second, longest waits while the mode changed to Quorum and back: {waits:?}");
-    for mut waits in waits {
-        waits.sort();
-        assert!(waits[ROUNDS / 2] < GOAL, "{waits:?}");
-    }
+    report_latency("kubernetes_switch_to_quorum_ms", &waits[0], GOAL);
+    report_latency("kubernetes_switch_to_one_leader_ms", &waits[1], GOAL);
 
     let mut waits = Vec::new();
     for (round, pod) in ["db-1", "db-2", "db-0"].into_iter().enumerate() {
@@ -66,11 +64,9 @@ fn no_write_waits_for_long_while_the_mode_changes_or_a_leader_is_stopped() {
         let waited = runtime.block_on(load.end()).expect("every write is acknowledged");
         waits.push(waited.longest);
     }
-    println!("500 writes a second, longest waits while another node was promoted: {waits:?}");
-    waits.sort();
-    assert!(waits[ROUNDS / 2] < ELECTION, "{waits:?}");
+    report_latency("kubernetes_promotion_ms", &waits, ELECTION);
 
-    switch_while(&database, None, || {});
+    switch_while(&database, Moment::Requested, || {});
     let mut waits = Vec::new();
     for _ in 0..ROUNDS {
         let leader = database.leader().expect("a leader");
@@ -85,7 +81,5 @@ fn no_write_waits_for_long_while_the_mode_changes_or_a_leader_is_stopped() {
         let waited = runtime.block_on(load.end()).expect("every write is acknowledged");
         waits.push(waited.longest);
     }
-    println!("500 writes a second, longest waits while the leader's pod was deleted: {waits:?}");
-    waits.sort();
-    assert!(waits[ROUNDS / 2] < ELECTION, "{waits:?}");
+    report_latency("kubernetes_leader_pod_deletion_ms", &waits, ELECTION);
 }

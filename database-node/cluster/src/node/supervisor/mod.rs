@@ -3,9 +3,11 @@
 //!
 //! - `forcing`: what goes on with one replica when no leader can be elected
 //! - `promoting`: another leader by plan, before the one that leads everything stops
+//! - `switch_hold`: a test hook that stops a mode switch at a phase
 
 mod forcing;
 mod promoting;
+mod switch_hold;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,6 +25,7 @@ use crate::meta::{Consent, GroupRecord, META, Meta, MetaCommand, Mode};
 use crate::timing::{Instant, Now};
 use crate::wire::{Heard, Message, Peer, ReplicaReport, Report};
 use forcing::StoppedSince;
+pub use switch_hold::SwitchHold;
 
 /// A node that was not heard for so long is not there, as far as forcing and the meta group's voters go.
 const SILENCE: Duration = Duration::from_secs(3);
@@ -391,8 +394,13 @@ impl<L: OrderedStore> Node<L> {
         if meta.group(META).map(|record| record.incarnation) != life {
             return self.take_over(now, &meta);
         }
-        self.give_orders(now, &meta);
-        self.note_settled(now, &meta);
+        let hold = self.active_switch_hold(&meta);
+        if hold != Some(SwitchHold::BeforeReconfiguration) {
+            self.give_orders(now, &meta);
+        }
+        if hold.is_none() {
+            self.note_settled(now, &meta);
+        }
         self.replace_halted(now, &meta);
         self.note_versions(now, &meta);
         self.promote_before_stop(now);

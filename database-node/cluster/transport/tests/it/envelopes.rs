@@ -4,9 +4,11 @@ use std::net::UdpSocket;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use load::alone::report_latency;
 use pliantdb_cluster::wire::{Envelope, Message, Peer};
 use pliantdb_cluster_driver::Transport;
 use pliantdb_cluster_transport::{Hooks, Network, Options, TransportEvent};
+use pliantdb_conformance::ports::lasting_address;
 use pliantdb_core::protocol::framed;
 use tokio::task::spawn_blocking;
 
@@ -183,7 +185,11 @@ async fn a_peer_that_does_not_answer_stops_nobody_and_fills_nothing() {
     })
     .await;
     // Sending is putting something into a queue.
-    assert!(longest < Duration::from_millis(100), "{longest:?}");
+    report_latency(
+        "send_to_unreachable_peer_max_ms",
+        &[longest],
+        Duration::from_millis(100),
+    );
     let counters = one.counters();
     assert!(counters.dropped_full > 0, "{counters:?}");
     assert_eq!(counters.dropped_no_address, 200);
@@ -221,15 +227,15 @@ async fn a_way_that_is_cut_is_given_up_in_seconds_and_taken_up_again() {
         heard.try_recv().is_ok()
     })
     .await;
-    assert!(
-        back.elapsed() < Duration::from_millis(1500),
-        "{:?}",
-        back.elapsed()
+    report_latency(
+        "reconnect_after_restart_ms",
+        &[back.elapsed()],
+        Duration::from_millis(1500),
     );
     relay.cut(true);
     let cut = Instant::now();
     until("given up", || one.peers()[0].round_trip.is_none()).await;
-    assert!(cut.elapsed() < Duration::from_secs(4), "{:?}", cut.elapsed());
+    report_latency("partition_detected_ms", &[cut.elapsed()], Duration::from_secs(4));
     send(2);
     relay.cut(false);
     until("heard again", || {
@@ -288,10 +294,18 @@ async fn chunks_and_entries_do_not_delay_what_is_urgent() {
     assert!(chunks >= 3 && appends >= 3, "{chunks} {appends}");
     // Chunks get what logs leave.
     assert!(late_chunks <= appends / 2, "{late_chunks} {appends}");
-    // An election begins when nothing is heard for a second.
-    assert!(
-        longest < Duration::from_millis(700) && median < Duration::from_millis(250),
-        "{median:?} {longest:?}"
+    // Every heartbeat overtook the bulk data that was queued before it.
+    assert!(one.peers()[0].waiting > 0, "{:?}", one.peers());
+    // An election begins after a second without a heartbeat.
+    report_latency(
+        "heartbeat_behind_bulk_median_ms",
+        &latencies,
+        Duration::from_millis(250),
+    );
+    report_latency(
+        "heartbeat_behind_bulk_max_ms",
+        &[longest],
+        Duration::from_millis(700),
     );
 }
 
@@ -441,7 +455,7 @@ async fn a_joiner_is_answered_over_the_connection_by_which_it_asks() {
     tell(&two, 1, &one);
     let joiner = Network::bind(any(), machines.credentials(3), Options::default()).unwrap();
     let at_joiner = hear(&joiner);
-    let nowhere = UdpSocket::bind(any()).unwrap().local_addr().unwrap();
+    let nowhere = lasting_address();
     let found: Mutex<Vec<Vec<Peer>>> = Mutex::default();
     // Of the two it is told of one; itself, and where nobody is, it does not find.
     let seeds = [

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use load::alone::report_latency;
 use pliantdb_cluster_driver::Transport;
 use pliantdb_cluster_transport::{Hooks, MAX_ANSWER, MAX_REQUEST, Network, RequestError};
 use tokio::task::JoinSet;
@@ -91,7 +92,11 @@ async fn a_request_is_answered_and_what_it_may_be_is_bounded() {
         .request(id(2), Bytes::from_static(b"wait"), Duration::from_millis(200))
         .await;
     assert!(matches!(late, Err(RequestError::Unknown { .. })), "{late:?}");
-    assert!(began.elapsed() < Duration::from_secs(2));
+    report_latency(
+        "request_timeout_of_200_ms",
+        &[began.elapsed()],
+        Duration::from_secs(2),
+    );
     until("it is given up", || answering.load(Ordering::SeqCst) == 0).await;
 
     // More than there are places for.
@@ -134,59 +139,60 @@ async fn requests_that_fill_all_places_delay_neither_consensus_nor_what_is_urgen
     let (one, two, _) = two(&machines);
     let (sender, heard) = std::sync::mpsc::channel();
     let third = machines.network(3);
-    third.start(
-        Hooks::new(receive(sender)).answering(|_, request: Bytes| async move {
+    let received = Arc::new(AtomicUsize::new(0));
+    let count = Arc::clone(&received);
+    third.start(Hooks::new(receive(sender)).answering(move |_, request: Bytes| {
+        count.fetch_add(1, Ordering::SeqCst);
+        async move {
             match request.as_ref() {
                 b"urgent" => request,
                 _ => std::future::pending().await,
             }
-        }),
-    );
+        }
+    }));
     tell(&one, 3, &third);
     let one = Arc::new(one);
     let mut asked = JoinSet::new();
-    // Those that find no place are the first to give up.
-    for (count, seconds) in [(64, 3), (36, 2)] {
-        for _ in 0..count {
-            let one = Arc::clone(&one);
-            let (request, deadline) = (Bytes::from(vec![0; 4 << 20]), Duration::from_secs(seconds));
-            asked.spawn(async move { one.request(id(3), request, deadline).await });
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
+    let mut request = |deadline| {
+        let one = Arc::clone(&one);
+        asked.spawn(async move { one.request(id(3), vec![0; 4 << 20].into(), deadline).await });
+    };
+    // These fill the request memory and all 64 streams until the receiver is dropped.
+    (0..64).for_each(|_| request(LARGE));
+    until("the requests arrive", || received.load(Ordering::SeqCst) >= 32).await;
+    (0..36).for_each(|_| request(Duration::from_secs(2)));
+    for _ in 0..36 {
+        let ended = asked.join_next().await.unwrap().unwrap();
+        assert!(matches!(ended, Err(RequestError::NotAsked(_))), "{ended:?}");
     }
-    // The memory for requests is full, and all streams.
-    tokio::time::sleep(Duration::from_millis(1500)).await;
-    let (urgent, shortly) = (Bytes::from_static(b"urgent"), Duration::from_millis(500));
-    assert_eq!(
-        one.inquire(id(3), urgent.clone(), shortly).await,
-        Ok(urgent.clone())
-    );
-    assert_eq!(one.wait(id(3), urgent.clone(), shortly).await, Ok(urgent));
+    let began = Instant::now();
+    let urgent = Bytes::from_static(b"urgent");
+    assert_eq!(one.inquire(id(3), urgent.clone(), SOON).await, Ok(urgent.clone()));
+    assert_eq!(one.wait(id(3), urgent.clone(), SOON).await, Ok(urgent));
+    let goal = Duration::from_millis(500);
+    report_latency("urgent_requests_behind_bulk_ms", &[began.elapsed()], goal);
     let mut sender = one.sender();
+    let mut longest = Duration::ZERO;
     for number in 0..10 {
         let began = Instant::now();
         sender.send(peer(3), envelope(1, 3, vec![beat(number)]));
         let mut all = Vec::new();
-        until("heard", || {
+        until("the heartbeat arrives", || {
             all.extend(heard.try_iter().map(|(_, envelope)| envelope));
             beats(all.clone()) == [number]
         })
         .await;
+        longest = longest.max(began.elapsed());
+    }
+    report_latency("heartbeat_behind_requests_max_ms", &[longest], goal);
+    assert!(asked.try_join_next().is_none(), "the streams were full all along");
+    drop(third);
+    while let Some(ended) = asked.join_next().await {
         assert!(
-            began.elapsed() < Duration::from_millis(500),
-            "{:?}",
-            began.elapsed()
+            matches!(ended, Ok(Err(RequestError::Unknown { .. }))),
+            "{ended:?}"
         );
     }
-    let mut unasked = 0;
-    while let Some(ended) = asked.join_next().await {
-        match ended.unwrap() {
-            Err(RequestError::Unknown { .. }) => {}
-            Err(RequestError::NotAsked(_)) => unasked += 1,
-            other => panic!("{other:?}"),
-        }
-    }
-    assert_eq!(unasked, 36);
     drop(two);
 }
 

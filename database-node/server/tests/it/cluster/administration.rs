@@ -464,7 +464,10 @@ fn metrics_tell_what_a_node_does_for_its_cluster() {
         let value = line.and_then(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
         value.unwrap_or_else(|| panic!("{name}: {metrics}"))
     };
-    assert_eq!([&a, &b, &c].map(|node| of(node, "supervises")), [1.0, 0.0, 0.0]);
+    // After a stall another node may lead the meta group for a moment, until it transfers the leadership back.
+    until(&a, |_| {
+        [&a, &b, &c].map(|node| of(node, "supervises")) == [1.0, 0.0, 0.0]
+    });
     assert_eq!((of(&b, "nodes"), of(&b, "switching")), (3.0, 0.0));
     assert!(of(&a, "leaderships_total") >= 1.0);
     let days = of(&b, "certificate_expires_seconds") / 86_400.0;

@@ -5,6 +5,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use load::alone::report_latency;
 use pliantdb_conformance::concurrency::Over;
 use serde_json::{Value, json};
 
@@ -62,6 +63,17 @@ fn leader(any: &Node) -> String {
     status["databases"][0]["leader"].as_str().unwrap().to_owned()
 }
 
+/// Checks that a stopped node transferred the leadership of all but `kept` groups before it exited.
+#[track_caller]
+fn assert_transferred_leadership(node: &Node, kept: usize) {
+    node.wait_for_log("other nodes lead what this one led");
+    assert!(
+        node.log().contains(&format!("\"kept\":{kept},")),
+        "{}",
+        node.log()
+    );
+}
+
 #[test]
 fn writes_by_other_nodes_do_not_wait_for_an_election_when_the_leader_is_stopped() {
     let places = Places::new();
@@ -89,6 +101,7 @@ fn writes_by_other_nodes_do_not_wait_for_an_election_when_the_leader_is_stopped(
             let stopped = Instant::now();
             nodes[place].terminate();
             assert!(nodes[place].wait().success(), "{}", nodes[place].log());
+            assert_transferred_leadership(&nodes[place], 0);
             // An election would have begun by then.
             std::thread::sleep(2 * ELECTION);
             stopped
@@ -105,9 +118,7 @@ fn writes_by_other_nodes_do_not_wait_for_an_election_when_the_leader_is_stopped(
             assert_eq!(nodes[place].get(path).status, 200, "{path} was acknowledged");
         }
     }
-    gaps.sort_unstable();
-    println!("the longest times without an acknowledgement: {gaps:?}");
-    assert!(gaps[ROUNDS / 2] < ELECTION * 3 / 4, "{gaps:?}");
+    report_latency("write_gap_when_leader_stops_ms", &gaps, ELECTION * 3 / 4);
 }
 
 #[test]
@@ -116,14 +127,16 @@ fn the_leader_of_one_leader_mode_stays_it_over_a_restart_and_others_decide_meanw
     let [mut a, b, c] = places.three();
     assert_eq!(a.put("/v1/default/things/x", "1").status, 201);
     a.stop();
-    // Nobody waits for an election of who decides about the cluster.
+    // It keeps the database and transfers the meta group, so the others need no election.
+    assert_transferred_leadership(&a, 1);
     let stopped = Instant::now();
     let failover = json!({"policy": "Manual"});
     let answer = send(&c, "PUT", "/failover", &failover);
-    assert!(
-        answer.status == 204 && stopped.elapsed() < ELECTION,
-        "{}",
-        answer.body
+    assert_eq!(answer.status, 204, "{}", answer.body);
+    report_latency(
+        "meta_change_after_leader_stops_ms",
+        &[stopped.elapsed()],
+        ELECTION,
     );
     assert_eq!(status(&b)["leader"], "a");
     let a = places.found("a", &[]);

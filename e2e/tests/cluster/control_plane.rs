@@ -1,4 +1,5 @@
-//! The mode changes while the operator, or the API server, is away.
+//! Tests that kill the API server. `e2e/test` gives them a testbed of their own, because DNS and kube-proxy can take a minute
+//! to reconnect, which would fail other tests.
 
 use e2e::{Bed, CALM, Database, Load, Namespace};
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! Changes of a cluster's mode as its nodes log them, to do something while one goes on.
+//! Follows the logs of a cluster's nodes, to act right after a mode switch completes.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
@@ -8,30 +8,19 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::command::wait_for;
 use crate::database::Database;
 
-/// How long is waited for a change to get somewhere.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// How a change of the mode is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Phase {
-    /// It has begun.
-    Begun,
-    /// It has ended.
-    Ended,
-}
-
-/// What the nodes of a database log from a moment on.
+/// What the nodes of a database log from a point in time on.
 #[derive(Debug)]
-pub struct Switches<'a> {
+pub struct SwitchLog<'a> {
     database: &'a Database<'a>,
     pods: Vec<String>,
     since: Timestamp,
 }
 
-impl<'a> Switches<'a> {
+impl<'a> SwitchLog<'a> {
     /// Of a database, from now on.
     pub fn from_now(database: &'a Database<'a>) -> Self {
         Self {
@@ -41,12 +30,12 @@ impl<'a> Switches<'a> {
         }
     }
 
-    /// Waits until a node logs that a change is there, and returns within milliseconds then.
+    /// Returns as soon as a node logs the completion of a switch.
     ///
     /// # Panics
     /// When none does in time.
     #[track_caller]
-    pub fn await_phase(&self, phase: Phase) {
+    pub fn await_completion(&self) {
         let (telling, told) = channel();
         let _following: Vec<_> = self
             .pods
@@ -59,7 +48,7 @@ impl<'a> Switches<'a> {
                 let (telling, since) = (telling.clone(), self.since);
                 std::thread::spawn(move || {
                     let mut lines = lines.map_while(Result::ok);
-                    if lines.any(|line| at(phase, &line).is_some_and(|at| at >= since)) {
+                    if lines.any(|line| completed_at(&line).is_some_and(|at| at >= since)) {
                         // Fails when another node has said it.
                         let _ = telling.send(());
                     }
@@ -68,31 +57,7 @@ impl<'a> Switches<'a> {
             })
             .collect();
         drop(telling);
-        told.recv_timeout(PATIENCE).expect("a node that logs it");
-    }
-
-    /// When the first change since then had ended, by the clock of the machine.
-    ///
-    /// # Panics
-    /// When none has in time.
-    #[track_caller]
-    pub fn ended(&self) -> Timestamp {
-        let first = || {
-            let logs = self.pods.iter();
-            let logs = logs.map(|pod| {
-                self.database
-                    .namespace
-                    .kubectl(&["logs", &self.since_time(), pod])
-                    .stdout
-            });
-            let ends = logs.flat_map(|log| {
-                log.lines()
-                    .filter_map(|line| at(Phase::Ended, line))
-                    .collect::<Vec<_>>()
-            });
-            ends.filter(|at| *at >= self.since).min()
-        };
-        wait_for("the end of the change", PATIENCE, first, Option::is_some).expect("a time")
+        told.recv_timeout(TIMEOUT).expect("a node that logs it");
     }
 
     /// For kubectl, which knows whole seconds only.
@@ -101,13 +66,13 @@ impl<'a> Switches<'a> {
     }
 }
 
-/// When it was that a change came to a phase, if a line of a log says that.
-fn at(phase: Phase, line: &str) -> Option<Timestamp> {
+/// The time of a log line, if it reports the completion of a switch.
+fn completed_at(line: &str) -> Option<Timestamp> {
     if !line.contains("the mode or the leader changes") {
         return None;
     }
     let line: Value = serde_json::from_str(line).ok()?;
-    let said = line["phase"] == format!("{phase:?}");
+    let said = line["phase"] == "Ended";
     said.then(|| line["timestamp"].as_str()?.parse().ok())?
 }
 

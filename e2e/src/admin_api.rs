@@ -1,0 +1,80 @@
+//! The admin API of a database's nodes, including the routes of the feature `test-hooks`.
+
+use std::collections::BTreeMap;
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::command::{Output, run, wait_for};
+use crate::database::Database;
+
+const SWITCH_HOLD: &str = "test/switch-hold";
+
+/// The phase at which the nodes hold a mode switch.
+#[derive(Clone, Copy, Debug)]
+pub enum SwitchHold {
+    /// The switch is committed, and no group has changed its membership.
+    BeforeReconfiguration,
+    /// Groups change their membership, but the switch does not complete.
+    BeforeCompletion,
+}
+
+/// Calls the nodes directly, so it also works while the API server is down.
+pub struct AdminApi {
+    /// By pod name.
+    addresses: BTreeMap<String, String>,
+    token: String,
+}
+
+impl AdminApi {
+    /// For the active nodes of a database, at their current addresses.
+    pub fn of(database: &Database<'_>) -> Self {
+        let pods = database.members("Active").into_iter();
+        Self {
+            addresses: pods.map(|pod| (pod.clone(), database.node(&pod))).collect(),
+            token: database.token(),
+        }
+    }
+
+    /// The cluster's status as one node reports it.
+    pub fn status(&self, pod: &str) -> Value {
+        self.call(pod, "v1/cluster", &[]).json()
+    }
+
+    /// Makes every node hold the next switch, whichever of them is the meta leader then.
+    pub fn hold_switches(&self, hold: SwitchHold) {
+        for pod in self.addresses.keys() {
+            let body = format!("\"{hold:?}\"");
+            self.call(pod, SWITCH_HOLD, &["-X", "PUT", "--json", &body]).ok();
+        }
+    }
+
+    /// Waits until every node reports a switch in progress.
+    pub fn await_switch(&self) {
+        for pod in self.addresses.keys() {
+            wait_for(
+                &format!("a switch in progress at {pod}"),
+                Duration::from_secs(120),
+                || self.status(pod),
+                |status| status["switch"].is_object(),
+            );
+        }
+    }
+
+    /// Lets the held switch continue.
+    pub fn release_switches(&self) {
+        for pod in self.addresses.keys() {
+            // The call fails at a node that the test has killed, which has lost its hold anyway.
+            self.call(pod, SWITCH_HOLD, &["-X", "PUT", "--json", "null"]);
+        }
+    }
+
+    fn call(&self, pod: &str, path: &str, arguments: &[&str]) -> Output {
+        run(Command::new("curl")
+            .args(["--silent", "--show-error", "--fail-with-body", "--insecure"])
+            .args(["--max-time", "20", "--oauth2-bearer", &self.token])
+            .args(arguments)
+            .arg(format!("https://{}:6483/admin/{path}", self.addresses[pod])))
+    }
+}
