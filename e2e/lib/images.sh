@@ -1,31 +1,47 @@
 # shellcheck shell=bash
-# The images of the two programs, named by what is in them.
+# Builds the images of the operator and the node, tagged by the content of the binary.
 
 IMAGES_FOLDER=$CACHE/images
 
-# The programs that go into the images, apart from the target folder that all clones share: a build elsewhere
-# must not change them between naming and packing.
+# Copies of the binaries: a build in another clone must not replace one between tagging and packing.
 PROGRAMS_FOLDER=$CACHE/programs
 
-# take_program PROGRAM: keeps a copy of what was just built, and prints its path, which carries its tag: the
-# version, and a mark of the very binary, so that a changed one never hides behind an old image of its name.
-take_program() {
-    local copy mark
-    mkdir -p "$PROGRAMS_FOLDER"
-    copy=$(mktemp "$PROGRAMS_FOLDER/.copy.XXXXXX")
-    install -m 0755 "$CARGO_TARGET_DIR/release/$1" "$copy"
-    mark=$(sha256sum "$copy")
-    mv "$copy" "$PROGRAMS_FOLDER/$1-$(pliant_version)-${mark:0:12}"
-    find "$PROGRAMS_FOLDER" -maxdepth 1 -mtime +7 -delete
-    echo "$PROGRAMS_FOLDER/$1-$(pliant_version)-${mark:0:12}"
+# The subdirectory of the target directory that images are built from: debug or release.
+IMAGE_PROFILE=debug
+
+# Builds the operator, the node and the kubectl plugin.
+build_programs() {
+    say "building the operator, the node and the kubectl plugin ($IMAGE_PROFILE)"
+    if [[ $IMAGE_PROFILE == release ]]; then
+        build_release -p pliant-operator -p pliantdb-server -p pliant-kubectl
+    else
+        build_dev --bin pliant-operator --bin pliant-node --bin kubectl-pliant
+    fi
+    mkdir -p "$PLUGINS"
+    strip -o "$PLUGINS/kubectl-pliant.part" "$CARGO_TARGET_DIR/$IMAGE_PROFILE/kubectl-pliant"
+    mv "$PLUGINS/kubectl-pliant.part" "$PLUGINS/kubectl-pliant"
 }
 
-# build_image PROGRAM: makes the archive of what was just built unless it is there. Sets IMAGE_TAG[PROGRAM] and
-# IMAGE_ARCHIVE[PROGRAM].
+# take_program PROGRAM BINARY: keeps a stripped copy and prints its path. The path ends in the tag, which is the version
+# and a hash of the binary, so that a changed binary never hides behind an old image.
+take_program() {
+    local copy hash
+    mkdir -p "$PROGRAMS_FOLDER"
+    copy=$(mktemp "$PROGRAMS_FOLDER/.copy.XXXXXX")
+    strip -o "$copy" "$2"
+    chmod 0755 "$copy"
+    hash=$(sha256sum "$copy")
+    mv "$copy" "$PROGRAMS_FOLDER/$1-$(pliant_version)-${hash:0:12}"
+    find "$PROGRAMS_FOLDER" -maxdepth 1 -type f -mtime +7 -delete
+    echo "$PROGRAMS_FOLDER/$1-$(pliant_version)-${hash:0:12}"
+}
+
+# build_image PROGRAM [BINARY]: packs the binary, by default the one just built, unless its archive exists. Sets
+# IMAGE_TAG[PROGRAM] and IMAGE_ARCHIVE[PROGRAM].
 declare -A IMAGE_TAG IMAGE_ARCHIVE
 build_image() {
     local program=$1 binary tag archive
-    binary=$(take_program "$program")
+    binary=$(take_program "$program" "${2:-$CARGO_TARGET_DIR/$IMAGE_PROFILE/$program}")
     tag=${binary##*/"$program"-}
     archive=$IMAGES_FOLDER/$program-$tag.tar
     if [[ ! -s $archive ]]; then

@@ -13,18 +13,22 @@ fail() {
     exit 1
 }
 
-# stage NAME COMMAND...: runs the command in a shell of its own, in which any failure ends it. Call it as a
-# plain statement: bash looks over failures inside everything that stands before `||`, `&&` or after `if`.
-stage() {
-    local name=$1 status
+# try_stage NAME COMMAND...: runs the command in a subshell that ends at the first failure, and sets STAGE_STATUS. Call it
+# as a plain statement: bash ignores failures inside anything that stands before `||` or `&&`, or after `if`.
+try_stage() {
+    say "$1"
     shift
-    say "$name"
     set +e
     (
         set -e
         "$@"
     )
-    status=$?
+    STAGE_STATUS=$?
     set -e
-    ((status == 0)) || fail "$name failed: see above"
+}
+
+# stage NAME COMMAND...: the same, but a failure ends the script.
+stage() {
+    try_stage "$@"
+    ((STAGE_STATUS == 0)) || fail "$1 failed: see above"
 }

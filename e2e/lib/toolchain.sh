@@ -1,18 +1,30 @@
 # shellcheck shell=bash
-# How this project is built: one cache outside the clone, one compiler cache for the storage engine's C++.
+# The build environment: one cache outside the clone, and one build configuration for all tests and the testbed.
 
 CACHE=${PLIANT_CACHE:-$HOME/.cache/pliantdb}
-ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd -P)
 
 # command:package, for everything that a Debian 12 with git, Rust, Go and a C compiler may lack. The file of
 # libclang stands for its package, which has no command.
 BUILD_TOOLS=(c++:g++ ccache:ccache /usr/lib/llvm-14/lib/libclang.so:libclang-dev curl:curl jq:jq)
 
-# Clones share the target folder, one at a time: what comes from the registry is built once for all of them. Give
-# a clone a CARGO_TARGET_DIR of its own to work in two at once.
+# Clones share the target directory, one at a time (see target.sh). To work in two clones at once, give each its own
+# CARGO_TARGET_DIR.
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$CACHE/target}
 export CCACHE_DIR=$CACHE/ccache CCACHE_MAXSIZE=5G
 export CC="ccache cc" CXX="ccache c++"
+
+# shellcheck source=rocksdb.sh
+. "$ROOT/e2e/lib/rocksdb.sh"
+# shellcheck source=target.sh
+. "$ROOT/e2e/lib/target.sh"
+
+# Cargo resolves features from the selected packages, so any other selection recompiles dependencies.
+WORKSPACE=(--manifest-path "$CLONE_LINK/Cargo.toml" --locked --workspace
+    --features "e2e/helm,e2e/testbed,pliantdb-server/test-hooks")
+
+# Where kubectl finds the plugin.
+PLUGINS=$CACHE/bin
 
 need_rust() {
     command -v cargo >/dev/null || fail "Rust is missing: install Rust $(rust_version) or newer (https://rustup.rs)"
@@ -20,43 +32,64 @@ need_rust() {
     have=$(rustc --version | cut -d' ' -f2)
     [[ $(printf '%s\n' "$(rust_version)" "$have" | sort -V | head -1) == "$(rust_version)" ]] ||
         fail "Rust $(rust_version) or newer is needed, this is $have: rustup update"
+    use_prebuilt_rocksdb
     claim_target
-}
-
-# Cargo tells by time stamps whether a crate must be built again, and takes the crates of two clones for the same.
-# So what the last clone built of this workspace is removed when another takes the folder over; what comes from
-# the registry stays.
-claim_target() {
-    local owner=$CARGO_TARGET_DIR/.clone profile
-    mkdir -p "$CARGO_TARGET_DIR"
-    [[ -f $owner && $(<"$owner") == "$ROOT" ]] && return
-    for profile in dev release; do
-        (cd "$ROOT" && cargo clean --quiet --profile "$profile" --workspace)
-    done
-    echo "$ROOT" >"$owner"
 }
 
 rust_version() { sed -n 's/^rust-version = "\(.*\)"/\1/p' "$ROOT/Cargo.toml"; }
 
 pliant_version() { sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' "$ROOT/Cargo.toml"; }
 
-# Programs that are used from here, such as the plugin of kubectl.
-PLUGINS=$CACHE/bin
-
-# The two programs, as they go into the images, the plugin of kubectl, and a node with a schema of its own.
-build_programs() {
-    say "building the operator and the node (the storage engine takes ten minutes the first time)"
-    (cd "$ROOT" && cargo build --quiet --release --locked -p pliant-operator -p pliantdb-server) ||
-        fail "the build failed: its messages are above"
-    # Without the minutes of optimization that nobody would notice in it, and with the features that `cargo test --workspace`
-    # builds with, so that neither builds again what the other has built: a test among what is asked for lets those of the
-    # dev-dependencies count.
-    (cd "$ROOT" && cargo build --quiet --locked --workspace --bin kubectl-pliant --example shop_node --test fails) || fail "the build failed: its messages are above"
-    mkdir -p "$PLUGINS"
-    install -m 0755 "$CARGO_TARGET_DIR/debug/kubectl-pliant" "$PLUGINS/"
+# run_cargo ARGUMENT...: runs cargo in the clone, then records the sources so that another clone can reuse the result.
+run_cargo() {
+    local status=0
+    (cd "$ROOT" && cargo "$@") || status=$?
+    record_sources
+    return "$status"
 }
 
-# The program that looks for an order of what clients have seen.
+# build_dev TARGET_OPTION...: builds targets, such as `--bin pliant-node`, exactly as the tests build them.
+build_dev() {
+    # Cargo includes the features of dev-dependencies only if a test target is selected; `fails` is a small one.
+    run_cargo build --quiet "${WORKSPACE[@]}" --test fails "$@" || fail "the build failed: see the messages above"
+}
+
+# build_release CARGO_OPTION...: the optimized build for published images and benchmarks.
+build_release() {
+    (use_bundled_rocksdb && run_cargo build --quiet --release --locked "$@") ||
+        fail "the build failed: see the messages above"
+}
+
+# need_cargo_tool NAME VERSION: puts a cargo subcommand on PATH. Installs conda-forge's build if possible, else compiles it.
+need_cargo_tool() {
+    local directory=$CACHE/tools/$1-$2
+    if [[ ! -x $directory/bin/$1 ]]; then
+        say "installing $1 $2"
+        if ! conda_install "$directory" "$1=$2"; then
+            # An unoptimized build takes a third of the time and is fast enough.
+            (cd / && CARGO_TARGET_DIR=$directory/build cargo install --quiet --locked --debug --root "$directory" "$1@$2") ||
+                fail "could not install $1 $2: see the messages above"
+            rm -rf "$directory/build"
+        fi
+    fi
+    # Link only the tool: a conda environment also contains programs that would hide the system's.
+    mkdir -p "$directory/path"
+    ln -sf "../bin/$1" "$directory/path/$1"
+    PATH=$directory/path:$PATH
+}
+
+need_nextest() { need_cargo_tool cargo-nextest 0.9.132; }
+
+# conda_install DIRECTORY SPEC: fails, and leaves nothing behind, if micromamba or the package is unavailable.
+conda_install() {
+    command -v micromamba >/dev/null || return
+    rm -rf "$1"
+    micromamba create --quiet --yes --prefix "$1" --override-channels --channel conda-forge "$2" >/dev/null 2>&1 && return
+    rm -rf "$1"
+    return 1
+}
+
+# Builds the linearizability checker and the network emulator of the chaos tests.
 build_checker() {
     command -v go >/dev/null || fail "Go is missing: install Go 1.26 or newer (https://go.dev/dl)"
     export PLIANT_CHAOS_CHECKER=$CARGO_TARGET_DIR/chaos/checker

@@ -21,8 +21,9 @@ build_program() { # DIR NAME PACKAGE LDFLAGS
     say "building $2 (some minutes the first time)"
     part=$(dirname "$out")
     mkdir -p "$part"
-    if ! (cd "$HERE/$1" && CGO_ENABLED=0 GOFLAGS=-buildvcs=false \
-        go build -trimpath -ldflags "-s -w $4" -o "$out.part" "$3") >"$part/build.log" 2>&1; then
+    # The linker strips debug information, so the compiler need not produce it. GOGC trades memory for compile time.
+    if ! (cd "$HERE/$1" && CGO_ENABLED=0 GOFLAGS=-buildvcs=false GOGC=400 \
+        go build -trimpath -gcflags all=-dwarf=false -ldflags "-s -w $4" -o "$out.part" "$3") >"$part/build.log" 2>&1; then
         tail -n 15 "$part/build.log" >&2
         fail "could not build $2 (go build in $HERE/$1; its last lines are above)"
     fi

@@ -9,6 +9,7 @@ mod bad_input;
 mod certificates;
 mod cli;
 mod cluster;
+mod compatibility;
 mod databases;
 mod documents;
 mod doors;

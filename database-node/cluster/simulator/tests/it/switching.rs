@@ -173,7 +173,7 @@ impl Load {
 /// To quorum, back, and to another leader. `PLIANT_PAUSE` says how many milliseconds are between two writes.
 #[test]
 fn no_write_waits_for_an_election_while_the_mode_changes() {
-    let (first, count) = (number("PLIANT_SEED", 1), number("PLIANT_SEEDS", 50));
+    let (first, count) = (number("PLIANT_SEED", 1), number("PLIANT_SWITCH_SEEDS", 50));
     let pause = number("PLIANT_PAUSE", 5) * MS;
     let [one, other] = [1, 2].map(|node| Mode::OneLeader {
         leader: NodeId::new(node),

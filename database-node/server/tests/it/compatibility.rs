@@ -1,0 +1,233 @@
+//! Data written by earlier releases opens whole. `e2e/write-fixture` writes the archives in `tests/fixtures`.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use pliantdb_storage::{
+    Collection, Connection, DocumentId, Emit, Map, Reduce, Schema, Storage, StorageConnection, View,
+};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::node::{Node, command};
+
+const BEARER: (&str, &str) = ("Authorization", "Bearer the-token-of-the-compatibility-fixture");
+
+/// The schema that the fixtures were written with.
+#[derive(Schema)]
+#[schema(name = "shop", collections = [Order])]
+struct Shop;
+
+#[derive(Debug, Serialize, Deserialize, Collection)]
+#[collection(name = "orders", views = [ByCountry])]
+struct Order {
+    country: String,
+    cents: u64,
+}
+
+#[derive(View)]
+#[view(collection = Order, name = "by-country", key = String, value = u64, reduce)]
+struct ByCountry;
+
+impl Map for ByCountry {
+    fn map(_: &DocumentId, order: &Order, emit: &mut Emit<Self>) {
+        emit.entry(order.country.clone(), order.cents);
+    }
+}
+
+impl Reduce for ByCountry {
+    fn reduce(cents: &[u64]) -> u64 {
+        cents.iter().sum()
+    }
+}
+
+/// An unpacked archive.
+struct Fixture(TempDir);
+
+impl Fixture {
+    fn unpack(commit: &str) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let unpacked = Command::new("tar")
+            .args(["-xzf", &format!("tests/fixtures/{commit}.tar.gz"), "-C"])
+            .arg(directory.path())
+            .status();
+        assert!(unpacked.unwrap().success());
+        Self(directory)
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn run(&self, arguments: &[&str]) {
+        let output = command().current_dir(&self.0).args(arguments).output().unwrap();
+        assert!(output.status.success(), "{arguments:?}: {output:?}");
+    }
+
+    fn serve(&self, directory: &str, arguments: &[&str]) -> Node {
+        let token = format!("--token-file={}", self.path("token").display());
+        Node::start_with(&self.path(directory), &[arguments, &[&token]].concat())
+    }
+
+    /// The paths that the release read, and its responses.
+    fn reads(&self, name: &str) -> Vec<(String, Value)> {
+        let lines = std::fs::read_to_string(self.path(&format!("{name}.jsonl"))).unwrap();
+        let read = |line: &str| {
+            let read: Value = serde_json::from_str(line).unwrap();
+            let body = serde_json::from_str(read["body"].as_str().unwrap()).unwrap();
+            (read["path"].as_str().unwrap().to_owned(), body)
+        };
+        let reads: Vec<_> = lines.lines().map(read).collect();
+        assert!(reads.len() >= 8, "{name} has only {} reads", reads.len());
+        reads
+    }
+
+    /// Checks documents with their revisions, keys, users and roles.
+    fn assert_served_by(&self, name: &str, node: &Node) {
+        for (path, recorded) in self.reads(name) {
+            assert_read(node, &path, &recorded);
+        }
+        let login = json!({"user": "ada", "password": "correct horse battery"});
+        let session = node.send("POST", "/v1/_login", &[], &login.to_string());
+        assert_eq!(session.status, 200, "{}", session.body);
+        let bearer = format!("Bearer {}", session.json()["token"].as_str().unwrap());
+        let as_clerk = |path| node.send("GET", path, &[("Authorization", &bearer)], "").status;
+        assert_eq!(
+            (as_clerk("/v1/shop/orders/1"), as_clerk("/v1/default/people/ada")),
+            (200, 403)
+        );
+    }
+}
+
+fn assert_read(node: &Node, path: &str, recorded: &Value) {
+    let response = node.send("GET", path, &[BEARER], "");
+    assert!(
+        includes(&response.json(), recorded),
+        "{path}\nrecorded: {recorded}\nserved: {}",
+        response.body
+    );
+}
+
+/// Equality, except that a later release may add fields to a response. Stored values must be identical.
+fn includes(served: &Value, recorded: &Value) -> bool {
+    match (served, recorded) {
+        (Value::Object(served), Value::Object(recorded)) => recorded.iter().all(|(name, recorded)| {
+            served.get(name).is_some_and(|served| match name.as_str() {
+                "body" | "value" => served == recorded,
+                _ => includes(served, recorded),
+            })
+        }),
+        (Value::Array(served), Value::Array(recorded)) => {
+            served.len() == recorded.len() && served.iter().zip(recorded).all(|(a, b)| includes(a, b))
+        }
+        _ => served == recorded,
+    }
+}
+
+fn assert_writable(node: &Node) {
+    let sum = node.send(
+        "POST",
+        "/v1/default/_kv/counters/visits/_increment",
+        &[BEARER],
+        "{}",
+    );
+    assert_eq!(sum.json()["value"], 43, "{}", sum.body);
+}
+
+/// The stored index still has order 40, which was deleted after the last query.
+fn assert_view_catches_up(directory: &Path) {
+    let storage = Storage::open(directory).unwrap();
+    let shop = storage.database::<Shop>("shop").unwrap();
+    let cents = |country: &str| {
+        shop.view::<ByCountry>()
+            .key(&country.to_owned())
+            .reduce()
+            .unwrap()
+    };
+    assert_eq!(["C0", "C1", "C2", "C3"].map(cents), [180, 190, 200, 210]);
+}
+
+/// Serves a copy of the directory `standalone`.
+fn assert_whole(fixture: &Fixture, directory: &str) {
+    let mut node = fixture.serve(directory, &[]);
+    fixture.assert_served_by("standalone", &node);
+    assert_writable(&node);
+    node.stop();
+    assert_view_catches_up(&fixture.path(directory));
+    fixture.run(&["check-data", "--data", directory]);
+}
+
+fn standalone_directory_opens(fixture: &Fixture) {
+    assert_whole(fixture, "standalone");
+}
+
+fn backup_restores(fixture: &Fixture) {
+    fixture.run(&["restore", "--from", "backup", "--data", "restored"]);
+    assert_whole(fixture, "restored");
+}
+
+fn encrypted_directory_opens(fixture: &Fixture) {
+    let key = format!("--master-key-file={}", fixture.path("master-key").display());
+    let node = fixture.serve("encrypted", &[&key]);
+    fixture.assert_served_by("encrypted", &node);
+    assert_writable(&node);
+}
+
+fn dump_loads(fixture: &Fixture) {
+    fixture.run(&["load", "--from", "dump.jsonl", "--data", "loaded"]);
+    let mut node = fixture.serve("loaded", &[]);
+    // A dump has neither accounts nor revisions.
+    for (path, mut recorded) in fixture.reads("standalone") {
+        let documents = recorded.get_mut("documents").and_then(Value::as_array_mut);
+        for document in documents.into_iter().flatten() {
+            document.as_object_mut().unwrap().remove("revision");
+        }
+        if !path.starts_with("/v1/_") {
+            assert_read(&node, &path, &recorded);
+        }
+    }
+    node.stop();
+    assert_view_catches_up(&fixture.path("loaded"));
+}
+
+fn cluster_restarts(fixture: &Fixture) {
+    // The meta group has the nodes' addresses, so the test must use the same.
+    let start = |number| {
+        let name = format!("--node-name=node-{number}");
+        let address = format!("--nodes-listen=127.83.0.{number}:6482");
+        fixture.serve(&format!("cluster/node-{number}"), &[&name, &address])
+    };
+    let nodes = std::thread::scope(|scope| {
+        let starting = [1, 2, 3].map(|number| scope.spawn(move || start(number)));
+        starting.map(|node| node.join().unwrap())
+    });
+    nodes.iter().for_each(Node::wait_until_ready);
+    for node in &nodes {
+        fixture.assert_served_by("cluster", node);
+        let local = [BEARER, ("Consistency", "local")];
+        let orders = node.send("GET", "/v1/shop/orders/_count", &local, "");
+        assert_eq!(orders.json()["count"], 39, "{}", orders.body);
+    }
+    let status = nodes[0].admin_get("/admin/v1/cluster", &[BEARER]).json();
+    assert_eq!(status["mode"], "Quorum", "{status}");
+    assert_writable(&nodes[2]);
+}
+
+/// Runs every check on the fixture of each commit.
+macro_rules! fixtures {
+    ($($module:ident: $commit:literal),+) => {$(
+        mod $module {
+            fixtures!(@tests $commit: standalone_directory_opens, encrypted_directory_opens, cluster_restarts,
+                backup_restores, dump_loads);
+        }
+    )+};
+    (@tests $commit:literal: $($check:ident),+) => {$(
+        #[test]
+        fn $check() {
+            super::$check(&super::Fixture::unpack($commit));
+        }
+    )+};
+}
+
+fixtures!(written_by_d71e3fe: "d71e3fe");
