@@ -50,6 +50,8 @@ build_image() {
         find "$IMAGES_FOLDER" -maxdepth 1 -name "$program-*.tar" -mtime +7 -delete
         "$ROOT/e2e/images/build" "$program" "$binary" "$tag" "$archive" >&2
     fi
+    # For e2e/bench footprint, which measures only release builds.
+    [[ $IMAGE_PROFILE != release ]] || touch "$archive.release"
     IMAGE_TAG[$program]=$tag
     IMAGE_ARCHIVE[$program]=$archive
 }

@@ -27,15 +27,25 @@ record_sources() {
 
 # Makes this clone the owner of the target directory.
 claim_target() {
-    local record=$CARGO_TARGET_DIR/.sources previous
+    local record=$CARGO_TARGET_DIR/.sources previous identity
     mkdir -p "$CARGO_TARGET_DIR"
     previous=$(readlink "$CLONE_LINK") || true
-    [[ $previous != "$ROOT" ]] || return 0
+    # Tells a new clone from a deleted one that had the same path.
+    identity=$(stat --format '%i %.9W' "$ROOT")
+    [[ $previous != "$ROOT" || $(cat "$CLONE_LINK-identity" 2>/dev/null) != "$identity" ]] || return 0
     [[ -f $record ]] || touch --date @0 "$record"
     forget_unrecorded_units "$record"
-    [[ -z $previous ]] || forget_units_with_path "$previous"
+    [[ -z $previous || $previous == "$ROOT" ]] || forget_units_with_path "$previous"
     restore_times "$record"
     ln -sfn "$ROOT" "$CLONE_LINK"
+    echo "$identity" >"$CLONE_LINK-identity"
+}
+
+# After another clone has claimed the directory, cargo builds and tests that clone's sources.
+need_target() {
+    [[ $(readlink "$CLONE_LINK") == "$ROOT" ]] ||
+        fail "the clone $(readlink "$CLONE_LINK") took over $CARGO_TARGET_DIR during this run: run again when it has" \
+            "finished, or give each clone its own CARGO_TARGET_DIR"
 }
 
 # Workspace crates that were compiled after the record, by a plain cargo command, come from unknown sources.

@@ -43,7 +43,9 @@ pliant_version() { sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\
 # run_cargo ARGUMENT...: runs cargo in the clone, then records the sources so that another clone can reuse the result.
 run_cargo() {
     local status=0
+    need_target
     (cd "$ROOT" && cargo "$@") || status=$?
+    need_target
     record_sources
     return "$status"
 }

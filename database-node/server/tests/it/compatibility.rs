@@ -1,7 +1,11 @@
 //! Data written by earlier releases opens whole. `e2e/write-fixture` writes the archives in `tests/fixtures`.
 
+use std::io::ErrorKind;
+use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::thread::sleep;
+use std::time::Duration;
 
 use pliantdb_storage::{
     Collection, Connection, DocumentId, Emit, Map, Reduce, Schema, Storage, StorageConnection, View,
@@ -192,7 +196,13 @@ fn dump_loads(fixture: &Fixture) {
 }
 
 fn cluster_restarts(fixture: &Fixture) {
-    // The meta group has the nodes' addresses, so the test must use the same.
+    // The meta group has the nodes' addresses, so the test must use the same. The socket locks them against other tests.
+    let _lock = loop {
+        match UdpSocket::bind("127.83.0.1:6489") {
+            Err(error) if error.kind() == ErrorKind::AddrInUse => sleep(Duration::from_millis(100)),
+            bound => break bound.unwrap(),
+        }
+    };
     let start = |number| {
         let name = format!("--node-name=node-{number}");
         let address = format!("--nodes-listen=127.83.0.{number}:6482");

@@ -92,6 +92,8 @@ async fn a_request_is_answered_and_what_it_may_be_is_bounded() {
         .request(id(2), Bytes::from_static(b"wait"), Duration::from_millis(200))
         .await;
     assert!(matches!(late, Err(RequestError::Unknown { .. })), "{late:?}");
+    // The caller's deadline applies, not the transport's 30 s.
+    assert!(began.elapsed() < SOON);
     report_latency(
         "request_timeout_of_200_ms",
         &[began.elapsed()],
