@@ -1,0 +1,157 @@
+//! The planner's input and output. Nodes, rules and shards are identified by their index.
+
+/// Everything that the planner knows.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Cluster {
+    /// The nodes.
+    pub nodes: Vec<Node>,
+    /// The placement rules. Many shards usually share one.
+    pub rules: Vec<Rule>,
+    /// The shards, as they will be when the running moves have finished.
+    pub shards: Vec<Shard>,
+}
+
+/// A node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Node {
+    /// Whether it may keep and receive replicas.
+    pub state: NodeState,
+    /// The disk space that it can still use, minus what running moves will add; `None` if unknown, which sets no limit.
+    pub free_bytes: Option<u64>,
+}
+
+/// Whether a node may keep and receive replicas.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NodeState {
+    /// It keeps and receives replicas.
+    Active,
+    /// It keeps its replicas and receives none.
+    Unreachable,
+    /// Its replicas must move.
+    Draining,
+    /// It has been unreachable for the repair delay. Its replicas must be rebuilt elsewhere.
+    Failed,
+}
+
+/// A placement rule, evaluated for every node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Rule {
+    /// The replication factor.
+    pub replicas: usize,
+    /// One entry for each of [`Cluster::nodes`].
+    pub nodes: Vec<Candidate>,
+}
+
+/// How a rule applies to one node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Candidate {
+    /// Whether the node may hold a replica.
+    pub is_eligible: bool,
+    /// Whether the node is chosen first. Spreading takes precedence, and byte balance comes last.
+    pub is_preferred: bool,
+    /// The node's failure domains, widest first: usually zone and machine. Equal numbers mean the same domain.
+    pub domains: [u32; 2],
+}
+
+/// One Raft group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Shard {
+    /// The index of its rule.
+    pub rule: usize,
+    /// The size of one replica.
+    pub bytes: u64,
+    /// Writes per second.
+    pub load: u64,
+    /// The nodes with a voting replica.
+    pub voters: Vec<usize>,
+    /// The voter that leads.
+    pub leader: usize,
+    /// Whether the shard cannot move now. It still counts towards its nodes' usage.
+    pub is_pinned: bool,
+}
+
+/// Ordered moves.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// Each move is valid once the earlier moves of its shard are done.
+    pub moves: Vec<Move>,
+    /// Shards that need a move for which no node qualifies.
+    pub blocked: Vec<Blocked>,
+}
+
+/// One change to a shard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Move {
+    /// The shard.
+    pub shard: usize,
+    /// What changes.
+    pub action: Action,
+    /// Why.
+    pub reason: Reason,
+}
+
+/// What a move changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Action {
+    /// Moves a replica. If the source leads, the target leads afterwards.
+    MoveReplica {
+        /// The source node.
+        from: usize,
+        /// The target node.
+        to: usize,
+    },
+    /// Adds a replica.
+    AddReplica {
+        /// The target node.
+        to: usize,
+    },
+    /// Removes a replica. If it leads, the remaining voter with the lowest index leads afterwards.
+    RemoveReplica {
+        /// The node.
+        from: usize,
+    },
+    /// Transfers leadership to another voter.
+    TransferLeader {
+        /// The current leader.
+        from: usize,
+        /// The new leader.
+        to: usize,
+    },
+}
+
+/// Why a move is planned.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reason {
+    /// A replica is missing or on a failed node.
+    Repair,
+    /// A replica is on a draining node.
+    Drain,
+    /// The shard has more replicas than its rule asks for.
+    ReplicationFactor,
+    /// A replica is on an ineligible node, or the replicas can be spread or preferred better.
+    Placement,
+    /// The source holds more than its share of the bytes.
+    ByteBalance,
+    /// The source leads more than its share.
+    LeaderBalance,
+}
+
+/// A shard that needs a move for which no node qualifies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Blocked {
+    /// The shard.
+    pub shard: usize,
+    /// Why it needs the move.
+    pub reason: Reason,
+    /// Why no node qualifies.
+    pub obstacle: Obstacle,
+}
+
+/// Why no node qualifies for a replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Obstacle {
+    /// Every active, eligible node already has a replica.
+    NoEligibleNode,
+    /// No active, eligible node without a replica has enough free space.
+    NoSpace,
+}

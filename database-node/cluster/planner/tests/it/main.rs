@@ -1,0 +1,10 @@
+//! Examples and seeded property tests of the planner.
+
+#![allow(clippy::unwrap_used, reason = "test helpers")]
+
+mod balancing;
+mod checker;
+mod fixtures;
+mod properties;
+mod required;
+mod scale_out;
