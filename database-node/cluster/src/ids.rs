@@ -187,6 +187,11 @@ impl Epoch {
     pub const fn next(self) -> Self {
         Self(self.0 + 1)
     }
+
+    /// The epoch that is `count` later.
+    pub(crate) const fn skip(self, count: u64) -> Self {
+        Self(self.0 + count)
+    }
 }
 
 impl fmt::Display for Epoch {

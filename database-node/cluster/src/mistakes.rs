@@ -41,6 +41,14 @@ pub enum Mistake {
     AnswerUnconfirmed,
     /// Whoever is to take over is asked at once, and elected whatever it has.
     HandOverUnseen,
+    /// A planned move starts whenever its plan has a permit, open or not.
+    MoveOutsidePermit,
+    /// A transfer continues after its permit has closed.
+    TransferIgnoresClose,
+    /// A move that was rolled back is never started again.
+    PausedMoveNeverResumes,
+    /// A move's target replaces the source before it has any data.
+    PromoteEmptyTarget,
 }
 
 impl Mistake {

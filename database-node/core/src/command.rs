@@ -16,7 +16,9 @@ use crate::{
 /// Decoding a command checks the names and ids in it by [`crate::name`], [`crate::document_id`] and [`crate::slot`],
 /// for keys are made of them. So those rules belong to the version: whoever tightens them raises it, and decodes
 /// commands of the versions before by the rules before. Bodies are not checked again.
-pub const APPLY_VERSION: u16 = 1;
+///
+/// Version 2 applies these commands like version 1. It adds rebalancing and placement to a cluster's meta group.
+pub const APPLY_VERSION: u16 = 2;
 
 /// One change, with everything that applying it needs: no clock is read and nothing is generated later.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

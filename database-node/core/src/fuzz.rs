@@ -235,7 +235,10 @@ fn commands() -> Vec<Vec<u8>> {
             write: WriteAction::Transact(vec![change(DocumentAction::Check)]),
         },
     ];
-    let command = |operation| Command::new(Timestamp::from_bits(1 << 60), operation);
+    let command = |operation| Command {
+        version: 1,
+        ..Command::new(Timestamp::from_bits(1 << 60), operation)
+    };
     let encoded = operations.map(|operation| postcard::to_stdvec(&command(operation)).unwrap());
     encoded.to_vec()
 }

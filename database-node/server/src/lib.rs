@@ -53,7 +53,9 @@ pub use access::{AccessError, JwksError};
 pub use audit::AuditError;
 pub use certificate::CertificateError;
 pub use cli::main;
-pub use cluster::{ClusterError, JOIN_TOKEN_VARIABLE, JoinTokenError};
+pub use cluster::{
+    ClusterError, JOIN_TOKEN_VARIABLE, JoinTokenError, PlacementNode, PlacementRule, Suitability,
+};
 pub use local::{Local, LocalDatabase, LocalSnapshot, LocalSubscription};
 pub use pliantdb_storage::*;
 pub use server::{Addresses, Builder, Embedded, Server, StartError};
@@ -69,4 +71,6 @@ mod documentation {
     mod readme {}
     #[doc = include_str!("../../../docs/guide/11-server.md")]
     mod server {}
+    #[doc = include_str!("../../../docs/rebalancing.md")]
+    mod rebalancing {}
 }

@@ -23,6 +23,7 @@ use crate::admin::Admin;
 use crate::app::App;
 use crate::certificate::{self, Certificate, CertificateError};
 use crate::cluster::ClusterError;
+use crate::cluster::{MemberOptions, PlacementRule};
 use crate::config::{ConfigError, Settings};
 use crate::connections::{self, Limits};
 use crate::encryption::KeyError;
@@ -76,6 +77,7 @@ pub struct Builder {
     settings: Settings,
     schemas: Result<Schemas, InvalidSchema>,
     options: Options,
+    member_options: MemberOptions,
 }
 
 impl Builder {
@@ -112,6 +114,21 @@ impl Builder {
     #[must_use]
     pub fn memory_limit(mut self, bytes: u64) -> Self {
         self.options.memory_limit = Some(bytes);
+        self
+    }
+
+    /// Restricts where the replicas of every database go in quorum mode.
+    #[must_use]
+    pub fn placement_rule(mut self, rule: impl PlacementRule) -> Self {
+        self.member_options.placement_rule = Some(Arc::new(rule));
+        self
+    }
+
+    /// Keeps the cluster from rising above an apply version, so that its nodes can return to an earlier release. It has
+    /// no effect once the cluster's version is higher. Versions start at 1.
+    #[must_use]
+    pub fn max_apply_version(mut self, version: u16) -> Self {
+        self.member_options.max_apply_version = Some(version.max(1));
         self
     }
 
@@ -293,6 +310,7 @@ impl Server {
         Builder {
             settings,
             schemas: Ok(Schemas::default()),
+            member_options: MemberOptions::default(),
             options: Options {
                 apis: Apis::default(),
                 ..Options::default()

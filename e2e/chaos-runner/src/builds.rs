@@ -34,6 +34,12 @@ impl Builds {
         other.unwrap_or(&self.program).clone()
     }
 
+    /// Whether there are two builds.
+    #[must_use]
+    pub fn has_other(&self) -> bool {
+        self.other.is_some()
+    }
+
     /// What the next start is, if that is drawn.
     pub fn draw(&mut self) -> Option<PathBuf> {
         let is_other = self.dice.as_mut()?.percent(50);

@@ -163,8 +163,10 @@ impl Cluster {
 
     /// Starts a node's process, as the build that is its turn.
     fn launch(&mut self, index: usize) -> Result<(), Failure> {
-        let drawn = self.builds.draw();
+        let (drawn, has_other) = (self.builds.draw(), self.builds.has_other());
         let (node, hosts) = self.node(index)?;
+        // A founder of the newer build would raise the version before nodes of the older one have joined.
+        node.allows_rollback = drawn.is_some() || (has_other && node.place.starts() == 0);
         if let Some(program) = drawn {
             say(&format!("{} starts as {}", node.name(), program.display()));
             node.program = program;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
-use pliantdb_cluster::node::{Answer, Ask, FoundError, Mark, Room, SwitchHold};
+use pliantdb_cluster::node::{Answer, Ask, FoundError, Mark, RebalanceProgress, Room, SwitchHold, Usage};
 use pliantdb_cluster::wire::{Envelope, Peer};
 use pliantdb_cluster::{Meta, Node};
 use pliantdb_core::GroupId;
@@ -173,6 +173,24 @@ impl<L: OrderedStore> Handle<L> {
     /// [`Stopped`].
     pub fn set_room(&self, room: Room) -> Result<(), Stopped> {
         self.inbox.put(Incoming::Space(room))
+    }
+
+    /// Passes new measurements to the node.
+    ///
+    /// # Errors
+    /// [`Stopped`].
+    pub fn set_usage(&self, usage: Usage) -> Result<(), Stopped> {
+        self.inbox
+            .put(Incoming::Call(Box::new(move |node| node.set_usage(usage))))
+    }
+
+    /// Calls [`Node::rebalance_progress`] on the node's thread, and waits for the result.
+    ///
+    /// # Errors
+    /// [`Stopped`].
+    pub fn rebalance_progress(&self) -> Result<Option<RebalanceProgress>, Stopped> {
+        let clock = self.clock;
+        self.look(move |node| node.rebalance_progress(clock.now()))
     }
 
     /// For tests: see [`Node::hold_switches`].

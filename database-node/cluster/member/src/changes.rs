@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use pliantdb_cluster::meta::{Consent, MetaCommand, MetaOutcome, MetaRejection};
-use pliantdb_cluster::node::Ask;
+use pliantdb_cluster::node::{Ask, RebalanceProgress};
 use pliantdb_cluster::{META, Meta, NodeId};
 use pliantdb_cluster_driver::{Handle, Stopped};
 use pliantdb_cluster_transport::{Network, RequestError};
@@ -95,6 +95,13 @@ impl Asker {
         }
     }
 
+    pub(crate) async fn rebalance_progress(&self) -> Result<RebalanceProgress, ChangeError> {
+        match self.ask(Question::RebalanceProgress).await? {
+            Reply::RebalanceProgress(progress) => Ok(*progress),
+            other => Err(ChangeError::Rejected(other.refusal())),
+        }
+    }
+
     /// Whether another node says that its disk is too full for writes.
     pub(crate) async fn is_disk_full(&self, node: NodeId) -> bool {
         let until = Instant::now() + SHORT_PATIENCE;
@@ -114,7 +121,7 @@ impl Asker {
 
     /// Asks whoever leads the meta group, until somebody has decided.
     async fn ask(&self, question: Question) -> Result<Reply, ChangeError> {
-        let is_read = matches!(question, Question::Overview);
+        let is_read = matches!(question, Question::Overview | Question::RebalanceProgress);
         let until = Instant::now() + if is_read { SHORT_PATIENCE } else { PATIENCE };
         let (mut hint, mut reason) = (None, "no node is known to lead the meta group".to_owned());
         let mut asked = 0;
@@ -157,6 +164,7 @@ impl Asker {
                 | Reply::Certificate { .. }
                 | Reply::Token(_)
                 | Reply::DiskFull(_)
+                | Reply::RebalanceProgress(_)
                 | Reply::Authority { .. } => return Ok(reply),
                 Reply::Refused(rejection) => return Err(ChangeError::Refused(Box::new(rejection))),
                 Reply::Rejected(reason) | Reply::NotHere(reason) => {
@@ -196,7 +204,7 @@ impl Asker {
     ) -> Result<Reply, RequestError> {
         let left = until.saturating_duration_since(Instant::now());
         let bytes = match question {
-            Question::Overview | Question::DiskFull => {
+            Question::Overview | Question::DiskFull | Question::RebalanceProgress => {
                 self.network.inquire(node, encode(question), left).await?
             }
             // They wait for a majority.
@@ -281,6 +289,14 @@ async fn give(
 }
 
 async fn answer(handle: &Handle<StateStore>, question: Question) -> Result<Reply, Stopped> {
+    if question == Question::RebalanceProgress {
+        let handle = handle.clone();
+        let progress = tokio::task::spawn_blocking(move || handle.rebalance_progress()).await;
+        let progress = progress.unwrap_or(Err(Stopped::ByOwner))?;
+        return Ok(progress.map_or(Reply::NotLeader(None), |progress| {
+            Reply::RebalanceProgress(Box::new(progress))
+        }));
+    }
     match question.ask() {
         Some(ask) => handle
             .ask_async(ask)

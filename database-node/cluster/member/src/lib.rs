@@ -14,6 +14,7 @@
 //! - module `room`: the room on its disk
 //! - module `services`: what servers ask each other over it
 //! - module `status`: how the cluster is
+//! - module `usage`: database sizes and free space, for the planner; module `move_log`: logs plans and moves
 
 #![cfg_attr(not(test), warn(clippy::indexing_slicing, clippy::string_slice))]
 
@@ -24,6 +25,7 @@ mod events;
 mod following;
 mod giving;
 mod member;
+mod move_log;
 mod opening;
 mod options;
 mod questions;
@@ -32,6 +34,7 @@ mod room;
 mod services;
 mod start;
 mod status;
+mod usage;
 
 pub use certificates::has_certificate;
 pub use changes::ChangeError;

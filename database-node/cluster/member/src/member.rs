@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use pliantdb_cluster::log::{LostAt, forget_lost, read_lost};
 use pliantdb_cluster::meta::{Consent, MetaCommand, MetaOutcome};
-use pliantdb_cluster::node::{Answer, Ask};
+use pliantdb_cluster::node::{Answer, Ask, RebalanceProgress};
 use pliantdb_cluster::wire::UNDERSTANDS;
 use pliantdb_cluster::{Meta, NodeId};
 use pliantdb_cluster_driver::{Driver, Failure, Handle};
@@ -253,6 +253,20 @@ impl Member {
         // It may have learnt something while it waited for that.
         let meta = self.meta().ok_or_else(not_yet)?;
         Ok(status(&meta, own.ok().flatten(), seen.ok().as_deref()))
+    }
+
+    /// Whether this node leads the meta group, as far as it knows.
+    pub async fn leads_meta_group(&self) -> bool {
+        let leads = crate::changes::look(self.handle(), |node| node.leads(pliantdb_cluster::META));
+        leads.await.unwrap_or(false)
+    }
+
+    /// The meta leader's observations about rebalancing.
+    ///
+    /// # Errors
+    /// [`ChangeError::Unavailable`] if no meta leader with apply version 2 responds.
+    pub async fn rebalance_progress(&self) -> Result<RebalanceProgress, ChangeError> {
+        self.asker.rebalance_progress().await
     }
 
     /// Asks the server of another node something, whose [`Services`] answer, and waits for the answer for so long.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::meta::{Consent, MetaCommand, MetaOutcome, MetaRejection};
-use pliantdb_cluster::node::{Answer, Ask, Refusal};
+use pliantdb_cluster::node::{Answer, Ask, RebalanceProgress, Refusal};
 use pliantdb_cluster::wire::ReplicaReport;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -42,6 +42,8 @@ pub(crate) enum Question {
     Authority,
     /// Of any node: whether its disk is too full for writes.
     DiskFull,
+    /// The progress of rebalancing. Only nodes with apply version 2 know it.
+    RebalanceProgress,
 }
 
 /// A text that is not shown.
@@ -113,6 +115,7 @@ pub(crate) enum Reply {
     Changed(MetaOutcome, u64),
     /// Whether the node's disk is too full for writes.
     DiskFull(bool),
+    RebalanceProgress(Box<RebalanceProgress>),
 }
 
 impl Reply {
@@ -135,7 +138,8 @@ impl Question {
             | Self::Certify { .. }
             | Self::MakeToken { .. }
             | Self::Authority
-            | Self::DiskFull => None,
+            | Self::DiskFull
+            | Self::RebalanceProgress => None,
         }
     }
 }

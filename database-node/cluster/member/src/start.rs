@@ -31,11 +31,13 @@ use crate::events::Counting;
 use crate::following::{follow_addresses, tell_attributes};
 use crate::giving::Giving;
 use crate::member::Member;
+use crate::move_log::log_moves;
 use crate::opening::Opening;
 use crate::options::{ADDRESS, Formation, Options};
 use crate::renewing::{keep_authority, renew};
 use crate::room::{DiskRoom, watch_room};
 use crate::services::Services;
+use crate::usage::measure_usage;
 
 /// How often it is looked whether the files of the certificate have changed.
 const RELOADING: Duration = Duration::from_secs(5);
@@ -140,7 +142,7 @@ pub(crate) async fn start(opening: Opening) -> Result<Member, StartError> {
         token: joining,
         name: settings.name.clone(),
         attributes: settings.attributes.clone(),
-        apply_version: settings.apply_version,
+        apply_version: settings.apply_version.min(limits.max_apply_version),
     });
     let within = path.clone();
     let driving = move || -> Result<_, StartError> {
@@ -164,6 +166,12 @@ pub(crate) async fn start(opening: Opening) -> Result<Member, StartError> {
         tokio::spawn(follow_addresses(asker.clone(), joined)),
         tokio::spawn(tell_attributes(asker.clone(), wanted.subscribe())),
         tokio::spawn(watch_room(asker.handle.clone(), room.clone())),
+        tokio::spawn(log_moves(asker.handle.known())),
+        tokio::spawn(measure_usage(
+            asker.handle.clone(),
+            room.clone(),
+            Arc::downgrade(directory.state()),
+        )),
     ];
     if let Some(giving) = &giving {
         let (renewing, giving) = (asker.clone(), Arc::clone(giving));

@@ -104,7 +104,7 @@ pub(crate) fn status(meta: &Meta, own: Option<NodeId>, seen: Option<&[Seen]>) ->
             node: *node,
             name: record.name.clone(),
             address: record.attributes.get(ADDRESS).cloned(),
-            attributes: record.attributes.clone(),
+            attributes: meta.attributes(*node),
             votes: shards().any(|(_, group)| group.voters.contains(node)),
             holds: shards()
                 .filter(|(_, group)| group.replicas.contains_key(node))
@@ -129,7 +129,7 @@ pub(crate) fn status(meta: &Meta, own: Option<NodeId>, seen: Option<&[Seen]>) ->
             leader: record.leader,
             voters: voters.collect(),
             learners: learners.filter(|node| !record.voters.contains(node)).collect(),
-            is_settled: record.is_settled(),
+            is_settled: meta.is_in_place(*group, record),
             forced: record.incarnation.before(),
             is_forcing: record.unconfirmed().is_some(),
         })
@@ -142,7 +142,11 @@ pub(crate) fn status(meta: &Meta, own: Option<NodeId>, seen: Option<&[Seen]>) ->
         survives_minorities: meta.guarantee() == Guarantee::Majority,
         is_supervised: seen.is_some(),
         groups: meta.groups().len(),
-        settled: meta.groups().values().filter(|group| group.is_settled()).count(),
+        settled: meta
+            .groups()
+            .iter()
+            .filter(|(group, record)| meta.is_in_place(**group, record))
+            .count(),
         failover: meta.failover(),
         replication_factor: meta.replication_factor(),
         apply_version: meta.apply_version(),

@@ -101,6 +101,12 @@ impl<L: OrderedStore> Group<L> {
         had.unwrap_or(u64::MAX)
     }
 
+    /// The last entry that a replica is known to have; `None` unless this one leads and the other has any.
+    pub(crate) fn matched(&self, replica: ReplicaId) -> Option<u64> {
+        let progress = self.raft.raft.prs().get(replica.to_raft())?;
+        (self.leadership.is_some() && progress.matched > 0).then_some(progress.matched)
+    }
+
     /// Offers the snapshot no longer.
     pub(crate) fn withdraw_snapshot(&mut self) {
         self.log_mut().set_available(None);

@@ -76,7 +76,7 @@ pub(crate) fn read_checkpoint<T: serde::de::DeserializeOwned>(
 ) -> Result<Option<T>, StoreError> {
     store
         .get(&keys::CHECKPOINT, |bytes| {
-            records::decode("the checkpoint of the meta group", bytes)
+            records::decode_up_to(2, "the checkpoint of the meta group", bytes)
         })?
         .transpose()
 }
@@ -84,9 +84,10 @@ pub(crate) fn read_checkpoint<T: serde::de::DeserializeOwned>(
 /// Adds the meta group's checkpoint to a batch.
 pub(crate) fn put_checkpoint(
     batch: &mut Batch,
+    version: u8,
     checkpoint: &impl serde::Serialize,
 ) -> Result<(), StoreError> {
-    batch.put(keys::CHECKPOINT, records::encode(checkpoint)?);
+    batch.put(keys::CHECKPOINT, records::encode_as(version, checkpoint)?);
     Ok(())
 }
 

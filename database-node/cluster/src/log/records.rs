@@ -49,23 +49,37 @@ pub(crate) struct Removed {
     pub(crate) replica: ReplicaId,
 }
 
-/// The version of every record.
+/// The version of every record but the checkpoint.
 const VERSION: u8 = 1;
 
 /// A record's bytes.
 pub(crate) fn encode<T: Serialize>(record: &T) -> Result<Vec<u8>, StoreError> {
-    postcard::to_extend(record, vec![VERSION]).map_err(|error| StoreError::Engine(error.to_string()))
+    encode_as(VERSION, record)
+}
+
+/// Encodes a record that has several versions.
+pub(crate) fn encode_as<T: Serialize>(version: u8, record: &T) -> Result<Vec<u8>, StoreError> {
+    postcard::to_extend(record, vec![version]).map_err(|error| StoreError::Engine(error.to_string()))
 }
 
 /// What a record's bytes say.
 pub(crate) fn decode<T: DeserializeOwned>(kind: &'static str, bytes: &[u8]) -> Result<T, StoreError> {
+    decode_up_to(VERSION, kind, bytes)
+}
+
+/// Decodes a record whose type reads every version up to `supported`.
+pub(crate) fn decode_up_to<T: DeserializeOwned>(
+    supported: u8,
+    kind: &'static str,
+    bytes: &[u8],
+) -> Result<T, StoreError> {
     match bytes.split_first() {
-        Some((&VERSION, rest)) => postcard::from_bytes(rest)
+        Some((found, rest)) if (VERSION..=supported).contains(found) => postcard::from_bytes(rest)
             .map_err(|error| StoreError::Corrupt(format!("{kind} cannot be read: {error}"))),
-        Some((&found, _)) if found > VERSION => Err(StoreError::NewerRecord {
+        Some((&found, _)) if found > supported => Err(StoreError::NewerRecord {
             kind,
             found,
-            supported: VERSION,
+            supported,
         }),
         _ => Err(StoreError::Corrupt(format!("{kind} has no version"))),
     }

@@ -28,6 +28,7 @@ impl Meta {
     /// [`MetaRejection`], the same on every node.
     pub fn apply(&mut self, command: &MetaCommand, index: u64) -> Outcome {
         let (mode, failover) = (self.mode, self.failover);
+        let plan_inputs = self.plan_inputs();
         let outcome = match command {
             MetaCommand::AddNode {
                 name,
@@ -78,6 +79,9 @@ impl Meta {
                 outcome
             }
             MetaCommand::ConfirmForce { group, epoch } => self.confirm_force(*group, *epoch),
+            MetaCommand::Rebalance(command) => {
+                self.apply_rebalance(command, index).map(|()| MetaOutcome::Done)
+            }
             MetaCommand::ArmFailover { as_of } => {
                 if self.unarmed_since == Some(*as_of) && self.switch.is_none() {
                     self.unarmed_since = None;
@@ -85,6 +89,7 @@ impl Meta {
                 Ok(MetaOutcome::Done)
             }
         }?;
+        self.prune_rebalancing(plan_inputs);
         match command.only_group(&outcome) {
             Some(group) => self.retarget_these(&[group]),
             None => self.retarget(),
@@ -204,6 +209,10 @@ impl Meta {
         if shards.clone().any(|shard| shard.database == *name) {
             return Err(MetaRejection::DatabaseExists(name.clone()));
         }
+        let policy = self.policy(name);
+        if self.is_planner_active() && policy.eligible.is_some() {
+            self.check_policy(policy)?;
+        }
         self.last_group += 1;
         let group = GroupId::new(self.last_group);
         // A database begins as one shard, so the number of its first group is free for it.
@@ -240,14 +249,11 @@ impl Meta {
     }
 
     fn delete_database(&mut self, name: &DatabaseName) -> Outcome {
-        let groups = self.groups.iter();
-        let mut of_name = groups.filter(|(_, record)| {
-            let shard = record.shard.as_ref();
-            shard.is_some_and(|shard| shard.database == *name)
-        });
-        let group = of_name.next().map(|(group, _)| *group);
-        let group = group.ok_or_else(|| MetaRejection::UnknownDatabase(name.clone()))?;
+        let (group, _) = self
+            .database(name)
+            .ok_or_else(|| MetaRejection::UnknownDatabase(name.clone()))?;
         self.groups.remove(&group);
+        self.rebalancing.policies.remove(name);
         Ok(MetaOutcome::Done)
     }
 
@@ -289,6 +295,7 @@ impl Meta {
                 if self.node(leader)?.state != NodeState::Active {
                     return Err(MetaRejection::Invalid(format!("node {leader} is draining")));
                 }
+                self.refuse_one_leader_with_filters()?;
             }
         }
         // The id must be new also when nothing has to move.
@@ -427,6 +434,7 @@ impl Meta {
                 return Err(MetaRejection::UnknownReplica { group, replica });
             }
         }
+        self.abandon_moves();
         if let Some(leader) = force.leader {
             // It is needed, whatever was meant for it before.
             self.node(leader)?.state = NodeState::Active;

@@ -6,7 +6,7 @@ use pliantdb_core::access::AccountsChange;
 use pliantdb_core::{DatabaseName, GroupId, Rejection, SlotCount};
 use serde::{Deserialize, Serialize};
 
-use super::{Failover, Mode};
+use super::{Failover, Mode, RebalanceCommand};
 use crate::ids::{Epoch, LogPoint, NodeId, ReplicaId};
 
 /// A change of what the meta group knows. New kinds are added at the end: the position is the encoding.
@@ -121,6 +121,8 @@ pub enum MetaCommand {
         /// All of them.
         attributes: BTreeMap<String, String>,
     },
+    /// Changes placement or rebalancing. Proposing it before apply version 2 would halt older nodes.
+    Rebalance(RebalanceCommand),
 }
 
 /// How groups are forced.

@@ -6,6 +6,8 @@
 
 mod apply;
 mod command;
+mod placement;
+mod rebalancing;
 mod retarget;
 #[cfg(test)]
 mod tests;
@@ -19,6 +21,11 @@ use pliantdb_storage::group::Shard;
 use serde::{Deserialize, Serialize};
 
 pub use command::{Consent, Force, MetaCommand, MetaOutcome, MetaRejection};
+pub use placement::{MACHINE, Policy, Rule, ZONE};
+pub use rebalancing::{
+    MANAGED, Move, MoveEnd, MoveLimits, Permit, Plan, PlanEnd, PlannedNode, REBALANCING_VERSION,
+    RebalanceCommand, Rebalancing, RunningMove, Step,
+};
 
 use crate::group::config::Members;
 use crate::ids::{Epoch, Incarnation, LogPoint, NodeId, ReplicaId};
@@ -45,6 +52,9 @@ pub struct Meta {
     is_short: bool,
     apply_version: u16,
     accounts: Accounts,
+    /// Encoded by the checkpoint, after the fields of apply version 1.
+    #[serde(skip)]
+    rebalancing: Rebalancing,
 }
 
 /// Who acknowledges writes.
@@ -187,6 +197,7 @@ impl Meta {
             is_short: false,
             apply_version,
             accounts: Accounts::default(),
+            rebalancing: Rebalancing::default(),
         };
         meta.add_group(META, None);
         meta

@@ -1,4 +1,6 @@
-//! Who is to hold each group, derived from the nodes, the mode and the change under way.
+//! Derives each group's wanted replicas from the nodes, the mode, the running switch and the running moves.
+//!
+//! This runs inside apply, so all nodes must use the same rules. New rules apply only from a new apply version.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,7 +50,15 @@ impl Meta {
     fn wanted(&self, group: GroupId, record: &GroupRecord, load: &mut BTreeMap<NodeId, usize>) -> Wanted {
         let goal = self.goal();
         let everywhere = || self.nodes.keys().copied().collect::<BTreeSet<_>>();
+        let remaining = record
+            .voters
+            .iter()
+            .copied()
+            .filter(|node| self.nodes.contains_key(node));
+        let remaining: BTreeSet<NodeId> = remaining.collect();
+        let is_kept = group != META && self.is_planner_active() && !remaining.is_empty();
         let voters = match goal {
+            _ if is_kept => remaining,
             Mode::OneLeader { leader } if group != META => BTreeSet::from([leader]),
             Mode::OneLeader { leader } => {
                 self.choose(record, meta_voters(self.active().count()), Some(leader), load)
@@ -56,7 +66,10 @@ impl Meta {
             Mode::Quorum if group == META => {
                 self.choose(record, meta_voters(self.active().count()).max(3), None, load)
             }
-            Mode::Quorum => self.choose(record, usize::from(self.replication_factor), None, load),
+            Mode::Quorum => {
+                let count = self.replicas_under(self.policy_of(record));
+                self.choose(record, usize::from(count), None, load)
+            }
         };
         // While a change to quorum is not complete everybody goes on following, so that giving up leaves no trace.
         let keeps_all = group == META || self.mode != Mode::Quorum || goal != Mode::Quorum;
@@ -68,6 +81,12 @@ impl Meta {
         // removed: without it they would not hear where to bring what they still lead.
         let is_active = |node: &NodeId| self.active().any(|active| active == *node);
         replicas.retain(|node| group == META || voters.contains(node) || is_active(node));
+        let copying = self
+            .rebalancing
+            .moves
+            .get(&group)
+            .filter(|running| running.is_copying());
+        replicas.extend(copying.and_then(|running| running.change.to));
         // The only one that has what the group went on with, until others have it too.
         let holds = |node: NodeId| self.nodes.contains_key(&node);
         if let Some(forced) = record.forced.filter(|forced| record.settled < forced.epoch)
@@ -77,6 +96,7 @@ impl Meta {
         }
         let leader = match goal {
             Mode::OneLeader { leader } if voters.contains(&leader) => leader,
+            _ if is_kept && voters.contains(&record.leader) => record.leader,
             _ => spread(group, &voters).unwrap_or(record.leader),
         };
         Wanted {
@@ -86,8 +106,48 @@ impl Meta {
         }
     }
 
-    /// `count` voters: as many of those that are as can stay, then the ones that vote in the fewest groups. `must` is
-    /// among them.
+    /// Changes a group's wanted voters and leader.
+    pub(super) fn set_voters(&mut self, group: GroupId, voters: BTreeSet<NodeId>, leader: NodeId) {
+        let next = self.epoch.next();
+        let replicas = voters.clone();
+        let wanted = Wanted {
+            voters,
+            replicas,
+            leader,
+        };
+        if self
+            .groups
+            .get_mut(&group)
+            .is_some_and(|record| record.aim(wanted, next))
+        {
+            self.epoch = next;
+        }
+    }
+
+    /// The rule of apply version 1: keeps as many voters as possible, then takes the nodes that vote in the fewest groups.
+    fn select_by_count(
+        &self,
+        record: &GroupRecord,
+        count: usize,
+        must: Option<NodeId>,
+        load: &BTreeMap<NodeId, usize>,
+    ) -> BTreeSet<NodeId> {
+        let mut chosen: BTreeSet<NodeId> = must.into_iter().collect();
+        let mut candidates: Vec<NodeId> = self.active().filter(|node| !chosen.contains(node)).collect();
+        candidates.sort_by_key(|node| {
+            let votes_in = load.get(node).copied().unwrap_or_default();
+            (
+                !record.voters.contains(node),
+                !record.replicas.contains_key(node),
+                votes_in,
+                *node,
+            )
+        });
+        chosen.extend(candidates.into_iter().take(count.saturating_sub(chosen.len())));
+        chosen
+    }
+
+    /// Chooses `count` voters, including `must`.
     fn choose(
         &self,
         record: &GroupRecord,
@@ -95,21 +155,10 @@ impl Meta {
         must: Option<NodeId>,
         load: &mut BTreeMap<NodeId, usize>,
     ) -> BTreeSet<NodeId> {
-        let active: BTreeSet<NodeId> = self.active().collect();
-        let mut chosen: BTreeSet<NodeId> = must.into_iter().collect();
-        // Those that vote now move nothing; those that have a replica are nearly there.
-        let mut candidates: Vec<NodeId> = active
-            .iter()
-            .copied()
-            .filter(|node| !chosen.contains(node))
-            .collect();
-        let is_voter = |node: &NodeId| record.voters.contains(node);
-        let is_there = |node: &NodeId| record.replicas.contains_key(node);
-        candidates.sort_by_key(|node| {
-            let votes_in = load.get(node).copied().unwrap_or_default();
-            (!is_voter(node), !is_there(node), votes_in, *node)
-        });
-        chosen.extend(candidates.into_iter().take(count.saturating_sub(chosen.len())));
+        let mut chosen = match self.supports_rebalancing() {
+            true => self.select_voters(record, count, must, load),
+            false => self.select_by_count(record, count, must, load),
+        };
         if chosen.len() < count {
             // Too few are active: whoever votes and drains stays until another can take over.
             let staying = record.voters.iter().filter(|node| self.nodes.contains_key(node));

@@ -42,6 +42,9 @@ struct Progress {
     under_way: VecDeque<(u64, u64)>,
     /// The last that survives a crash.
     durable: u64,
+    /// The entries and command bytes applied since the replica was opened.
+    applied_entries: u64,
+    applied_bytes: u64,
     /// What the next entry has to carry along.
     next_config: Option<GroupConfig>,
     /// As what the replica is to go on alone.
@@ -97,7 +100,19 @@ impl Applying {
         while let Some((_, bytes)) = progress.under_way.pop_front_if(|(last, _)| *last <= index) {
             self.under_way -= bytes;
             self.unflushed += bytes;
+            progress.applied_bytes += bytes;
         }
+    }
+
+    pub(super) fn applied_bytes(&self, id: GroupId) -> u64 {
+        self.of.get(&id).map_or(0, |progress| progress.applied_bytes)
+    }
+
+    fn average_entry_bytes(&self, id: GroupId) -> u64 {
+        let progress = self.of.get(&id);
+        progress.map_or(0, |progress| {
+            progress.applied_bytes / progress.applied_entries.max(1)
+        })
     }
 
     pub(super) fn handed(&self, id: GroupId) -> u64 {
@@ -154,7 +169,7 @@ impl Applying {
 /// others.
 const LEAST_PART: u64 = 256;
 
-/// While a replica fetches a snapshot the log is kept behind it, up to so many times as much as else.
+/// While a replica fetches a snapshot, the log may always grow to this many times its usual length.
 const MOST_HELD: u64 = 32;
 
 impl<L: OrderedStore> Node<L> {
@@ -180,6 +195,7 @@ impl<L: OrderedStore> Node<L> {
             };
             let progress = self.applying.of.entry(id).or_default();
             progress.handed = at.index;
+            progress.applied_entries += 1;
             let config = config.or_else(|| progress.next_config.take());
             progress.next_config = None;
             entries.push(LogEntry {
@@ -413,9 +429,20 @@ impl<L: OrderedStore> Node<L> {
             (true, true) => by_length.max(up_to.min(group.had_by_all())),
             (true, false) => by_length,
         };
-        // Or whoever fetches would have the state, and not what came after it, however often it is sent.
-        let may_hold = group.log().len() < MOST_HELD * (limits.tail_entries + limits.flush_entries);
-        let held = self.fetched_up_to(id).filter(|_| may_hold);
+        // Otherwise a throttled transfer of a busy group would need a new snapshot whenever it had installed one.
+        let log_bytes = group
+            .log()
+            .len()
+            .saturating_mul(self.applying.average_entry_bytes(id));
+        let has_space = self.room == Room::Enough
+            && self
+                .usage
+                .usage
+                .free_bytes
+                .is_some_and(|free| log_bytes < free / 2);
+        let may_hold =
+            has_space || group.log().len() < MOST_HELD * (limits.tail_entries + limits.flush_entries);
+        let held = self.needed_by_transfers(id).filter(|_| may_hold);
         let up_to = up_to.min(held.unwrap_or(u64::MAX));
         if up_to <= group.log().truncated().index {
             return;
@@ -430,7 +457,7 @@ impl<L: OrderedStore> Node<L> {
         if id == META
             && let Some(checkpoint) = &self.meta
         {
-            log::put_checkpoint(&mut self.work.batch, checkpoint)?;
+            log::put_checkpoint(&mut self.work.batch, checkpoint.record_version(), checkpoint)?;
         }
         match self.groups.get_mut(&id) {
             Some(group) => group.log_mut().truncate(&mut self.work.batch, up_to),

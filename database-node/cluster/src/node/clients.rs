@@ -557,8 +557,22 @@ impl<L: OrderedStore> Node<L> {
                 | MetaCommand::AddNode { .. }
                 | MetaCommand::SetApplyVersion { .. }
                 | MetaCommand::ArmFailover { .. }
-        ) {
+        ) || matches!(&command, MetaCommand::Rebalance(command) if command.is_internal())
+        {
             let reason = "only the cluster itself decides that".to_owned();
+            return self.refuse(token, Refusal::Impossible(reason));
+        }
+        let obstacle = match command {
+            MetaCommand::Rebalance(_) => self
+                .meta()
+                .and_then(|meta| Some(meta.require_rebalancing().err()?.to_string())),
+            MetaCommand::SetDraining {
+                node,
+                is_draining: true,
+            } => self.drain_obstacle(now, node),
+            _ => None,
+        };
+        if let Some(reason) = obstacle {
             return self.refuse(token, Refusal::Impossible(reason));
         }
         if let MetaCommand::Switch {

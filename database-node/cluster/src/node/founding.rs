@@ -124,6 +124,6 @@ fn write(identity: Identity, meta: Meta) -> Result<Batch, StoreError> {
         config: founding_config(founders, Incarnation::FIRST),
         meta: Arc::new(meta),
     };
-    log::put_checkpoint(&mut batch, &checkpoint)?;
+    log::put_checkpoint(&mut batch, checkpoint.record_version(), &checkpoint)?;
     Ok(batch)
 }

@@ -50,6 +50,9 @@ pub struct Limits {
     pub tail_entries: u64,
     /// About how many bytes of a snapshot are sent at once.
     pub chunk_bytes: usize,
+    /// The node announces no higher apply version than this, which keeps a rollback possible. If the cluster's version
+    /// has already risen, the node still applies it.
+    pub max_apply_version: u16,
 }
 
 impl Default for Limits {
@@ -61,6 +64,7 @@ impl Default for Limits {
             held_bytes: 4 << 20,
             tail_entries: 8_192,
             chunk_bytes: 256 << 10,
+            max_apply_version: u16::MAX,
         }
     }
 }

@@ -8,7 +8,9 @@
 //! - `replicas`: which replicas there are, as the meta group wants it
 //! - `applying`: from committed entries to answers
 //! - `clients`: what is asked of the node; `standing`: what need not be asked
-//! - `snapshots`: how a replica that is far behind gets the state
+//! - `snapshots`: how a replica that is far behind gets the state; `throttle`: how fast
+//! - `checkpoint`: the meta group's state as it is stored
+//! - `usage`: sizes and free space, for the planner
 //! - `reports`: what is told to the supervisor; `supervisor`: who brings all groups to where they are to be
 //! - `clocks`: whose clocks run right
 //! - `joining`: how a node becomes one; `founding`: the first one
@@ -16,6 +18,7 @@
 //! - `stepping_aside`: what a node does before it stops
 
 mod applying;
+mod checkpoint;
 mod clients;
 mod clocks;
 mod founding;
@@ -30,6 +33,8 @@ mod stepping_aside;
 mod supervisor;
 #[cfg(test)]
 mod tests;
+mod throttle;
+mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -38,18 +43,18 @@ use std::sync::Arc;
 use pliantdb_core::GroupId;
 use pliantdb_storage::group::Position;
 use pliantdb_storage::store::{Batch, OrderedStore, StoreError};
-use serde::{Deserialize, Serialize};
 
 use crate::applier::{Done, Found, Task};
 use crate::group::config::GroupConfig;
 use crate::group::{Group, Halt, MAX_MESSAGE_BYTES, Work};
-use crate::ids::{LogPoint, NodeId};
+use crate::ids::NodeId;
 use crate::log::{self, Identity};
 use crate::meta::{META, Meta, NodeRecord, NodeState};
 use crate::timing::{Instant, Now};
 use crate::wire::raft::RaftMessage;
 use crate::wire::{Envelope, Message, Peer, UNDERSTANDS};
 use applying::Applying;
+pub(crate) use checkpoint::Checkpoint;
 use clients::Clients;
 pub use clients::MAX_COMMAND;
 use clocks::{Clocks, Sample};
@@ -65,16 +70,10 @@ use snapshots::Snapshots;
 pub use standing::Standing;
 use stepping_aside::SteppingAside;
 use supervisor::Supervisor;
-pub use supervisor::SwitchHold;
-
-/// What this node knows of the meta group, as of an entry.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Checkpoint {
-    pub(crate) at: LogPoint,
-    pub(crate) config: GroupConfig,
-    /// Shared, so that the supervisor can look at it while it acts.
-    pub(crate) meta: Arc<Meta>,
-}
+pub use supervisor::{RebalanceProgress, SwitchHold};
+use throttle::Throttle;
+pub use usage::Usage;
+use usage::UsageReporter;
 
 /// Why a node could not found a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -114,6 +113,8 @@ pub struct Node<L: OrderedStore> {
     applying: Applying,
     clients: Clients,
     snapshots: Snapshots,
+    throttle: Throttle,
+    usage: UsageReporter,
     reporting: Reporting,
     sleeping: Sleeping,
     stepping_aside: SteppingAside,
@@ -165,6 +166,8 @@ impl<L: OrderedStore> Node<L> {
             applying: Applying::default(),
             clients: Clients::default(),
             snapshots: Snapshots::default(),
+            throttle: Throttle::default(),
+            usage: UsageReporter::default(),
             reporting: Reporting::default(),
             stepping_aside: SteppingAside::default(),
             joining: None,
@@ -201,7 +204,7 @@ impl<L: OrderedStore> Node<L> {
             token,
             attributes: self.settings.attributes.clone(),
             state: NodeState::Active,
-            apply_version: self.settings.apply_version,
+            apply_version: self.announced_version(),
         };
         let meta = Meta::found(cluster, founder);
         let identity = Identity { cluster, node };
@@ -323,20 +326,32 @@ impl<L: OrderedStore> Node<L> {
         self.tick_clients(now);
         self.tick_joining(now);
         self.tick_stepping_aside(now);
-        // Whoever was just started wants to know where things stand.
-        if !self.knows_all()
+        // A move takes about ten rounds of reports and orders, so they are not spaced out while one runs.
+        let is_moving = self
+            .meta()
+            .is_some_and(|meta| !meta.rebalancing().moves.is_empty());
+        let is_due = is_moving
             || self
                 .ticks
-                .is_multiple_of(u64::from(self.settings.timing.report_ticks))
-        {
+                .is_multiple_of(u64::from(self.settings.timing.report_ticks));
+        // A node that has just started reports at every tick until it is up to date.
+        if is_due || !self.knows_all() {
             self.report(now);
         }
-        if self
-            .ticks
-            .is_multiple_of(u64::from(self.settings.timing.report_ticks))
-        {
+        if is_due {
+            self.report_usage();
             self.supervise(now);
         }
+    }
+
+    /// The apply version that this node announces. The cluster's version rises when all nodes announce a higher one.
+    fn announced_version(&self) -> u16 {
+        let Settings {
+            apply_version,
+            limits,
+            ..
+        } = &self.settings;
+        limits.max_apply_version.min(*apply_version)
     }
 
     fn receive(&mut self, now: Now, envelope: Envelope) {
@@ -353,7 +368,13 @@ impl<L: OrderedStore> Node<L> {
                 (Message::Raft(message), Peer::Node(node)) if message.from.node() == node => {
                     self.receive_raft(now, message);
                 }
-                (Message::Fetch(fetch), Peer::Node(node)) => self.fetch_asked(now, node, fetch),
+                (Message::Fetch(fetch), Peer::Node(node)) => {
+                    self.fetch_asked(now, node, fetch, self.settings.limits.chunk_bytes)
+                }
+                (Message::FetchUpTo { fetch, bytes }, Peer::Node(node)) => {
+                    self.fetch_asked(now, node, fetch, bytes as usize)
+                }
+                (Message::Usage(report), Peer::Node(node)) => self.usage_reported(node, report),
                 (Message::Chunk(chunk), Peer::Node(node)) => self.chunk_came(now, node, chunk),
                 (Message::Report(report), Peer::Node(node)) => self.report_came(now, node, report),
                 (Message::Heard(heard), Peer::Node(node)) => self.report_heard(node, heard),
@@ -636,7 +657,12 @@ impl<L: OrderedStore> Node<L> {
             Peer::Joiner(_) => None,
         };
         let said = record.and_then(|record| record.attributes.get(UNDERSTANDS));
-        said.and_then(|said| said.parse().ok()).unwrap_or(1)
+        let said = said.and_then(|said| said.parse().ok()).unwrap_or(1);
+        // Apply version 2 came with the messages of level 3.
+        match self.meta().is_some_and(Meta::supports_rebalancing) {
+            true => said.max(3),
+            false => said,
+        }
     }
 
     fn run(&mut self, task: Task) {

@@ -190,7 +190,7 @@ impl<L: OrderedStore> Node<L> {
             config: founding_config(founders, Incarnation::FIRST),
             meta: Arc::new(meta),
         };
-        log::put_checkpoint(self.batch(), &checkpoint)?;
+        log::put_checkpoint(self.batch(), checkpoint.record_version(), &checkpoint)?;
         let config = checkpoint.config.clone();
         self.meta = Some(checkpoint);
         self.make(

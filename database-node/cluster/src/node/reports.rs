@@ -81,7 +81,7 @@ impl<L: OrderedStore> Node<L> {
             sent_at: now.steady,
             process: self.settings.seed,
             meta_applied: self.meta.as_ref().map_or(0, |meta| meta.at.index),
-            apply_version: self.settings.apply_version,
+            apply_version: self.announced_version(),
             replicas,
         };
         match (leader.node(), self.id()) {

@@ -9,6 +9,7 @@ use pliantdb_storage::store::OrderedStore;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use super::replicas::Unmatched;
+use super::throttle::{MAX_CHUNK_FACTOR, chunk_size};
 use super::{Checkpoint, Event, Node};
 use crate::applier::Task;
 use crate::group::{Group, Halt};
@@ -47,8 +48,16 @@ struct Fetching {
     bytes: Vec<u8>,
     number: u32,
     after: Vec<u8>,
+    /// When the last request or keepalive was sent.
     asked: Instant,
     heard: Instant,
+    /// Since when the next request has been waiting for the throttle.
+    queued: Option<Instant>,
+    /// The size of the outstanding request, which is reserved in the throttle.
+    requested: usize,
+    /// The shortest round trip of a chunk. Each timeout halves it, so that a slow link gets smaller chunks.
+    round_trip: Option<Duration>,
+    received: u64,
 }
 
 struct Offer {
@@ -64,6 +73,12 @@ struct Offer {
 impl Snapshots {
     pub(super) fn is_fetching(&self, id: GroupId) -> bool {
         self.fetching.contains_key(&id)
+    }
+
+    /// The bytes received of each database snapshot that is being fetched or installed.
+    pub(super) fn transfers(&self) -> impl Iterator<Item = (GroupId, u64)> {
+        let databases = self.fetching.iter().filter(|(id, _)| **id != META);
+        databases.map(|(id, fetching)| (*id, fetching.received))
     }
 
     /// Asks for nothing more of the snapshot that is fetched, if one is.
@@ -163,10 +178,21 @@ impl<L: OrderedStore> Node<L> {
         }
     }
 
-    /// The entry behind which those are needed that a replica will ask for when it has the snapshot that it fetches.
-    pub(super) fn fetched_up_to(&self, id: GroupId) -> Option<u64> {
-        let offer = self.snapshots.offers.get(&id)?;
-        (offer.is_taken && !offer.fetched.is_empty()).then_some(offer.index)
+    /// The log index after which a replica that is fetching a snapshot, or the target of a move, still needs all entries.
+    pub(super) fn needed_by_transfers(&self, id: GroupId) -> Option<u64> {
+        let meta = self.meta()?;
+        let target = meta
+            .rebalancing()
+            .moves
+            .get(&id)
+            .and_then(|running| running.change.copy_target());
+        let target = target.and_then(|node| meta.group(id)?.replicas.get(&node).copied());
+        let matched = target.and_then(|target| self.groups.get(&id)?.matched(target));
+        // A target that is restarting does not fetch, but will resume.
+        let awaits_snapshot = target.is_some() && matched.is_none();
+        let offer = self.snapshots.offers.get(&id);
+        let offer = offer.filter(|offer| offer.is_taken && (awaits_snapshot || !offer.fetched.is_empty()));
+        matched.into_iter().chain(offer.map(|offer| offer.index)).min()
     }
 
     /// A leader's offer of a snapshot is kept back until it is fetched; any other message is given back.
@@ -189,6 +215,9 @@ impl<L: OrderedStore> Node<L> {
             fetching.message = message;
             return None;
         }
+        if !self.may_fetch(now, id) {
+            return None;
+        }
         let staged = self
             .found
             .staged
@@ -207,13 +236,59 @@ impl<L: OrderedStore> Node<L> {
             after,
             asked: now.steady,
             heard: now.steady,
+            queued: None,
+            requested: 0,
+            round_trip: None,
+            received: 0,
         };
         self.snapshots.fetching.insert(id, fetching);
         self.ask_for_chunk(now, id);
         None
     }
 
+    /// Requests the next chunk, as soon as the throttle allows it.
     fn ask_for_chunk(&mut self, now: Now, id: GroupId) {
+        if id == META || self.fetch_rate().is_none() {
+            return self.send_fetch(now, id, None);
+        }
+        if let Some(fetching) = self.snapshots.fetching.get_mut(&id) {
+            fetching.queued.get_or_insert(now.steady);
+        }
+        self.send_queued_fetches(now);
+    }
+
+    /// Sends as many of the waiting requests as the throttle allows, oldest first.
+    fn send_queued_fetches(&mut self, now: Now) {
+        let queued = self
+            .snapshots
+            .fetching
+            .iter()
+            .filter_map(|(id, fetching)| Some((fetching.queued?, *id)));
+        let mut queued: Vec<(Instant, GroupId)> = queued.collect();
+        let Some(rate) = self.fetch_rate().filter(|_| !queued.is_empty()) else {
+            return;
+        };
+        queued.sort_unstable();
+        for (_, id) in queued {
+            let may_fetch = self.may_fetch(now, id);
+            let Some(fetching) = self.snapshots.fetching.get_mut(&id).filter(|_| may_fetch) else {
+                continue;
+            };
+            let bytes = chunk_size(
+                rate,
+                fetching.round_trip.unwrap_or_default(),
+                self.settings.limits.chunk_bytes,
+            );
+            if !self.throttle.reserve(now.steady, rate, bytes) {
+                break;
+            }
+            (fetching.queued, fetching.requested, fetching.heard) = (None, bytes, now.steady);
+            self.send_fetch(now, id, Some(bytes));
+        }
+    }
+
+    /// Requests a chunk of the given size, or of the sender's choice. A size of zero is a keepalive.
+    fn send_fetch(&mut self, now: Now, id: GroupId, bytes: Option<usize>) {
         let Some(fetching) = self.snapshots.fetching.get_mut(&id) else {
             return;
         };
@@ -225,11 +300,32 @@ impl<L: OrderedStore> Node<L> {
             number: fetching.number,
             after: fetching.after.clone(),
         };
+        let message = match bytes.map(|bytes| u32::try_from(bytes).unwrap_or(u32::MAX)) {
+            Some(bytes) => Message::FetchUpTo { fetch, bytes },
+            None => Message::Fetch(fetch),
+        };
         let to = Peer::Node(fetching.from);
-        self.tell(to, Message::Fetch(fetch));
+        self.tell(to, message);
     }
 
-    pub(super) fn fetch_asked(&mut self, now: Now, from: NodeId, fetch: Fetch) {
+    /// Repeats a request that got no response, or sends a keepalive if none is outstanding.
+    fn retry_fetch(&mut self, now: Now, id: GroupId) {
+        let is_installing = self.groups.get(&id).is_some_and(Group::is_installing);
+        let is_throttled = id != META && self.fetch_rate().is_some();
+        let Some(fetching) = self.snapshots.fetching.get_mut(&id) else {
+            return;
+        };
+        if is_throttled && (is_installing || fetching.queued.is_some()) {
+            return self.send_fetch(now, id, Some(0));
+        }
+        fetching.round_trip = fetching.round_trip.map(|round_trip| round_trip / 2);
+        let bytes = is_throttled
+            .then_some(fetching.requested)
+            .filter(|bytes| *bytes > 0);
+        self.send_fetch(now, id, bytes);
+    }
+
+    pub(super) fn fetch_asked(&mut self, now: Now, from: NodeId, fetch: Fetch, limit: usize) {
         let Fetch {
             group,
             to,
@@ -240,7 +336,10 @@ impl<L: OrderedStore> Node<L> {
         if let Some(offer) = self.snapshots.offers.get_mut(&group) {
             offer.fetched.insert(to, now.steady);
         }
-        let limit = self.settings.limits.chunk_bytes;
+        if limit == 0 {
+            return;
+        }
+        let limit = limit.min(MAX_CHUNK_FACTOR * self.settings.limits.chunk_bytes);
         if group != META {
             return self.run(Task::ReadChunk {
                 group,
@@ -324,6 +423,14 @@ impl<L: OrderedStore> Node<L> {
         };
         fetching.heard = now.steady;
         if id != META {
+            let requested = std::mem::take(&mut fetching.requested);
+            // Otherwise it is a duplicate, or the request was not throttled.
+            if requested > 0 {
+                let round_trip = now.steady.since(fetching.asked);
+                fetching.round_trip = Some(round_trip.min(fetching.round_trip.unwrap_or(Duration::MAX)));
+                fetching.received += chunk.bytes.len() as u64;
+                self.throttle.settle(requested, chunk.bytes.len());
+            }
             let chunk = Chunk {
                 bytes: chunk.bytes,
                 next: chunk.next,
@@ -356,7 +463,11 @@ impl<L: OrderedStore> Node<L> {
             return;
         };
         match staged.filter(|staged| staged.snapshot == fetching.snapshot) {
-            Some(staged) if staged.is_complete => self.fetched(now, id),
+            Some(staged) if staged.is_complete => {
+                fetching.queued = None;
+                self.fetched(now, id);
+                self.send_queued_fetches(now);
+            }
             // One that has come twice, and the next is asked for already; or one that was damaged, and is asked for again.
             Some(staged) if staged.chunks == fetching.number => {}
             Some(staged) => {
@@ -414,7 +525,7 @@ impl<L: OrderedStore> Node<L> {
         checkpoint.config.incarnation = checkpoint.config.incarnation.max(group.incarnation());
         group.installed(checkpoint.config.clone());
         self.work.must_sync = true;
-        let put = log::put_checkpoint(&mut self.work.batch, &checkpoint);
+        let put = log::put_checkpoint(&mut self.work.batch, checkpoint.record_version(), &checkpoint);
         if let Err(error) = put {
             return self.log_failed(&error);
         }
@@ -463,22 +574,26 @@ impl<L: OrderedStore> Node<L> {
     /// Asks again for what did not come, and forgets what nobody fetches.
     pub(super) fn tick_snapshots(&mut self, now: Now) {
         let is_late = |moment: Instant, patience| now.steady.since(moment) > patience;
-        let fetching = &self.snapshots.fetching;
-        let given_up = fetching
-            .iter()
-            .filter(|(_, fetching)| is_late(fetching.heard, FETCH_PATIENCE));
-        let given_up: Vec<GroupId> = given_up.map(|(id, _)| *id).collect();
-        for id in given_up {
+        self.throttle.tick(
+            now.steady,
+            self.meta.as_ref().map(|checkpoint| checkpoint.meta.as_ref()),
+        );
+        let ids: Vec<GroupId> = self.snapshots.fetching.keys().copied().collect();
+        for id in ids {
+            let fetching = self.snapshots.fetching.get(&id);
+            let has_timed_out = fetching
+                .is_some_and(|fetching| fetching.queued.is_none() && is_late(fetching.heard, FETCH_PATIENCE));
             let is_installing = self.groups.get(&id).is_some_and(Group::is_installing);
-            if !is_installing {
+            if !is_installing && (has_timed_out || !self.may_fetch(now, id)) {
                 self.give_up(id);
             }
         }
+        self.send_queued_fetches(now);
         let asked = self.snapshots.fetching.iter();
         let asked = asked.filter(|(_, fetching)| is_late(fetching.asked, CHUNK_PATIENCE));
         let asked: Vec<GroupId> = asked.map(|(id, _)| *id).collect();
         for id in asked {
-            self.ask_for_chunk(now, id);
+            self.retry_fetch(now, id);
         }
         self.tick_offers(now);
     }

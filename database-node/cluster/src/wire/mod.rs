@@ -21,7 +21,7 @@ use raft::RaftMessage;
 pub const WIRE_VERSION: u8 = 1;
 
 /// Which kinds of message this version understands: counted up with every new one.
-pub const UNDERSTOOD: u16 = 2;
+pub const UNDERSTOOD: u16 = 3;
 
 /// The attribute of a node by which the cluster knows what it understands ([`UNDERSTOOD`]): whoever starts a node sets it, and
 /// tells the cluster when it has changed. A node without it understands 1.
@@ -103,6 +103,15 @@ pub enum Message {
         /// For how long it does when that begins now.
         left: Duration,
     },
+    /// A [`Message::Fetch`] whose sender chooses the chunk size.
+    FetchUpTo {
+        /// The chunk.
+        fetch: Fetch,
+        /// Its approximate size. Zero requests nothing, and only keeps the snapshot available.
+        bytes: u32,
+    },
+    /// A node's measurements, for the meta leader.
+    Usage(UsageReport),
 }
 
 impl Message {
@@ -122,6 +131,7 @@ impl Message {
             | Self::Beat(_)
             | Self::Wake { .. } => 1,
             Self::StepsAside | Self::AwaitsPromotion { .. } => 2,
+            Self::FetchUpTo { .. } | Self::Usage(_) => 3,
         }
     }
 }
@@ -222,6 +232,19 @@ pub struct Report {
     pub apply_version: u16,
     /// The replicas of which something is new since the last report that was heard.
     pub replicas: Vec<ReplicaReport>,
+}
+
+/// A node's measurements, for the planner.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UsageReport {
+    /// The disk space that the node can still use.
+    pub free_bytes: Option<u64>,
+    /// The logical sizes of the groups that it leads; empty in most reports.
+    pub sizes: Vec<(GroupId, u64)>,
+    /// The bytes received of each snapshot that it is fetching or installing.
+    pub transfers: Vec<(GroupId, u64)>,
+    /// The rate at which it receives snapshots.
+    pub bytes_per_second: u64,
 }
 
 /// A replica, as its node sees it.

@@ -240,6 +240,22 @@ fn messages() -> Vec<Message> {
         Message::AwaitsPromotion {
             left: Duration::from_millis(9_500),
         },
+        Message::FetchUpTo {
+            fetch: Fetch {
+                group: GroupId::new(1),
+                to: replica(2),
+                snapshot: 9,
+                number: 3,
+                after: b"key".to_vec(),
+            },
+            bytes: 4096,
+        },
+        Message::Usage(UsageReport {
+            free_bytes: Some(1 << 30),
+            sizes: vec![(GroupId::new(1), 300)],
+            transfers: vec![(GroupId::new(2), 200)],
+            bytes_per_second: 100,
+        }),
     ]);
     messages
 }

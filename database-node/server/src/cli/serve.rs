@@ -22,6 +22,11 @@ pub(crate) struct ServeArgs {
     #[arg(long, env = "PLIANT_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
 
+    /// Keep the cluster at this apply version or below, so that a rollback stays possible; rebalancing needs 2
+    /// [default: no limit]
+    #[arg(long, env = "PLIANT_MAX_APPLY_VERSION", value_name = "VERSION", value_parser = clap::value_parser!(u16).range(1..))]
+    max_apply_version: Option<u16>,
+
     /// The settings given as flags and variables.
     #[command(flatten)]
     inputs: Inputs,
@@ -77,7 +82,8 @@ pub(crate) fn serve(args: ServeArgs, configure: impl FnOnce(Builder) -> Builder)
     let server = {
         // What it makes may need the runtime, or may block: it is not within a task.
         let _entered = runtime.enter();
-        configure(Server::builder(settings))
+        let builder = Server::builder(settings);
+        configure(builder.max_apply_version(args.max_apply_version.unwrap_or(u16::MAX)))
     };
     let done = runtime.block_on(run(server, may_wait));
     // The storage is closed, and what was cut off lets go of it: when the process ends before, RocksDB's threads find what

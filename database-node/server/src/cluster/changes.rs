@@ -20,6 +20,9 @@ const TOKEN_LIFETIME: Duration = Duration::from_secs(60 * 60);
 /// A node that was not heard for so long is not likely to be back in a moment.
 const GONE_AFTER: Duration = Duration::from_secs(15);
 
+/// How long the surviving nodes get to rejoin a recovered meta group and report their replicas.
+const SURVIVORS_REJOIN: Duration = Duration::from_secs(5);
+
 /// Why the cluster was not changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum AdminError {
@@ -52,7 +55,7 @@ pub(crate) enum AdminError {
     Unknown(String),
 }
 
-type Done<T = ()> = Result<T, AdminError>;
+pub(super) type Done<T = ()> = Result<T, AdminError>;
 
 impl Cluster {
     /// How the cluster is.
@@ -232,7 +235,23 @@ impl Cluster {
             )),
             error => error,
         })?;
+        if let Some(own) = self
+            .member
+            .node()
+            .filter(|own| asked.alone && lacks_databases(meta, *own))
+        {
+            self.recover_remote_databases(own, consent).await;
+        }
         Ok(admin::Begun { switch: None })
+    }
+
+    /// After the meta group was recovered on this node, recovers the databases that only other surviving nodes hold.
+    async fn recover_remote_databases(&self, own: NodeId, consent: Consent) {
+        tokio::time::sleep(SURVIVORS_REJOIN).await;
+        // This is refused if those databases still have a majority, or if none of their replicas is reachable.
+        if let Err(error) = self.member.force(Some(own), consent).await {
+            tracing::warn!(%error, "No database on another node was forced");
+        }
     }
 
     /// Sets what happens when the leader is gone.
@@ -287,15 +306,20 @@ impl Cluster {
         changed.map_err(|error| from_change(error, &meta))
     }
 
-    fn meta(&self) -> Done<Arc<Meta>> {
+    pub(super) fn meta(&self) -> Done<Arc<Meta>> {
         let not_yet = || AdminError::Undecided("this node is not yet part of a cluster".to_owned());
         self.member.meta().ok_or_else(not_yet)
     }
 
-    fn node(&self, name: &str) -> Done<NodeId> {
+    pub(super) fn node(&self, name: &str) -> Done<NodeId> {
         let meta = self.meta()?;
         named(&meta, name)
     }
+}
+
+fn lacks_databases(meta: &Meta, node: NodeId) -> bool {
+    let mut databases = meta.groups().values().filter(|record| record.shard.is_some());
+    meta.mode() == Mode::Quorum && databases.any(|record| !record.voters.contains(&node))
 }
 
 /// The nodes that are not likely to be back in a moment.
@@ -356,7 +380,7 @@ fn duration(field: &'static str, text: &str, right: &str) -> Done<Duration> {
     parsed.ok_or_else(|| invalid(field, text, right.to_owned()))
 }
 
-fn from_change(error: ChangeError, meta: &Meta) -> AdminError {
+pub(super) fn from_change(error: ChangeError, meta: &Meta) -> AdminError {
     let text = with_names(&error, meta);
     match error {
         ChangeError::Refused(_) | ChangeError::Rejected(_) => AdminError::Refused(text),

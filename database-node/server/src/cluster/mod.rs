@@ -3,6 +3,8 @@
 mod changes;
 mod joining;
 mod lost;
+mod placement;
+mod rebalance;
 mod status;
 
 use std::collections::BTreeMap;
@@ -10,10 +12,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pliantdb_cluster::meta::MANAGED;
 use pliantdb_cluster::node::Limits;
+use pliantdb_cluster::wire::UNDERSTANDS;
 use pliantdb_cluster::{Meta, Timing};
 use pliantdb_cluster_driver::Failure;
-use pliantdb_cluster_member::{Certificates, Formation, Member, Opening, Options, StartError};
+use pliantdb_cluster_member::{ADDRESS, Certificates, Formation, Member, Opening, Options, StartError};
 use pliantdb_cluster_transport::CertificateFiles;
 use pliantdb_core::admin;
 use pliantdb_storage::memory::MemoryPlan;
@@ -22,6 +26,7 @@ use tokio::sync::oneshot;
 
 pub(crate) use changes::AdminError;
 pub use joining::{JoinTokenError, VARIABLE as JOIN_TOKEN_VARIABLE};
+pub use placement::{PlacementNode, PlacementRule, Suitability};
 
 use crate::access::Sessions;
 use crate::certificate::{self, Certificate};
@@ -47,6 +52,25 @@ const VERSION: &str = "version";
 pub(crate) const SCHEMAS: &str = "schemas";
 /// That says that it encrypts what it stores.
 pub(crate) const ENCRYPTED: &str = "encrypted";
+/// The attributes that a node sets itself.
+const INTERNAL_ATTRIBUTES: [&str; 9] = [
+    ADDRESS,
+    ENCRYPTED,
+    FINGERPRINT,
+    HTTP,
+    MANAGED,
+    QUIC,
+    SCHEMAS,
+    UNDERSTANDS,
+    VERSION,
+];
+
+/// What a program that embeds the server has chosen for its node.
+#[derive(Clone, Default)]
+pub(crate) struct MemberOptions {
+    pub(crate) placement_rule: Option<Arc<dyn PlacementRule>>,
+    pub(crate) max_apply_version: Option<u16>,
+}
 
 /// Why the node cannot be a member of a cluster.
 #[derive(Debug, thiserror::Error)]
@@ -80,6 +104,7 @@ pub(crate) struct Doors {
 pub(crate) struct Serving {
     /// Who answers custom APIs, and for how long changes are kept.
     pub(crate) options: StorageOptions,
+    pub(crate) member_options: MemberOptions,
     /// The schemas whose code is here.
     pub(crate) schemas: Arc<Schemas>,
     pub(crate) executor: Arc<Executor>,
@@ -105,6 +130,7 @@ pub(crate) async fn open(
 ) -> Result<Arc<Clustered>, ClusterError> {
     let Serving {
         options,
+        member_options,
         schemas,
         executor,
         sessions,
@@ -113,7 +139,18 @@ pub(crate) async fn open(
         starting,
     } = serving;
     let foundation = Foundation::new(options.apis, schemas);
-    let cluster = Cluster::start(settings, clustering, doors, memory, &foundation, &starting).await?;
+    let cluster = Cluster::start(
+        settings,
+        clustering,
+        doors,
+        memory,
+        &foundation,
+        &starting,
+        member_options,
+    )
+    .await?;
+    let cluster = Arc::new(cluster);
+    tokio::spawn(Cluster::refresh_placements(Arc::downgrade(&cluster)));
     let nodes_address = cluster.member().network().local_address();
     tracing::info!(%nodes_address, name = clustering.name, "listening to other nodes");
     let retention = options
@@ -121,7 +158,7 @@ pub(crate) async fn open(
         .unwrap_or(pliantdb_storage::CHANGE_RETENTION);
     let clustered = Clustered::start(
         foundation,
-        Arc::new(cluster),
+        cluster,
         executor,
         sessions,
         retention,
@@ -136,6 +173,7 @@ pub(crate) async fn open(
 pub(crate) struct Cluster {
     member: Arc<Member>,
     is_encrypted: bool,
+    placement_rule: Option<Arc<dyn PlacementRule>>,
 }
 
 impl Cluster {
@@ -148,6 +186,7 @@ impl Cluster {
         memory: MemoryPlan,
         foundation: &Foundation,
         starting: &Starting,
+        member_options: MemberOptions,
     ) -> Result<Self, ClusterError> {
         let certificates = match &clustering.certificate {
             NodeCertificate::Own { .. } => Certificates::Own {
@@ -192,7 +231,10 @@ impl Cluster {
             watch: foundation.watch(),
             services: Some(foundation.services()),
             timing: Timing::default(),
-            limits: Limits::default(),
+            limits: Limits {
+                max_apply_version: member_options.max_apply_version.unwrap_or(u16::MAX),
+                ..Limits::default()
+            },
         };
         let mut opening = Opening::open(options).await?;
         if !opening.is_member() {
@@ -201,6 +243,7 @@ impl Cluster {
         Ok(Self {
             member: Arc::new(opening.start().await?),
             is_encrypted,
+            placement_rule: member_options.placement_rule,
         })
     }
 
@@ -287,6 +330,9 @@ fn attributes(clustering: &Clustering, doors: &Doors) -> BTreeMap<String, String
     attributes.insert(QUIC.to_owned(), at(doors.quic));
     if let Some(fingerprint) = &doors.fingerprint {
         attributes.insert(FINGERPRINT.to_owned(), fingerprint.clone());
+    }
+    if clustering.forming == Forming::Await {
+        attributes.insert(MANAGED.to_owned(), "true".to_owned());
     }
     attributes.insert(VERSION.to_owned(), crate::VERSION.to_owned());
     attributes

@@ -53,6 +53,7 @@ pub(super) fn shown(status: Status, disk_full: bool) -> admin::ClusterStatus {
         node.attributes.remove(ADDRESS);
         node.attributes.remove(UNDERSTANDS);
         node.attributes.remove(SCHEMAS);
+        node.attributes.remove(meta::MANAGED);
         let [http, quic, fingerprint, version] =
             [HTTP, QUIC, FINGERPRINT, VERSION].map(|name| node.attributes.remove(name));
         admin::NodeStatus {

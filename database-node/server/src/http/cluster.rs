@@ -228,7 +228,11 @@ async fn forget_lost_writes(
 }
 
 /// What the query says, which has one parameter, or what would be `right`.
-fn query<T>(asked: Result<Query<T>, QueryRejection>, name: &'static str, right: &str) -> Result<T, Problem> {
+pub(super) fn query<T>(
+    asked: Result<Query<T>, QueryRejection>,
+    name: &'static str,
+    right: &str,
+) -> Result<T, Problem> {
     asked.map(|Query(asked)| asked).map_err(|error| {
         let detail = format!("{}; the query has {right}", error.body_text());
         Problem::invalid(name, "", detail)

@@ -23,6 +23,7 @@ mod openapi;
 mod openapi_schemas;
 mod parameters;
 mod problem;
+mod rebalance;
 mod routes;
 mod starting;
 #[cfg(feature = "test-hooks")]
@@ -80,7 +81,7 @@ pub(crate) fn admin(app: Arc<App>) -> Router {
             .layer(from_fn_with_state(app.access().clone(), auth::identify)),
         false => metrics,
     };
-    let cluster = cluster::router();
+    let cluster = cluster::router().merge(rebalance::router());
     #[cfg(feature = "test-hooks")]
     let cluster = cluster.merge(test_hooks::router());
     // Cluster changes require authentication, on loopback too.

@@ -192,6 +192,12 @@ fn replicas(looked: &Looked, encoder: &mut DescriptorEncoder<'_>) -> Result<(), 
     let settled = looked.meta.groups().values().filter(|group| !group.is_settled());
     let help = "Groups that are not yet where they are to be";
     gauge("cluster_groups_unsettled", help, settled.count())?;
+    let help = "Replica moves and leader transfers that are running in the cluster";
+    gauge(
+        "cluster_moves_running",
+        help,
+        looked.meta.rebalancing().moves.len(),
+    )?;
     let help = "Whether a change of mode or leader is under way: 1 or 0";
     gauge(
         "cluster_switching",

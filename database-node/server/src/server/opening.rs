@@ -14,7 +14,7 @@ use super::{Builder, StartError};
 use crate::access::{Access, AccessFiles, Sessions};
 use crate::app::App;
 use crate::certificate::Certificate;
-use crate::cluster::{self, Doors, Serving};
+use crate::cluster::{self, Doors, MemberOptions, Serving};
 use crate::config::{Clustering, Settings};
 use crate::databases::{Alone, Databases};
 use crate::encryption;
@@ -37,6 +37,7 @@ pub(super) struct Prepared {
     pub(super) settings: Settings,
     schemas: Arc<Schemas>,
     options: Options,
+    member_options: MemberOptions,
     /// That of the settings, if they name one.
     certificate: Option<Certificate>,
     pub(super) metrics: Arc<Metrics>,
@@ -56,6 +57,7 @@ impl Prepared {
             settings,
             schemas,
             options,
+            member_options,
         } = builder;
         let schemas = Arc::new(schemas?);
         let (metrics, sessions) = (Arc::new(Metrics::default()), Arc::<Sessions>::default());
@@ -68,6 +70,7 @@ impl Prepared {
             settings,
             schemas,
             options,
+            member_options,
             metrics,
             sessions,
             access,
@@ -83,6 +86,7 @@ impl Prepared {
             settings,
             schemas,
             options,
+            member_options,
             certificate: own,
             metrics,
             sessions,
@@ -129,6 +133,7 @@ impl Prepared {
                 };
                 let serving = Serving {
                     options,
+                    member_options,
                     schemas: Arc::clone(&schemas),
                     executor,
                     sessions,

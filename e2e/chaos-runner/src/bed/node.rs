@@ -125,6 +125,8 @@ pub struct Node {
     pub wall: Wall,
     /// The binary that it is started as.
     pub program: PathBuf,
+    /// Whether it keeps the cluster at apply version 1, so that any node can restart as the released build.
+    pub allows_rollback: bool,
     /// How it becomes part of a cluster.
     pub forming: Forming,
     /// Whether its disk was full since it was last well.
@@ -153,6 +155,7 @@ impl Node {
             disk,
             wall,
             program,
+            allows_rollback: false,
             forming: Forming::Alone,
             was_full: false,
             token_file,
@@ -188,6 +191,7 @@ impl Node {
             .arg(&self.program)
             .args(arguments)
             .envs(self.wall.environment())
+            .envs(self.allows_rollback.then_some(("PLIANT_MAX_APPLY_VERSION", "1")))
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(Stdio::piped())

@@ -133,5 +133,6 @@ fn limits() -> Limits {
         held_bytes: 400,
         tail_entries: 20,
         chunk_bytes: 2_000,
+        ..Limits::default()
     }
 }

@@ -3,6 +3,7 @@
 mod any_order;
 mod force;
 mod modes;
+mod placement;
 mod recorded;
 
 use pliantdb_core::access::{AccountsChange, UserChange};

@@ -14,6 +14,10 @@ use crate::meta::{Consent, Failover, Force, Forced, GroupRecord, META, Meta, Met
 use crate::mistakes::{Mistake, has};
 use crate::timing::{Instant, Now};
 
+/// Groups on other nodes may have seen epochs that were lost with the meta group's majority, and would ignore orders of
+/// lower ones. A recovery that cannot inspect every group skips this many.
+const UNSEEN_EPOCHS: u64 = 1 << 20;
+
 /// The other replicas of a forced group that are there: all have stopped.
 #[derive(Default)]
 struct Stopped {
@@ -51,11 +55,10 @@ impl Supervisor {
 
     /// The replica with the longest log of those that are there.
     fn longest(&self, group: GroupId, record: &GroupRecord, now: Instant) -> Option<(ReplicaId, LogPoint)> {
-        let there = record
-            .replicas
-            .values()
-            .filter(|replica| self.is_there(replica.node(), now));
-        let reports = there.filter_map(|replica| self.replica(group, *replica, record.incarnation));
+        // The source of a move counts too: it may have the only surviving copy.
+        let there = self.nodes.keys().filter(|node| self.is_there(**node, now));
+        let reports =
+            there.filter_map(|node| self.replica(group, record.replica_on(*node)?, record.incarnation));
         let able = reports
             .filter(|report| report.halted.is_none() && !report.is_installing && report.last.index > 0);
         let longest = able.max_by_key(|report| (report.last, report.replica.node()));
@@ -304,7 +307,8 @@ impl<L: OrderedStore> Node<L> {
         };
         let missing = meta.groups().iter().filter(|(id, record)| !is_here(id, record));
         let missing: Vec<String> = missing.map(|(id, _)| id.to_string()).collect();
-        if !missing.is_empty() {
+        // In quorum mode no node need hold every database. The others are recovered from the surviving nodes afterwards.
+        if !missing.is_empty() && meta.mode() != Mode::Quorum {
             let reason = format!("this node has no replica of the groups {}", missing.join(", "));
             return self.refuse(token, Refusal::Impossible(reason));
         }
@@ -335,10 +339,14 @@ impl<L: OrderedStore> Node<L> {
             }
         }
         let heard = self.groups.values().map(|group| group.config().epoch).max();
+        let mut heard = heard.unwrap_or_default();
+        if holders.len() < meta.groups().len() {
+            heard = heard.max(meta.epoch()).skip(UNSEEN_EPOCHS);
+        }
         let asked = self.forced_meta.take();
         let force = Force {
             as_of: meta.epoch(),
-            heard: heard.unwrap_or_default(),
+            heard,
             leader: Some(node),
             holders,
             consent: asked.map_or(Consent::AcceptSplitBrain, |(_, consent)| consent),

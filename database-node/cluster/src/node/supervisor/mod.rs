@@ -3,10 +3,12 @@
 //!
 //! - `forcing`: what goes on with one replica when no leader can be elected
 //! - `promoting`: another leader by plan, before the one that leads everything stops
+//! - `rebalancer`: plans and executes moves
 //! - `switch_hold`: a test hook that stops a mode switch at a phase
 
 mod forcing;
 mod promoting;
+mod rebalancer;
 mod switch_hold;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,11 +22,13 @@ use super::joining::Joiners;
 use super::{Node, Refusal};
 use crate::group::config::Members;
 use crate::group::{Group, Order, Role};
-use crate::ids::{Incarnation, LogPoint, NodeId, ReplicaId};
+use crate::ids::{Epoch, Incarnation, LogPoint, NodeId, ReplicaId};
 use crate::meta::{Consent, GroupRecord, META, Meta, MetaCommand, Mode};
 use crate::timing::{Instant, Now};
 use crate::wire::{Heard, Message, Peer, ReplicaReport, Report};
 use forcing::StoppedSince;
+pub use rebalancer::RebalanceProgress;
+use rebalancer::Rebalancer;
 pub use switch_hold::SwitchHold;
 
 /// A node that was not heard for so long is not there, as far as forcing and the meta group's voters go.
@@ -50,6 +54,7 @@ pub(super) struct Supervisor {
     stopped_since: BTreeMap<GroupId, StoppedSince>,
     /// What was proposed lately, so that it is not proposed over and over.
     proposed: BTreeMap<Proposal, Instant>,
+    rebalancer: Rebalancer,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -74,7 +79,7 @@ struct Unanswered {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Proposal {
-    Settled(GroupId),
+    Settled(GroupId, Epoch),
     Arm,
     Failover,
     Confirm(GroupId),
@@ -100,6 +105,7 @@ impl Supervisor {
             forcing: None,
             stopped_since: BTreeMap::new(),
             proposed: BTreeMap::new(),
+            rebalancer: Rebalancer::default(),
         }
     }
 
@@ -258,7 +264,7 @@ impl<L: OrderedStore> Node<L> {
             supervisor.replicas.retain(|(group, _), _| is_there(*group));
             supervisor.stopped_since.retain(|group, _| is_there(*group));
             supervisor.proposed.retain(|proposal, _| match proposal {
-                Proposal::Settled(group) | Proposal::Confirm(group) | Proposal::Replace(group, _) => {
+                Proposal::Settled(group, _) | Proposal::Confirm(group) | Proposal::Replace(group, _) => {
                     is_there(*group)
                 }
                 Proposal::Arm
@@ -408,6 +414,7 @@ impl<L: OrderedStore> Node<L> {
         self.fail_over(now, &meta);
         self.force_as_asked(now, &meta);
         self.confirm_forced(now, &meta);
+        self.rebalance(now, &meta);
     }
 
     fn give_orders(&mut self, now: Now, meta: &Meta) {
@@ -459,12 +466,16 @@ impl<L: OrderedStore> Node<L> {
         let Some(supervisor) = &mut self.supervisor else {
             return;
         };
+        // Each epoch has its own entry.
+        supervisor
+            .proposed
+            .retain(|_, at| now.steady.since(*at) < PROPOSAL_PATIENCE);
         let unsettled = meta.groups().iter().filter(|(_, record)| !record.is_settled());
         let unsettled: Vec<_> = unsettled.collect();
         let mut settled = Vec::new();
         for (id, record) in unsettled {
             if supervisor.is_as_wanted(*id, record, meta, now.steady)
-                && supervisor.may_propose(Proposal::Settled(*id), now.steady)
+                && supervisor.may_propose(Proposal::Settled(*id, record.epoch), now.steady)
             {
                 settled.push((*id, record.epoch));
             }

@@ -4,6 +4,7 @@ mod databases;
 mod force;
 mod founding;
 mod outcomes;
+mod rebalancing;
 mod sleep;
 mod snapshots;
 mod space;
@@ -24,9 +25,9 @@ use pliantdb_core::{
 use pliantdb_storage::store::{Durability, MemoryStore, OrderedStore};
 
 use super::*;
-use crate::Applier;
 use crate::meta::{MetaCommand, Mode};
 use crate::timing::Timing;
+use crate::{Applier, LogPoint};
 
 const TICK: Duration = Duration::from_millis(100);
 /// A group falls asleep when nothing has happened for 20 ticks; clusters here have had time for that.
@@ -84,6 +85,11 @@ fn node(host: usize) -> NodeId {
 impl Cluster {
     /// So many nodes with so many databases, where everything sleeps.
     fn asleep(nodes: usize, databases: usize, is_quorum: bool) -> Self {
+        Self::asleep_at(pliantdb_core::APPLY_VERSION, nodes, databases, is_quorum)
+    }
+
+    /// The same, with nodes of the given apply version.
+    fn asleep_at(version: u16, nodes: usize, databases: usize, is_quorum: bool) -> Self {
         let mut cluster = Self {
             machines: Vec::new(),
             now: Instant::from_nanos(1 << 40),
@@ -101,12 +107,12 @@ impl Cluster {
         };
         for host in 0..nodes {
             if host == 0 {
-                cluster.machines.push(Machine::new(pliantdb_core::APPLY_VERSION));
+                cluster.machines.push(Machine::new(version));
                 cluster.start(0);
                 let now = cluster.now();
                 cluster.node_mut(0).found(7, 0, now).unwrap();
             } else {
-                cluster.join(pliantdb_core::APPLY_VERSION);
+                cluster.join(version);
             }
             cluster.until(100, |cluster| {
                 let is_in = |meta: &Meta| meta.nodes().len() == host + 1;

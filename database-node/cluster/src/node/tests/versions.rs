@@ -47,7 +47,7 @@ fn halts(cluster: &Cluster) -> Vec<(usize, GroupId, String)> {
 
 #[test]
 fn leaders_write_the_next_version_when_the_last_node_can_apply_it() {
-    let mut cluster = Cluster::asleep(3, 1, true);
+    let mut cluster = Cluster::asleep_at(1, 3, 1, true);
     assert_eq!(written(&mut cluster), 1);
     let mut leaders = BTreeSet::new();
     for host in [0, 1] {
@@ -69,7 +69,7 @@ fn leaders_write_the_next_version_when_the_last_node_can_apply_it() {
 
 #[test]
 fn a_node_that_goes_back_to_a_version_before_stops_where_later_commands_are() {
-    let mut cluster = Cluster::asleep(3, 1, true);
+    let mut cluster = Cluster::asleep_at(1, 3, 1, true);
     for host in 0..3 {
         upgrade(&mut cluster, host, 2);
     }
@@ -95,7 +95,7 @@ fn a_node_that_goes_back_to_a_version_before_stops_where_later_commands_are() {
 
 #[test]
 fn what_a_later_version_has_written_is_named_even_when_it_cannot_be_read() {
-    let mut cluster = Cluster::asleep(1, 1, false);
+    let mut cluster = Cluster::asleep_at(1, 1, 1, false);
     let later = postcard::to_stdvec(&(7_u16, Timestamp::from_bits(u64::MAX >> 1), [200_u8; 8])).unwrap();
     assert!(postcard::from_bytes::<Command>(&later).is_err());
     let group = cluster.node_mut(0).groups.get_mut(&GROUP).unwrap();
@@ -112,7 +112,7 @@ fn what_a_later_version_has_written_is_named_even_when_it_cannot_be_read() {
 
 #[test]
 fn who_cannot_apply_what_is_written_cannot_join() {
-    let mut cluster = Cluster::asleep(1, 1, false);
+    let mut cluster = Cluster::asleep_at(1, 1, 1, false);
     upgrade(&mut cluster, 0, 2);
     assert_eq!(written(&mut cluster), 2);
     let join = |cluster: &mut Cluster, apply_version| {
@@ -138,7 +138,7 @@ fn who_cannot_apply_what_is_written_cannot_join() {
 
 #[test]
 fn later_kinds_of_message_are_sent_only_to_who_understands_them() {
-    let mut cluster = Cluster::asleep(3, 1, true);
+    let mut cluster = Cluster::asleep_at(1, 3, 1, true);
     let host = cluster.leader(GROUP).unwrap();
     let old = (host + 1) % 3;
     // As a node of an earlier version tells of itself.

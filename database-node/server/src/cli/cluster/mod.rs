@@ -2,6 +2,8 @@
 
 mod connection;
 mod joining;
+mod placement;
+mod rebalance;
 mod status;
 mod waiting;
 
@@ -83,6 +85,12 @@ pub(crate) enum ClusterCommand {
         #[command(flatten)]
         admin: AdminArgs,
     },
+    /// Show, approve and configure the moves that keep the nodes evenly loaded
+    #[command(subcommand)]
+    Rebalance(rebalance::RebalanceCommand),
+    /// Set and explain which nodes hold a database
+    #[command(subcommand)]
+    Placement(placement::PlacementCommand),
 }
 
 /// How long to wait.
@@ -201,6 +209,8 @@ pub(crate) fn run(command: &ClusterCommand, out: Output) -> Result<(), Failure> 
     match command {
         ClusterCommand::Status { admin } => status::show(&admin.connect()?.status()?, out),
         ClusterCommand::Join(args) => joining::run(args, out),
+        ClusterCommand::Rebalance(command) => rebalance::run(command, out),
+        ClusterCommand::Placement(command) => placement::run(command, out),
         ClusterCommand::Drain(args) => drain(args, out),
         ClusterCommand::Undrain { name, admin } => {
             admin

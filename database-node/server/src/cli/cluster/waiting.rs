@@ -20,6 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 pub(super) struct Waiting<'a> {
     admin: &'a Admin,
     deadline: Option<Instant>,
+    interval: Duration,
     out: Output,
     /// What is shown on a terminal.
     bar: Option<ProgressBar>,
@@ -40,10 +41,17 @@ impl<'a> Waiting<'a> {
         Self {
             admin,
             deadline: timeout.and_then(|timeout| Instant::now().checked_add(timeout)),
+            interval: INTERVAL,
             out,
             bar,
             said: String::new(),
         }
+    }
+
+    /// Sets the time between two requests.
+    pub(super) fn every(mut self, interval: Duration) -> Self {
+        self.interval = interval;
+        self
     }
 
     /// Looks at the cluster until there is a result.
@@ -52,17 +60,30 @@ impl<'a> Waiting<'a> {
     /// [`Kind::Failed`] when it takes too long, and what looking comes to.
     pub(super) fn until<T>(
         &mut self,
-        mut look: impl FnMut(&ClusterStatus) -> Result<Option<T>, Failure>,
+        look: impl FnMut(&ClusterStatus) -> Result<Option<T>, Failure>,
+    ) -> Result<T, Failure> {
+        self.poll(Admin::status, missing, look)
+    }
+
+    /// Fetches and describes a status until `look` returns a result.
+    ///
+    /// # Errors
+    /// As [`Waiting::until`].
+    pub(super) fn poll<S, T>(
+        &mut self,
+        fetch: impl Fn(&Admin) -> Result<S, Failure>,
+        describe: impl Fn(&S) -> String,
+        mut look: impl FnMut(&S) -> Result<Option<T>, Failure>,
     ) -> Result<T, Failure> {
         let mut heard = Instant::now();
         loop {
-            match self.admin.status() {
+            match fetch(self.admin) {
                 Ok(status) => {
                     heard = Instant::now();
                     if let Some(done) = look(&status)? {
                         return Ok(done);
                     }
-                    self.say(missing(&status));
+                    self.say(describe(&status));
                 }
                 // It may be started anew.
                 Err(failure) if failure.kind == Kind::Unreachable && heard.elapsed() < PATIENCE => {
@@ -83,7 +104,7 @@ impl<'a> Waiting<'a> {
             let message = format!("it is not done in that time, and goes on: {}", self.said);
             return Err(Failure::new(Kind::Failed, message));
         }
-        std::thread::sleep(INTERVAL);
+        std::thread::sleep(self.interval);
         if let Some(bar) = &self.bar {
             bar.tick();
         }

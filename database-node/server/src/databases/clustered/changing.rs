@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Clustered;
 use super::between::{Question, Told};
+use crate::cluster::AdminError;
 
 /// How long is waited for what another node says.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
@@ -82,6 +83,13 @@ impl Clustered {
     /// # Errors
     /// [`Rejection::DatabaseExists`], [`Error::Unavailable`] and [`Error::UnknownOutcome`].
     pub(crate) async fn create(&self, name: &DatabaseName) -> Result<(), Error> {
+        self.cluster
+            .prepare_placement(name)
+            .await
+            .map_err(|error| match error {
+                AdminError::Undecided(_) | AdminError::Unknown(_) => Error::Unavailable(error.to_string()),
+                _ => Error::Invalid(error.to_string()),
+            })?;
         let (name, slots) = (name.clone(), SlotCount::default());
         self.change(MetaCommand::CreateDatabase { name, slots }).await
     }

@@ -19,20 +19,20 @@ fn at(node: &Node, arguments: &[&str]) -> Command {
     command
 }
 
-fn text(node: &Node, arguments: &[&str]) -> String {
+pub(super) fn text(node: &Node, arguments: &[&str]) -> String {
     let output = at(node, arguments).output().unwrap();
     let error = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{arguments:?}: {error}");
     String::from_utf8(output.stdout).unwrap()
 }
 
-fn json(node: &Node, arguments: &[&str]) -> Value {
+pub(super) fn json(node: &Node, arguments: &[&str]) -> Value {
     let text = text(node, &[&["--output", "json"], arguments].concat());
     assert_eq!(text.lines().count(), 1, "{text}");
     serde_json::from_str(&text).unwrap()
 }
 
-fn refused(node: &Node, arguments: &[&str], code: i32) -> String {
+pub(super) fn refused(node: &Node, arguments: &[&str], code: i32) -> String {
     let output: Output = at(node, arguments).output().unwrap();
     let error = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(code), "{arguments:?}: {error}");

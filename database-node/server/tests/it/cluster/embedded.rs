@@ -5,8 +5,12 @@ use std::sync::Mutex;
 use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 
+use pliantdb_core::DatabaseName;
 use pliantdb_server::config::{Inputs, Settings};
-use pliantdb_server::{Api, Connection, Database, Embedded, Error, Schema, Server, StorageConnection};
+use pliantdb_server::{
+    Api, Connection, Database, Embedded, Error, PlacementNode, PlacementRule, Schema, Server,
+    StorageConnection, Suitability,
+};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Runtime;
 use tokio::time::sleep;
@@ -206,6 +210,54 @@ async fn call_during_a_promotion(asked: fn([&Embedded; 2]) -> &Embedded, after: 
     drop((database, databases));
     b.stop().await;
     a.stop().await;
+}
+
+/// Keeps each database off the node that has its name.
+struct AvoidNamesake;
+
+impl PlacementRule for AvoidNamesake {
+    fn evaluate(&self, database: &DatabaseName, node: &PlacementNode) -> Suitability {
+        match database.as_str() == node.name {
+            true => Suitability::Excluded("it has the database's name".to_owned()),
+            false => Suitability::Eligible,
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_programs_placement_rule_applies_to_new_databases() {
+    let directory = tempfile::tempdir().unwrap();
+    let start = async |inputs| {
+        let builder = Server::builder(Settings::load(inputs, None).unwrap());
+        builder.placement_rule(AvoidNamesake).embed().await.unwrap()
+    };
+    let mut nodes = vec![start(node(directory.path(), "a")).await];
+    let admin = nodes[0].admin_address().unwrap();
+    let send = |method, path: &str, body: &str| {
+        ask(&agent(), admin, method, &format!("{ADMIN}{path}"), &[], body).unwrap()
+    };
+    for name in ["b", "c", "d"] {
+        let given = eventually(|| send("POST", "/join-tokens", "{}"), 201).json();
+        let token = directory.path().join(format!("{name}.token"));
+        std::fs::write(&token, given["token"].as_str().unwrap()).unwrap();
+        let joining = Inputs {
+            join: Some(vec![given["seeds"][0].as_str().unwrap().to_owned()]),
+            join_token_file: Some(token),
+            ..node(directory.path(), name)
+        };
+        nodes.push(start(joining).await);
+    }
+    // The response is 200 once the switch has finished.
+    eventually(|| send("PUT", "/mode", r#"{"mode": "Quorum"}"#), 200);
+    for name in ["a", "b", "c", "d"] {
+        nodes[0].databases().create_database::<()>(name).await.unwrap();
+        let explanation = send("GET", &format!("/databases/{name}/placement"), "").json();
+        for node in explanation["nodes"].as_array().unwrap() {
+            assert_eq!(node["hasReplica"], node["name"] != name, "{explanation:#}");
+            assert_eq!(node["excluded"].is_string(), node["name"] == name);
+        }
+    }
+    futures::future::join_all(nodes.into_iter().map(Embedded::stop)).await;
 }
 
 /// Asks until it is answered so.

@@ -2,11 +2,13 @@
 
 mod administration;
 mod anywhere;
+mod backup;
 mod cli;
 mod embedded;
 mod formation;
 mod guide;
 mod nodes;
 mod readiness;
+mod rebalancing;
 mod starting;
 mod stopping;

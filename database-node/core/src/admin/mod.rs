@@ -13,6 +13,13 @@
 //! | `PUT` | `…/replication-factor` | [`ReplicationFactor`] | |
 //! | `GET` | `…/lost-writes` (`?after=PLACE`) | | [`LostWrites`] |
 //! | `DELETE` | `…/lost-writes?until=PLACE` | | |
+//!
+//! [`rebalance`] and [`placement`] describe further routes.
+
+#[doc(hidden)]
+pub mod display;
+pub mod placement;
+pub mod rebalance;
 
 use std::collections::BTreeMap;
 

@@ -1,0 +1,59 @@
+//! Logs the start and end of plans and moves.
+
+use std::sync::Arc;
+
+use pliantdb_cluster::Meta;
+use pliantdb_cluster_driver::Known;
+use tokio::sync::watch;
+
+/// Runs until the node stops.
+pub(crate) async fn log_moves(mut known: watch::Receiver<Known>) {
+    let mut before: Option<Arc<Meta>> = None;
+    while known.changed().await.is_ok() {
+        let after = known.borrow_and_update().meta.clone();
+        if let (Some(before), Some(after)) = (&before, &after) {
+            log_changes(before, after);
+        }
+        before = after;
+    }
+}
+
+fn log_changes(before: &Meta, after: &Meta) {
+    let (old, new) = (before.rebalancing(), after.rebalancing());
+    if let Some(plan) = new
+        .plan
+        .as_ref()
+        .filter(|plan| old.plan.as_ref().is_none_or(|old| old.id != plan.id))
+    {
+        tracing::info!(plan = plan.id, moves = plan.steps.len(), "Rebalance planned");
+    }
+    let name = |node| Some(after.nodes().get(&node)?.name.as_str());
+    for (moves, others, has_started) in [(&old.moves, &new.moves, false), (&new.moves, &old.moves, true)] {
+        for (group, running) in moves {
+            let record = after
+                .group(*group)
+                .filter(|_| others.get(group).is_none_or(|other| other.id != running.id));
+            let Some((record, shard)) = record.and_then(|record| Some((record, record.shard.as_ref()?)))
+            else {
+                continue;
+            };
+            let (change, database) = (running.change, shard.database.as_str());
+            let (from, to) = (change.from.and_then(name), change.to.and_then(name));
+            if has_started {
+                tracing::info!(database, from, to, kind = ?change.kind, reason = ?change.reason, bytes = change.bytes, "Move started");
+            } else {
+                let rolled_back = change
+                    .copy_target()
+                    .is_some_and(|to| !record.voters.contains(&to));
+                tracing::info!(database, from, to, rolled_back, "Move ended");
+            }
+        }
+    }
+    if let Some((plan, end)) = new
+        .history
+        .last()
+        .filter(|(plan, _)| old.history.last().is_none_or(|(old, _)| old.id != plan.id))
+    {
+        tracing::info!(plan = plan.id, result = ?end, "Rebalance ended");
+    }
+}

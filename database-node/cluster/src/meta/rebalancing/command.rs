@@ -1,0 +1,114 @@
+//! The meta commands of apply version 2.
+
+use std::collections::BTreeMap;
+
+use pliantdb_core::admin::rebalance::Approval;
+use pliantdb_core::{DatabaseName, GroupId};
+use serde::{Deserialize, Serialize};
+
+use super::{Move, Permit, PlannedNode};
+use crate::ids::{Epoch, NodeId};
+use crate::meta::Policy;
+
+/// A change to [`super::Rebalancing`]. The order of variants and fields is the encoding.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RebalanceCommand {
+    /// Changes the settings that are `Some`.
+    Configure {
+        /// Whether plans need a permit.
+        approval: Option<Approval>,
+        /// Bytes per second.
+        bandwidth: Option<u64>,
+        /// The maximum number of running moves.
+        max_concurrent_moves: Option<u32>,
+        /// How long a node may be unreachable before repair starts.
+        repair_delay_seconds: Option<u64>,
+    },
+    /// Sets a database's policy. The database need not exist yet.
+    SetPolicy {
+        /// The database.
+        database: DatabaseName,
+        /// The policy.
+        policy: Policy,
+        /// Whether this only re-evaluates the stored rule. It is ignored if the rule has changed since.
+        is_refresh: bool,
+    },
+    /// Assigns attributes to a node.
+    SetTopology {
+        /// The node.
+        node: NodeId,
+        /// Replaces the attributes assigned before.
+        attributes: BTreeMap<String, String>,
+    },
+    /// Replaces or revokes the permit of the current plan.
+    SetPermit {
+        /// The plan's id.
+        plan: u64,
+        /// The permit.
+        permit: Option<Permit>,
+    },
+    /// Stops the current plan until it gets a new permit.
+    Cancel {
+        /// The plan's id.
+        plan: u64,
+    },
+    /// Supersedes the current plan, and makes these moves the next one unless there are none.
+    Propose {
+        /// The epoch that the planner saw.
+        as_of: Epoch,
+        /// The meta leader's wall clock.
+        now_ms: u64,
+        /// The moves.
+        moves: Vec<Move>,
+        /// The bytes on each node before and after.
+        nodes: BTreeMap<NodeId, PlannedNode>,
+    },
+    /// Starts a move.
+    Start {
+        /// The move.
+        change: Move,
+        /// The plan's id and the move's index in it; `None` for a move that needs no permit.
+        step: Option<(u64, usize)>,
+        /// The group's epoch as the meta leader saw it.
+        as_of: Epoch,
+        /// The meta leader's wall clock.
+        now_ms: u64,
+    },
+    /// Makes a move's target a voter in place of its source.
+    Promote {
+        /// The group.
+        group: GroupId,
+        /// The move's id.
+        id: u64,
+    },
+    /// Ends a move.
+    End {
+        /// The group.
+        group: GroupId,
+        /// The move's id.
+        id: u64,
+        /// How.
+        end: MoveEnd,
+    },
+}
+
+/// How a move ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MoveEnd {
+    /// The new voters and leader stay.
+    Done,
+    /// It is rolled back because its permit closed.
+    Paused,
+    /// It is rolled back because it made no progress.
+    Failed,
+}
+
+impl RebalanceCommand {
+    /// Whether only the meta leader may propose it.
+    pub(crate) fn is_internal(&self) -> bool {
+        matches!(
+            self,
+            Self::Propose { .. } | Self::Start { .. } | Self::Promote { .. } | Self::End { .. }
+        )
+    }
+}

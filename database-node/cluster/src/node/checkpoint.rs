@@ -1,0 +1,73 @@
+//! The meta group's state at a log position, as stored in the log and sent in snapshots.
+
+use std::fmt;
+use std::sync::Arc;
+
+use serde::de::{Deserializer, Error, SeqAccess, Visitor};
+use serde::ser::{SerializeTuple, Serializer};
+use serde::{Deserialize, Serialize};
+
+use crate::group::config::GroupConfig;
+use crate::ids::LogPoint;
+use crate::meta::Meta;
+
+/// The meta group's state at a log position.
+///
+/// Under apply version 1 it is encoded as its three fields, so that the previous release can read it. From version 2,
+/// the state of rebalancing follows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Checkpoint {
+    pub(crate) at: LogPoint,
+    pub(crate) config: GroupConfig,
+    /// Shared, so that the supervisor can read it while it acts.
+    pub(crate) meta: Arc<Meta>,
+}
+
+impl Checkpoint {
+    /// The version of its log record. The previous release refuses version 2 instead of dropping the placement rules.
+    pub(crate) fn record_version(&self) -> u8 {
+        1 + u8::from(self.meta.supports_rebalancing())
+    }
+}
+
+impl Serialize for Checkpoint {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let is_extended = self.meta.supports_rebalancing();
+        let mut fields = serializer.serialize_tuple(3 + usize::from(is_extended))?;
+        fields.serialize_element(&self.at)?;
+        fields.serialize_element(&self.config)?;
+        fields.serialize_element(&self.meta)?;
+        if is_extended {
+            fields.serialize_element(self.meta.rebalancing())?;
+        }
+        fields.end()
+    }
+}
+
+impl<'de> Deserialize<'de> for Checkpoint {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_tuple(4, CheckpointVisitor)
+    }
+}
+
+struct CheckpointVisitor;
+
+impl<'de> Visitor<'de> for CheckpointVisitor {
+    type Value = Checkpoint;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a checkpoint of the meta group")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut fields: A) -> Result<Checkpoint, A::Error> {
+        let missing = A::Error::missing_field;
+        let at = fields.next_element()?.ok_or_else(|| missing("at"))?;
+        let config = fields.next_element()?.ok_or_else(|| missing("config"))?;
+        let mut meta: Meta = fields.next_element()?.ok_or_else(|| missing("meta"))?;
+        if meta.supports_rebalancing() {
+            meta.restore_rebalancing(fields.next_element()?.ok_or_else(|| missing("rebalancing"))?);
+        }
+        let meta = Arc::new(meta);
+        Ok(Checkpoint { at, config, meta })
+    }
+}

@@ -1,0 +1,224 @@
+//! Decides when a move starts, is promoted and ends.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use pliantdb_core::admin::display;
+use pliantdb_core::admin::rebalance::MoveState;
+
+use super::view::View;
+use crate::meta::{GroupRecord, Move, MoveEnd, Permit, RebalanceCommand, RunningMove};
+use crate::mistakes::{Mistake, has};
+
+/// A move is rolled back when its target has been unreachable this long. A restarted pod returns sooner, and resumes.
+const TARGET_TIMEOUT: Duration = Duration::from_secs(30);
+/// A move ends when it has made no progress for this long.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a membership change may wait for an unreachable voter before the next move of its group can start.
+const DEGRADED_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a target that has installed its snapshot may catch up after the permit has closed.
+const CATCH_UP_GRACE_MS: u64 = 5_000;
+/// The most log entries by which a target may lag when it is promoted. The group's leader waits for the rest.
+const PROMOTION_LAG: u64 = 4_096;
+
+/// A value that changes whenever a move makes progress.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Activity {
+    /// The target is fetching or installing a snapshot. The time keeps the value changing.
+    Transferring(u64, crate::timing::Instant),
+    /// The move with this id has applied the log up to an index.
+    CatchingUp(u64, u64),
+    /// The move with this id is changing the membership.
+    Finishing(u64),
+}
+
+impl View<'_> {
+    pub(super) fn activity(self, running: &RunningMove) -> Activity {
+        let change = &running.change;
+        if !running.is_copying() {
+            return Activity::Finishing(running.id);
+        }
+        if self.transfer(change).is_some() {
+            return Activity::Transferring(running.id, self.now.steady);
+        }
+        let target = change.to.and_then(|to| self.replica(change.group, to));
+        Activity::CatchingUp(running.id, target.map_or(0, |target| target.applied))
+    }
+
+    fn idle_for(self, running: &RunningMove) -> Duration {
+        let activity = self.supervisor.rebalancer.activity.get(&running.change.group);
+        activity.map_or(Duration::ZERO, |(_, since)| self.now.steady.since(*since))
+    }
+
+    /// Promotes and ends the running moves that are ready for it.
+    pub(super) fn advance_moves(self) -> Vec<RebalanceCommand> {
+        let moves = self.meta.rebalancing().moves.iter();
+        let commands = moves.filter_map(|(&group, running)| {
+            let (id, record) = (running.id, self.meta.group(group)?);
+            let end = match running.is_copying() {
+                true if self.is_ready_to_vote(&running.change) => {
+                    return Some(RebalanceCommand::Promote { group, id });
+                }
+                true => self.end_of_copy(running),
+                false => self.end_of_membership_change(running, record),
+            };
+            end.map(|end| RebalanceCommand::End { group, id, end })
+        });
+        commands.collect()
+    }
+
+    fn is_ready_to_vote(self, change: &Move) -> bool {
+        let target = change.to.filter(|to| self.is_reachable(*to));
+        let target = target.and_then(|to| self.replica(change.group, to));
+        let is_caught_up = target
+            .zip(self.leader(change.group))
+            .is_some_and(|(target, leader)| {
+                !target.is_installing
+                    && target.applied > 0
+                    && target.applied + PROMOTION_LAG >= leader.applied
+            });
+        is_caught_up || has(Mistake::PromoteEmptyTarget)
+    }
+
+    fn end_of_copy(self, running: &RunningMove) -> Option<MoveEnd> {
+        let change = &running.change;
+        let to = change.to?;
+        let was_open = |ago_ms: u64| {
+            let at = self.now.wall_ms.saturating_sub(ago_ms).max(running.started_ms);
+            self.meta.permit().is_some_and(|permit| permit.is_open(at))
+        };
+        if change.needs_permit() && !was_open(0) && !has(Mistake::TransferIgnoresClose) {
+            let target = self.replica(change.group, to).filter(|_| self.is_reachable(to));
+            let is_finishing = target.is_some_and(|target| {
+                let is_catching_up = target.applied > 0 && was_open(CATCH_UP_GRACE_MS);
+                target.is_installing || is_catching_up
+            });
+            if !is_finishing {
+                return Some(MoveEnd::Paused);
+            }
+        }
+        (self.silence(to) >= TARGET_TIMEOUT || self.idle_for(running) >= STALL_TIMEOUT)
+            .then_some(MoveEnd::Failed)
+    }
+
+    fn end_of_membership_change(self, running: &RunningMove, record: &GroupRecord) -> Option<MoveEnd> {
+        if record.is_settled() {
+            return Some(MoveEnd::Done);
+        }
+        let change = &running.change;
+        let members = self.leader(change.group).map(|leader| &leader.config.members);
+        if let Some(to) = change.to.filter(|to| !self.is_reachable(*to)) {
+            let has_joined = change.copy_target().is_some()
+                && members.is_some_and(|members| members.voters.iter().any(|voter| voter.node() == to));
+            let end = if has_joined {
+                MoveEnd::Done
+            } else {
+                MoveEnd::Failed
+            };
+            return (self.silence(to) >= TARGET_TIMEOUT).then_some(end);
+        }
+        // The wanted voters stay recorded, so the supervisor keeps working towards them after the move has ended.
+        let timeout = match record.voters.iter().all(|node| self.is_reachable(*node)) {
+            true => STALL_TIMEOUT,
+            false if members.is_some_and(|members| record.is_met_by(members)) => Duration::ZERO,
+            false => DEGRADED_TIMEOUT,
+        };
+        (self.idle_for(running) >= timeout).then_some(MoveEnd::Done)
+    }
+
+    /// Starts required moves or, if there are none, moves of the plan.
+    pub(super) fn start_moves(self) -> Vec<RebalanceCommand> {
+        let required = &self.supervisor.rebalancer.required;
+        let rebalancing = self.meta.rebalancing();
+        let mut candidates: Vec<(Move, Option<(u64, usize)>)> =
+            required.iter().map(|change| (*change, None)).collect();
+        let may_start =
+            |permit: &Permit| permit.allows_start(self.now.wall_ms) || has(Mistake::MoveOutsidePermit);
+        let permit = self
+            .meta
+            .permit()
+            .filter(may_start)
+            .filter(|_| required.is_empty());
+        if let (Some(plan), Some(_)) = (&rebalancing.plan, permit) {
+            let pending = plan
+                .steps
+                .iter()
+                .enumerate()
+                .filter(|(_, step)| step.state == MoveState::Pending);
+            candidates
+                .extend(pending.map(|(index, step)| (self.remeasured(step.change), Some((plan.id, index)))));
+        }
+        // A group's moves run in order, so only its first pending one can start.
+        let mut seen: BTreeSet<_> = rebalancing.moves.keys().copied().collect();
+        let remaining = |running: &RunningMove| {
+            self.remeasured(running.change)
+                .bytes
+                .saturating_sub(self.copied(running))
+        };
+        let mut in_flight: u64 = rebalancing.moves.values().map(remaining).sum();
+        let mut commands = Vec::new();
+        for (change, step) in candidates {
+            if commands.len() >= self.meta.free_slots(step.is_some()) {
+                break;
+            }
+            let Some(record) = self
+                .meta
+                .group(change.group)
+                .filter(|_| seen.insert(change.group))
+            else {
+                continue;
+            };
+            let is_ready =
+                permit.is_none_or(|permit| self.start_obstacle(&change, &permit, in_flight).is_none());
+            if is_ready && change.to.is_none_or(|to| self.is_reachable(to)) {
+                in_flight += change.bytes;
+                commands.push(RebalanceCommand::Start {
+                    change,
+                    step,
+                    as_of: record.epoch,
+                    now_ms: self.now.wall_ms,
+                });
+            }
+        }
+        commands
+    }
+
+    /// Why a planned move cannot start under a permit while `in_flight` bytes of other moves share the bandwidth.
+    pub(super) fn start_obstacle(self, change: &Move, permit: &Permit, in_flight: u64) -> Option<String> {
+        let record = self.meta.group(change.group)?;
+        let database = &record.shard.as_ref()?.database;
+        let limits = &self.meta.rebalancing().limits;
+        // A margin of 10 %, because a rollback at the close wastes the whole transfer.
+        let needed_ms = (limits.duration([in_flight + change.bytes]).as_secs_f64() * 1_100.0) as u64;
+        let start_ms = self.now.wall_ms.max(permit.not_before_ms.unwrap_or(0));
+        let left_ms = permit
+            .closes_ms
+            .map_or(u64::MAX, |closes| closes.saturating_sub(start_ms));
+        if needed_ms > left_ms {
+            return Some(format!(
+                "Database {database} ({}) needs {} at {}/s, but the window has {} left. It waits for a window that is \
+                 long enough; raise the bandwidth or lengthen the window",
+                display::bytes(change.bytes),
+                display::seconds(needed_ms.div_ceil(1_000)),
+                display::bytes(limits.bandwidth),
+                display::seconds(left_ms / 1_000),
+            ));
+        }
+        let mut involved = record.voters.iter().copied().chain(change.to);
+        if let Some(node) = involved.find(|node| !self.is_reachable(*node)) {
+            return Some(format!(
+                "Database {database} waits for unreachable node {}",
+                self.node_name(node)
+            ));
+        }
+        if !self.has_space_for(change) {
+            return Some(format!(
+                "Database {database} needs {} of free space on node {}; enlarge its volume",
+                display::bytes(pliantdb_planner::space_needed(change.bytes)),
+                self.node_name(change.to?),
+            ));
+        }
+        let is_healthy = record.is_settled() && self.leader(change.group).is_some();
+        (!is_healthy).then(|| format!("Database {database} waits for a leader or a membership change"))
+    }
+}

@@ -1,0 +1,241 @@
+//! The meta leader's part of rebalancing. It runs the planner and drives moves by proposing commands.
+//!
+//! Plans and moves live in the meta group. The state here is only observation, which a new leader rebuilds.
+//!
+//! - `view`: what the leader knows at one point in time
+//! - `planning`: the planner's input and output
+//! - `executor`: when a move starts, is promoted and ends
+//! - `progress`: the status for users
+
+mod executor;
+mod planning;
+mod progress;
+mod view;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use pliantdb_core::GroupId;
+use pliantdb_core::admin::rebalance::Blocked;
+use pliantdb_storage::store::OrderedStore;
+
+pub use progress::RebalanceProgress;
+use view::View;
+
+use super::{SILENCE, Supervisor};
+use crate::ids::NodeId;
+use crate::meta::{Meta, MetaCommand, Move, RebalanceCommand};
+use crate::node::Node;
+use crate::timing::{Instant, Now};
+use crate::wire::UsageReport;
+
+/// How often the planner runs while the meta group does not change.
+const PLANNING_INTERVAL: Duration = Duration::from_secs(2);
+/// How long the set of reachable nodes must be unchanged before a plan is made. Nodes often join in quick succession.
+const STABLE_FOR: Duration = Duration::from_secs(5);
+/// The time constant of the write load's moving average. It is long, so that a burst moves no leaders.
+const LOAD_AVERAGE: Duration = Duration::from_secs(300);
+
+#[derive(Default)]
+pub(super) struct Rebalancer {
+    usage: BTreeMap<NodeId, UsageReport>,
+    sizes: BTreeMap<GroupId, u64>,
+    /// Each group's last log index, and its average writes per second.
+    load: BTreeMap<GroupId, (u64, f64)>,
+    /// The last sign of progress of each running move, and when it was seen.
+    activity: BTreeMap<GroupId, (executor::Activity, Instant)>,
+    /// The log index of the last proposal. Nothing more is decided until it is applied.
+    proposed: u64,
+    /// When the planner last ran, and at which log index.
+    planned: Option<(Instant, u64)>,
+    /// The reachable nodes, and since when they have been the same.
+    reachable: (Vec<NodeId>, Instant),
+    /// When a move was last seen running.
+    last_move: Option<Instant>,
+    /// The required moves that have not started.
+    required: Vec<Move>,
+    blocked_required: Vec<Blocked>,
+    blocked_placement: Vec<Blocked>,
+    /// Whether the planner's last run found nothing to balance.
+    is_balanced: bool,
+}
+
+impl Rebalancer {
+    /// Updates the observations that need history.
+    fn observe(supervisor: &mut Supervisor, meta: &Meta, now: Now) {
+        let view = View {
+            meta,
+            supervisor,
+            now,
+        };
+        let nodes = meta.nodes().keys().copied();
+        let reachable: Vec<NodeId> = nodes.filter(|node| view.is_reachable(*node)).collect();
+        let activity = meta.rebalancing().moves.iter().map(|(group, running)| {
+            let activity = view.activity(running);
+            let unchanged = supervisor
+                .rebalancer
+                .activity
+                .get(group)
+                .filter(|(before, _)| *before == activity);
+            (*group, unchanged.copied().unwrap_or((activity, now.steady)))
+        });
+        let activity = activity.collect();
+        let this = &mut supervisor.rebalancer;
+        this.activity = activity;
+        if !this.activity.is_empty() {
+            this.last_move = Some(now.steady);
+        }
+        if this.reachable.0 != reachable {
+            this.reachable = (reachable, now.steady);
+        }
+    }
+
+    fn sample_load(supervisor: &mut Supervisor, meta: &Meta, elapsed: Duration) {
+        let weight = (elapsed.as_secs_f64() / LOAD_AVERAGE.as_secs_f64()).min(1.0);
+        let load = meta.groups().iter().filter_map(|(group, record)| {
+            let before = supervisor.rebalancer.load.get(group).copied();
+            let reported = supervisor.leader(*group, record).map(|leader| leader.last.index);
+            let index = reported.or(before.map(|(index, _)| index))?;
+            let (previous, average) = before.unwrap_or((index, 0.0));
+            let writes = index.saturating_sub(previous) as f64;
+            Some((
+                *group,
+                (
+                    index,
+                    average * (1.0 - weight) + writes / LOAD_AVERAGE.as_secs_f64(),
+                ),
+            ))
+        });
+        supervisor.rebalancer.load = load.collect();
+        supervisor
+            .rebalancer
+            .sizes
+            .retain(|group, _| !meta.is_deleted(*group));
+        supervisor
+            .rebalancer
+            .usage
+            .retain(|node, _| meta.nodes().contains_key(node));
+    }
+
+    /// Runs the planner, and returns a new plan if one is due.
+    fn plan(supervisor: &mut Supervisor, meta: &Meta, now: Now) -> Option<RebalanceCommand> {
+        let (required, blocked) = View {
+            meta,
+            supervisor,
+            now,
+        }
+        .required_moves();
+        let this = &mut supervisor.rebalancer;
+        (this.required, this.blocked_required, this.is_balanced) = (required, blocked, false);
+        let view = View {
+            meta,
+            supervisor,
+            now,
+        };
+        if view.planning_obstacle().is_some() || view.has_valid_plan() {
+            return None;
+        }
+        let (moves, blocked, nodes) = view.balancing_moves();
+        let this = &mut supervisor.rebalancer;
+        (this.blocked_placement, this.is_balanced) = (blocked, moves.is_empty());
+        (!moves.is_empty() || meta.rebalancing().plan.is_some()).then(|| RebalanceCommand::Propose {
+            as_of: meta.epoch(),
+            now_ms: now.wall_ms,
+            moves,
+            nodes,
+        })
+    }
+
+    fn next_commands(
+        supervisor: &mut Supervisor,
+        meta: &Meta,
+        now: Now,
+        applied: u64,
+    ) -> Vec<RebalanceCommand> {
+        Self::observe(supervisor, meta, now);
+        // A new leader has not heard from every node yet, and would take them for unreachable.
+        let is_informed = supervisor.rebalancer.reachable.0.len() == meta.nodes().len()
+            || now.steady.since(supervisor.since) >= SILENCE;
+        if !is_informed || applied < supervisor.rebalancer.proposed {
+            return Vec::new();
+        }
+        let commands = View {
+            meta,
+            supervisor,
+            now,
+        }
+        .advance_moves();
+        if !commands.is_empty() {
+            return commands;
+        }
+        let (at, index) = supervisor.rebalancer.planned.unwrap_or((supervisor.since, 0));
+        let elapsed = now.steady.since(at);
+        if index != applied || elapsed >= PLANNING_INTERVAL {
+            supervisor.rebalancer.planned = Some((now.steady, applied));
+            Self::sample_load(supervisor, meta, elapsed);
+            if let Some(proposal) = Self::plan(supervisor, meta, now) {
+                return vec![proposal];
+            }
+        }
+        View {
+            meta,
+            supervisor,
+            now,
+        }
+        .start_moves()
+    }
+}
+
+impl<L: OrderedStore> Node<L> {
+    pub(in crate::node) fn usage_reported(&mut self, from: NodeId, mut report: UsageReport) {
+        if let Some(supervisor) = &mut self.supervisor {
+            supervisor
+                .rebalancer
+                .sizes
+                .extend(std::mem::take(&mut report.sizes));
+            supervisor.rebalancer.usage.insert(from, report);
+        }
+    }
+
+    pub(super) fn rebalance(&mut self, now: Now, meta: &Meta) {
+        let applied = self.meta_applied();
+        let Some(supervisor) = self.supervisor.as_mut().filter(|_| meta.is_planner_active()) else {
+            return;
+        };
+        for command in Rebalancer::next_commands(supervisor, meta, now, applied) {
+            let at = self.propose_change(MetaCommand::Rebalance(command));
+            if let (Some(at), Some(supervisor)) = (at, &mut self.supervisor) {
+                supervisor.rebalancer.proposed = at.index;
+            }
+        }
+    }
+
+    /// Explains why draining a node could not finish; `None` if it could.
+    pub(in crate::node) fn drain_obstacle(&self, now: Now, node: NodeId) -> Option<String> {
+        let mut meta = self.meta().filter(|meta| meta.is_planner_active())?.clone();
+        let is_draining = true;
+        meta.apply(&MetaCommand::SetDraining { node, is_draining }, 0)
+            .ok()?;
+        let supervisor = self.supervisor.as_ref()?;
+        View {
+            meta: &meta,
+            supervisor,
+            now,
+        }
+        .drain_obstacle(node)
+    }
+
+    /// The progress of rebalancing; `None` unless this node leads the meta group.
+    #[must_use]
+    pub fn rebalance_progress(&self, now: Now) -> Option<RebalanceProgress> {
+        let (meta, supervisor) = (self.meta()?, self.supervisor.as_ref()?);
+        Some(
+            View {
+                meta,
+                supervisor,
+                now,
+            }
+            .progress(self.meta_applied()),
+        )
+    }
+}

@@ -1,0 +1,131 @@
+//! The meta leader's observations for the rebalancing status.
+
+use std::collections::BTreeMap;
+
+use pliantdb_core::GroupId;
+use pliantdb_core::admin::rebalance::{Blocked, MoveState, PlannerState};
+use serde::{Deserialize, Serialize};
+
+use super::view::View;
+use crate::ids::NodeId;
+use crate::meta::Move;
+
+/// What only the meta leader knows about rebalancing. The rest is in [`crate::meta::Rebalancing`].
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RebalanceProgress {
+    /// The meta log index that this goes with.
+    pub applied: u64,
+    /// The leader's wall clock, by which permits open and close.
+    pub now_ms: u64,
+    /// Whether the planner can run.
+    pub state: PlannerState,
+    /// Explains `state`.
+    pub message: String,
+    /// The logical size of each measured group.
+    pub sizes: BTreeMap<GroupId, u64>,
+    /// The free space of each node that has reported it.
+    pub free_bytes: BTreeMap<NodeId, u64>,
+    /// The bytes that each running move has copied.
+    pub copied: BTreeMap<GroupId, u64>,
+    /// The transfer rate of all nodes together.
+    pub bytes_per_second: u64,
+    /// The required moves that have not started.
+    pub required: Vec<Move>,
+    /// Databases for which no node qualifies.
+    pub blocked: Vec<Blocked>,
+    /// Why steps of the plan cannot start under its permit, by index.
+    pub obstacles: BTreeMap<usize, String>,
+}
+
+impl View<'_> {
+    pub(super) fn progress(self, applied: u64) -> RebalanceProgress {
+        let rebalancer = &self.supervisor.rebalancer;
+        let moves = &self.meta.rebalancing().moves;
+        let is_active = self.meta.is_planner_active();
+        let (state, message) = self.planner_state(applied);
+        let usage = rebalancer
+            .usage
+            .iter()
+            .filter(|(node, _)| is_active && self.is_reachable(**node));
+        let required = rebalancer
+            .required
+            .iter()
+            .filter(|change| is_active && !moves.contains_key(&change.group));
+        let blocked = rebalancer
+            .blocked_required
+            .iter()
+            .chain(&rebalancer.blocked_placement);
+        RebalanceProgress {
+            applied,
+            now_ms: self.now.wall_ms,
+            state,
+            message,
+            sizes: rebalancer.sizes.clone(),
+            free_bytes: usage
+                .clone()
+                .filter_map(|(node, usage)| Some((*node, usage.free_bytes?)))
+                .collect(),
+            copied: moves
+                .iter()
+                .map(|(group, running)| (*group, self.copied(running)))
+                .collect(),
+            bytes_per_second: usage.map(|(_, usage)| usage.bytes_per_second).sum(),
+            required: required.copied().collect(),
+            blocked: blocked.filter(|_| is_active).cloned().collect(),
+            obstacles: self.obstacles(),
+        }
+    }
+
+    fn planner_state(self, applied: u64) -> (PlannerState, String) {
+        let (rebalancer, rebalancing) = (&self.supervisor.rebalancer, self.meta.rebalancing());
+        if let Err(refusal) = self.meta.require_rebalancing() {
+            return (PlannerState::Unavailable, refusal.to_string());
+        }
+        let has_required = !rebalancer.required.is_empty()
+            || rebalancing
+                .moves
+                .values()
+                .any(|running| !running.change.needs_permit());
+        let is_current = rebalancer.planned.is_some_and(|(_, index)| index == applied);
+        let is_blocked = !rebalancer.blocked_required.is_empty() || !rebalancer.blocked_placement.is_empty();
+        let (state, message) = match self.planning_obstacle() {
+            _ if self.meta.switch().is_some() => {
+                (PlannerState::Waiting, "Waiting for the mode switch to finish")
+            }
+            _ if !self.meta.is_planner_active() => (
+                PlannerState::Inactive,
+                "In one-leader mode, every node holds every database",
+            ),
+            _ if has_required => (PlannerState::Planned, "Running moves that need no permit"),
+            _ if rebalancing.plan.is_some() => (PlannerState::Planned, "A plan is pending or running"),
+            Some(obstacle) => return (PlannerState::Waiting, obstacle),
+            None if !rebalancer.is_balanced || !is_current => (PlannerState::Waiting, "Planning"),
+            None if is_blocked => (
+                PlannerState::Waiting,
+                "Some databases need a move for which no node qualifies",
+            ),
+            None => (PlannerState::Balanced, "The cluster is balanced"),
+        };
+        (state, message.to_owned())
+    }
+
+    fn obstacles(self) -> BTreeMap<usize, String> {
+        let rebalancing = self.meta.rebalancing();
+        let is_usable = |permit: &crate::meta::Permit| {
+            permit.allows_start(self.now.wall_ms.max(permit.not_before_ms.unwrap_or(0)))
+        };
+        let (Some(plan), Some(permit)) = (&rebalancing.plan, self.meta.permit().filter(is_usable)) else {
+            return BTreeMap::new();
+        };
+        let waiting = plan.steps.iter().enumerate().filter(|(_, step)| {
+            step.state == MoveState::Pending && !rebalancing.moves.contains_key(&step.change.group)
+        });
+        let obstacles = waiting.filter_map(|(index, step)| {
+            Some((
+                index,
+                self.start_obstacle(&self.remeasured(step.change), &permit, 0)?,
+            ))
+        });
+        obstacles.collect()
+    }
+}

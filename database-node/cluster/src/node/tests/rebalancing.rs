@@ -1,0 +1,511 @@
+//! Plans, permits, moves and the throttle, on clusters of whole nodes.
+
+use pliantdb_core::admin::rebalance::{Approval, MoveState, PlannerState};
+
+use super::*;
+use crate::meta::{Consent, Permit, Plan, PlanEnd, Policy, RebalanceCommand, Rule};
+
+/// The logical size of a database after `fill`.
+const SIZE: u64 = 200_000;
+const BANDWIDTH: u64 = 20_000;
+
+impl Cluster {
+    fn meta(&self) -> &Meta {
+        let host = self.leader(META).or_else(|| self.up().next()).unwrap();
+        self.node(host).meta().unwrap()
+    }
+
+    fn databases(&self) -> Vec<GroupId> {
+        self.meta()
+            .groups()
+            .keys()
+            .copied()
+            .filter(|group| *group != META)
+            .collect()
+    }
+
+    /// The number of voting replicas on each host.
+    fn replica_counts(&self) -> Vec<usize> {
+        let votes = |host| {
+            self.databases()
+                .iter()
+                .filter(|group| self.meta().groups()[group].voters.contains(&node(host)))
+                .count()
+        };
+        (0..self.machines.len()).map(votes).collect()
+    }
+
+    fn plan(&self) -> Option<&Plan> {
+        self.meta().rebalancing().plan.as_ref()
+    }
+
+    fn progress(&self) -> RebalanceProgress {
+        self.node(self.leader(META).unwrap())
+            .rebalance_progress(self.now())
+            .unwrap()
+    }
+
+    fn is_in_place(&self) -> bool {
+        self.meta()
+            .groups()
+            .iter()
+            .all(|(group, record)| self.meta().is_in_place(*group, record))
+    }
+
+    fn configure(&mut self, approval: Approval, repair_delay_seconds: u64) {
+        self.change(MetaCommand::Rebalance(RebalanceCommand::Configure {
+            approval: Some(approval),
+            bandwidth: Some(BANDWIDTH),
+            max_concurrent_moves: None,
+            repair_delay_seconds: Some(repair_delay_seconds),
+        }));
+    }
+
+    /// Permits the current plan from `opens` until `closes`, in seconds from now.
+    fn permit(&mut self, opens: u64, closes: Option<u64>) {
+        let at = |seconds: u64| self.now().wall_ms + 1_000 * seconds;
+        let permit = Some(Permit {
+            not_before_ms: (opens > 0).then(|| at(opens)),
+            start_cutoff_ms: None,
+            closes_ms: closes.map(at),
+        });
+        let plan = self.plan().unwrap().id;
+        self.change(MetaCommand::Rebalance(RebalanceCommand::SetPermit {
+            plan,
+            permit,
+        }));
+    }
+
+    fn add_nodes(&mut self, count: usize) {
+        for _ in 0..count {
+            let host = self.join(pliantdb_core::APPLY_VERSION);
+            self.until(100, |cluster| cluster.node(host).meta().is_some());
+        }
+    }
+
+    /// Writes about `SIZE` bytes to a database.
+    fn fill(&mut self, group: GroupId) {
+        for number in 0..SIZE / 2_000 {
+            let change = DocumentChange {
+                collection: collection(),
+                id: format!("filler-{number}").parse().unwrap(),
+                precondition: Precondition::None,
+                action: DocumentAction::Put {
+                    body: Body::parse(format!("\"{}\"", "x".repeat(1_900)).into_bytes()).unwrap(),
+                    emitted: Vec::new(),
+                },
+            };
+            let operation =
+                Operation::write(self.database_of(group), WriteAction::Transact(vec![change]), None);
+            let answer = self.answer(self.leader(group).unwrap(), Ask::Write { group, operation });
+            assert!(
+                matches!(answer, Some(Answer::Written { result: Ok(_), .. })),
+                "{answer:?}"
+            );
+        }
+    }
+
+    /// Gives every node the measurements that a driver would take.
+    fn measure(&mut self, size: u64, free_bytes: u64) {
+        let sizes: BTreeMap<GroupId, u64> = self.databases().into_iter().map(|group| (group, size)).collect();
+        for host in self.up().collect::<Vec<_>>() {
+            let (free_bytes, sizes) = (Some(free_bytes), sizes.clone());
+            self.node_mut(host).set_usage(Usage { free_bytes, sizes });
+        }
+    }
+
+    /// The snapshot bytes delivered in the next ticks.
+    fn transferred_in(&mut self, ticks: u32) -> u64 {
+        self.heard.clear();
+        self.pass(ticks);
+        let chunks = self.heard.iter().filter_map(|message| match message {
+            Message::Chunk(fetched) if fetched.group != META => fetched.chunk.as_ref(),
+            _ => None,
+        });
+        chunks.map(|chunk| chunk.bytes.len() as u64).sum()
+    }
+
+    /// Four nodes and one full database, with a plan that moves it from the first node to the last.
+    fn with_one_planned_move() -> Self {
+        let mut cluster = Self::asleep(3, 1, true);
+        cluster.configure(Approval::Manual, 600);
+        cluster.fill(GROUP);
+        cluster.add_nodes(1);
+        cluster.measure(SIZE, 1 << 30);
+        cluster.restrict(GROUP, [1, 2, 3]);
+        cluster.until(200, |cluster| cluster.plan().is_some());
+        assert_eq!(cluster.plan().unwrap().steps.len(), 1);
+        cluster
+    }
+
+    fn restrict(&mut self, group: GroupId, hosts: [usize; 3]) {
+        let policy = Policy {
+            rule: Rule {
+                filter: Some(format!("{hosts:?}")),
+                ..Rule::default()
+            },
+            eligible: Some(hosts.map(node).into()),
+            preferred: BTreeSet::new(),
+        };
+        let database = self.database_of(group);
+        self.change(MetaCommand::Rebalance(RebalanceCommand::SetPolicy {
+            database,
+            policy,
+            is_refresh: false,
+        }));
+    }
+
+    fn until_plan_ends(&mut self) -> PlanEnd {
+        self.until(1_500, |cluster| cluster.plan().is_none());
+        self.meta().rebalancing().history.last().unwrap().1
+    }
+
+    fn assert_documents_are_readable(&mut self) {
+        for group in self.databases() {
+            self.until(100, |cluster| cluster.leader(group).is_some());
+            let request = Request::Get {
+                collection: collection(),
+                ids: vec![document()],
+            };
+            let read = Ask::Read {
+                group,
+                request,
+                freshness: Freshness::Linearizable,
+            };
+            let answer = self.answer(self.leader(group).unwrap(), read);
+            let found = matches!(&answer, Some(Answer::Read { result: Ok(Response::Documents(found)), .. }) if found.len() == 1);
+            assert!(found, "{group}: {answer:?}");
+        }
+    }
+
+    fn write_to_all(&mut self) {
+        for group in self.databases() {
+            self.write(self.leader(group).unwrap(), group);
+        }
+    }
+}
+
+#[test]
+fn new_nodes_get_their_share_and_drained_nodes_return_it() {
+    let mut cluster = Cluster::asleep(3, 10, true);
+    cluster.write_to_all();
+    cluster.add_nodes(2);
+    cluster.measure(1_000, 1 << 30);
+    cluster.until(1_000, |cluster| {
+        assert!(cluster.meta().rebalancing().moves.len() <= 2);
+        cluster.progress().state == PlannerState::Balanced
+    });
+    assert_eq!(cluster.replica_counts(), [6; 5]);
+    cluster.pass(10);
+    assert!(
+        cluster.up().all(|host| cluster.node(host).groups.len() == 7),
+        "sources delete their replicas"
+    );
+    cluster.assert_documents_are_readable();
+
+    cluster.configure(Approval::Manual, 600);
+    for host in [3, 4] {
+        cluster.change(MetaCommand::SetDraining {
+            node: node(host),
+            is_draining: true,
+        });
+    }
+    assert!(!cluster.is_in_place());
+    cluster.until(1_000, |cluster| cluster.is_in_place());
+    assert_eq!(cluster.replica_counts(), [10, 10, 10, 0, 0]);
+    cluster.assert_documents_are_readable();
+}
+
+#[test]
+fn a_plan_waits_for_its_permit_and_copies_at_the_bandwidth() {
+    let mut cluster = Cluster::with_one_planned_move();
+    assert_eq!(cluster.transferred_in(100), 0);
+    cluster.permit(10, None);
+    assert_eq!(cluster.transferred_in(95), 0);
+    cluster.pass(25);
+    let transferred = cluster.transferred_in(60);
+    assert!(
+        transferred.abs_diff(6 * BANDWIDTH) < 6 * BANDWIDTH / 10,
+        "{transferred}"
+    );
+    assert!(cluster.progress().copied[&GROUP] > transferred);
+    assert_eq!(
+        cluster.replica_counts(),
+        [1, 1, 1, 0],
+        "the source votes until the copy is complete"
+    );
+    assert_eq!(cluster.until_plan_ends(), PlanEnd::Completed);
+    assert_eq!(cluster.replica_counts(), [0, 1, 1, 1]);
+}
+
+#[test]
+fn a_move_that_cannot_finish_in_the_window_does_not_start() {
+    let mut cluster = Cluster::with_one_planned_move();
+    cluster.permit(0, Some(8));
+    assert_eq!(cluster.transferred_in(20), 0);
+    let obstacle = &cluster.progress().obstacles[&0];
+    assert!(
+        obstacle.contains("database-0") && obstacle.contains("raise the bandwidth"),
+        "{obstacle}"
+    );
+}
+
+#[test]
+fn the_close_rolls_a_transfer_back_and_the_next_permit_resumes_it() {
+    let mut cluster = Cluster::with_one_planned_move();
+    cluster.permit(0, None);
+    assert!(cluster.transferred_in(30) > 0);
+    cluster.permit(0, Some(1));
+    cluster.pass(11);
+    assert_eq!(cluster.transferred_in(100), 0);
+    assert!(cluster.is_in_place() && !cluster.node(3).groups.contains_key(&GROUP));
+    assert_eq!(cluster.plan().unwrap().steps[0].state, MoveState::Pending);
+    cluster.permit(0, None);
+    assert_eq!(cluster.until_plan_ends(), PlanEnd::Completed);
+    assert_eq!(cluster.replica_counts(), [0, 1, 1, 1]);
+}
+
+#[test]
+fn the_receiver_stops_at_the_close_without_a_meta_leader_and_with_its_clock_set_back() {
+    let mut cluster = Cluster::with_one_planned_move();
+    cluster.ahead = 3_600_000;
+    cluster.permit(0, None);
+    cluster.pass(15);
+    cluster.permit(0, Some(3));
+    cluster.pass(5);
+    cluster.ahead = 0;
+    // The meta group stops on every node, and the database's group continues.
+    for host in 0..4 {
+        cluster
+            .node_mut(host)
+            .groups
+            .get_mut(&META)
+            .unwrap()
+            .stop(Halt::Superseded);
+    }
+    assert!(cluster.transferred_in(26) > 0);
+    assert_eq!(cluster.transferred_in(100), 0);
+    assert!(!cluster.node(3).groups[&GROUP].has_data());
+}
+
+#[test]
+fn a_cancelled_plan_stays_stopped_under_automatic_approval() {
+    let mut cluster = Cluster::with_one_planned_move();
+    cluster.configure(Approval::Automatic, 600);
+    assert!(cluster.transferred_in(30) > 0);
+    let plan = cluster.plan().unwrap().id;
+    cluster.change(MetaCommand::Rebalance(RebalanceCommand::Cancel { plan }));
+    cluster.pass(5);
+    assert_eq!(cluster.transferred_in(200), 0);
+    assert!(cluster.is_in_place() && cluster.plan().is_some_and(|current| current.id == plan));
+    cluster.permit(0, None);
+    assert_eq!(cluster.until_plan_ends(), PlanEnd::Completed);
+}
+
+#[test]
+fn a_move_survives_a_crash_of_any_node() {
+    for host in 0..4 {
+        let mut cluster = Cluster::with_one_planned_move();
+        cluster.write_to_all();
+        cluster.permit(0, None);
+        assert!(cluster.transferred_in(40) > 0);
+        cluster.stop(host);
+        cluster.pass(50);
+        cluster.start(host);
+        cluster.measure(SIZE, 1 << 30);
+        cluster.pass(20);
+        assert_eq!(cluster.until_plan_ends(), PlanEnd::Completed, "host {host}");
+        assert_eq!(cluster.replica_counts(), [0, 1, 1, 1]);
+        cluster.assert_documents_are_readable();
+    }
+}
+
+#[test]
+fn a_move_whose_target_stays_down_is_rolled_back() {
+    let mut cluster = Cluster::with_one_planned_move();
+    cluster.permit(0, None);
+    assert!(cluster.transferred_in(30) > 0);
+    cluster.stop(3);
+    cluster.until(400, |cluster| cluster.is_in_place());
+    assert_eq!(cluster.replica_counts(), [1, 1, 1, 0]);
+    assert!(cluster.progress().obstacles[&0].contains("unreachable node machine-3"));
+}
+
+#[test]
+fn a_busy_database_needs_only_one_snapshot() {
+    let mut cluster = Cluster::with_one_planned_move();
+    for host in 0..4 {
+        let limits = &mut cluster.node_mut(host).settings.limits;
+        (limits.flush_entries, limits.tail_entries) = (2, 2);
+    }
+    cluster.permit(0, None);
+    cluster.heard.clear();
+    cluster.until(300, |cluster| {
+        for _ in 0..5 {
+            let (operation, leader) = (cluster.operation(GROUP), cluster.leader(GROUP).unwrap_or(1));
+            cluster.ask(
+                leader,
+                Ask::Write {
+                    group: GROUP,
+                    operation,
+                },
+            );
+        }
+        cluster.plan().is_none()
+    });
+    let snapshots = cluster.heard.iter().filter_map(|message| match message {
+        Message::Chunk(fetched) if fetched.group == GROUP => Some(fetched.snapshot),
+        _ => None,
+    });
+    assert_eq!(snapshots.collect::<BTreeSet<_>>().len(), 1);
+}
+
+#[test]
+fn replicas_of_an_unreachable_node_are_rebuilt_after_the_repair_delay_without_a_permit() {
+    let mut cluster = Cluster::asleep(3, 2, true);
+    cluster.configure(Approval::Manual, 20);
+    cluster.write_to_all();
+    cluster.add_nodes(1);
+    cluster.stop(1);
+    cluster.pass(150);
+    assert_eq!(cluster.replica_counts(), [2, 2, 2, 0]);
+    cluster.until(300, |cluster| {
+        cluster.replica_counts() == [2, 0, 2, 2] && cluster.is_in_place()
+    });
+    cluster.assert_documents_are_readable();
+}
+
+#[test]
+fn the_replication_factor_changes_without_a_permit() {
+    let mut cluster = Cluster::asleep(5, 3, true);
+    cluster.configure(Approval::Manual, 600);
+    cluster.write_to_all();
+    for factor in [5, 3] {
+        cluster.change(MetaCommand::SetReplicationFactor(factor));
+        assert!(!cluster.is_in_place());
+        cluster.until(500, |cluster| cluster.is_in_place());
+        assert_eq!(
+            cluster.replica_counts().iter().sum::<usize>(),
+            3 * usize::from(factor)
+        );
+    }
+    cluster.assert_documents_are_readable();
+}
+
+#[test]
+fn a_drain_that_cannot_finish_is_refused_by_database() {
+    let mut cluster = Cluster::asleep(3, 1, true);
+    cluster.add_nodes(1);
+    let refusal = |cluster: &mut Cluster| {
+        cluster.pass(20);
+        let drain = MetaCommand::SetDraining {
+            node: node(0),
+            is_draining: true,
+        };
+        match cluster.answer(cluster.leader(META).unwrap(), Ask::Change(drain)) {
+            Some(Answer::Refused(refusal)) => refusal.to_string(),
+            other => panic!("{other:?}"),
+        }
+    };
+    cluster.measure(SIZE, SIZE);
+    let message = refusal(&mut cluster);
+    assert!(
+        message.contains("Database database-0") && message.contains("enlarge a volume"),
+        "{message}"
+    );
+    cluster.measure(SIZE, 1 << 30);
+    cluster.restrict(GROUP, [0, 1, 2]);
+    assert!(refusal(&mut cluster).contains("relax the placement rule"));
+    assert_eq!(cluster.replica_counts(), [1, 1, 1, 0]);
+}
+
+#[test]
+fn forced_recovery_works_when_no_node_holds_every_database() {
+    let mut cluster = Cluster::asleep(5, 0, true);
+    cluster.configure(Approval::Manual, 600);
+    for name in ["a", "b", "c", "d", "e"] {
+        let (name, slots) = (name.parse().unwrap(), SlotCount::default());
+        cluster.change(MetaCommand::CreateDatabase { name, slots });
+    }
+    cluster.pass(30);
+    cluster.write_to_all();
+    let groups = cluster.databases();
+    let holds = |host: usize, group: &GroupId| cluster.node(host).groups.contains_key(group);
+    assert!((0..5).all(|host| !groups.iter().all(|group| holds(host, group))));
+    let other = (1..5)
+        .find(|other| groups.iter().all(|group| holds(0, group) || holds(*other, group)))
+        .unwrap();
+    cluster.pass(10);
+    for host in (1..5).filter(|host| *host != other) {
+        cluster.stop(host);
+    }
+    cluster.pass(40);
+    let consent = Consent::ProcessGone;
+    for ask in [
+        Ask::ForceMeta { consent },
+        Ask::Force {
+            leader: Some(node(0)),
+            consent,
+        },
+    ] {
+        let token = cluster.ask(0, ask);
+        cluster.until(100, |cluster| cluster.answers.contains_key(&token));
+        assert!(
+            matches!(cluster.answers[&token], Answer::Changed(Ok(_))),
+            "{:?}",
+            cluster.answers[&token]
+        );
+        cluster.pass(50);
+    }
+    cluster.until(500, |cluster| {
+        groups.iter().all(|group| cluster.leader(*group) == Some(0))
+    });
+    cluster.pass(20);
+    cluster.assert_documents_are_readable();
+}
+
+#[test]
+fn a_held_back_cluster_writes_version_1_and_refuses_rebalancing() {
+    let mut cluster = Cluster::asleep_at(1, 3, 1, true);
+    for host in 0..3 {
+        cluster.stop(host);
+        cluster.machines[host].apply_version = 2;
+        cluster.start(host);
+        cluster.node_mut(host).settings.limits.max_apply_version = 1;
+        cluster.pass(60);
+    }
+    assert_eq!(cluster.node(0).meta.as_ref().unwrap().record_version(), 1);
+    let cancel = MetaCommand::Rebalance(RebalanceCommand::Cancel { plan: 1 });
+    let (leader, written) = (cluster.leader(META).unwrap(), cluster.node(0).meta_written());
+    let answer = cluster.answer(leader, Ask::Change(cancel));
+    assert!(
+        matches!(&answer, Some(Answer::Refused(why)) if why.to_string().contains("machine-2")),
+        "{answer:?}"
+    );
+    assert_eq!(
+        cluster.node(0).meta_written(),
+        written,
+        "older nodes would halt on the entry"
+    );
+
+    for host in 0..3 {
+        cluster.node_mut(host).settings.limits.max_apply_version = u16::MAX;
+    }
+    cluster.until(50, |cluster| cluster.meta().supports_rebalancing());
+    cluster.configure(Approval::Manual, 77);
+    // A joining node gets the settings in a snapshot, and keeps them over a restart.
+    cluster.add_nodes(1);
+    cluster.stop(3);
+    cluster.start(3);
+    assert_eq!(
+        cluster
+            .node(3)
+            .meta()
+            .unwrap()
+            .rebalancing()
+            .limits
+            .repair_delay
+            .as_secs(),
+        77
+    );
+}

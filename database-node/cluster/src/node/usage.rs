@@ -1,0 +1,75 @@
+//! Reports this node's free space, database sizes and transfer progress to the meta leader.
+
+use std::collections::BTreeMap;
+
+use pliantdb_core::GroupId;
+use pliantdb_storage::store::OrderedStore;
+
+use super::Node;
+use crate::meta::META;
+use crate::wire::{Message, Peer, UsageReport};
+
+/// Unchanged sizes are repeated in every this many reports, because a report can be lost.
+const REPEAT_SIZES: u32 = 10;
+
+/// What the node's driver has measured.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// The disk space that the node can still use.
+    pub free_bytes: Option<u64>,
+    /// The logical sizes of the groups that the node leads.
+    pub sizes: BTreeMap<GroupId, u64>,
+}
+
+#[derive(Default)]
+pub(super) struct UsageReporter {
+    pub(super) usage: Usage,
+    /// The meta term in which the sizes were last sent.
+    term: u64,
+    reports_until_sizes: u32,
+}
+
+impl<L: OrderedStore> Node<L> {
+    /// Records new measurements for the planner.
+    pub fn set_usage(&mut self, usage: Usage) {
+        if usage.sizes != self.usage.usage.sizes {
+            self.usage.reports_until_sizes = 0;
+        }
+        self.usage.usage = usage;
+    }
+
+    /// The databases' groups that this node leads, each with a counter of the command bytes that it has applied.
+    #[must_use]
+    pub fn led_groups(&self) -> BTreeMap<GroupId, u64> {
+        let led = self
+            .groups
+            .iter()
+            .filter(|(id, group)| **id != META && group.has_begun());
+        led.map(|(id, _)| (*id, self.applying.applied_bytes(*id)))
+            .collect()
+    }
+
+    pub(super) fn report_usage(&mut self) {
+        let is_needed = self.meta().is_some_and(|meta| meta.is_planner_active());
+        let Some((leader, term)) = self.leader_in_term(META).filter(|_| is_needed) else {
+            return;
+        };
+        let reporter = &mut self.usage;
+        let mut sizes = Vec::new();
+        if reporter.term != term || reporter.reports_until_sizes == 0 {
+            (reporter.term, reporter.reports_until_sizes) = (term, REPEAT_SIZES);
+            sizes.extend(reporter.usage.sizes.iter().map(|(group, bytes)| (*group, *bytes)));
+        }
+        reporter.reports_until_sizes -= 1;
+        let report = UsageReport {
+            free_bytes: reporter.usage.free_bytes,
+            sizes,
+            transfers: self.snapshots.transfers().collect(),
+            bytes_per_second: self.throttle.bytes_per_second(),
+        };
+        match self.id() == Some(leader) {
+            true => self.usage_reported(leader, report),
+            false => self.tell(Peer::Node(leader), Message::Usage(report)),
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Text for rebalancing progress, shared by `pliant-node` and `kubectl pliant`.
+
+use std::fmt::Write;
+
+/// The width of the longest bar, in characters.
+const BAR_WIDTH: u64 = 30;
+
+/// Formats a size with a binary unit, such as `1.5 GiB`.
+#[must_use]
+pub fn bytes(bytes: u64) -> String {
+    let mut value = bytes as f64;
+    let mut unit = "B";
+    for larger in ["KiB", "MiB", "GiB", "TiB"] {
+        if value < 1024.0 {
+            break;
+        }
+        (value, unit) = (value / 1024.0, larger);
+    }
+    match unit {
+        "B" => format!("{bytes} B"),
+        _ => format!("{value:.1} {unit}"),
+    }
+}
+
+/// Formats a duration with its two largest units, such as `2m05s`.
+#[must_use]
+pub fn seconds(seconds: u64) -> String {
+    match seconds {
+        0..60 => format!("{seconds}s"),
+        60..3600 => format!("{}m{:02}s", seconds / 60, seconds % 60),
+        _ => format!("{}h{:02}m", seconds / 3600, seconds % 3600 / 60),
+    }
+}
+
+/// Formats the progress of a plan. The rate is omitted while it is zero.
+#[must_use]
+pub fn progress(moved: u64, total: u64, bytes_per_second: u64, remaining_seconds: u64) -> String {
+    let rate = match bytes_per_second {
+        0 => String::new(),
+        rate => format!(", {}/s", bytes(rate)),
+    };
+    let left = seconds(remaining_seconds);
+    format!("{} of {}{rate}, about {left} left", bytes(moved), bytes(total))
+}
+
+/// Draws one bar per node from its name, current bytes and planned bytes.
+///
+/// `#` marks data that stays, `-` data that leaves, and `+` data that arrives.
+#[must_use]
+pub fn node_bars(nodes: &[(&str, u64, u64)]) -> String {
+    let name_width = nodes.iter().map(|(name, ..)| name.len()).max().unwrap_or(0);
+    let largest = nodes.iter().map(|(_, now, planned)| *now.max(planned)).max();
+    let largest = u128::from(largest.unwrap_or(0).max(1));
+    let cells = |bytes: u64| (u128::from(bytes) * u128::from(BAR_WIDTH)).div_ceil(largest) as usize;
+    let mut text = String::new();
+    for &(name, now, planned) in nodes {
+        let stays = cells(now.min(planned));
+        let change = if planned > now { "+" } else { "-" };
+        let bar = "#".repeat(stays) + &change.repeat(cells(now.max(planned)) - stays);
+        let sizes = match planned == now {
+            true => bytes(now),
+            false => format!("{} -> {}", bytes(now), bytes(planned)),
+        };
+        let width = BAR_WIDTH as usize;
+        // Writing to a string cannot fail.
+        let _ = writeln!(text, "{name:name_width$}  |{bar:width$}|  {sizes}");
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bars_show_data_that_stays_leaves_and_arrives() {
+        let bars = node_bars(&[("db-0", 3 << 30, 2 << 30), ("db-10", 0, 1 << 30), ("db-2", 0, 0)]);
+        let expected = "\
+db-0   |####################----------|  3.0 GiB -> 2.0 GiB
+db-10  |++++++++++                    |  0 B -> 1.0 GiB
+db-2   |                              |  0 B
+";
+        assert_eq!(bars, expected);
+    }
+
+    #[test]
+    fn progress_names_the_rate_only_while_data_moves() {
+        assert_eq!(
+            progress(1536, 4096, 512, 125),
+            "1.5 KiB of 4.0 KiB, 512 B/s, about 2m05s left"
+        );
+        assert_eq!(progress(0, 10, 0, 7260), "0 B of 10 B, about 2h01m left");
+    }
+}

@@ -1,0 +1,273 @@
+//! Rebalancing in the admin API, under `/admin/v1/cluster/rebalance`.
+//!
+//! | Method | Path | Request | Response |
+//! |---|---|---|---|
+//! | `GET` | `…/rebalance` | | [`RebalanceStatus`] |
+//! | `PATCH` | `…/rebalance/settings` | [`SettingsPatch`] | [`Settings`] |
+//! | `PUT` | `…/rebalance/plans/{id}/permit` | [`Permit`] | |
+//! | `DELETE` | `…/rebalance/plans/{id}/permit` | | |
+//! | `POST` | `…/rebalance/plans/{id}/cancel` | | |
+
+use serde::{Deserialize, Serialize};
+
+use crate::DatabaseName;
+
+/// What the cluster is moving, and what it plans to move.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RebalanceStatus {
+    /// Whether the planner can run.
+    pub state: PlannerState,
+    /// Explains `state`.
+    pub message: String,
+    /// The settings in effect.
+    pub settings: Settings,
+    /// The current balancing plan. It needs a permit unless approval is automatic.
+    pub plan: Option<Plan>,
+    /// The last few plans that ended, oldest first.
+    pub history: Vec<Plan>,
+    /// Moves that need no permit (repair, drains and replication-factor changes), running ones first.
+    pub required_moves: Vec<Move>,
+    /// Databases that need a move for which no node qualifies.
+    pub blocked: Vec<Blocked>,
+    /// The current transfer rate of all nodes together.
+    pub bytes_per_second: u64,
+    /// The current usage of each node.
+    pub nodes: Vec<NodeUsage>,
+}
+
+/// Whether the planner can run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PlannerState {
+    /// The cluster still writes apply version 1. Settings, permits and placement rules are refused.
+    Unavailable,
+    /// The cluster is in one-leader mode, where every node holds every database.
+    Inactive,
+    /// The planner waits for a change to finish, for a node, or for database sizes.
+    Waiting,
+    /// There is a plan, or required moves are pending.
+    Planned,
+    /// Nothing needs to move.
+    Balanced,
+}
+
+/// How data moves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Settings {
+    /// Whether a plan needs a permit.
+    pub approval: Approval,
+    /// Bytes per second, shared by all moves in the cluster.
+    pub bandwidth: u64,
+    /// The maximum number of moves that run at once.
+    pub max_concurrent_moves: u32,
+    /// How long a node may be unreachable before its replicas are rebuilt on other nodes.
+    pub repair_delay_seconds: u64,
+}
+
+/// A change of [`Settings`]. Omitted fields keep their value.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct SettingsPatch {
+    /// See [`Settings::approval`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub approval: Option<Approval>,
+    /// At least 1024.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bandwidth: Option<u64>,
+    /// From 1 to 64.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_concurrent_moves: Option<u32>,
+    /// At least 10.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repair_delay_seconds: Option<u64>,
+}
+
+/// Whether a plan needs a permit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Approval {
+    /// A plan without a permit starts at once. This is the default outside Kubernetes.
+    Automatic,
+    /// A plan runs only under a permit. This is the default under the operator, which sends the permits.
+    Manual,
+}
+
+/// The period in which a plan may run. Times are in RFC 3339; an omitted time sets no limit.
+///
+/// A new permit replaces the old one and also governs running moves. It resumes a cancelled plan.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Permit {
+    /// No data moves before this time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub not_before: Option<String>,
+    /// No move starts from this time on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_cutoff: Option<String>,
+    /// Transfers that are unfinished at this time are rolled back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub closes: Option<String>,
+}
+
+/// An ordered list of moves that balances the cluster.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Plan {
+    /// Increases with each plan.
+    pub id: u64,
+    /// How far the plan is.
+    pub phase: Phase,
+    /// Why the plan was made.
+    pub reason: String,
+    /// Why the plan is in its phase, if that is not obvious.
+    pub message: Option<String>,
+    /// When it was made (RFC 3339).
+    pub created: String,
+    /// When its first move started (RFC 3339).
+    pub started: Option<String>,
+    /// Its permit.
+    pub permit: Option<Permit>,
+    /// Its moves, in order.
+    pub moves: Vec<Move>,
+    /// The bytes that all moves copy.
+    pub bytes_total: u64,
+    /// The bytes copied so far. It decreases when a transfer is rolled back.
+    pub bytes_moved: u64,
+    /// The expected running time of the whole plan.
+    pub expected_seconds: u64,
+    /// The expected running time of the unfinished moves.
+    pub remaining_seconds: u64,
+    /// The bytes on each node before and after the plan.
+    pub nodes: Vec<PlannedNode>,
+}
+
+/// How far a plan is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Phase {
+    /// It has no usable permit and has not started.
+    Proposed,
+    /// Its permit has not opened yet, or no move fits into it.
+    Scheduled,
+    /// Moves are running.
+    Running,
+    /// It has started, and waits for the next permit.
+    Paused,
+    /// All moves are done.
+    Completed,
+    /// It stays the current plan, and moves nothing until it gets a new permit.
+    Cancelled,
+    /// The cluster changed, so the plan no longer applies.
+    Superseded,
+    /// At least one move failed repeatedly. The planner makes a new plan.
+    Failed,
+}
+
+/// The bytes on one node before and after a plan.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PlannedNode {
+    /// The node's name.
+    pub name: String,
+    /// Before the first move.
+    pub bytes_before: u64,
+    /// After the last move.
+    pub bytes_after: u64,
+}
+
+/// One change to the replicas or the leader of a database.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Move {
+    /// The database.
+    pub database: DatabaseName,
+    /// What changes.
+    pub kind: MoveKind,
+    /// The node that gives up its replica or the leadership.
+    pub from: Option<String>,
+    /// The node that receives it.
+    pub to: Option<String>,
+    /// Why.
+    pub reason: MoveReason,
+    /// How far the move is.
+    pub state: MoveState,
+    /// Why a pending move cannot start, and the fix.
+    pub message: Option<String>,
+    /// The bytes to copy: keys and values before compression.
+    pub bytes: u64,
+    /// The bytes copied so far.
+    pub bytes_moved: u64,
+    /// The expected running time with the whole bandwidth.
+    pub expected_seconds: u64,
+}
+
+/// What a move changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MoveKind {
+    /// Copies a replica to one node, then removes it from another.
+    MoveReplica,
+    /// Adds a replica.
+    AddReplica,
+    /// Removes a replica.
+    RemoveReplica,
+    /// Transfers leadership. Copies no data.
+    TransferLeader,
+}
+
+/// Why a move is made.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MoveReason {
+    /// A replica is missing, or its node has been unreachable for the repair delay.
+    Repair,
+    /// The source node is draining.
+    Drain,
+    /// The database has more replicas than its replication factor.
+    ReplicationFactor,
+    /// The replicas violate the database's placement rule.
+    Placement,
+    /// The source node holds more than its share of the bytes.
+    ByteBalance,
+    /// The source node leads more than its share of the databases.
+    LeaderBalance,
+}
+
+/// How far a move is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MoveState {
+    /// Not started, or rolled back.
+    Pending,
+    /// The target is fetching a snapshot or catching up.
+    Copying,
+    /// The membership or the leader is changing.
+    Finishing,
+    /// Finished.
+    Done,
+    /// No longer applicable, for example because the database was deleted.
+    Skipped,
+    /// Rolled back after repeated failures.
+    Failed,
+}
+
+/// A database that needs a move for which no node qualifies.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Blocked {
+    /// The database.
+    pub database: DatabaseName,
+    /// The cause and the fix.
+    pub message: String,
+}
+
+/// The current usage of one node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct NodeUsage {
+    /// The node's name.
+    pub name: String,
+    /// The bytes of its voting replicas, before compression.
+    pub bytes: u64,
+    /// The disk space that it can still use, if it has reported.
+    pub free_bytes: Option<u64>,
+    /// The number of its voting replicas.
+    pub replicas: usize,
+    /// The number of databases that it is assigned to lead.
+    pub leaders: usize,
+}

@@ -1,0 +1,329 @@
+//! `pliant-node cluster rebalance`.
+
+use std::time::Duration;
+
+use clap::Subcommand;
+use jiff::Timestamp;
+use pliantdb_core::admin::display;
+use pliantdb_core::admin::rebalance::{
+    Approval, Move, MoveKind, Permit, Phase, Plan, PlannerState, RebalanceStatus, Settings, SettingsPatch,
+};
+use serde_json::json;
+
+use super::connection::{Admin, AdminArgs, read};
+use super::duration;
+use super::waiting::Waiting;
+use crate::cli::failure::{Failure, Kind};
+use crate::cli::output::{Output, Row};
+use crate::config::Quantity;
+
+/// The time between two requests of `watch`.
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The subcommands of `cluster rebalance`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum RebalanceCommand {
+    /// Show the current plan, its moves, and each node's bytes before and after
+    Show {
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Show progress until the cluster is balanced
+    Watch {
+        /// Stop watching after this time; the rebalance continues [default: no limit]
+        #[arg(long, value_name = "DURATION", value_parser = duration)]
+        timeout: Option<Duration>,
+
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Let a plan run, at once or in a window
+    Approve {
+        #[command(flatten)]
+        plan: PlanArgs,
+
+        /// Move nothing before this time, such as 2027-01-02T03:00:00Z [default: now]
+        #[arg(long, value_name = "TIME")]
+        not_before: Option<Timestamp>,
+
+        /// Start no move from this time on [default: the close]
+        #[arg(long, value_name = "TIME")]
+        start_cutoff: Option<Timestamp>,
+
+        /// Close the window this long after it opens; unfinished transfers are rolled back [default: never]
+        #[arg(long = "for", value_name = "DURATION", value_parser = duration)]
+        length: Option<Duration>,
+    },
+    /// Stop a plan now, and let it run from a later time
+    Defer {
+        #[command(flatten)]
+        plan: PlanArgs,
+
+        /// When the plan may run, such as 2027-01-02T03:00:00Z
+        #[arg(long, value_name = "TIME")]
+        until: Timestamp,
+    },
+    /// Stop a plan until it is approved; finished moves stay
+    Cancel {
+        #[command(flatten)]
+        plan: PlanArgs,
+    },
+    /// Change and print the settings of rebalancing
+    Configure {
+        /// Whether plans wait for `approve`
+        #[arg(long)]
+        approval: Option<ApprovalArg>,
+
+        /// Bytes per second for all moves together, such as 32Mi
+        #[arg(long, value_name = "SIZE")]
+        bandwidth: Option<Quantity>,
+
+        /// The maximum number of moves that run at once
+        #[arg(long, value_name = "COUNT")]
+        max_concurrent_moves: Option<u32>,
+
+        /// How long a node may be unreachable before its replicas are rebuilt elsewhere, such as 10m
+        #[arg(long, value_name = "DURATION", value_parser = duration)]
+        repair_delay: Option<Duration>,
+
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+}
+
+/// The plan that a decision is about.
+#[derive(Debug, clap::Args)]
+pub(crate) struct PlanArgs {
+    /// The plan's number, as `show` prints it [default: the current plan]
+    id: Option<u64>,
+
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+/// Whether plans wait for approval.
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+pub(crate) enum ApprovalArg {
+    /// Plans start at once
+    Automatic,
+    /// Plans wait for `approve`
+    Manual,
+}
+
+pub(super) fn run(command: &RebalanceCommand, out: Output) -> Result<(), Failure> {
+    match command {
+        RebalanceCommand::Show { admin } => show(&status(&admin.connect()?)?, out),
+        RebalanceCommand::Watch { timeout, admin } => watch(&admin.connect()?, *timeout, out),
+        RebalanceCommand::Approve {
+            plan,
+            not_before,
+            start_cutoff,
+            length,
+        } => {
+            let opens = not_before.unwrap_or_else(Timestamp::now);
+            let closes = length.map(|length| opens.checked_add(length)).transpose();
+            let closes = closes
+                .map_err(|_| Failure::usage("--for is too long; omit it for a window that never closes"))?;
+            let [not_before, start_cutoff, closes] =
+                [*not_before, *start_cutoff, closes].map(|time| time.map(|time| time.to_string()));
+            decide(
+                plan,
+                "approved",
+                Some(Permit {
+                    not_before,
+                    start_cutoff,
+                    closes,
+                }),
+                out,
+            )
+        }
+        RebalanceCommand::Defer { plan, until } => {
+            let permit = Permit {
+                not_before: Some(until.to_string()),
+                ..Permit::default()
+            };
+            decide(plan, "deferred", Some(permit), out)
+        }
+        RebalanceCommand::Cancel { plan } => decide(plan, "cancelled", None, out),
+        RebalanceCommand::Configure {
+            approval,
+            bandwidth,
+            max_concurrent_moves,
+            repair_delay,
+            admin,
+        } => {
+            let patch = SettingsPatch {
+                approval: approval.map(|approval| match approval {
+                    ApprovalArg::Automatic => Approval::Automatic,
+                    ApprovalArg::Manual => Approval::Manual,
+                }),
+                bandwidth: bandwidth.map(Quantity::bytes),
+                max_concurrent_moves: *max_concurrent_moves,
+                repair_delay_seconds: repair_delay.map(|delay| delay.as_secs()),
+            };
+            let settings: Settings = read(&admin.connect()?.send(
+                "PATCH",
+                "/rebalance/settings",
+                Some(json!(patch)),
+            )?)?;
+            out.result(&describe_settings(&settings), &settings)
+        }
+    }
+}
+
+fn status(admin: &Admin) -> Result<RebalanceStatus, Failure> {
+    read(&admin.send("GET", "/rebalance", None)?)
+}
+
+/// Sends a permit, or cancels the plan if there is none.
+fn decide(args: &PlanArgs, decision: &str, permit: Option<Permit>, out: Output) -> Result<(), Failure> {
+    let admin = args.admin.connect()?;
+    let id = match args.id {
+        Some(id) => id,
+        None => {
+            let RebalanceStatus { plan, message, .. } = status(&admin)?;
+            plan.ok_or_else(|| Failure::new(Kind::Failed, format!("there is no plan. {message}")))?
+                .id
+        }
+    };
+    match &permit {
+        Some(permit) => admin.send(
+            "PUT",
+            &format!("/rebalance/plans/{id}/permit"),
+            Some(json!(permit)),
+        )?,
+        None => admin.send("POST", &format!("/rebalance/plans/{id}/cancel"), None)?,
+    };
+    out.result(
+        &format!("{decision} plan {id}"),
+        &json!({"done": decision, "plan": id, "permit": permit}),
+    )
+}
+
+fn watch(admin: &Admin, timeout: Option<Duration>, out: Output) -> Result<(), Failure> {
+    let mut waiting = Waiting::new(admin, timeout, out).every(WATCH_INTERVAL);
+    let last = waiting.poll(status, summary, |status| match status.state {
+        PlannerState::Balanced | PlannerState::Inactive => Ok(Some(status.clone())),
+        PlannerState::Unavailable => Err(Failure::new(Kind::Failed, &status.message)),
+        PlannerState::Waiting | PlannerState::Planned => Ok(None),
+    })?;
+    drop(waiting);
+    out.result(&summary(&last), &last)
+}
+
+fn show(status: &RebalanceStatus, out: Output) -> Result<(), Failure> {
+    out.result(
+        &format!("{}\n\n{}", summary(status), describe_settings(&status.settings)),
+        status,
+    )?;
+    let moves = status
+        .required_moves
+        .iter()
+        .chain(status.plan.iter().flat_map(|plan| &plan.moves));
+    let rows = moves.map(move_row).collect::<Result<Vec<_>, _>>()?;
+    if out.is_json() || rows.is_empty() {
+        return Ok(());
+    }
+    out.result("", &())?;
+    out.rows(
+        ["DATABASE", "MOVE", "FROM", "TO", "SIZE", "REASON", "STATE"],
+        rows,
+    )
+}
+
+fn move_row(change: &Move) -> Result<Row, Failure> {
+    let kind = match change.kind {
+        MoveKind::MoveReplica => "replica",
+        MoveKind::AddReplica => "add replica",
+        MoveKind::RemoveReplica => "remove replica",
+        MoveKind::TransferLeader => "leader",
+    };
+    let cells = [
+        change.database.to_string(),
+        kind.to_owned(),
+        change.from.clone().unwrap_or_default(),
+        change.to.clone().unwrap_or_default(),
+        display::bytes(change.bytes),
+        format!("{:?}", change.reason),
+        format!("{:?}", change.state),
+    ];
+    Row::new(cells, change)
+}
+
+fn describe_settings(settings: &Settings) -> String {
+    format!(
+        "Approval {:?}, bandwidth {}/s, at most {} moves at once, repair after {}",
+        settings.approval,
+        display::bytes(settings.bandwidth),
+        settings.max_concurrent_moves,
+        display::seconds(settings.repair_delay_seconds)
+    )
+}
+
+/// The state, the progress and a bar per node.
+fn summary(status: &RebalanceStatus) -> String {
+    let mut lines = match &status.plan {
+        Some(plan) => plan_lines(plan, status),
+        None => vec![status.message.clone()],
+    };
+    let required = &status.required_moves;
+    if !required.is_empty() {
+        let moved: u64 = required.iter().map(|change| change.bytes_moved).sum();
+        let total: u64 = required.iter().map(|change| change.bytes).sum();
+        let seconds = (total - moved).div_ceil(status.settings.bandwidth.max(1)).max(1);
+        let progress = display::progress(moved, total, status.bytes_per_second, seconds);
+        lines.push(format!("Required moves: {}; {progress}", required.len()));
+    }
+    lines.extend(
+        status
+            .blocked
+            .iter()
+            .map(|blocked| format!("Database {}: {}", blocked.database, blocked.message)),
+    );
+    let planned = status.plan.iter().flat_map(|plan| &plan.nodes);
+    let nodes = status.nodes.iter().map(|node| {
+        let after = planned.clone().find(|planned| planned.name == node.name);
+        (
+            node.name.as_str(),
+            node.bytes,
+            after.map_or(node.bytes, |planned| planned.bytes_after),
+        )
+    });
+    if !matches!(status.state, PlannerState::Inactive | PlannerState::Unavailable) {
+        lines.push(format!(
+            "\n{}",
+            display::node_bars(&nodes.collect::<Vec<_>>()).trim_end()
+        ));
+    }
+    lines.join("\n")
+}
+
+fn plan_lines(plan: &Plan, status: &RebalanceStatus) -> Vec<String> {
+    let mut lines = vec![
+        format!("Plan {} is {:?}: {}", plan.id, plan.phase, plan.reason),
+        display::progress(
+            plan.bytes_moved,
+            plan.bytes_total,
+            status.bytes_per_second,
+            plan.remaining_seconds,
+        ),
+    ];
+    if let Some(Permit {
+        not_before, closes, ..
+    }) = &plan.permit
+    {
+        let limits = [("from", not_before), ("until", closes)];
+        let limits = limits
+            .into_iter()
+            .filter_map(|(word, time)| Some(format!(" {word} {}", time.as_ref()?)));
+        lines.push(format!("Approved{}", limits.collect::<String>()));
+    }
+    lines.extend(plan.message.clone());
+    if matches!(plan.phase, Phase::Proposed | Phase::Paused | Phase::Cancelled) {
+        lines.push(format!(
+            "To run it now: pliant-node cluster rebalance approve {}",
+            plan.id
+        ));
+    }
+    lines
+}

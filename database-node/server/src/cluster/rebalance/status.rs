@@ -1,0 +1,271 @@
+//! Builds the rebalancing status from the meta group's state and the meta leader's observations. Pure.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use pliantdb_cluster::meta::{Move, Permit, Plan, PlanEnd, RunningMove};
+use pliantdb_cluster::node::RebalanceProgress;
+use pliantdb_cluster::{META, Meta, NodeId};
+use pliantdb_core::DatabaseName;
+use pliantdb_core::admin::rebalance::{self as admin, MoveReason, MoveState, Phase, PlannerState};
+
+/// The observations of a cluster that still writes apply version 1.
+pub(super) fn unavailable(meta: &Meta) -> RebalanceProgress {
+    RebalanceProgress {
+        applied: 0,
+        now_ms: 0,
+        state: PlannerState::Unavailable,
+        message: meta
+            .require_rebalancing()
+            .err()
+            .map(|refusal| refusal.to_string())
+            .unwrap_or_default(),
+        sizes: BTreeMap::new(),
+        free_bytes: BTreeMap::new(),
+        copied: BTreeMap::new(),
+        bytes_per_second: 0,
+        required: Vec::new(),
+        blocked: Vec::new(),
+        obstacles: BTreeMap::new(),
+    }
+}
+
+pub(super) fn settings(meta: &Meta) -> admin::Settings {
+    let limits = meta.rebalancing().limits;
+    admin::Settings {
+        approval: meta.approval(),
+        bandwidth: limits.bandwidth,
+        max_concurrent_moves: limits.max_concurrent_moves,
+        repair_delay_seconds: limits.repair_delay.as_secs(),
+    }
+}
+
+pub(super) fn status(meta: &Meta, progress: &RebalanceProgress) -> admin::RebalanceStatus {
+    let (source, rebalancing) = (Source { meta, progress }, meta.rebalancing());
+    let running = rebalancing
+        .moves
+        .values()
+        .filter(|running| !running.change.needs_permit());
+    let running = running.map(|running| (&running.change, Some(running)));
+    let required = running.chain(progress.required.iter().map(|change| (change, None)));
+    let required = required.filter_map(|(change, running)| {
+        let database = &meta.group(change.group)?.shard.as_ref()?.database;
+        Some(source.describe_move(change, database, MoveState::Pending, running, None))
+    });
+    admin::RebalanceStatus {
+        state: progress.state,
+        message: progress.message.clone(),
+        settings: settings(meta),
+        plan: rebalancing
+            .plan
+            .as_ref()
+            .map(|plan| source.describe_plan(plan, None)),
+        history: rebalancing
+            .history
+            .iter()
+            .map(|(plan, end)| source.describe_plan(plan, Some(*end)))
+            .collect(),
+        required_moves: required.collect(),
+        blocked: progress.blocked.clone(),
+        bytes_per_second: progress.bytes_per_second,
+        nodes: meta
+            .nodes()
+            .iter()
+            .map(|(id, node)| source.usage(*id, &node.name))
+            .collect(),
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Source<'a> {
+    meta: &'a Meta,
+    progress: &'a RebalanceProgress,
+}
+
+impl Source<'_> {
+    fn usage(self, node: NodeId, name: &str) -> admin::NodeUsage {
+        // In one-leader mode, followers hold data without voting.
+        let held = self.meta.groups().iter().filter(|(group, record)| {
+            let holds = record.voters.contains(&node)
+                || (!self.meta.is_planner_active() && record.replicas.contains_key(&node));
+            **group != META && holds
+        });
+        admin::NodeUsage {
+            name: name.to_owned(),
+            bytes: held
+                .clone()
+                .filter_map(|(group, _)| self.progress.sizes.get(group))
+                .sum(),
+            free_bytes: self.progress.free_bytes.get(&node).copied(),
+            replicas: held.clone().count(),
+            leaders: held.filter(|(_, record)| record.leader == node).count(),
+        }
+    }
+
+    fn seconds(self, moves: impl IntoIterator<Item = u64>) -> u64 {
+        self.meta
+            .rebalancing()
+            .limits
+            .duration(moves)
+            .as_secs_f64()
+            .ceil() as u64
+    }
+
+    fn describe_move(
+        self,
+        change: &Move,
+        database: &DatabaseName,
+        state: MoveState,
+        running: Option<&RunningMove>,
+        plan: Option<&Plan>,
+    ) -> admin::Move {
+        let name = |node: NodeId| {
+            let current = self.meta.nodes().get(&node).map(|node| &node.name);
+            let planned = plan.and_then(|plan| plan.nodes.get(&node)).map(|node| &node.name);
+            current.or(planned).cloned().unwrap_or_else(|| node.to_string())
+        };
+        let is_open = state == MoveState::Pending && change.copy_target().is_some();
+        let measured = self.progress.sizes.get(&change.group).filter(|_| is_open);
+        let bytes = measured.copied().unwrap_or(change.bytes);
+        let (state, bytes_moved) = match (running, state) {
+            (Some(running), _) if running.is_copying() => (
+                MoveState::Copying,
+                self.progress
+                    .copied
+                    .get(&change.group)
+                    .map_or(0, |copied| bytes.min(*copied)),
+            ),
+            (Some(_), _) => (MoveState::Finishing, bytes),
+            (None, MoveState::Done) => (state, bytes),
+            (None, _) => (state, 0),
+        };
+        admin::Move {
+            database: database.clone(),
+            kind: change.kind,
+            from: change.from.map(name),
+            to: change.to.map(name),
+            reason: change.reason,
+            state,
+            message: None,
+            bytes,
+            bytes_moved,
+            expected_seconds: self.seconds([bytes]),
+        }
+    }
+
+    fn describe_plan(self, plan: &Plan, end: Option<PlanEnd>) -> admin::Plan {
+        let moves = plan.steps.iter().enumerate().map(|(index, step)| {
+            let running = self.meta.rebalancing().moves.get(&step.change.group);
+            let running = running.filter(|running| end.is_none() && running.step == Some(index));
+            admin::Move {
+                message: self
+                    .progress
+                    .obstacles
+                    .get(&index)
+                    .filter(|_| end.is_none())
+                    .cloned(),
+                ..self.describe_move(&step.change, &step.database, step.state, running, Some(plan))
+            }
+        });
+        let moves: Vec<admin::Move> = moves.collect();
+        let counted = moves.iter().filter(|change| change.state != MoveState::Skipped);
+        let unfinished = moves.iter().filter(|change| end.is_none() && !has_ended(change));
+        let (phase, message) = match end {
+            None => self.phase(plan, &moves),
+            Some(PlanEnd::Completed) => (Phase::Completed, None),
+            Some(PlanEnd::Superseded) => (
+                Phase::Superseded,
+                Some("The nodes, the rules or the data changed".to_owned()),
+            ),
+            Some(PlanEnd::Failed) => {
+                let failed = moves.iter().filter(|change| change.state == MoveState::Failed);
+                let names: Vec<&str> = failed.map(|change| change.database.as_str()).collect();
+                let message = format!(
+                    "Moves of these databases failed and were rolled back: {}",
+                    names.join(", ")
+                );
+                (Phase::Failed, Some(message))
+            }
+        };
+        let nodes = plan.nodes.values().map(|node| admin::PlannedNode {
+            name: node.name.clone(),
+            bytes_before: node.bytes_before,
+            bytes_after: node.bytes_after,
+        });
+        admin::Plan {
+            id: plan.id,
+            phase,
+            reason: reason(&moves),
+            message,
+            created: time(plan.created_ms),
+            started: plan.started_ms.map(time),
+            permit: plan.permit.map(|permit| admin::Permit {
+                not_before: permit.not_before_ms.map(time),
+                start_cutoff: permit.start_cutoff_ms.map(time),
+                closes: permit.closes_ms.map(time),
+            }),
+            bytes_total: counted.clone().map(|change| change.bytes).sum(),
+            bytes_moved: counted.clone().map(|change| change.bytes_moved).sum(),
+            expected_seconds: self.seconds(counted.map(|change| change.bytes)),
+            remaining_seconds: self.seconds(unfinished.map(|change| change.bytes - change.bytes_moved)),
+            nodes: nodes.collect(),
+            moves,
+        }
+    }
+
+    fn phase(self, plan: &Plan, moves: &[admin::Move]) -> (Phase, Option<String>) {
+        let (now_ms, permit) = (self.progress.now_ms, self.meta.permit());
+        let is_running = moves
+            .iter()
+            .any(|change| matches!(change.state, MoveState::Copying | MoveState::Finishing));
+        // A database's later moves wait for its first.
+        let pending = moves.iter().filter(|change| change.state == MoveState::Pending);
+        let blocked: Vec<&admin::Move> = pending
+            .clone()
+            .filter(|change| change.message.is_some())
+            .collect();
+        let can_start = permit.is_some_and(|permit| permit.allows_start(now_ms))
+            && pending
+                .clone()
+                .any(|change| blocked.iter().all(|other| other.database != change.database));
+        let is_ahead = |permit: Permit| permit.allows_start(now_ms.max(permit.not_before_ms.unwrap_or(0)));
+        let phase = match plan.started_ms {
+            _ if plan.is_cancelled => Phase::Cancelled,
+            _ if is_running || can_start => return (Phase::Running, None),
+            Some(_) => Phase::Paused,
+            None if permit.is_some_and(is_ahead) => Phase::Scheduled,
+            None => Phase::Proposed,
+        };
+        (phase, blocked.first().and_then(|change| change.message.clone()))
+    }
+}
+
+fn has_ended(change: &admin::Move) -> bool {
+    matches!(
+        change.state,
+        MoveState::Done | MoveState::Skipped | MoveState::Failed
+    )
+}
+
+fn reason(moves: &[admin::Move]) -> String {
+    let goals = [
+        (MoveReason::Placement, "meet placement rules"),
+        (MoveReason::ByteBalance, "even out data"),
+        (MoveReason::LeaderBalance, "even out leaders"),
+    ];
+    let parts = goals.into_iter().filter_map(|(reason, goal)| {
+        match moves.iter().filter(|change| change.reason == reason).count() {
+            0 => None,
+            1 => Some(format!("1 move to {goal}")),
+            count => Some(format!("{count} moves to {goal}")),
+        }
+    });
+    parts.collect::<Vec<_>>().join(", ")
+}
+
+fn time(milliseconds: u64) -> String {
+    let time = i64::try_from(milliseconds)
+        .ok()
+        .and_then(|milliseconds| Timestamp::from_millisecond(milliseconds).ok());
+    time.unwrap_or(Timestamp::MAX).to_string()
+}

@@ -1,0 +1,230 @@
+//! Rebalancing and placement on real nodes, through the admin API and the command line.
+
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use super::cli::{json, refused, text};
+use super::nodes::{Places, is_at_rest, names, send, token, until};
+use crate::node::Node;
+
+fn until_rebalance(node: &Node, is_reached: impl Fn(&Value) -> bool) -> Value {
+    let start = Instant::now();
+    loop {
+        let status = send(node, "GET", "/rebalance", &Value::Null).json();
+        if is_reached(&status) {
+            return status;
+        }
+        assert!(
+            start.elapsed() < Duration::from_secs(120),
+            "{status:#}\n{}",
+            node.log()
+        );
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+fn replica_counts(status: &Value) -> Vec<u64> {
+    let nodes = status["nodes"].as_array().unwrap();
+    nodes
+        .iter()
+        .map(|node| node["replicas"].as_u64().unwrap())
+        .collect()
+}
+
+#[test]
+fn an_approved_plan_spreads_databases_over_new_nodes_and_a_drain_takes_them_back() {
+    let places = Places::new();
+    let [a, _b, _c] = places.three();
+    text(&a, &["switch", "quorum"]);
+    text(
+        &a,
+        &[
+            "rebalance",
+            "configure",
+            "--approval",
+            "manual",
+            "--bandwidth",
+            "1Ki",
+        ],
+    );
+    let databases = ["default", "one", "two", "three", "four"];
+    let document = json!({"text": "x".repeat(50_000)}).to_string();
+    for name in databases {
+        assert!(name == "default" || a.put(&format!("/v1/{name}"), "").status == 201);
+        for id in 0..4 {
+            assert_eq!(a.put(&format!("/v1/{name}/things/{id}"), &document).status, 201);
+        }
+    }
+    let [_d, e] = ["d", "e"].map(|name| places.join(name, &token(&a), &[]));
+    let proposed = until_rebalance(&e, |status| {
+        status["plan"]["nodes"]
+            .as_array()
+            .is_some_and(|nodes| nodes.len() == 5)
+    });
+    let plan = &proposed["plan"];
+    assert_eq!(
+        (&plan["phase"], replica_counts(&proposed)),
+        (&json!("Proposed"), vec![5, 5, 5, 0, 0])
+    );
+    assert!(
+        (1_200_000..1_300_000).contains(&plan["bytesTotal"].as_u64().unwrap()),
+        "{plan:#}"
+    );
+    let shown = text(&e, &["rebalance", "show"]);
+    assert!(
+        shown.contains("6 moves to even out data") && shown.contains("|++++"),
+        "{shown}"
+    );
+
+    // At this bandwidth, no move fits into a minute or finishes during the test.
+    text(&e, &["rebalance", "approve", "--for", "1m"]);
+    let waiting = json(&e, &["rebalance", "show"]);
+    assert!(
+        waiting["plan"]["message"]
+            .as_str()
+            .unwrap()
+            .contains("raise the bandwidth"),
+        "{waiting:#}"
+    );
+    text(&e, &["rebalance", "approve"]);
+    until_rebalance(&a, |status| status["plan"]["bytesMoved"].as_u64() > Some(0));
+    text(&e, &["rebalance", "defer", "--until", "2999-01-01T00:00:00Z"]);
+    until_rebalance(&a, |status| status["plan"]["phase"] == "Paused");
+    until(&a, is_at_rest);
+    text(&e, &["rebalance", "cancel"]);
+    assert_eq!(json(&e, &["rebalance", "show"])["plan"]["phase"], "Cancelled");
+
+    text(
+        &a,
+        &[
+            "rebalance",
+            "configure",
+            "--approval",
+            "automatic",
+            "--bandwidth",
+            "32Mi",
+        ],
+    );
+    text(&a, &["rebalance", "approve", &plan["id"].to_string()]);
+    let balanced = json(&a, &["rebalance", "watch", "--timeout", "2m"]);
+    assert_eq!(replica_counts(&balanced), [3; 5]);
+    let mut history = balanced["history"].as_array().unwrap().iter();
+    let ended = history.find(|ended| ended["id"] == plan["id"]).unwrap();
+    assert_eq!(
+        (&ended["phase"], &ended["bytesMoved"]),
+        (&json!("Completed"), &ended["bytesTotal"])
+    );
+
+    for name in ["d", "e"] {
+        text(&a, &["remove", name, "--timeout", "2m"]);
+    }
+    until(&a, |status| {
+        names(status) == ["a", "b", "c"] && is_at_rest(status)
+    });
+    for name in databases {
+        assert_eq!(a.get(&format!("/v1/{name}/things/_count")).json()["count"], 4);
+    }
+}
+
+#[test]
+fn placement_rules_select_nodes_and_bad_input_names_the_fix() {
+    let places = Places::new();
+    let [a, _b, _c] = places.three_with(&["--node-attributes", "region=eu"]);
+    let set = |more: &[&'static str]| [&["placement", "set", "shop", "--create"], more].concat();
+    let in_europe = set(&["--filter", "node.labels.region == 'eu'"]);
+    assert!(refused(&a, &in_europe, 1).contains("filter needs quorum mode"));
+    text(&a, &["switch", "quorum"]);
+    let _d = places.join("d", &token(&a), &[]);
+    until(&a, |status| names(status).len() == 4 && is_at_rest(status));
+
+    let nested = format!("{}true{}", "(".repeat(400), ")".repeat(400));
+    let mistakes = [
+        ("filter", "node.labels.region ==", "column"),
+        ("filter", "node.name", "not bool"),
+        ("filter", "node.region == 'eu'", "only the fields name and labels"),
+        ("filter", &nested, "is invalid"),
+        (
+            "filter",
+            "[1].all(a, [1].all(b, [1].all(c, true)))",
+            "more than 2 times",
+        ),
+        ("prefer", "nodes.name == 'a'", "nodes"),
+        ("spreadBy", "rack", "no node has that attribute"),
+    ];
+    for (field, value, fix) in mistakes {
+        let response = send(
+            &a,
+            "PUT",
+            "/databases/shop/placement?create=true",
+            &json!({field: value}),
+        );
+        assert!(
+            response.status == 400 && response.body.contains(field) && response.body.contains(fix),
+            "{}",
+            response.body
+        );
+    }
+    let too_few = refused(
+        &a,
+        &set(&["--filter", "node.labels.region == 'eu' && node.name != 'a'"]),
+        1,
+    );
+    assert!(
+        too_few.contains("a: filter is false; b: eligible; c: eligible; d: the node has no label \"region\""),
+        "{too_few}"
+    );
+    assert!(refused(&a, &set(&["--replication-factor", "4"]), 1).contains("choose 3, 5 or 7"));
+    assert!(refused(&a, &["rebalance", "configure", "--bandwidth", "0"], 1).contains("bandwidth is 0"));
+    assert!(refused(&a, &["rebalance", "approve", "99"], 1).contains("plan 99 is not the current plan"));
+    assert_eq!(a.get("/v1/shop").status, 404, "a refused rule creates nothing");
+
+    let holders = || {
+        let explanation = json(&a, &["placement", "explain", "shop"]);
+        let nodes = explanation["nodes"].as_array().unwrap().iter();
+        nodes
+            .filter(|node| node["hasReplica"] == true)
+            .map(|node| node["name"].as_str().unwrap())
+            .collect::<String>()
+    };
+    text(&a, &in_europe);
+    assert_eq!(holders(), "abc");
+    assert_eq!(a.put("/v1/shop/orders/1", "1").status, 201);
+    assert!(refused(&a, &["drain", "c"], 1).contains("Database shop"));
+    assert!(refused(&a, &["switch", "one-leader"], 1).contains("placement filter: shop"));
+
+    // The meta leader evaluates the stored rule again when attributes change.
+    assert_eq!(
+        send(
+            &a,
+            "PUT",
+            "/nodes/d/topology",
+            &json!({"attributes": {"region": "eu"}})
+        )
+        .status,
+        204
+    );
+    until(&a, |_| {
+        send(&a, "POST", "/nodes/c/drain", &Value::Null).status == 204
+    });
+    text(&a, &["drain", "c", "--timeout", "2m"]);
+    assert_eq!(holders(), "abd");
+    assert_eq!(a.get("/v1/shop/orders/1").status, 200);
+}
+
+#[test]
+fn a_held_back_cluster_refuses_rebalancing_until_it_is_released() {
+    let places = Places::new();
+    let mut a = places.found("a", &["--max-apply-version", "1"]);
+    assert_eq!(until(&a, is_at_rest)["applyVersion"], 1);
+    assert_eq!(json(&a, &["rebalance", "show"])["state"], "Unavailable");
+    let refusal = refused(&a, &["rebalance", "configure", "--bandwidth", "1Mi"], 1);
+    assert!(refusal.contains("PLIANT_MAX_APPLY_VERSION"), "{refusal}");
+    a.stop();
+    let a = places.found("a", &[]);
+    until(&a, |status| status["applyVersion"] == 2);
+    assert_eq!(
+        json(&a, &["rebalance", "configure", "--bandwidth", "1Mi"])["bandwidth"],
+        1 << 20
+    );
+}
