@@ -3,3 +3,5 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
   - yaml/pliantclusters.pliantdb.dev.yaml
+  - yaml/pliantdatabases.pliantdb.dev.yaml
+  - yaml/pliantrebalances.pliantdb.dev.yaml

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     ComputeResources, Failover, Maintenance, Mode, NodeGroup, PliantClusterStatus, PodTemplate, Promotion,
-    Services, Storage, Tls,
+    Rebalance, Services, Storage, Tls,
 };
 
 /// The longest name of a cluster. Its objects and the labels of its pods add up to 23 characters, and
@@ -122,6 +122,11 @@ pub struct PliantClusterSpec {
     /// When work may be done that can wait. Left out: everything is done at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<Maintenance>,
+
+    /// How data moves between the nodes. Defaults to automatic approval, 32Mi per second, two moves at once and a repair
+    /// delay of 10m.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rebalance: Option<Rebalance>,
 
     /// Additions to the pods that run the nodes. A change restarts the nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]

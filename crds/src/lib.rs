@@ -5,12 +5,14 @@
 //! and `cargo run -p pliant-crds` writes the manifests in `crds/yaml/` from them.
 
 mod cluster;
+mod database;
 mod duration;
 mod maintenance;
 mod mode;
 mod node_group;
 mod pod_template;
 mod quantity;
+mod rebalance;
 mod resources;
 mod services;
 mod status;
@@ -19,12 +21,19 @@ mod tls;
 mod yaml;
 
 pub use cluster::{MAX_NAME_LENGTH, PliantCluster, PliantClusterSpec};
+pub use database::{
+    DeletionPolicy, NodePlacement, Placement, PliantDatabase, PliantDatabaseSpec, PliantDatabaseStatus,
+};
 pub use duration::{Duration, InvalidDuration};
 pub use maintenance::{Apply, Decision, Exclusion, Maintenance, MaintenanceWindow, When, Work};
 pub use mode::{Consent, Failover, FailoverPolicy, Mode, Promotion};
 pub use node_group::NodeGroup;
 pub use pod_template::{PodTemplate, RESERVED_LABEL_PREFIXES, RESERVED_VARIABLES};
 pub use quantity::{InvalidQuantity, Quantity};
+pub use rebalance::{
+    Approval, BlockedDatabase, Move, NodeBytes, PliantRebalance, PliantRebalanceSpec, PliantRebalanceStatus,
+    Rebalance, RebalancePhase, RebalanceSummary,
+};
 pub use resources::ComputeResources;
 pub use services::{ServiceTemplate, ServiceType, Services};
 pub use status::{

@@ -100,7 +100,7 @@ pub struct Exclusion {
     pub reason: Option<String>,
 }
 
-/// What waits for a window. Rebalancing, splits and merges always do.
+/// What waits for a window. Rebalancing, splits and merges do whenever there are windows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Apply {
@@ -142,6 +142,11 @@ pub struct Decision {
     /// `kubectl pliant` writes a `notBefore` in the year 9999 beside it, for operators that do not know this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cancelled: bool,
+
+    /// Approves the operation for the maintenance windows that allow it, instead of at once. With spec.rebalance.approval
+    /// Manual, a decision with notBefore approves a plan only if this is true.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub in_window: bool,
 }
 
 /// A kind of work that can wait for a window.

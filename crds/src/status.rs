@@ -7,7 +7,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Mode, Quantity, Work};
+use crate::{Mode, Quantity, RebalanceSummary, Work};
 
 /// What the operator last saw of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
@@ -52,7 +52,11 @@ pub struct PliantClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promotion: Option<PromotionStatus>,
 
-    /// Work that waits for a maintenance window.
+    /// The state of rebalancing, in the mode Quorum.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rebalance: Option<RebalanceSummary>,
+
+    /// Operations that wait for a maintenance window or for approval. A rebalancing plan is listed until it ends.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub pending_operations: Vec<PendingOperation>,
@@ -201,7 +205,13 @@ pub struct PendingOperation {
     pub reason: String,
     /// How long it is expected to take.
     pub expected_seconds: i64,
-    /// When it may begin; nothing when no window will ever hold it, or it was cancelled.
+    /// The bytes that a rebalancing plan copies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes: Option<i64>,
+    /// The state of a rebalancing plan, if nextWindow does not explain it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
+    /// When it may begin. Absent if it was cancelled, if no window can hold it, or for the reason in message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_window: Option<Time>,
     /// Whether its owner has cancelled it.

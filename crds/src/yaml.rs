@@ -4,7 +4,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use kube::CustomResourceExt;
 use serde_json::Value;
 
-use crate::PliantCluster;
+use crate::{PliantCluster, PliantDatabase, PliantRebalance};
 
 /// The first line of every generated file.
 const HEADER: &str = "# Generated from the Rust types by `cargo run -p pliant-crds`. Do not edit.\n";
@@ -27,7 +27,14 @@ pub struct Manifest {
 /// # Errors
 /// When a definition cannot be written as YAML.
 pub fn manifests() -> anyhow::Result<Vec<Manifest>> {
-    [PliantCluster::crd()].iter().map(manifest).collect()
+    [
+        PliantCluster::crd(),
+        PliantDatabase::crd(),
+        PliantRebalance::crd(),
+    ]
+    .iter()
+    .map(manifest)
+    .collect()
 }
 
 fn manifest(definition: &CustomResourceDefinition) -> anyhow::Result<Manifest> {

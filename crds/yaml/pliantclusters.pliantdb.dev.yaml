@@ -137,6 +137,12 @@ spec:
                             whatever else is asked for is other work. `kubectl pliant` writes a `notBefore` in the
                             year 9999 beside it, for operators that do not know this field.
                           type: boolean
+                        inWindow:
+                          description: >-
+                            Approves the operation for the maintenance windows that allow it, instead of at
+                            once. With spec.rebalance.approval Manual, a decision with notBefore approves a
+                            plan only if this is true.
+                          type: boolean
                         notBefore:
                           description: "Not before that moment, whatever the windows say. Left out: at once, whatever they say."
                           format: date-time
@@ -1587,6 +1593,52 @@ spec:
                 required:
                 - request
                 type: object
+              rebalance:
+                description: >-
+                  How data moves between the nodes. Defaults to automatic approval, 32Mi per
+                  second, two moves at once and a repair delay of 10m.
+                nullable: true
+                properties:
+                  approval:
+                    default: Automatic
+                    description: Whether a plan needs the owner's approval. Repair and scale-in never do.
+                    enum:
+                    - Automatic
+                    - Manual
+                    type: string
+                  bandwidth:
+                    default: 32Mi
+                    description: >-
+                      Bytes per second, shared by all moves in the cluster, including repair and
+                      scale-in. At least 1Ki.
+                    maxLength: 24
+                    pattern: ^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        bandwidth must be at least 1Ki (bytes per second); to stop rebalancing, set
+                        approval to Manual
+                      rule: "!quantity(self).isLessThan(quantity('1Ki'))"
+                  maxConcurrentMoves:
+                    default: 2
+                    description: The maximum number of moves that run at once, from 1 to 64.
+                    format: int32
+                    maximum: 64.0
+                    minimum: 1.0
+                    type: integer
+                  repairDelay:
+                    default: 10m
+                    description: >-
+                      How long a node may be unreachable before its replicas are rebuilt on other
+                      nodes. At least 10s.
+                    maxLength: 18
+                    minLength: 2
+                    pattern: ^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: repairDelay must be at least 10s
+                      rule: duration(self) >= duration('10s')
+                type: object
               replicationFactor:
                 default: 3
                 description: >-
@@ -2055,10 +2107,17 @@ spec:
                 nullable: true
                 type: integer
               pendingOperations:
-                description: Work that waits for a maintenance window.
+                description: >-
+                  Operations that wait for a maintenance window or for approval. A rebalancing
+                  plan is listed until it ends.
                 items:
                   description: Work that waits for a maintenance window.
                   properties:
+                    bytes:
+                      description: The bytes that a rebalancing plan copies.
+                      format: int64
+                      nullable: true
+                      type: integer
                     cancelled:
                       description: Whether its owner has cancelled it.
                       type: boolean
@@ -2076,13 +2135,17 @@ spec:
                       - Upgrade
                       - CertificateRotation
                       type: string
+                    message:
+                      description: The state of a rebalancing plan, if nextWindow does not explain it.
+                      nullable: true
+                      type: string
                     name:
                       description: Its name, by which spec.maintenance.decisions knows it.
                       type: string
                     nextWindow:
                       description: >-
-                        When it may begin; nothing when no window will ever hold it, or it was
-                        cancelled.
+                        When it may begin. Absent if it was cancelled, if no window can hold it, or for
+                        the reason in message.
                       format: date-time
                       nullable: true
                       type: string
@@ -2127,6 +2190,98 @@ spec:
                 description: How many nodes serve requests.
                 format: int32
                 type: integer
+              rebalance:
+                description: The state of rebalancing, in the mode Quorum.
+                nullable: true
+                properties:
+                  blocked:
+                    description: The first 20 of those databases.
+                    items:
+                      description: A database that needs a move for which no node qualifies.
+                      properties:
+                        database:
+                          description: The database.
+                          type: string
+                        message:
+                          description: The cause and the fix.
+                          type: string
+                      required:
+                      - database
+                      - message
+                      type: object
+                    type: array
+                  blockedCount:
+                    default: 0
+                    description: The number of databases that need a move for which no node qualifies.
+                    format: int64
+                    type: integer
+                  message:
+                    description: Explains the state.
+                    type: string
+                  plan:
+                    description: The name of the PliantRebalance of the current plan.
+                    nullable: true
+                    type: string
+                  requiredMoveCount:
+                    default: 0
+                    description: "The number of moves that wait for neither a window nor approval: repair, scale-in and changes of the replication factor."
+                    format: int64
+                    type: integer
+                  requiredMoves:
+                    description: The first 20 of those moves, running ones first.
+                    items:
+                      description: One change to the replicas or the leader of a database.
+                      properties:
+                        bytes:
+                          description: The bytes to copy.
+                          format: int64
+                          type: integer
+                        bytesMoved:
+                          description: The bytes copied so far.
+                          format: int64
+                          type: integer
+                        database:
+                          description: The database.
+                          type: string
+                        from:
+                          description: The node that gives up its replica or the leadership.
+                          nullable: true
+                          type: string
+                        kind:
+                          description: MoveReplica, AddReplica, RemoveReplica or TransferLeader.
+                          type: string
+                        message:
+                          description: Why a pending move cannot start, and the fix.
+                          nullable: true
+                          type: string
+                        reason:
+                          description: Repair, Drain, ReplicationFactor, Placement, ByteBalance or LeaderBalance.
+                          type: string
+                        state:
+                          description: Pending, Copying, Finishing, Done, Skipped or Failed.
+                          type: string
+                        to:
+                          description: The node that receives it.
+                          nullable: true
+                          type: string
+                      required:
+                      - bytes
+                      - bytesMoved
+                      - database
+                      - kind
+                      - reason
+                      - state
+                      type: object
+                    type: array
+                  state:
+                    description: >-
+                      Unavailable (the nodes do not support rebalancing yet), Waiting, Planned or
+                      Balanced.
+                    type: string
+                required:
+                - message
+                - state
+                type: object
               selector:
                 description: The label selector of the nodes' pods, for the scale subresource.
                 nullable: true

@@ -45,7 +45,7 @@ fn the_chart_passes_helms_own_examination() {
 fn the_definitions_stay_when_the_chart_goes() {
     let objects = objects(&[]);
     let definitions = of_kind(&objects, "CustomResourceDefinition");
-    assert_eq!(definitions.len(), 1);
+    assert_eq!(definitions.len(), 3);
     for definition in definitions {
         assert!(
             definition.contains("helm.sh/resource-policy: keep"),

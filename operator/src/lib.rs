@@ -3,7 +3,7 @@
 //! - [`settings`]: flags and environment variables
 //! - [`run`]: the process, from start to graceful end
 //! - [`leadership`]: only one replica of the operator acts at a time
-//! - [`cluster`]: the controller of `PliantCluster`
+//! - [`cluster`]: the controllers of `PliantCluster` and `PliantDatabase`
 //! - [`nodes`]: speaking with database nodes
 //! - [`http`]: health, readiness and metrics
 //! - [`metrics`]: what is counted

@@ -17,6 +17,51 @@ pub struct Metrics {
     reconciliation_time: Histogram,
     writes: Family<WriteLabels, Counter>,
     leader: Gauge,
+    rebalance_events: Family<EventLabel, Counter>,
+    rebalance_running: Family<ClusterLabels, Gauge>,
+    rebalance_remaining: Family<ClusterLabels, Gauge>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ClusterLabels {
+    // Prometheus sets `namespace` to that of the operator's pod.
+    cluster_namespace: String,
+    cluster_name: String,
+}
+
+impl ClusterLabels {
+    fn new(namespace: &str, name: &str) -> Self {
+        Self {
+            cluster_namespace: namespace.into(),
+            cluster_name: name.into(),
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct EventLabel {
+    event: RebalanceEvent,
+}
+
+/// A transition of a rebalancing plan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, EncodeLabelValue)]
+pub enum RebalanceEvent {
+    /// The nodes made the plan.
+    Proposed,
+    /// Its first move started.
+    Started,
+    /// Its permit ended or was revoked.
+    Paused,
+    /// It continued after a pause or a cancellation.
+    Resumed,
+    /// All its moves are done.
+    Completed,
+    /// The owner cancelled it.
+    Cancelled,
+    /// The cluster changed.
+    Superseded,
+    /// A move failed repeatedly.
+    Failed,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -81,6 +126,25 @@ impl Metrics {
             "1 on the replica that acts, 0 on those that stand by",
             leader.clone(),
         );
+        let rebalance_events = Family::default();
+        registry.register(
+            "rebalance_events",
+            "Transitions of rebalancing plans",
+            rebalance_events.clone(),
+        );
+        let rebalance_running = Family::default();
+        registry.register(
+            "rebalance_running",
+            "1 while a plan is running, else 0",
+            rebalance_running.clone(),
+        );
+        let rebalance_remaining = Family::default();
+        registry.register_with_unit(
+            "rebalance_remaining",
+            "Bytes that the current plan has yet to copy",
+            Unit::Bytes,
+            rebalance_remaining.clone(),
+        );
         registry.register(
             "build",
             "The running version",
@@ -92,6 +156,9 @@ impl Metrics {
             reconciliation_time,
             writes,
             leader,
+            rebalance_events,
+            rebalance_running,
+            rebalance_remaining,
         }
     }
 
@@ -114,6 +181,29 @@ impl Metrics {
     /// Notes whether this replica acts.
     pub fn leads(&self, leads: bool) {
         self.leader.set(i64::from(leads));
+    }
+
+    /// Counts a transition of a rebalancing plan.
+    pub fn rebalance_event(&self, event: RebalanceEvent) {
+        self.rebalance_events.get_or_create(&EventLabel { event }).inc();
+    }
+
+    /// Records the progress of a cluster's current plan.
+    pub fn rebalance_progress(&self, namespace: &str, name: &str, is_running: bool, remaining_bytes: i64) {
+        let labels = ClusterLabels::new(namespace, name);
+        self.rebalance_running
+            .get_or_create(&labels)
+            .set(i64::from(is_running));
+        self.rebalance_remaining
+            .get_or_create(&labels)
+            .set(remaining_bytes);
+    }
+
+    /// Removes the series of a deleted cluster.
+    pub fn forget_cluster(&self, namespace: &str, name: &str) {
+        let labels = ClusterLabels::new(namespace, name);
+        self.rebalance_running.remove(&labels);
+        self.rebalance_remaining.remove(&labels);
     }
 
     /// All metrics as OpenMetrics text.

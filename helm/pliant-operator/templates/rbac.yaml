@@ -18,8 +18,15 @@ rules:
     resources: [pliantclusters]
     verbs: [get, list, watch]
   - apiGroups: [pliantdb.dev]
-    resources: [pliantclusters/status]
+    resources: [pliantclusters/status, pliantdatabases/status, pliantrebalances/status]
     verbs: [patch]
+  # The operator patches only the finalizers.
+  - apiGroups: [pliantdb.dev]
+    resources: [pliantdatabases]
+    verbs: [get, list, watch, patch]
+  - apiGroups: [pliantdb.dev]
+    resources: [pliantrebalances]
+    verbs: [list, create, patch, delete]
   # Needed to own objects where the admission plugin OwnerReferencesPermissionEnforcement is on.
   - apiGroups: [pliantdb.dev]
     resources: [pliantclusters/finalizers]
@@ -54,7 +61,7 @@ rules:
     resources: [events]
     verbs: [create, patch]
   {{- if $everywhere }}
-  # Whether a machine is off on which a leader was that others are to replace. Machines are in no namespace.
+  # To read a Kubernetes node's zone and region, and to confirm that it is down before a forced failover.
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get]

@@ -21,6 +21,8 @@ enum Cancelled {
     Mode(Mode),
     /// Other work, by its name. What asked for it stays.
     Work(String),
+    /// A rebalancing plan, which also stops if it is running.
+    Plan(String),
 }
 
 /// Sets the mode back to what it was, or lets other work not begin until it is approved.
@@ -32,12 +34,13 @@ pub(crate) async fn run(args: &OperationArgs, access: &Access, out: Output) -> R
         let cancelled = meant(cluster, args.operation.as_deref())?;
         let spec = match &cancelled {
             Cancelled::Mode(mode) => json!({ "mode": mode }),
-            Cancelled::Work(operation) => {
+            Cancelled::Work(operation) | Cancelled::Plan(operation) => {
                 let decision = Decision {
                     operation: operation.clone(),
                     // Whoever does not know what is cancelled would take it for approved.
                     not_before: Some(Time(NEVER)),
                     cancelled: true,
+                    in_window: false,
                 };
                 decide::decided(cluster, decision)
             }
@@ -51,6 +54,12 @@ pub(crate) async fn run(args: &OperationArgs, access: &Access, out: Output) -> R
         }
         Cancelled::Work(operation) => {
             let text = format!("{operation} does not begin until it is approved");
+            out.result(&text, &json!({"done": "cancelled", "operation": operation}))
+        }
+        Cancelled::Plan(operation) => {
+            let text = format!(
+                "{operation} is cancelled; finished moves stay, and kubectl pliant approve resumes it"
+            );
             out.result(&text, &json!({"done": "cancelled", "operation": operation}))
         }
     }
@@ -81,6 +90,7 @@ fn meant(cluster: &PliantCluster, operation: Option<&str>) -> Result<Cancelled, 
     let operation = decide::chosen(cluster, operation)?;
     Ok(match operation.kind {
         Work::ModeSwitch => Cancelled::Mode(current),
+        Work::Rebalance => Cancelled::Plan(operation.name.clone()),
         _ => Cancelled::Work(operation.name.clone()),
     })
 }

@@ -9,7 +9,7 @@ use clap::{Parser, Subcommand};
 use crate::access::AccessArgs;
 use crate::failure::{EXIT_CODES, Failure};
 use crate::output::{Format, Output};
-use crate::{cancel, decide, logs, promote, report, shell, status, switch, windows};
+use crate::{cancel, decide, logs, placement, promote, rebalance, report, shell, status, switch, windows};
 
 /// What stands over the arguments that every command takes.
 pub(crate) const EVERYWHERE: &str = "With every command";
@@ -51,11 +51,17 @@ enum Command {
     Switch(switch::SwitchArgs),
     /// Show the next maintenance windows, and what would begin in them
     Windows(windows::WindowsArgs),
-    /// Let work begin at once that waits for a maintenance window
-    Approve(decide::OperationArgs),
+    /// Show or follow the rebalancing plan
+    #[command(subcommand)]
+    Rebalance(rebalance::Command),
+    /// Explain where the replicas of a database go
+    #[command(subcommand)]
+    Placement(placement::Command),
+    /// Approve a pending operation, to start at once or in the next window
+    Approve(decide::ApproveArgs),
     /// Let work wait longer
     Defer(decide::DeferArgs),
-    /// Give up work that waits, or a change of the mode that is under way
+    /// Cancel a pending operation, a running rebalance or a mode switch
     Cancel(decide::OperationArgs),
     /// Work with the databases by hand: the shell of pliant-node, on a node that is ready
     Shell(shell::ShellArgs),
@@ -94,6 +100,8 @@ async fn run(command: Command, access: AccessArgs, out: Output) -> Result<(), Fa
         Command::Promote(args) => promote::run(&args, &access, out).await,
         Command::Switch(args) => switch::run(&args, &access, out).await,
         Command::Windows(args) => windows::run(&args, &access, out).await,
+        Command::Rebalance(command) => rebalance::run(&command, &access, out).await,
+        Command::Placement(command) => placement::run(&command, &access, out).await,
         Command::Approve(args) => decide::approve(&args, &access, out).await,
         Command::Defer(args) => decide::defer(&args, &access, out).await,
         Command::Cancel(args) => cancel::run(&args, &access, out).await,

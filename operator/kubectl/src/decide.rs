@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
-use pliant_crds::{ConditionType, Decision, PendingOperation, PliantCluster};
+use pliant_crds::{Approval, ConditionType, Decision, PendingOperation, PliantCluster, Work};
 use serde_json::{Value, json};
 
 use crate::access::Access;
@@ -21,6 +21,17 @@ pub(crate) struct OperationArgs {
     pub(crate) operation: Option<String>,
 }
 
+/// An operation to approve.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ApproveArgs {
+    #[command(flatten)]
+    what: OperationArgs,
+
+    /// Run it in the maintenance windows that allow it, instead of at once
+    #[arg(long)]
+    next_window: bool,
+}
+
 /// Work that is to wait longer.
 #[derive(Debug, clap::Args)]
 pub(crate) struct DeferArgs {
@@ -32,13 +43,23 @@ pub(crate) struct DeferArgs {
     until: Timestamp,
 }
 
-/// Lets work begin at once.
+/// Approves an operation.
 ///
 /// # Errors
 /// Why it cannot.
-pub(crate) async fn approve(args: &OperationArgs, access: &Access, out: Output) -> Result<(), Failure> {
-    let operation = decide(args, None, access).await?;
-    let text = format!("{operation} begins at once");
+pub(crate) async fn approve(args: &ApproveArgs, access: &Access, out: Output) -> Result<(), Failure> {
+    // An operator that predates `inWindow` would take a decision without `notBefore` for "at once".
+    let not_before = args.next_window.then(Timestamp::now);
+    let (cluster, pending) = decide(&args.what, not_before, args.next_window, access).await?;
+    let operation = pending.name;
+    let has_windows = cluster
+        .spec
+        .maintenance
+        .is_some_and(|maintenance| !maintenance.windows.is_empty());
+    let text = match args.next_window && has_windows {
+        true => format!("{operation} is approved for the next window that allows it"),
+        false => format!("{operation} begins at once"),
+    };
     out.result(&text, &json!({"done": "approved", "operation": operation}))
 }
 
@@ -54,30 +75,40 @@ pub(crate) async fn defer(args: &DeferArgs, access: &Access, out: Output) -> Res
             moment::here(until)
         )));
     }
-    let operation = decide(&args.what, Some(until), access).await?;
-    let text = format!("{operation} does not begin before {}", moment::here(until));
+    let (cluster, pending) = decide(&args.what, Some(until), false, access).await?;
+    let operation = pending.name;
+    let mut text = format!("{operation} does not begin before {}", moment::here(until));
+    let is_manual = cluster
+        .spec
+        .rebalance
+        .is_some_and(|spec| spec.approval == Approval::Manual);
+    if pending.kind == Work::Rebalance && is_manual {
+        text += ", and still needs approval";
+    }
     out.result(
         &text,
         &json!({"done": "deferred", "operation": operation, "until": until}),
     )
 }
 
-/// Writes a decision, and gives the name of the work that it is about.
+/// Writes a decision, and returns the cluster and the operation that it is about.
 async fn decide(
     args: &OperationArgs,
     not_before: Option<Timestamp>,
+    in_window: bool,
     access: &Access,
-) -> Result<String, Failure> {
+) -> Result<(PliantCluster, PendingOperation), Failure> {
     let change = |cluster: &PliantCluster| {
-        let operation = chosen(cluster, args.operation.as_deref())?.name.clone();
+        let operation = chosen(cluster, args.operation.as_deref())?.clone();
         let decision = Decision {
-            operation: operation.clone(),
+            operation: operation.name.clone(),
             not_before: not_before.map(Time),
             cancelled: false,
+            in_window,
         };
         Ok((decided(cluster, decision), operation))
     };
-    Ok(access.edit(&args.name, change).await?.1)
+    access.edit(&args.name, change).await
 }
 
 /// The change of the spec that makes a decision.
@@ -93,10 +124,11 @@ pub(crate) fn waiting(cluster: &PliantCluster) -> &[PendingOperation] {
 
 /// When work may begin, in words.
 pub(crate) fn beginning(operation: &PendingOperation) -> String {
-    match &operation.next_window {
+    match (&operation.message, &operation.next_window) {
         _ if operation.cancelled => "not before it is approved: it was cancelled".to_owned(),
-        Some(Time(at)) => moment::here(*at),
-        None => "never: no window can hold it".to_owned(),
+        (Some(message), _) => message.clone(),
+        (None, Some(Time(at))) => moment::here(*at),
+        (None, None) => "never: no window can hold it".to_owned(),
     }
 }
 
@@ -178,6 +210,7 @@ mod tests {
             operation: about.to_owned(),
             not_before: Some(Time(Timestamp::UNIX_EPOCH)),
             cancelled: false,
+            in_window: false,
         };
         let decisions = with(cluster, decision);
         assert!(

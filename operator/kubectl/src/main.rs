@@ -4,6 +4,7 @@
 //! - `status`, `windows`: how a cluster is, and when what may be done
 //! - `promote`, `switch`: who acknowledges writes; `waiting`: until it is so
 //! - `decide`, `cancel`: work that waits for a maintenance window
+//! - `rebalance`, `placement`: where the data is, and how it moves
 //! - `shell`, `logs`, `report`: the nodes
 //! - `access`: the API server; `objects`: what the operator makes there
 //! - `output`, `failure`, `moment`: what people and programs are told
@@ -17,7 +18,9 @@ mod logs;
 mod moment;
 mod objects;
 mod output;
+mod placement;
 mod promote;
+mod rebalance;
 mod report;
 #[cfg(test)]
 mod samples;

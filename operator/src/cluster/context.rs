@@ -12,6 +12,7 @@ use super::applied::Applied;
 use super::failures::Failures;
 use super::lookout::Lookout;
 use super::names;
+use super::topology::TopologyCache;
 use crate::metrics::Metrics;
 use crate::settings::Settings;
 
@@ -40,6 +41,8 @@ pub struct Context {
     pub failures_beside: Failures,
     /// Looks at clusters at rest.
     pub lookout: Lookout,
+    /// The zones and regions of Kubernetes nodes.
+    pub topology: TopologyCache,
     /// The turns that clusters take, in the order in which they have come. The controller would take them in no order, and
     /// one might wait for as long as others come.
     pub turns: Semaphore,
@@ -61,6 +64,7 @@ impl Context {
             failures: Failures::new(PAUSE),
             failures_beside: Failures::new(PAUSE_BESIDE),
             lookout,
+            topology: TopologyCache::default(),
             turns: Semaphore::new(TURNS),
         })
     }
@@ -90,5 +94,6 @@ impl Context {
         self.failures.forget(namespace, name);
         self.failures_beside.forget(namespace, name);
         self.lookout.forget(namespace, name);
+        self.metrics.forget_cluster(namespace, name);
     }
 }

@@ -145,6 +145,11 @@ pub fn is_replaced(error: &kube::Error) -> bool {
     status.code == 422 && causes.any(|cause| cause.field == "metadata.uid")
 }
 
+/// Whether server-side apply failed because the installed CRD lacks a field.
+pub fn is_unknown_field(error: &kube::Error) -> bool {
+    matches!(error, kube::Error::Api(status) if status.message.contains("field not declared in schema"))
+}
+
 /// What the API server said, in one line and without a dump of its insides.
 pub fn answer(error: &kube::Error) -> String {
     let text = match error {

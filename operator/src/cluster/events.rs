@@ -33,6 +33,22 @@ pub async fn publish_action(context: &Context, cluster: &PliantCluster, action: 
     .await;
 }
 
+/// Publishes a transition of a rebalancing plan.
+pub async fn publish_rebalance(
+    context: &Context,
+    cluster: &PliantCluster,
+    is_warning: bool,
+    reason: &str,
+    note: &str,
+) {
+    let type_ = if is_warning {
+        EventType::Warning
+    } else {
+        EventType::Normal
+    };
+    publish(context, cluster, event(type_, reason, "Rebalance", note)).await;
+}
+
 async fn publish(context: &Context, cluster: &PliantCluster, event: Event) {
     // An event is a courtesy; the status is the record. So a failure is logged and nothing waits for it.
     if let Err(error) = context.recorder.publish(&event, &cluster.object_ref(&())).await {

@@ -18,6 +18,7 @@ use super::context::Context;
 use super::error::Error;
 use super::known::Known;
 use super::names;
+use super::rebalance;
 use super::release::Record;
 use super::{pods, volumes};
 use crate::nodes::Standing;
@@ -35,6 +36,8 @@ pub struct Observed {
     pub placed: BTreeMap<String, Placed>,
     /// What each node says of itself, by the names of their pods.
     pub nodes: BTreeMap<String, Standing>,
+    /// The state of rebalancing; `None` if the nodes did not report it.
+    pub rebalance: Option<rebalance::Report>,
 }
 
 /// Where a pod is.
@@ -165,6 +168,7 @@ pub async fn fetch(context: &Context, cluster: &PliantCluster) -> Result<Observe
         volumes,
         placed,
         nodes: BTreeMap::new(),
+        rebalance: None,
     })
 }
 

@@ -11,6 +11,7 @@ use kube::runtime::reflector::ObjectRef;
 use pliant_crds::{Mode, PliantCluster};
 
 use super::members::Reported;
+use super::rebalance::Digest;
 use crate::nodes::{Address, NodeClient, Standing};
 
 /// How often each cluster is looked at.
@@ -34,6 +35,8 @@ pub struct Watched {
     pub desired: Mode,
     /// What was reported.
     pub reported: Reported,
+    /// The state of rebalancing that was reported; `None` if it needs another attempt.
+    pub rebalance: Option<Digest>,
 }
 
 impl Lookout {
@@ -91,7 +94,12 @@ impl Watched {
         for node in &self.nodes {
             match self.client.standing(node).await {
                 Standing::Member(status) if status.supervised => {
-                    return Reported::of(&status, self.desired, &self.reported) == self.reported;
+                    if self.rebalance.is_none()
+                        || Reported::of(&status, self.desired, &self.reported) != self.reported
+                    {
+                        return false;
+                    }
+                    return Digest::poll(&self.client, node, &status).await.ok() == self.rebalance;
                 }
                 _ => {}
             }

@@ -9,6 +9,7 @@ mod apply;
 mod build;
 mod certificates;
 mod context;
+mod databases;
 mod error;
 mod events;
 mod failures;
@@ -22,6 +23,7 @@ mod names;
 mod pause;
 mod pods;
 mod proceed;
+mod rebalance;
 mod reconcile;
 mod release;
 mod rollout;
@@ -35,6 +37,7 @@ mod steps;
 #[cfg(test)]
 mod tests;
 mod token;
+mod topology;
 mod validate;
 mod verdict;
 mod volumes;
@@ -102,6 +105,7 @@ pub async fn run(
         .applied_objects()
         // Another spec, and the end, are another generation. Another status is not: the operator has written it itself.
         .predicate_filter(predicates::generation, PredicateConfig::default());
+    let databases = databases::run(Arc::clone(&context), stop.clone());
     let stopping = {
         let context = Arc::clone(&context);
         stop.cancelled_owned().map(move |()| context.turns.close())
@@ -120,7 +124,7 @@ pub async fn run(
     tokio::spawn(watch_readiness(Arc::clone(&context), ready));
     let looking = Arc::clone(&context);
     let looking = AbortOnDropHandle::new(tokio::spawn(async move { looking.lookout.run().await }));
-    controller
+    let clusters = controller
         .run(reconcile::reconcile, on_error, Arc::clone(&context))
         .for_each(|result| {
             match result {
@@ -134,8 +138,8 @@ pub async fn run(
                 Err(error) => tracing::warn!("{error}"),
             }
             std::future::ready(())
-        })
-        .await;
+        });
+    tokio::join!(clusters, databases);
     drop(looking);
 }
 

@@ -18,6 +18,10 @@ pub const GROUP_LABEL: &str = "pliantdb.dev/group";
 pub const LEADS_LABEL: &str = "pliantdb.dev/leads";
 /// The label of the pods that the Service of the replicas leads to.
 pub const FOLLOWS_LABEL: &str = "pliantdb.dev/follows";
+/// The well-known label of a Kubernetes node's zone.
+pub const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+/// The well-known label of a Kubernetes node's region.
+pub const REGION_LABEL: &str = "topology.kubernetes.io/region";
 /// The label that names the version a pod runs.
 pub const VERSION_LABEL: &str = "app.kubernetes.io/version";
 

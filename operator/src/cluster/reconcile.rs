@@ -8,25 +8,28 @@ use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use kube::api::{Patch, PatchParams};
 use kube::runtime::controller::Action;
-use pliant_crds::PliantCluster;
+use pliant_crds::{PliantCluster, PliantClusterStatus};
 use serde_json::json;
 
 use super::access::Access;
 use super::apply::{apply, check_owner};
 use super::certificates::{self, Obstacle};
 use super::context::Context;
-use super::error::{Error, FailureKind, is_not_found};
+use super::error::{Error, FailureKind, is_not_found, is_unknown_field};
 use super::failures::{Failures, Pending, Subject};
 use super::fetch::{Observed, fetch};
 use super::known::Known;
 use super::lookout::Watched;
 use super::schedule::Agenda;
-use super::status::status;
+use super::status::{status, without_rebalancing};
 use super::steering::{self, Situation};
 use super::steps::Nodes;
 use super::validate::{ValidCluster, validate};
 use super::verdict::{ClusterVerdict, Doing, Problem, Verdict};
-use super::{build, events, machines, members, names, proceed, rollout, sets, token, volumes, windows};
+use super::{
+    build, events, machines, members, names, proceed, rebalance, rollout, sets, token, topology, volumes,
+    windows,
+};
 use crate::metrics::{Outcome, Verb};
 
 /// How soon to look again while something is on its way that no watch tells of.
@@ -69,7 +72,7 @@ async fn turn(context: &Context, namespace: &str, name: &str) -> Result<(Action,
         return Ok((Action::await_change(), Outcome::Success));
     };
     let (mut observed, access) = tokio::try_join!(fetch(context, &cluster), Access::read(context, &cluster))?;
-    let nodes = Nodes::find(context, &cluster, &observed, &access);
+    let nodes = Nodes::find(context, &cluster, observed.pods(), &access);
     if let Some(nodes) = &nodes {
         let founded = cluster
             .status
@@ -78,6 +81,11 @@ async fn turn(context: &Context, namespace: &str, name: &str) -> Result<(Action,
         observed.nodes = nodes.standings(founded).await;
     }
     let (verdict, again, outcome) = attempt(context, &cluster, &mut observed, &access, nodes.as_ref()).await;
+    if let Some(nodes) = &nodes {
+        observed.rebalance = balance(context, &cluster, &observed, nodes, &verdict).await;
+    }
+    let requeue = observed.rebalance.as_ref().and_then(|report| report.requeue);
+    let again = requeue.map_or(again, |requeue| requeue.min(again));
     let has_news = report(context, &cluster, &observed, &verdict).await?;
     look_out(context, &cluster, &observed, nodes);
     // What has just got on may get on further at once.
@@ -86,6 +94,26 @@ async fn turn(context: &Context, namespace: &str, name: &str) -> Result<(Action,
         false => again,
     };
     Ok((Action::requeue(again), outcome))
+}
+
+/// Reconciles topology and rebalancing. Their failures do not delay anything else: the status poller retries them.
+async fn balance(
+    context: &Context,
+    cluster: &PliantCluster,
+    observed: &Observed,
+    nodes: &Nodes,
+    verdict: &Verdict,
+) -> Option<rebalance::Report> {
+    let topology = match cluster.spec.paused {
+        true => Ok(()),
+        false => topology::reconcile(context, cluster, observed, nodes).await,
+    };
+    let mut report = rebalance::reconcile(context, cluster, observed, nodes, verdict).await?;
+    if let Err(error) = topology {
+        tracing::warn!(cluster = cluster.name_any(), %error, "Cannot set the topology; retrying");
+        report.digest = None;
+    }
+    Some(report)
 }
 
 /// Has the cluster looked at while it is at rest.
@@ -101,6 +129,10 @@ fn look_out(context: &Context, cluster: &PliantCluster, observed: &Observed, nod
                 nodes: nodes.addresses.into_values().collect(),
                 desired: cluster.spec.mode,
                 reported: members::Reported::next(&observed.nodes, cluster.spec.mode, &before),
+                rebalance: observed
+                    .rebalance
+                    .as_ref()
+                    .and_then(|report| report.digest.clone()),
             },
         ),
         _ => context.lookout.forget(&namespace, &name),
@@ -263,6 +295,12 @@ async fn act(
     }
     sets::prune(context, &valid, observed).await?;
     let wrong_windows = Some(&valid.wrong_windows).filter(|wrong| !wrong.is_empty());
+    let mode = match (&proceeded.problem, &plan.next) {
+        (Some(Problem::ChangeRefused(why)), steering::Next::Do(steering::Step::Mode(_))) => {
+            steering::Reached::Missing(vec![why.clone()])
+        }
+        _ => plan.mode,
+    };
     Ok(Verdict {
         doing: proceeded.doing,
         problem: proceeded
@@ -271,7 +309,7 @@ async fn act(
             .or(problem_beside)
             .or(wrong_windows.cloned().map(Problem::InvalidSpec)),
         cluster: Some(ClusterVerdict {
-            mode: plan.mode,
+            mode,
             promotion: proceeded.promotion,
             windows: windows::report(&valid.schedule, &agenda.waiting, &agenda.begun, &before, now),
             has_windows: valid.schedule.has_windows(),
@@ -349,23 +387,37 @@ async fn report(
         return Ok(false);
     }
     let before = cluster.status.clone().unwrap_or_default();
+    // The progress of a move changes all the time, and must not cause an immediate reconciliation.
+    let reduced = without_rebalancing(&now);
+    let has_news = reduced != without_rebalancing(&before);
+    let mut written = write_status(context, cluster, &now).await;
+    // The installed CRD may predate rebalancing.
+    if written.as_ref().is_err_and(is_unknown_field) {
+        written = write_status(context, cluster, &reduced).await;
+    }
+    match written {
+        Ok(()) => events::publish_changes(context, cluster, &before, &now).await,
+        // It has just been deleted.
+        Err(error) if is_not_found(&error) => {}
+        Err(error) => return Err(Error::api(format!("report the status of {}", cluster.name_any()))(error)),
+    }
+    Ok(has_news)
+}
+
+async fn write_status(
+    context: &Context,
+    cluster: &PliantCluster,
+    status: &PliantClusterStatus,
+) -> kube::Result<()> {
     let api = context.api::<PliantCluster>(&cluster.namespace().unwrap_or_default());
     let name = cluster.name_any();
     let patch = Patch::Apply(json!({
         "apiVersion": "pliantdb.dev/v1alpha1",
         "kind": "PliantCluster",
         "metadata": {"name": name, "uid": cluster.metadata.uid},
-        "status": now,
+        "status": status,
     }));
     context.metrics.wrote(Verb::Patch, "PliantCluster");
-    match api
-        .patch_status(&name, &PatchParams::apply(names::FIELD_MANAGER).force(), &patch)
-        .await
-    {
-        Ok(_) => events::publish_changes(context, cluster, &before, &now).await,
-        // It has just been deleted.
-        Err(error) if is_not_found(&error) => {}
-        Err(error) => return Err(Error::api(format!("report the status of {name}"))(error)),
-    }
-    Ok(true)
+    let params = PatchParams::apply(names::FIELD_MANAGER).force();
+    api.patch_status(&name, &params, &patch).await.map(drop)
 }

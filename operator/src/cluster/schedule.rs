@@ -124,6 +124,7 @@ impl Schedule {
             return Permit::Cancelled;
         }
         let earliest = match decision.map(|decision| &decision.not_before) {
+            Some(None) if decision.is_some_and(|decision| decision.in_window) => now,
             Some(None) => return Permit::Now,
             Some(Some(not_before)) => not_before.0.max(now),
             None => now,
@@ -235,6 +236,8 @@ mod tests {
         let now = at("2026-12-18T12:00:00Z");
         let decided = |decision: Value| nights(json!([decision])).permit(&switch(5), now);
         assert_eq!(decided(json!({"operation": "mode-switch-quorum"})), Permit::Now);
+        let in_window = json!({"operation": "mode-switch-quorum", "inWindow": true});
+        assert_eq!(decided(in_window), Permit::At(at("2026-12-19T01:00:00Z")));
         let deferred = json!({"operation": "mode-switch-quorum", "notBefore": "2026-12-20T00:00:00Z"});
         let cancelled = json!({"operation": "mode-switch-quorum", "cancelled": true});
         assert_eq!(decided(cancelled), Permit::Cancelled);

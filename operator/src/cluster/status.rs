@@ -48,7 +48,10 @@ pub fn status(
             .cluster
             .as_ref()
             .map(|found| mode_reached(cluster, observed, found)),
-        verdict.cluster.as_ref().and_then(window_too_short),
+        verdict
+            .cluster
+            .as_ref()
+            .and_then(|found| window_too_short(found, observed)),
     ];
     let not_looked_at = before.conditions.iter().filter(|condition| {
         let found_with_the_cluster = [ConditionType::ModeReached, ConditionType::WindowTooShort];
@@ -67,7 +70,7 @@ pub fn status(
     let replicas = own.iter().filter_map(|set| set.status.as_ref());
     let members = members::Reported::next(&observed.nodes, cluster.spec.mode, &before);
     // What was not looked at is as it was.
-    let (promotion, windows) = match &verdict.cluster {
+    let (promotion, mut windows) = match &verdict.cluster {
         Some(found) => (found.promotion.clone(), found.windows.clone()),
         None => (
             before.promotion.clone(),
@@ -78,6 +81,7 @@ pub fn status(
             },
         ),
     };
+    add_rebalance(&mut windows, observed, &before);
     // Also when nothing was planned, as in a pause: from now on it would count as asked for again.
     let has_found = before.cluster.is_none() && members.cluster.is_some();
     let asked = cluster.spec.promotion.as_ref().filter(|_| has_found);
@@ -98,6 +102,10 @@ pub fn status(
         leader: members.leader,
         members: members.members,
         promotion,
+        rebalance: match &observed.rebalance {
+            Some(report) => report.summary.clone(),
+            None => before.rebalance,
+        },
         pending_operations: windows.pending,
         next_window: windows.next,
         last_window: windows.last,
@@ -109,6 +117,36 @@ pub fn status(
         endpoint: Some(endpoint),
         selector: Some(names::cluster_selector(&cluster.name_any())),
     }
+}
+
+/// Lists the current plan among the pending operations, and in the window that it runs in.
+fn add_rebalance(windows: &mut windows::Reported, observed: &Observed, before: &PliantClusterStatus) {
+    let is_plan = |operation: &PendingOperation| operation.kind == Work::Rebalance;
+    windows.pending.retain(|operation| !is_plan(operation));
+    let Some(report) = &observed.rebalance else {
+        windows
+            .pending
+            .extend(before.pending_operations.iter().filter(|it| is_plan(it)).cloned());
+        return;
+    };
+    if let (Some(plan), Some(window)) = (&report.pending, &mut windows.next)
+        && report.is_running
+        && window.open
+        && !window.begun.contains(&plan.name)
+    {
+        window.begun.push(plan.name.clone());
+    }
+    windows.pending.extend(report.pending.clone());
+}
+
+/// The status without the fields that were added for rebalancing.
+pub fn without_rebalancing(status: &PliantClusterStatus) -> PliantClusterStatus {
+    let mut status = status.clone();
+    status.rebalance = None;
+    for operation in &mut status.pending_operations {
+        (operation.bytes, operation.message) = (None, None);
+    }
+    status
 }
 
 fn ready_nodes(observed: &Observed) -> i32 {
@@ -282,29 +320,35 @@ fn crowded_machine(observed: &Observed) -> Option<String> {
 }
 
 /// Only where there are windows.
-fn window_too_short(found: &ClusterVerdict) -> Option<Finding> {
+fn window_too_short(found: &ClusterVerdict, observed: &Observed) -> Option<Finding> {
     let pending = found
         .windows
         .pending
         .iter()
         .filter(|pending| pending.next_window.is_none() && !pending.cancelled);
     let pending: Vec<&str> = pending.map(|pending| pending.name.as_str()).collect();
-    let (reason, message) = match pending.as_slice() {
-        [] => (
+    let others = (!pending.is_empty()).then(|| {
+        let names = pending.join(", ");
+        format!("no maintenance window within the next year can hold {names}; make one longer, or approve it")
+    });
+    let plan = observed.rebalance.as_ref().and_then(|report| {
+        Some(format!(
+            "{}: {}",
+            report.pending.as_ref()?.name,
+            report.window_too_short.as_ref()?
+        ))
+    });
+    let problems: Vec<String> = others.into_iter().chain(plan).collect();
+    let (reason, message) = match problems.is_empty() {
+        true => (
             "WindowsSuffice",
             "maintenance windows can hold all work that waits".into(),
         ),
-        names => (
-            "WindowTooShort",
-            format!(
-                "no maintenance window within the next year can hold {}; make one longer, or approve it",
-                names.join(", ")
-            ),
-        ),
+        false => ("WindowTooShort", problems.join("; ")),
     };
     found.has_windows.then_some(Finding {
         type_: ConditionType::WindowTooShort,
-        status: !pending.is_empty(),
+        status: !problems.is_empty(),
         reason,
         message,
     })
@@ -324,6 +368,19 @@ fn progressing(cluster: &PliantCluster, observed: &Observed, verdict: &Verdict) 
         reason,
         message: message.into(),
     };
+    // Moves leave groups unsettled, which would otherwise be reported as a cluster change that comes and goes.
+    let running = observed.rebalance.as_ref().filter(|report| report.is_running);
+    if let Some(plan) = running.and_then(|report| report.pending.as_ref())
+        && matches!(
+            verdict.doing,
+            Doing::Nothing | Doing::Holding | Doing::Changing(_)
+        )
+    {
+        return going(
+            "Rebalancing",
+            format!("{} is running; see kubectl pliant rebalance show", plan.name),
+        );
+    }
     match &verdict.doing {
         Doing::Pausing => {
             return resting(
@@ -389,6 +446,7 @@ fn degraded(cluster: &PliantCluster, observed: &Observed, verdict: &Verdict) -> 
         Problem::ResizeRefused(message) => ("ResizeRefused", message.clone()),
         Problem::NameTaken(message) => ("NameTaken", message.clone()),
         Problem::Refused(message) => ("Refused", message.clone()),
+        Problem::ChangeRefused(message) => ("ChangeRefused", message.clone()),
         Problem::NoCertificate(message) => ("NoCertificate", message.clone()),
         Problem::LeaderLost(message) => ("LeaderLost", message.clone()),
         Problem::DataLost(message) => ("DataLost", message.clone()),
@@ -794,6 +852,37 @@ mod tests {
         let message = &status.conditions[2].message;
         let advice = "kubectl pliant promote shop shop-1 --force --accept-split-brain; shop-0 keeps failing";
         assert!(message.contains(advice), "{message}");
+    }
+
+    #[test]
+    fn a_running_plan_is_progress_and_stays_listed_while_the_nodes_are_unreachable() {
+        let plan = json!({"name": "rebalance-1", "kind": "Rebalance", "reason": "x", "expectedSeconds": 9, "bytes": 5});
+        let mut moving = observed(true);
+        moving.rebalance = Some(crate::cluster::rebalance::Report {
+            pending: serde_json::from_value(plan).expect("an operation"),
+            is_running: true,
+            ..Default::default()
+        });
+        let mut cluster = samples::cluster();
+        let verdict = Verdict::doing(Doing::Changing("a group is unsettled".into()));
+        let status = report(&cluster, &moving, &verdict, 1);
+        assert_eq!(
+            reason(&status, ConditionType::Progressing),
+            found("True", "Rebalancing")
+        );
+        assert_eq!(reason(&status, ConditionType::Ready), found("True", "NodesReady"));
+        assert_eq!(
+            reason(&status, ConditionType::Degraded),
+            found("False", "AsExpected")
+        );
+        assert_eq!(status.pending_operations[0].bytes, Some(5));
+        cluster.status = Some(status.clone());
+        for observed in [moving, observed(true)] {
+            assert_eq!(
+                report(&cluster, &observed, &verdict, 2).pending_operations,
+                status.pending_operations
+            );
+        }
     }
 
     #[test]

@@ -7,12 +7,11 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use pliant_crds::{Consent, PliantCluster};
-use pliantdb_core::admin::{Formation, Promotion, ReplicationFactor};
+use pliantdb_core::admin::{Formation, Mode, Promotion, ReplicationFactor};
 
 use super::access::Access;
 use super::build;
 use super::context::Context;
-use super::fetch::Observed;
 use super::names;
 use super::steering::{Step, account};
 use crate::nodes::{Address, NodeClient, NodeError, Standing};
@@ -27,10 +26,10 @@ pub struct Nodes {
 
 impl Nodes {
     /// The nodes that there are; none while nobody can speak with them.
-    pub fn find(
+    pub fn find<'a>(
         context: &Context,
         cluster: &PliantCluster,
-        observed: &Observed,
+        pods: impl Iterator<Item = &'a Pod>,
         access: &Access,
     ) -> Option<Self> {
         let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
@@ -46,7 +45,7 @@ impl Nodes {
         };
         Some(Self {
             client,
-            addresses: observed.pods().filter_map(address).collect(),
+            addresses: pods.filter_map(address).collect(),
         })
     }
 
@@ -69,10 +68,7 @@ impl Nodes {
         standings: &BTreeMap<String, Standing>,
     ) -> Result<(), NodeError> {
         let client = &self.client;
-        let decides = || {
-            let node = account(standings).and_then(|status| status.node.clone());
-            self.address(node.as_deref())
-        };
+        let decides = || self.coordinator(standings);
         match step {
             Step::Found { node } => client.form(self.address(Some(node))?, &Formation::Found).await,
             Step::Join { node, seeds } => {
@@ -115,6 +111,14 @@ impl Nodes {
         }
     }
 
+    /// The node that gets requests for the whole cluster.
+    ///
+    /// # Errors
+    /// When no member responded.
+    pub fn coordinator(&self, standings: &BTreeMap<String, Standing>) -> Result<&Address, NodeError> {
+        self.address(account(standings).and_then(|status| status.node.as_deref()))
+    }
+
     fn address(&self, node: Option<&str>) -> Result<&Address, NodeError> {
         let address = node.and_then(|node| self.addresses.get(node));
         address.ok_or_else(|| NodeError::Unreached("its pod has no address yet".into()))
@@ -125,6 +129,15 @@ impl Step {
     /// Whether it lets another node lead.
     pub fn is_promotion(&self) -> bool {
         matches!(self, Self::Promote { .. } | Self::Force { .. })
+    }
+
+    /// Whether the nodes refuse it when the data cannot be placed afterwards. Only the owner can resolve that.
+    pub fn depends_on_placement(&self) -> bool {
+        match self {
+            Self::Drain { .. } | Self::ReplicationFactor(_) => true,
+            Self::Mode(wanted) => wanted.mode == Mode::OneLeader && wanted.leader.is_none(),
+            _ => false,
+        }
     }
 
     /// The reason and the words of the event that tells of it.

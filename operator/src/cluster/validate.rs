@@ -17,8 +17,8 @@ use pliant_crds::{
 
 use super::certificates::Names;
 use super::fingerprint::fingerprint;
-use super::names;
 use super::schedule::Schedule;
+use super::{names, rebalance};
 use crate::settings::Settings;
 
 /// Seconds that a node has to finish the requests it took, when the spec does not say.
@@ -188,6 +188,9 @@ pub fn validate(cluster: &PliantCluster, settings: &Settings) -> Result<ValidClu
         Names::default()
     });
     check_pod_template(&pod_template, &mut errors);
+    errors
+        .0
+        .extend(rebalance::settings::read(spec).err().unwrap_or_default());
     let maintenance = spec.maintenance.as_ref();
     // Healing and failover do not wait for somebody to correct them.
     let (schedule, wrong_windows) = match Schedule::read(maintenance) {

@@ -71,6 +71,8 @@ pub enum Problem {
     NameTaken(String),
     /// The API server refused something.
     Refused(String),
+    /// The nodes refused a drain, a mode switch or a replication factor.
+    ChangeRefused(String),
     /// There is no certificate for the nodes, and none will come by itself.
     NoCertificate(String),
     /// The leader has lost its volume.

@@ -88,6 +88,8 @@ fn pending(operation: &Operation, permit: Permit) -> PendingOperation {
         kind: operation.work,
         reason: operation.reason.clone(),
         expected_seconds: operation.expected.as_secs(),
+        bytes: None,
+        message: None,
         next_window: match permit {
             Permit::At(at) => Some(Time(at)),
             Permit::Now | Permit::Never | Permit::Cancelled => None,

@@ -26,12 +26,12 @@ use super::standing::Standing;
 
 /// How long a node may take to say how its cluster is. It looks for the one that decides for three seconds, and says
 /// also that there is none.
-const TELLING: Duration = Duration::from_secs(5);
+pub(super) const TELLING: Duration = Duration::from_secs(5);
 /// How long a change may take: a node looks for the one that decides for a while, and waits for it.
-const CHANGING: Duration = Duration::from_secs(45);
+pub(super) const CHANGING: Duration = Duration::from_secs(45);
 
 /// No body.
-const NOTHING: Option<&()> = None;
+pub(super) const NOTHING: Option<&()> = None;
 
 /// Access to the nodes of one cluster, as its administrator.
 pub struct NodeClient {
@@ -171,7 +171,7 @@ impl NodeClient {
             .map(drop)
     }
 
-    async fn change(
+    pub(super) async fn change(
         &self,
         node: &Address,
         method: Method,
@@ -181,7 +181,7 @@ impl NodeClient {
         done(self.ask(node, method, path, body, CHANGING).await?)
     }
 
-    async fn ask(
+    pub(super) async fn ask(
         &self,
         node: &Address,
         method: Method,
@@ -210,19 +210,19 @@ impl fmt::Debug for NodeClient {
     }
 }
 
-fn path_of(name: &str) -> String {
+pub(super) fn path_of(name: &str) -> String {
     format!("/nodes/{}", utf8_percent_encode(name, NON_ALPHANUMERIC))
 }
 
 /// The answer, if the node did what it was asked for.
-fn done(answer: Answer) -> Result<Answer, NodeError> {
+pub(super) fn done(answer: Answer) -> Result<Answer, NodeError> {
     match answer.status.is_success() {
         true => Ok(answer),
         false => Err(NodeError::from(&answer)),
     }
 }
 
-fn read<T: DeserializeOwned>(answer: &Answer) -> Result<T, NodeError> {
+pub(super) fn read<T: DeserializeOwned>(answer: &Answer) -> Result<T, NodeError> {
     let unreadable = |error| NodeError::Unknown(line(&format!("the answer cannot be read: {error}")));
     serde_json::from_slice(&answer.body).map_err(unreadable)
 }

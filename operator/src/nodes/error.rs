@@ -7,7 +7,7 @@ use thiserror::Error;
 use super::exchange::{Answer, Broken};
 
 /// The longest reason that is passed on, in characters.
-const LONGEST_REASON: usize = 400;
+const LONGEST_REASON: usize = 1_000;
 
 /// Why a node did not do what it was asked for.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

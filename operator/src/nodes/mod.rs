@@ -11,6 +11,7 @@
 mod client;
 mod error;
 mod exchange;
+mod rebalance;
 #[cfg(test)]
 pub mod samples;
 mod standing;

@@ -8,12 +8,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::ResourceExt;
 use pliant_crds::{
     ConditionType, Member, MemberState, ModeStatus, PastWindow, PendingOperation, PliantCluster,
-    PromotionPhase, PromotionStatus, Role, UpcomingWindow,
+    PromotionPhase, PromotionStatus, RebalanceSummary, Role, UpcomingWindow,
 };
 use serde::Serialize;
 
 use crate::output::table;
-use crate::{decide, moment, objects, switch};
+use crate::{decide, moment, objects, rebalance, switch};
 
 /// The conditions that should be true; the others should not.
 const GOOD: [ConditionType; 2] = [ConditionType::Ready, ConditionType::ModeReached];
@@ -35,6 +35,7 @@ pub(super) struct Shown {
     nodes: Vec<Node>,
     /// Those that are not as they should be.
     conditions: Vec<Condition>,
+    rebalance: Option<RebalanceSummary>,
     pending_operations: Vec<PendingOperation>,
     next_window: Option<UpcomingWindow>,
     last_window: Option<PastWindow>,
@@ -115,6 +116,7 @@ impl Shown {
             endpoint: status.endpoint,
             nodes: nodes.collect(),
             conditions: status.conditions.into_iter().filter(is_wrong).collect(),
+            rebalance: status.rebalance,
             pending_operations: status.pending_operations,
             next_window: status.next_window,
             last_window: status.last_window,
@@ -152,6 +154,7 @@ impl Shown {
             let headings = ["OPERATION", "MAY BEGIN", "TAKES", "WHY"];
             parts.push(table(headings, self.pending_operations.iter().map(row)));
         }
+        parts.extend(self.rebalance.iter().flat_map(rebalance::unplanned));
         parts.join("\n\n")
     }
 

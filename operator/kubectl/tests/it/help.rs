@@ -4,8 +4,21 @@ use std::path::Path;
 
 use crate::run::Program;
 
-const COMMANDS: [&str; 11] = [
-    "", "status", "promote", "switch", "windows", "approve", "defer", "cancel", "shell", "logs", "report",
+const COMMANDS: [&str; 14] = [
+    "",
+    "status",
+    "promote",
+    "switch",
+    "windows",
+    "rebalance show",
+    "rebalance watch",
+    "placement explain",
+    "approve",
+    "defer",
+    "cancel",
+    "shell",
+    "logs",
+    "report",
 ];
 
 #[test]

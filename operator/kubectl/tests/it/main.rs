@@ -7,6 +7,7 @@ mod decisions;
 mod help;
 mod leading;
 mod nodes;
+mod rebalance;
 mod report;
 mod run;
 mod status;

@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
+use super::super::names::{REGION_LABEL, ZONE_LABEL};
 use super::super::validate::{ClientCertificate, Group};
 use super::{ADMIN_PORT, HTTP_PORT, NODES_PORT, QUIC_PORT, ValidCluster, config_map, names, selector};
 
@@ -33,10 +34,6 @@ const NODES_FOLDER: &str = "/etc/pliantdb/nodes";
 pub(super) const NODES_CERTIFICATE_FILE: &str = "/etc/pliantdb/nodes/tls.crt";
 pub(super) const NODES_KEY_FILE: &str = "/etc/pliantdb/nodes/tls.key";
 pub(super) const NODES_AUTHORITY_FILE: &str = "/etc/pliantdb/nodes/ca.crt";
-
-/// Labels that Kubernetes copies from a machine to its pods, from version 1.35 on.
-const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
-const REGION_LABEL: &str = "topology.kubernetes.io/region";
 
 /// The user and group of the image.
 const USER: i64 = 65_532;

@@ -167,7 +167,7 @@ pub fn is_unfinished(stateful_set: &StatefulSet, pods: &[Pod]) -> bool {
 }
 
 /// The pods of a StatefulSet that run something else than it says, as far as Kubernetes has seen it.
-fn old_pods(set: &NodeSet) -> impl Iterator<Item = &Pod> {
+pub fn old_pods(set: &NodeSet) -> impl Iterator<Item = &Pod> {
     let revision = set.stateful_set.as_ref().and_then(current_revision);
     let pods = set.pods.iter();
     pods.filter(move |pod| revision.is_some_and(|revision| !is_of_revision(pod, revision)))

@@ -1,0 +1,138 @@
+//! `PliantDatabase`: one database of a cluster and the placement of its replicas.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kube::{CustomResource, KubeSchema};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The desired state of the database.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, CustomResource, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+#[kube(
+    group = "pliantdb.dev",
+    version = "v1alpha1",
+    kind = "PliantDatabase",
+    namespaced,
+    derive = "PartialEq",
+    doc = "One database in a PliantCluster. The operator creates it if it is missing, and sets its replication factor and placement rule.",
+    status = "PliantDatabaseStatus",
+    shortname = "pld",
+    category = "pliant",
+    printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.cluster", description = "The PliantCluster"),
+    printcolumn(name = "Replicas", type_ = "integer", json_path = ".status.replicationFactor", description = "The replication factor"),
+    printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status", description = "Whether the database exists and has this rule"),
+    printcolumn(name = "Status", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].reason", description = "The reason of the condition Ready"),
+    printcolumn(name = "Placed", type_ = "string", json_path = ".status.conditions[?(@.type==\"Placed\")].status", description = "Whether the replicas are on eligible nodes"),
+    printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    validation = Rule::new("has(self.spec.name) || size(self.metadata.name) <= 63")
+        .message("a database name has at most 63 characters: shorten metadata.name or set spec.name")
+)]
+#[x_kube(
+    validation = Rule::new("self.cluster == oldSelf.cluster").message("cluster is immutable: create another PliantDatabase"),
+    validation = Rule::new("has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)")
+        .message("name is immutable: create another PliantDatabase")
+)]
+pub struct PliantDatabaseSpec {
+    /// The PliantCluster, in the same namespace. Immutable.
+    #[schemars(length(min = 1, max = 40), regex(pattern = r"^[a-z]([-a-z0-9]*[a-z0-9])?$"))]
+    pub cluster: String,
+
+    /// The name of the database. Defaults to metadata.name. Immutable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63), regex(pattern = r"^[A-Za-z0-9][A-Za-z0-9._-]*$"))]
+    pub name: Option<String>,
+
+    /// The number of replicas in the mode Quorum: 3, 5 or 7. Defaults to the cluster's replication factor.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[x_kube(validation = Rule::new("self in [3, 5, 7]").message("replicationFactor must be 3, 5 or 7"))]
+    pub replication_factor: Option<i32>,
+
+    /// Which nodes get the replicas in the mode Quorum. By default they spread over zones, then over Kubernetes nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub placement: Option<Placement>,
+
+    /// What happens to the data when this resource is deleted.
+    #[serde(default)]
+    pub deletion_policy: DeletionPolicy,
+}
+
+impl PliantDatabase {
+    /// The name of the database in its cluster.
+    pub fn database_name(&self) -> &str {
+        let name = self.spec.name.as_ref().or(self.metadata.name.as_ref());
+        name.map_or("", String::as_str)
+    }
+}
+
+/// Which nodes get the replicas of a database.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Placement {
+    /// A CEL expression over node.name and node.labels, such as node.labels.region == 'eu'. Only nodes for which it is
+    /// true get a replica. The labels are zone, region, machine, group and those of the node group. Needs the mode Quorum.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 1024))]
+    pub filter: Option<String>,
+
+    /// A CEL expression like filter. Nodes for which it is true are chosen first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 1024))]
+    pub prefer: Option<String>,
+
+    /// The node label over whose values the replicas spread. Defaults to zone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub spread_by: Option<String>,
+}
+
+/// What happens to the data when its `PliantDatabase` is deleted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum DeletionPolicy {
+    /// The database and its placement rule stay.
+    #[default]
+    Retain,
+    /// The database is deleted, unless another PliantDatabase names it.
+    Delete,
+}
+
+/// The observed state of the database.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PliantDatabaseStatus {
+    /// The generation of the spec that this status describes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub observed_generation: Option<i64>,
+
+    /// Ready and Placed. docs/conditions.md lists their reasons.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
+    pub conditions: Vec<Condition>,
+
+    /// The replication factor that the spec results in.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication_factor: Option<i32>,
+
+    /// How the spec's placement rule applies to each node, also if the rule was refused.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nodes: Vec<NodePlacement>,
+}
+
+/// How a placement rule applies to one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct NodePlacement {
+    /// The node.
+    pub name: String,
+    /// Why the node gets no replica. Absent if it is eligible.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub excluded: Option<String>,
+    /// Whether prefer is true for the node.
+    #[serde(default)]
+    pub preferred: bool,
+    /// The node's value of the spreadBy label.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub domain: Option<String>,
+    /// Whether the node has a voting replica.
+    #[serde(default)]
+    pub has_replica: bool,
+}

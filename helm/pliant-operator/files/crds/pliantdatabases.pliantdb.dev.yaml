@@ -1,0 +1,224 @@
+# Generated from the Rust types by `cargo run -p pliant-crds`. Do not edit.
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: pliantdatabases.pliantdb.dev
+spec:
+  group: pliantdb.dev
+  names:
+    categories:
+    - pliant
+    kind: PliantDatabase
+    plural: pliantdatabases
+    shortNames:
+    - pld
+    singular: pliantdatabase
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - description: The PliantCluster
+      jsonPath: .spec.cluster
+      name: Cluster
+      type: string
+    - description: The replication factor
+      jsonPath: .status.replicationFactor
+      name: Replicas
+      type: integer
+    - description: Whether the database exists and has this rule
+      jsonPath: .status.conditions[?(@.type=="Ready")].status
+      name: Ready
+      type: string
+    - description: The reason of the condition Ready
+      jsonPath: .status.conditions[?(@.type=="Ready")].reason
+      name: Status
+      type: string
+    - description: Whether the replicas are on eligible nodes
+      jsonPath: .status.conditions[?(@.type=="Placed")].status
+      name: Placed
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: >-
+          One database in a PliantCluster. The operator creates it if it is missing, and
+          sets its replication factor and placement rule.
+        properties:
+          spec:
+            description: The desired state of the database.
+            properties:
+              cluster:
+                description: The PliantCluster, in the same namespace. Immutable.
+                maxLength: 40
+                minLength: 1
+                pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                type: string
+              deletionPolicy:
+                default: Retain
+                description: What happens to the data when this resource is deleted.
+                enum:
+                - Retain
+                - Delete
+                type: string
+              name:
+                description: The name of the database. Defaults to metadata.name. Immutable.
+                maxLength: 63
+                minLength: 1
+                nullable: true
+                pattern: ^[A-Za-z0-9][A-Za-z0-9._-]*$
+                type: string
+              placement:
+                description: >-
+                  Which nodes get the replicas in the mode Quorum. By default they spread over
+                  zones, then over Kubernetes nodes.
+                nullable: true
+                properties:
+                  filter:
+                    description: >-
+                      A CEL expression over node.name and node.labels, such as node.labels.region ==
+                      'eu'. Only nodes for which it is true get a replica. The labels are zone, region,
+                      machine, group and those of the node group. Needs the mode Quorum.
+                    maxLength: 1024
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  prefer:
+                    description: A CEL expression like filter. Nodes for which it is true are chosen first.
+                    maxLength: 1024
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  spreadBy:
+                    description: The node label over whose values the replicas spread. Defaults to zone.
+                    maxLength: 253
+                    minLength: 1
+                    nullable: true
+                    type: string
+                type: object
+              replicationFactor:
+                description: "The number of replicas in the mode Quorum: 3, 5 or 7. Defaults to the cluster's replication factor."
+                format: int32
+                nullable: true
+                type: integer
+                x-kubernetes-validations:
+                - message: replicationFactor must be 3, 5 or 7
+                  rule: self in [3, 5, 7]
+            required:
+            - cluster
+            type: object
+            x-kubernetes-validations:
+            - message: "cluster is immutable: create another PliantDatabase"
+              rule: self.cluster == oldSelf.cluster
+            - message: "name is immutable: create another PliantDatabase"
+              rule: >-
+                has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name ==
+                oldSelf.name)
+          status:
+            description: The observed state of the database.
+            nullable: true
+            properties:
+              conditions:
+                description: Ready and Placed. docs/conditions.md lists their reasons.
+                items:
+                  description: >-
+                    Condition contains details for one aspect of the current state of this API
+                    Resource.
+                  properties:
+                    lastTransitionTime:
+                      description: >-
+                        lastTransitionTime is the last time the condition transitioned from one status
+                        to another. This should be when the underlying condition changed.  If that is not
+                        known, then using the time when the API field changed is acceptable.
+                      format: date-time
+                      type: string
+                    message:
+                      description: >-
+                        message is a human readable message indicating details about the transition.
+                        This may be an empty string.
+                      type: string
+                    observedGeneration:
+                      description: >-
+                        observedGeneration represents the .metadata.generation that the condition was
+                        set based upon. For instance, if .metadata.generation is currently 12, but the
+                        .status.conditions[x].observedGeneration is 9, the condition is out of date with
+                        respect to the current state of the instance.
+                      format: int64
+                      type: integer
+                    reason:
+                      description: >-
+                        reason contains a programmatic identifier indicating the reason for the
+                        condition's last transition. Producers of specific condition types may define expected
+                        values and meanings for this field, and whether the values are considered a
+                        guaranteed API. The value should be a CamelCase string. This field may not be empty.
+                      type: string
+                    status:
+                      description: status of the condition, one of True, False, Unknown.
+                      type: string
+                    type:
+                      description: type of condition in CamelCase or in foo.example.com/CamelCase.
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - message
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              nodes:
+                description: >-
+                  How the spec's placement rule applies to each node, also if the rule was
+                  refused.
+                items:
+                  description: How a placement rule applies to one node.
+                  properties:
+                    domain:
+                      description: The node's value of the spreadBy label.
+                      nullable: true
+                      type: string
+                    excluded:
+                      description: Why the node gets no replica. Absent if it is eligible.
+                      nullable: true
+                      type: string
+                    hasReplica:
+                      default: false
+                      description: Whether the node has a voting replica.
+                      type: boolean
+                    name:
+                      description: The node.
+                      type: string
+                    preferred:
+                      default: false
+                      description: Whether prefer is true for the node.
+                      type: boolean
+                  required:
+                  - name
+                  type: object
+                type: array
+              observedGeneration:
+                description: The generation of the spec that this status describes.
+                format: int64
+                nullable: true
+                type: integer
+              replicationFactor:
+                description: The replication factor that the spec results in.
+                format: int32
+                nullable: true
+                type: integer
+            type: object
+        required:
+        - spec
+        title: PliantDatabase
+        type: object
+        x-kubernetes-validations:
+        - message: "a database name has at most 63 characters: shorten metadata.name or set spec.name"
+          rule: has(self.spec.name) || size(self.metadata.name) <= 63
+    served: true
+    storage: true
+    subresources:
+      status: {}

@@ -1,0 +1,87 @@
+//! The controller of `PliantDatabase`.
+//!
+//! - `reconcile`: creation, placement and deletion
+//! - `ownership`: which of several resources manages a database
+//! - `status`: the conditions
+
+mod ownership;
+mod reconcile;
+mod status;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use kube::api::ListParams;
+use kube::runtime::controller::{self, Action};
+use kube::runtime::reflector::{self, Store};
+use kube::runtime::{Controller, PredicateConfig, WatchStreamExt, predicates, watcher};
+use pliant_crds::PliantDatabase;
+use tokio_util::sync::CancellationToken;
+
+use super::context::Context;
+use super::error::answer;
+use super::pause::Pause;
+
+/// How often the operator checks whether the CRD has been installed.
+const CRD_POLL_INTERVAL: Duration = Duration::from_secs(30);
+/// The backoff after a failed request to the API server.
+const BACKOFF: Duration = Duration::from_secs(10);
+/// How many resources are reconciled at once.
+const CONCURRENCY: u16 = 8;
+
+struct DatabaseContext {
+    shared: Arc<Context>,
+    cached: Store<PliantDatabase>,
+}
+
+/// Runs the controller until `stop`. It starts once the CRD is installed.
+pub async fn run(shared: Arc<Context>, stop: CancellationToken) {
+    if stop.run_until_cancelled(await_crd(&shared)).await.is_none() {
+        return;
+    }
+    let (cached, writer) = reflector::store();
+    let specs = watcher(shared.watched::<PliantDatabase>(), watcher::Config::default())
+        .modify(|database| {
+            database.metadata.managed_fields = None;
+            database.metadata.annotations = None;
+            database.status = None;
+        })
+        .reflect(writer)
+        .applied_objects()
+        .predicate_filter(predicates::generation, PredicateConfig::default());
+    Controller::for_stream(specs, cached.clone())
+        .with_config(controller::Config::default().concurrency(CONCURRENCY))
+        .trigger_backoff(Pause::default())
+        .graceful_shutdown_on(stop.cancelled_owned())
+        .run(
+            reconcile::reconcile,
+            |_, _, _| Action::requeue(BACKOFF),
+            Arc::new(DatabaseContext { shared, cached }),
+        )
+        .for_each(|result| {
+            match result {
+                Ok(_) | Err(controller::Error::ObjectNotFound(_)) => {}
+                Err(controller::Error::ReconcilerFailed(error, database)) => {
+                    tracing::warn!(%database, %error, "Cannot reconcile a PliantDatabase; retrying");
+                }
+                Err(error) => tracing::warn!(%error, "Cannot watch the PliantDatabases; retrying"),
+            }
+            std::future::ready(())
+        })
+        .await;
+}
+
+async fn await_crd(context: &Context) {
+    let api = context.watched::<PliantDatabase>();
+    let mut is_logged = false;
+    while let Err(error) = api.list_metadata(&ListParams::default().limit(1)).await {
+        if !std::mem::replace(&mut is_logged, true) {
+            tracing::warn!(
+                error = answer(&error),
+                "Cannot list PliantDatabases; waiting for their CRD and RBAC rules"
+            );
+        }
+        tokio::time::sleep(CRD_POLL_INTERVAL).await;
+    }
+}

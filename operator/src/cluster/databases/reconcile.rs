@@ -1,0 +1,323 @@
+//! Creation, placement and deletion of one database.
+
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{ListParams, Patch, PatchParams};
+use kube::runtime::controller::Action;
+use kube::{Resource, ResourceExt};
+use pliant_crds::{DeletionPolicy, PliantCluster, PliantDatabase};
+use pliantdb_core::DatabaseName;
+use pliantdb_core::admin::placement::Placement;
+use serde_json::json;
+
+use super::status::{Outcome, status};
+use super::{DatabaseContext, ownership};
+use crate::cluster::access::Access;
+use crate::cluster::context::Context;
+use crate::cluster::error::{Error, is_not_found};
+use crate::cluster::steps::Nodes;
+use crate::cluster::{names, pods, rebalance};
+use crate::metrics::Verb;
+use crate::nodes::{Address, NodeClient, NodeError, Standing};
+
+const KIND: &str = "PliantDatabase";
+/// Only the resource that manages a database has this finalizer, and only with the deletion policy `Delete`.
+const FINALIZER: &str = "pliantdb.dev/delete-database";
+
+/// A node that accepts changes.
+struct Connection {
+    client: NodeClient,
+    node: Address,
+}
+
+pub(super) async fn reconcile(
+    cached: Arc<PliantDatabase>,
+    context: Arc<DatabaseContext>,
+) -> Result<Action, Error> {
+    let (shared, name) = (&context.shared, cached.name_any());
+    let api = shared.api::<PliantDatabase>(&cached.namespace().unwrap_or_default());
+    let database = api.get_opt(&name).await;
+    let Some(database) = database.map_err(Error::api(format!("read the {KIND} {name}")))? else {
+        return Ok(Action::await_change());
+    };
+    let outcome = if database.metadata.deletion_timestamp.is_some() {
+        let Some(blocked) = delete(shared, &database).await? else {
+            set_finalizer(shared, &database, false).await?;
+            return Ok(Action::await_change());
+        };
+        let message = format!("{blocked}. To delete only this resource, set spec.deletionPolicy to Retain");
+        Outcome::NotReady("DeletionBlocked", message)
+    } else {
+        let all = context.cached.state();
+        let owner = ownership::other_owner(&database, all.iter().map(AsRef::as_ref));
+        apply(shared, &database, owner).await?
+    };
+    let status = status(&database, &outcome, Timestamp::now());
+    if database.status.as_ref() != Some(&status) {
+        let patch = json!({"apiVersion": PliantDatabase::api_version(&()), "kind": KIND, "status": status});
+        let params = PatchParams::apply(names::FIELD_MANAGER).force();
+        shared.metrics.wrote(Verb::Patch, KIND);
+        let written = api.patch_status(&name, &params, &Patch::Apply(patch)).await;
+        written.map_err(Error::api(format!("write the status of the {KIND} {name}")))?;
+    }
+    Ok(Action::requeue(outcome.requeue()))
+}
+
+async fn apply(
+    context: &Context,
+    database: &PliantDatabase,
+    other_owner: Option<String>,
+) -> Result<Outcome, Error> {
+    let deletes = other_owner.is_none() && database.spec.deletion_policy == DeletionPolicy::Delete;
+    if !deletes {
+        set_finalizer(context, database, false).await?;
+    }
+    if let Some(owner) = other_owner {
+        let name = database.database_name();
+        let message =
+            format!("the older {KIND} {owner} manages the database {name}; delete one of the two resources");
+        return Ok(Outcome::NotReady("Conflict", message));
+    }
+    let (name, rule) = match desired(database) {
+        Ok(desired) => desired,
+        Err(message) => return Ok(Outcome::NotReady("InvalidSpec", message)),
+    };
+    let Some(cluster) = read_cluster(context, database).await? else {
+        let message = format!(
+            "spec.cluster: there is no PliantCluster {} in this namespace",
+            database.spec.cluster
+        );
+        return Ok(Outcome::NotReady("ClusterNotFound", message));
+    };
+    let connection = match connect(context, &cluster).await? {
+        Ok(connection) => connection,
+        Err((reason, message)) => return Ok(Outcome::NotReady(reason, message)),
+    };
+    // Before the database is created, so that deleting the resource cannot leave it behind.
+    if deletes {
+        set_finalizer(context, database, true).await?;
+    }
+    Ok(match place(&connection, &name, &rule).await {
+        Ok(outcome) => outcome,
+        Err(NodeError::Refused(message)) => Outcome::NotReady("Refused", message),
+        Err(error) => Outcome::NotReady(
+            "ClusterUnavailable",
+            format!("cannot set the placement; retrying: {error}"),
+        ),
+    })
+}
+
+fn desired(database: &PliantDatabase) -> Result<(DatabaseName, Placement), String> {
+    let name = database
+        .database_name()
+        .parse()
+        .map_err(|error| format!("spec.name: {error}"))?;
+    let replication_factor = match database.spec.replication_factor {
+        None => None,
+        Some(factor @ (3 | 5 | 7)) => u8::try_from(factor).ok(),
+        Some(factor) => return Err(format!("spec.replicationFactor: {factor} must be 3, 5 or 7")),
+    };
+    let given = database.spec.placement.clone().unwrap_or_default();
+    let rule = Placement {
+        replication_factor,
+        filter: given.filter,
+        prefer: given.prefer,
+        spread_by: given.spread_by,
+    };
+    Ok((name, rule))
+}
+
+async fn place(connection: &Connection, name: &DatabaseName, rule: &Placement) -> Result<Outcome, NodeError> {
+    let Connection { client, node } = connection;
+    if let Some(current) = client.placement(node, name).await?
+        && current.placement == *rule
+    {
+        return Ok(Outcome::Applied(current));
+    }
+    // Unlike an error response, a dry run explains a refusal node by node.
+    let trial = client.set_placement(node, name, rule, true).await?;
+    if trial.refusal.is_some() {
+        return Ok(Outcome::Refused(trial));
+    }
+    client
+        .set_placement(node, name, rule, false)
+        .await
+        .map(Outcome::Applied)
+}
+
+/// Deletes the database if the resource asks for that. Returns the reason if the finalizer must stay.
+async fn delete(context: &Context, database: &PliantDatabase) -> Result<Option<String>, Error> {
+    let deletes = has_finalizer(database) && database.spec.deletion_policy == DeletionPolicy::Delete;
+    let (true, Ok(name)) = (deletes, database.database_name().parse::<DatabaseName>()) else {
+        return Ok(None);
+    };
+    let Some(cluster) = read_cluster(context, database).await? else {
+        return Ok(None);
+    };
+    // Not from the cache: a resource that was created a moment ago also protects the data.
+    let api = context.api::<PliantDatabase>(&database.namespace().unwrap_or_default());
+    let all = api.list(&ListParams::default()).await;
+    let all = all.map_err(Error::api("list the PliantDatabases"))?;
+    if all.iter().any(|other| ownership::is_duplicate(database, other)) {
+        return Ok(None);
+    }
+    Ok(match connect(context, &cluster).await? {
+        Ok(Connection { client, node }) => {
+            let deleted = client.delete_database(&node, &name).await;
+            deleted
+                .err()
+                .map(|error| format!("cannot delete the database {name}: {error}"))
+        }
+        Err((_, message)) => Some(message),
+    })
+}
+
+/// The resource's cluster, unless it is missing or being deleted.
+async fn read_cluster(context: &Context, database: &PliantDatabase) -> Result<Option<PliantCluster>, Error> {
+    let name = &database.spec.cluster;
+    let api = context.api::<PliantCluster>(&database.namespace().unwrap_or_default());
+    let cluster = api.get_opt(name).await;
+    let cluster = cluster.map_err(Error::api(format!("read the PliantCluster {name}")))?;
+    Ok(cluster.filter(|cluster| cluster.metadata.deletion_timestamp.is_none()))
+}
+
+/// Finds a node that accepts changes, or returns the reason and message of the condition `Ready`.
+async fn connect(
+    context: &Context,
+    cluster: &PliantCluster,
+) -> Result<Result<Connection, (&'static str, String)>, Error> {
+    let name = cluster.name_any();
+    if cluster.spec.paused {
+        return Ok(Err((
+            "ClusterPaused",
+            format!("spec.paused of the PliantCluster {name} is true"),
+        )));
+    }
+    let unavailable = (
+        "ClusterUnavailable",
+        format!("no node of the PliantCluster {name} accepts changes; see kubectl pliant status {name}"),
+    );
+    let Some(id) = cluster
+        .status
+        .as_ref()
+        .and_then(|status| status.cluster.as_deref())
+    else {
+        return Ok(Err(unavailable));
+    };
+    let access = Access::read(context, cluster).await?;
+    let api = context.api::<Pod>(&cluster.namespace().unwrap_or_default());
+    let listed = api
+        .list(&ListParams::default().labels(&names::cluster_selector(&name)))
+        .await;
+    let listed = listed.map_err(Error::api("list the Pods"))?;
+    let ready = listed.iter().filter(|pod| pods::is_ready(pod));
+    let Some(Nodes { client, addresses }) = Nodes::find(context, cluster, ready, &access) else {
+        return Ok(Err(unavailable));
+    };
+    for node in addresses.into_values() {
+        if let Standing::Member(status) = client.standing(&node).await.beside(Some(id))
+            && status.supervised
+        {
+            return Ok(match rebalance::is_supported(&status) {
+                true => Ok(Connection { client, node }),
+                false => Err((
+                    "UpgradeRequired",
+                    format!("PliantCluster {name}: {}", rebalance::UNAVAILABLE),
+                )),
+            });
+        }
+    }
+    Ok(Err(unavailable))
+}
+
+fn has_finalizer(database: &PliantDatabase) -> bool {
+    database
+        .finalizers()
+        .iter()
+        .any(|finalizer| finalizer == FINALIZER)
+}
+
+async fn set_finalizer(context: &Context, database: &PliantDatabase, is_present: bool) -> Result<(), Error> {
+    if has_finalizer(database) == is_present {
+        return Ok(());
+    }
+    let others = database
+        .finalizers()
+        .iter()
+        .map(String::as_str)
+        .filter(|finalizer| *finalizer != FINALIZER);
+    let finalizers: Vec<&str> = others.chain(is_present.then_some(FINALIZER)).collect();
+    // The resource version protects the finalizers of other controllers.
+    let patch =
+        json!({"metadata": {"resourceVersion": database.resource_version(), "finalizers": finalizers}});
+    let name = database.name_any();
+    let api = context.api::<PliantDatabase>(&database.namespace().unwrap_or_default());
+    context.metrics.wrote(Verb::Patch, KIND);
+    match api
+        .patch(&name, &PatchParams::default(), &Patch::Merge(patch))
+        .await
+    {
+        Ok(_) => Ok(()),
+        Err(error) if is_not_found(&error) && !is_present => Ok(()),
+        Err(error) => Err(Error::api(format!("change the finalizers of the {KIND} {name}"))(
+            error,
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::samples::{self, api::Api};
+    use kube::runtime::reflector;
+    use serde_json::Value;
+
+    const GROUP: &str = "/apis/pliantdb.dev/v1alpha1/namespaces/store";
+
+    /// Reconciles a resource that is being deleted, beside other objects. No node is reachable.
+    async fn deleted(policy: &str, others: &[(&str, Value)]) -> Value {
+        let database = json!({
+            "metadata": {
+                "name": "orders", "namespace": "store", "finalizers": ["example.test/other", FINALIZER],
+                "deletionTimestamp": "2026-12-18T00:00:00Z",
+            },
+            "spec": {"cluster": "shop", "deletionPolicy": policy},
+        });
+        let api = Api::default();
+        let own = ("pliantdatabases/orders", database.clone());
+        for (path, object) in others.iter().chain([&own]) {
+            api.objects()
+                .by_path
+                .insert(format!("{GROUP}/{path}"), object.clone());
+        }
+        let context = DatabaseContext {
+            shared: samples::context(&api),
+            cached: reflector::store().0,
+        };
+        let database = serde_json::from_value(database).expect("a PliantDatabase");
+        reconcile(Arc::new(database), Arc::new(context))
+            .await
+            .expect("reconciled");
+        api.objects().by_path[&format!("{GROUP}/{}", own.0)].clone()
+    }
+
+    #[tokio::test]
+    async fn the_finalizer_waits_only_for_a_database_that_must_be_deleted() {
+        let cluster = ("pliantclusters/shop", json!(samples::cluster()));
+        let copy = json!({"metadata": {"name": "copy", "namespace": "store"}, "spec": {"cluster": "shop", "name": "orders"}});
+        let with_copy = [cluster.clone(), ("pliantdatabases/copy", copy)];
+        for (policy, others) in [
+            ("Delete", &[][..]),
+            ("Delete", &with_copy),
+            ("Retain", &with_copy[..1]),
+        ] {
+            let released = deleted(policy, others).await;
+            assert_eq!(released["metadata"]["finalizers"], json!(["example.test/other"]));
+        }
+        let blocked = deleted("Delete", &[cluster]).await;
+        assert_eq!(blocked["metadata"]["finalizers"][1], FINALIZER);
+        assert_eq!(blocked["status"]["conditions"][0]["reason"], "DeletionBlocked");
+    }
+}

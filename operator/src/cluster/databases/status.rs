@@ -1,0 +1,124 @@
+//! The status of a `PliantDatabase`. Pure.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use pliant_crds::{NodePlacement, PliantDatabase, PliantDatabaseStatus};
+use pliantdb_core::admin::placement::Explanation;
+
+/// No watch reports changes inside the cluster, so resources are polled.
+const POLL_AT_REST: Duration = Duration::from_secs(60);
+const POLL_PENDING: Duration = Duration::from_secs(5);
+
+/// The result of a reconciliation.
+#[derive(Debug, PartialEq)]
+pub(super) enum Outcome {
+    /// The database exists and has the spec's rule.
+    Applied(Explanation),
+    /// The nodes refused the rule and changed nothing.
+    Refused(Explanation),
+    /// The rule was not applied, for this reason and with this message.
+    NotReady(&'static str, String),
+}
+
+impl Outcome {
+    pub(super) fn requeue(&self) -> Duration {
+        match self {
+            Self::Applied(explanation) if explanation.satisfied => POLL_AT_REST,
+            _ => POLL_PENDING,
+        }
+    }
+}
+
+pub(super) fn status(database: &PliantDatabase, outcome: &Outcome, now: Timestamp) -> PliantDatabaseStatus {
+    let unknown = (
+        "Unknown",
+        "NotApplied",
+        "the rule is not applied; see the condition Ready",
+    );
+    let (ready, placed, explanation) = match outcome {
+        Outcome::Applied(explanation) => {
+            let placed = match (&explanation.refusal, explanation.satisfied) {
+                (Some(refusal), _) => ("False", "Unsatisfiable", refusal.as_str()),
+                (None, true) => ("True", "Placed", "all replicas are on eligible nodes"),
+                (None, false) => (
+                    "False",
+                    "MovesPending",
+                    "replicas are moving, or wait for a rebalancing plan to run; see kubectl pliant rebalance show",
+                ),
+            };
+            (
+                ("True", "Applied", "the database exists and has this rule"),
+                placed,
+                Some(explanation),
+            )
+        }
+        Outcome::Refused(explanation) => {
+            let refusal = explanation.refusal.as_deref().unwrap_or_default();
+            (("False", "Refused", refusal), unknown, Some(explanation))
+        }
+        Outcome::NotReady(reason, message) => (("False", *reason, message.as_str()), unknown, None),
+    };
+    let condition = |type_: &str, (status, reason, message): (&str, &str, &str)| {
+        let mut before = database.status.iter().flat_map(|status| &status.conditions);
+        let unchanged = before.find(|condition| condition.type_ == type_ && condition.status == status);
+        Condition {
+            type_: type_.into(),
+            status: status.into(),
+            reason: reason.into(),
+            message: message.into(),
+            observed_generation: database.metadata.generation,
+            last_transition_time: unchanged.map_or(Time(now), |before| before.last_transition_time.clone()),
+        }
+    };
+    let nodes = explanation.iter().flat_map(|explanation| &explanation.nodes);
+    let nodes = nodes.map(|node| NodePlacement {
+        name: node.name.clone(),
+        excluded: node.excluded.clone(),
+        preferred: node.preferred,
+        domain: node.domain.clone(),
+        has_replica: node.has_replica,
+    });
+    PliantDatabaseStatus {
+        observed_generation: database.metadata.generation,
+        conditions: vec![condition("Ready", ready), condition("Placed", placed)],
+        replication_factor: explanation.map(|explanation| explanation.replication_factor.into()),
+        nodes: nodes.collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_move_does_not_affect_ready_and_a_refusal_keeps_the_explanation() {
+        let database = json!({"metadata": {"name": "orders"}, "spec": {"cluster": "shop"}});
+        let mut database: PliantDatabase = serde_json::from_value(database).expect("a PliantDatabase");
+        let node =
+            json!({"name": "shop-0", "excluded": "filter is false", "preferred": false, "hasReplica": true});
+        let explanation = json!({"database": "orders", "placement": {}, "replicationFactor": 3, "satisfied": false, "nodes": [node]});
+        let mut explanation: Explanation = serde_json::from_value(explanation).expect("an explanation");
+        let reasons = |status: &PliantDatabaseStatus| {
+            Vec::from_iter(
+                status
+                    .conditions
+                    .iter()
+                    .map(|it| format!("{} {}", it.status, it.reason)),
+            )
+        };
+
+        let applied = Outcome::Applied(explanation.clone());
+        let moving = status(&database, &applied, Timestamp::UNIX_EPOCH);
+        assert_eq!(reasons(&moving), ["True Applied", "False MovesPending"]);
+        database.status = Some(moving.clone());
+        assert_eq!(status(&database, &applied, Timestamp::MAX), moving);
+
+        explanation.refusal = Some("too few nodes".into());
+        let refused = status(&database, &Outcome::Refused(explanation), Timestamp::MAX);
+        assert_eq!(reasons(&refused), ["False Refused", "Unknown NotApplied"]);
+        assert_eq!(refused.nodes[0].excluded.as_deref(), Some("filter is false"));
+    }
+}

@@ -1,0 +1,97 @@
+//! `spec.rebalance` in the nodes' terms. Pure.
+
+use pliant_crds::PliantClusterSpec;
+use pliantdb_core::admin::rebalance::{Approval, Settings, SettingsPatch};
+
+use crate::cluster::validate::FieldError;
+
+/// Validates `spec.rebalance` and returns the settings that the nodes should have.
+///
+/// # Errors
+/// Every invalid field.
+pub fn read(spec: &PliantClusterSpec) -> Result<Settings, Vec<FieldError>> {
+    let given = spec.rebalance.clone().unwrap_or_default();
+    let bandwidth = match given.bandwidth.milli() {
+        Ok(milli) if milli >= 1_024_000 => Ok(u64::try_from(milli / 1_000).unwrap_or(u64::MAX)),
+        Ok(_) => Err(format!(
+            "{} must be at least 1Ki (bytes per second); to stop rebalancing, set approval to Manual",
+            given.bandwidth
+        )),
+        Err(error) => Err(error.to_string()),
+    };
+    let moves = match u32::try_from(given.max_concurrent_moves) {
+        Ok(moves @ 1..=64) => Ok(moves),
+        _ => Err(format!("{} must be from 1 to 64", given.max_concurrent_moves)),
+    };
+    let delay = match given.repair_delay.seconds() {
+        Ok(seconds @ 10..) => Ok(seconds),
+        Ok(_) => Err(format!("{} must be at least 10s", given.repair_delay)),
+        Err(error) => Err(error.to_string()),
+    };
+    match (bandwidth, moves, delay) {
+        (Ok(bandwidth), Ok(max_concurrent_moves), Ok(repair_delay_seconds)) => Ok(Settings {
+            // The spec's approval decides whether the operator sends a permit. The nodes always need one.
+            approval: Approval::Manual,
+            bandwidth,
+            max_concurrent_moves,
+            repair_delay_seconds,
+        }),
+        (bandwidth, moves, delay) => {
+            let fields = [
+                ("bandwidth", bandwidth.err()),
+                ("maxConcurrentMoves", moves.err()),
+                ("repairDelay", delay.err()),
+            ];
+            let errors = fields.into_iter().filter_map(|(field, problem)| {
+                Some(FieldError {
+                    field: format!("spec.rebalance.{field}"),
+                    problem: problem?,
+                })
+            });
+            Err(errors.collect())
+        }
+    }
+}
+
+/// The request that changes `current` into `desired`, if they differ.
+pub(super) fn patch(desired: Settings, current: Settings) -> Option<SettingsPatch> {
+    (desired != current).then_some(SettingsPatch {
+        approval: Some(desired.approval),
+        bandwidth: Some(desired.bandwidth),
+        max_concurrent_moves: Some(desired.max_concurrent_moves),
+        repair_delay_seconds: Some(desired.repair_delay_seconds),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::rebalance::samples;
+    use serde_json::json;
+
+    #[test]
+    fn defaults_match_the_nodes_and_automatic_approval_stays_with_the_operator() {
+        let nodes = samples::status(None).settings;
+        let desired = |spec| read(&samples::cluster(spec).spec).expect("valid");
+        assert_eq!(patch(desired(json!({})), nodes), None);
+        let given = desired(json!({"rebalance": {"approval": "Automatic", "bandwidth": "1.5Ki"}}));
+        let patch = patch(given, nodes).expect("a change");
+        assert_eq!(
+            (patch.bandwidth, patch.approval),
+            (Some(1_536), Some(Approval::Manual))
+        );
+    }
+
+    #[test]
+    fn errors_name_the_field_the_value_and_the_limit() {
+        let spec = json!({"rebalance": {"bandwidth": "0", "maxConcurrentMoves": 65, "repairDelay": "9s"}});
+        let errors = read(&samples::cluster(spec).spec).expect_err("invalid");
+        let errors: Vec<_> = errors.iter().map(ToString::to_string).collect();
+        assert!(errors[0].starts_with("spec.rebalance.bandwidth: 0 must be at least 1Ki"));
+        assert_eq!(
+            errors[1],
+            "spec.rebalance.maxConcurrentMoves: 65 must be from 1 to 64"
+        );
+        assert_eq!(errors[2], "spec.rebalance.repairDelay: 9s must be at least 10s");
+    }
+}

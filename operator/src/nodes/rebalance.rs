@@ -1,0 +1,134 @@
+//! The rebalancing and placement routes of the admin API.
+
+use hyper::{Method, StatusCode};
+use pliantdb_core::DatabaseName;
+use pliantdb_core::admin::placement::{Explanation, Placement, Topology};
+use pliantdb_core::admin::rebalance::{Permit, RebalanceStatus, SettingsPatch};
+use serde::de::DeserializeOwned;
+
+use super::client::{CHANGING, NOTHING, NodeClient, TELLING, done, path_of, read};
+use super::error::{NodeError, Problem};
+use super::exchange::Address;
+
+impl NodeClient {
+    /// The rebalancing status; `None` if the node predates the route.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn rebalance_status(&self, node: &Address) -> Result<Option<RebalanceStatus>, NodeError> {
+        self.get_optional(node, "/rebalance").await
+    }
+
+    /// Changes the rebalancing settings.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn set_rebalance_settings(
+        &self,
+        node: &Address,
+        patch: &SettingsPatch,
+    ) -> Result<(), NodeError> {
+        self.change(node, Method::PATCH, "/rebalance/settings", Some(patch))
+            .await
+            .map(drop)
+    }
+
+    /// Replaces the permit of a plan.
+    ///
+    /// # Errors
+    /// [`NodeError::Refused`] if the plan has ended.
+    pub async fn set_permit(&self, node: &Address, plan: u64, permit: &Permit) -> Result<(), NodeError> {
+        let path = format!("/rebalance/plans/{plan}/permit");
+        self.change(node, Method::PUT, &path, Some(permit))
+            .await
+            .map(drop)
+    }
+
+    /// Revokes the permit of a plan.
+    ///
+    /// # Errors
+    /// [`NodeError::Refused`] if the plan has ended.
+    pub async fn revoke_permit(&self, node: &Address, plan: u64) -> Result<(), NodeError> {
+        let path = format!("/rebalance/plans/{plan}/permit");
+        self.change(node, Method::DELETE, &path, NOTHING).await.map(drop)
+    }
+
+    /// Cancels a plan.
+    ///
+    /// # Errors
+    /// [`NodeError::Refused`] if the plan has ended.
+    pub async fn cancel_plan(&self, node: &Address, plan: u64) -> Result<(), NodeError> {
+        let path = format!("/rebalance/plans/{plan}/cancel");
+        self.change(node, Method::POST, &path, NOTHING).await.map(drop)
+    }
+
+    /// The placement of a database; `None` if the database does not exist.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn placement(
+        &self,
+        node: &Address,
+        database: &DatabaseName,
+    ) -> Result<Option<Explanation>, NodeError> {
+        self.get_optional(node, &format!("/databases/{database}/placement"))
+            .await
+    }
+
+    /// Sets the placement of a database, and creates the database if it is missing.
+    ///
+    /// # Errors
+    /// [`NodeError::Refused`] if the rule is invalid or, except in a dry run, cannot be met.
+    pub async fn set_placement(
+        &self,
+        node: &Address,
+        database: &DatabaseName,
+        placement: &Placement,
+        dry_run: bool,
+    ) -> Result<Explanation, NodeError> {
+        let dry_run = if dry_run { "&dryRun=true" } else { "" };
+        let path = format!("/databases/{database}/placement?create=true{dry_run}");
+        read(&self.change(node, Method::PUT, &path, Some(placement)).await?)
+    }
+
+    /// Deletes a database. A missing database is not an error.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn delete_database(&self, node: &Address, database: &DatabaseName) -> Result<(), NodeError> {
+        let path = format!("/databases/{database}");
+        let response = self.ask(node, Method::DELETE, &path, NOTHING, CHANGING).await?;
+        match Problem::of(&response).is("unknown-database") {
+            true => Ok(()),
+            false => done(response).map(drop),
+        }
+    }
+
+    /// Sets the attributes that the member `name` cannot find out itself.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn set_topology(
+        &self,
+        node: &Address,
+        name: &str,
+        topology: &Topology,
+    ) -> Result<(), NodeError> {
+        let path = format!("{}/topology", path_of(name));
+        self.change(node, Method::PUT, &path, Some(topology))
+            .await
+            .map(drop)
+    }
+
+    async fn get_optional<T: DeserializeOwned>(
+        &self,
+        node: &Address,
+        path: &str,
+    ) -> Result<Option<T>, NodeError> {
+        let response = self.ask(node, Method::GET, path, NOTHING, TELLING).await?;
+        match response.status {
+            StatusCode::NOT_FOUND => Ok(None),
+            _ => read(&done(response)?).map(Some),
+        }
+    }
+}
