@@ -16,7 +16,7 @@ use std::path::PathBuf;
 
 pub use manifest::{BackupFile, BackupInfo};
 pub use restoring::{restore, verify};
-pub use saving::{BackupReport, backup, backup_node};
+pub use saving::{BackupReport, NodeBackup, backup, backup_node};
 pub use target::BackupTarget;
 
 use pliantdb_core::DatabaseName;

@@ -5,13 +5,16 @@ use std::io::Read;
 use std::path::Path;
 
 use aws_lc_rs::digest::{Context, SHA256};
+use pliantdb_core::GroupId;
 
 use super::manifest::{BackupFile, BackupInfo, hex};
 use super::{BackupError, BackupTarget};
+use crate::catalog::DatabaseEntry;
 use crate::directory::DataDirectory;
 use crate::encryption;
 use crate::error::StorageError;
-use crate::node::{CopySource, Inventory};
+use crate::group::{Chunk, Position};
+use crate::node::{CopySource, ImportError, Inventory, StateCopy};
 use crate::storage::Storage;
 
 /// What a backup came to.
@@ -36,10 +39,9 @@ pub fn backup(storage: &Storage, target: &BackupTarget) -> Result<BackupReport, 
     if let Err(failed @ StorageError::Failed(_)) = storage.writable() {
         return Err(failed.into());
     }
-    let copy = Copy::make(storage.directory(), |state, _| {
-        let copied = storage.engine().store.inner().checkpoint(state);
-        Ok(copied.map_err(StorageError::from)?)
-    })?;
+    let copy = Copy::create(storage.directory())?;
+    let copied = storage.engine().store.inner().checkpoint(&copy.state());
+    copied.map_err(StorageError::from)?;
     send(&copy, target)
 }
 
@@ -53,10 +55,59 @@ pub fn backup_node(
     inventory: &Inventory,
     target: &BackupTarget,
 ) -> Result<BackupReport, BackupError> {
-    let copy = Copy::make(node.directory(), |state, beside| {
-        node.copy_state(inventory, state, beside)
-    })?;
-    send(&copy, target)
+    NodeBackup::begin(node)?.finish(inventory, target)
+}
+
+/// A backup of a cluster in progress: a checkpoint of one node's replicas, plus databases imported from other nodes.
+/// Dropping it removes its files from the node's data directory.
+pub struct NodeBackup<'a> {
+    // First, so that the store is closed before its files are removed.
+    state: StateCopy,
+    copy: Copy<'a>,
+}
+
+impl<'a> NodeBackup<'a> {
+    /// Takes the checkpoint.
+    ///
+    /// # Errors
+    /// [`BackupError::Running`] and [`BackupError::Storage`].
+    pub fn begin(node: &'a CopySource) -> Result<Self, BackupError> {
+        let copy = Copy::create(node.directory())?;
+        let state = StateCopy::create(node, copy.path().join("node"))?;
+        Ok(Self { state, copy })
+    }
+
+    /// The log position of a group in the backup, or `None` if the backup has no complete replica of the group.
+    ///
+    /// # Errors
+    /// [`StorageError::Store`].
+    pub fn position(&self, group: GroupId) -> Result<Option<Position>, StorageError> {
+        self.state.position(group)
+    }
+
+    /// Imports a database from a snapshot of another replica, and replaces any version that the backup has. `fetch` returns
+    /// the chunk after a cursor, as [`crate::group::GroupSnapshot::chunk`] does. One chunk is in memory at a time. Values are
+    /// encrypted with this node's keys.
+    ///
+    /// # Errors
+    /// [`ImportError`]. The backup then lacks the database, and the import can be retried with another snapshot.
+    pub fn import<E>(
+        &mut self,
+        group: GroupId,
+        database: DatabaseEntry,
+        fetch: impl FnMut(&[u8]) -> Result<Chunk, E>,
+    ) -> Result<(), ImportError<E>> {
+        self.state.import(group, database, fetch)
+    }
+
+    /// Sends the databases and accounts of `inventory` to `target`.
+    ///
+    /// # Errors
+    /// As [`backup_node`]. Nothing is sent if a database is missing.
+    pub fn finish(self, inventory: &Inventory, target: &BackupTarget) -> Result<BackupReport, BackupError> {
+        self.state.finish(inventory, &self.copy.state())?;
+        send(&self.copy, target)
+    }
 }
 
 fn send(copy: &Copy<'_>, target: &BackupTarget) -> Result<BackupReport, BackupError> {
@@ -114,11 +165,8 @@ struct Copy<'a> {
 }
 
 impl<'a> Copy<'a> {
-    /// `copy_state` makes the state in the folder that is given first, and may use the one that is given then.
-    fn make(
-        directory: &'a DataDirectory,
-        copy_state: impl FnOnce(&Path, &Path) -> Result<(), BackupError>,
-    ) -> Result<Self, BackupError> {
+    /// Copies everything except the state, which the caller puts into [`Copy::state`].
+    fn create(directory: &'a DataDirectory) -> Result<Self, BackupError> {
         let path = directory.backup();
         match fs::create_dir(&path) {
             Ok(()) => {}
@@ -130,9 +178,12 @@ impl<'a> Copy<'a> {
         }
         let copy = Self { directory };
         directory.copy_as_storage(&path)?;
-        let state = path.join(directory.state().file_name().unwrap_or_default());
-        copy_state(&state, &path.join("node"))?;
         Ok(copy)
+    }
+
+    fn state(&self) -> std::path::PathBuf {
+        let state = self.directory.state();
+        self.path().join(state.file_name().unwrap_or_default())
     }
 
     fn path(&self) -> std::path::PathBuf {

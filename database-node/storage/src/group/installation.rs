@@ -2,12 +2,12 @@
 //!
 //! Each step is a batch of its own, so a crash can come between any two:
 //!
-//! 1. The staged chunks and a marker are synced; with the marker, what says that there is a replica is gone.
-//! 2. The slots are wiped, and the chunks written into them.
-//! 3. All that is synced.
-//! 4. The marker and the staged chunks give way to the position of the snapshot, which is synced.
+//! 1. A marker replaces the replica's records.
+//! 2. The slots are wiped, and the staged chunks are written into them.
+//! 3. The snapshot's records replace the marker and the staged chunks.
 //!
-//! A store that finds the marker begins again with step 2.
+//! A crash keeps a prefix of the batches, so the steps need no sync between them. Recovery finds the old replica, the new
+//! one, or the marker together with all staged chunks. In the last case it restarts at step 2.
 
 use std::sync::Arc;
 
@@ -68,14 +68,14 @@ impl Installation {
                 keys::group_record(group, GroupRecord::Installing),
                 records::encode_installing(&installing)?,
             );
-            write(store, &batch, Durability::Synced)?;
+            write(store, &batch)?;
         }
         let mut batch = Batch::default();
         for shard in shards {
             batch.delete_range(shard.extent()?.keys());
             forget_beside(&mut batch, shard.entry.id);
         }
-        write(store, &batch, Durability::Buffered)?;
+        write(store, &batch)?;
         Ok(Self {
             group,
             staged,
@@ -111,7 +111,7 @@ impl Installation {
         let damaged = |reason: String| corrupt("staged chunk", reason);
         let batch = store.get(&keys::group_chunk(group, number), put)?;
         let batch = batch.unwrap_or_else(|| Err(format!("number {number} of group {group} is missing")));
-        write(store, &batch.map_err(damaged)?, Durability::Buffered)?;
+        write(store, &batch.map_err(damaged)?)?;
         self.written += 1;
         Ok(())
     }
@@ -120,17 +120,30 @@ impl Installation {
     ///
     /// # Errors
     /// As [`install`].
-    pub fn complete<S: OrderedStore>(mut self, store: &Arc<S>) -> Result<GroupState<S>, StorageError> {
+    pub fn complete<S: OrderedStore>(self, store: &Arc<S>) -> Result<GroupState<S>, StorageError> {
+        let state = self.complete_buffered(store)?;
+        store.sync().map_err(StorageError::Commit)?;
+        Ok(state)
+    }
+
+    /// [`Installation::complete`] without the sync. The caller must sync the store before it relies on the new position, for
+    /// example to discard log entries.
+    ///
+    /// # Errors
+    /// As [`install`].
+    pub fn complete_buffered<S: OrderedStore>(
+        mut self,
+        store: &Arc<S>,
+    ) -> Result<GroupState<S>, StorageError> {
         while !self.is_written() {
             self.write_next(store.as_ref())?;
         }
         let group = self.group;
-        store.sync().map_err(StorageError::Commit)?;
         let mut batch = Batch::default();
         self.staged.head.write(group, &mut batch)?;
         batch.delete(keys::group_record(group, GroupRecord::Installing));
         staging::delete(group, &mut batch);
-        write(store.as_ref(), &batch, Durability::Synced)?;
+        write(store.as_ref(), &batch)?;
         let state = GroupState::open(store, group)?;
         state.ok_or_else(|| StoreError::Engine(format!("the replica of group {group} is gone")).into())
     }
@@ -164,7 +177,7 @@ pub fn install_unmarked<S: OrderedStore>(
     let mut batch = Batch::default();
     staged.head.write(group, &mut batch)?;
     batch.delete_range(extent.keys());
-    write(store.as_ref(), &batch, Durability::Buffered)?;
+    write(store.as_ref(), &batch)?;
     for number in 0..staged.chunks {
         let put = |bytes: &[u8]| {
             let (_, entries) = chunk::decode(bytes)?;
@@ -178,20 +191,18 @@ pub fn install_unmarked<S: OrderedStore>(
         let batches = store.get(&keys::group_chunk(group, number), put)?;
         let batches = batches.unwrap_or_else(|| Err(format!("number {number} is missing")));
         for batch in batches.map_err(|reason| corrupt("staged chunk", reason))? {
-            write(store.as_ref(), &batch, Durability::Buffered)?;
+            write(store.as_ref(), &batch)?;
         }
     }
     let mut batch = Batch::default();
     staging::delete(group, &mut batch);
-    write(store.as_ref(), &batch, Durability::Buffered)?;
+    write(store.as_ref(), &batch)?;
     let state = GroupState::open(store, group)?;
     state.ok_or_else(|| StoreError::Engine(format!("the replica of group {group} is gone")).into())
 }
 
-fn write<S: OrderedStore>(
-    store: &S,
-    batch: &Batch,
-    durability: Durability,
-) -> Result<BatchNumber, StorageError> {
-    store.write(batch, durability).map_err(StorageError::Commit)
+fn write<S: OrderedStore>(store: &S, batch: &Batch) -> Result<BatchNumber, StorageError> {
+    store
+        .write(batch, Durability::Buffered)
+        .map_err(StorageError::Commit)
 }

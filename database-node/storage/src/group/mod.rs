@@ -16,13 +16,16 @@
 //! - `records`: what a group knows beside its data
 //! - `snapshot`, `chunk`: the shard, to be sent
 //! - `staging`, `installation`: the shard, received
+//! - `reader`: validates and decodes a snapshot's chunks for a backup
 
 mod answer;
 mod beside;
 mod chunk;
 mod database;
 mod installation;
+mod reader;
 mod records;
+mod size;
 mod snapshot;
 mod staging;
 mod state;
@@ -41,8 +44,10 @@ pub(crate) use chunk::decode as decode_chunk;
 #[cfg(feature = "mistakes")]
 pub use installation::install_unmarked;
 pub use installation::{Installation, install, is_installing};
+pub(crate) use reader::ChunkReader;
 #[cfg(test)]
 pub(crate) use records::decode_all as decode_records;
+pub use size::SizeScan;
 pub use snapshot::GroupSnapshot;
 pub use staging::{Staged, discard_staged, stage, staged};
 pub use state::GroupState;

@@ -34,6 +34,21 @@ impl<S: OrderedStore> GroupSnapshot<S> {
         }
     }
 
+    /// Takes a snapshot of a replica without access to its [`super::GroupState`]. Returns `None` if the store has no
+    /// complete replica of the group.
+    pub(crate) fn read(store: &Arc<S>, group: GroupId) -> Result<Option<Self>, StorageError> {
+        let kept = S::keep(Arc::clone(store) as _);
+        let Some(head) = Head::read(&kept, group)? else {
+            return Ok(None);
+        };
+        Ok(Some(Self {
+            group,
+            extent: head.shard.extent()?,
+            head,
+            kept,
+        }))
+    }
+
     /// How far the group had applied its log.
     pub fn position(&self) -> &Position {
         &self.head.position

@@ -1,14 +1,14 @@
 //! A node's databases as those of a storage: what [`super::growth`] does, the other way round and on a copy.
 //!
-//! The copy is a checkpoint of the state, so all that it has is of one moment. One batch takes the records of the groups from
-//! it, and gives it those of a storage.
+//! The copy starts as a checkpoint of the node's state. Databases that the node lacks are imported from snapshots of other
+//! replicas. Then one batch replaces the records of the groups with those of a storage.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use pliantdb_core::access::Accounts;
-use pliantdb_core::{DatabaseName, GroupId};
+use pliantdb_core::{DatabaseName, GroupId, Order};
 
 use super::{Locked, sealed};
 use crate::accounts;
@@ -17,12 +17,12 @@ use crate::catalog::{DatabaseEntry, DatabaseId};
 use crate::directory::DataDirectory;
 use crate::encryption::SecretKey;
 use crate::error::StorageError;
-use crate::group::{self, Shard};
+use crate::group::{self, Chunk, ChunkReader, GroupSnapshot, Position, Shard};
 use crate::keys;
 use crate::memory::MemoryPlan;
 use crate::records::{self, Applied};
 use crate::storage::StateStore;
-use crate::store::{Batch, Durability, KeyRange, OrderedStore, RocksStore, StoreError};
+use crate::store::{Batch, Cursor, Durability, KeyRange, OrderedStore, RocksStore, Snapshot, StoreError};
 
 /// What a copy is to have, as the cluster knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,28 +48,109 @@ impl CopySource {
         &self.directory.directory
     }
 
-    /// Makes the state of a storage in the folder `to`, which must not exist; `beside` is the place of another, which is gone
-    /// in the end.
-    pub(crate) fn copy_state(
-        &self,
-        inventory: &Inventory,
-        to: &Path,
-        beside: &Path,
-    ) -> Result<(), BackupError> {
-        self.state
-            .inner()
-            .checkpoint(beside)
+    /// Takes a snapshot of this node's replica of a group, for another node's backup. It stays readable after the replica is
+    /// removed. Returns `None` if the node has no complete replica.
+    ///
+    /// # Errors
+    /// [`StorageError::Store`].
+    pub fn snapshot(&self, group: GroupId) -> Result<Option<GroupSnapshot<StateStore>>, StorageError> {
+        GroupSnapshot::read(&self.state, group)
+    }
+}
+
+/// Why a database could not be imported into a backup.
+#[derive(Debug, thiserror::Error)]
+pub enum ImportError<E> {
+    /// The caller's function could not fetch a chunk.
+    #[error(transparent)]
+    Fetch(E),
+    /// A chunk is invalid ([`StorageError::InvalidChunk`]), or the copy cannot be written.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+}
+
+impl<E> From<StoreError> for ImportError<E> {
+    fn from(error: StoreError) -> Self {
+        Self::Storage(error.into())
+    }
+}
+
+/// A writable checkpoint of a node's state.
+pub(crate) struct StateCopy {
+    store: StateStore,
+    path: PathBuf,
+}
+
+impl StateCopy {
+    /// Creates the checkpoint in `path`, which must not exist.
+    pub(crate) fn create(source: &CopySource, path: PathBuf) -> Result<Self, StorageError> {
+        source.state.inner().checkpoint(&path)?;
+        let store = RocksStore::open_checkpoint(&path, MemoryPlan::for_limit(0))?;
+        let store = sealed(store, source.key.as_ref())?;
+        Ok(Self { store, path })
+    }
+
+    /// The position of the copy's replica of a group, if it has a complete one.
+    pub(crate) fn position(&self, group: GroupId) -> Result<Option<Position>, StorageError> {
+        let head = group::head_at(&self.store.snapshot(), group)?;
+        Ok(head.map(|(_, _, position)| position))
+    }
+
+    /// Replaces the copy's replica of a group with a snapshot. After an error the copy has no replica of the group.
+    pub(crate) fn import<E>(
+        &mut self,
+        group: GroupId,
+        database: DatabaseEntry,
+        mut fetch: impl FnMut(&[u8]) -> Result<Chunk, E>,
+    ) -> Result<(), ImportError<E>> {
+        self.remove(group, database.id)?;
+        let scratch = self.path.join("import");
+        fs::create_dir(&scratch).map_err(|error| StorageError::io("create", &scratch, error))?;
+        let mut reader = ChunkReader::new(group, database);
+        let ingested = self.store.inner().ingest::<ImportError<E>>(&scratch, || {
+            let Some(cursor) = reader.cursor() else {
+                return Ok(None);
+            };
+            let chunk = fetch(cursor).map_err(ImportError::Fetch)?;
+            Ok(Some(self.store.encrypt(reader.read(&chunk)?)?))
+        });
+        fs::remove_dir_all(&scratch).map_err(|error| StorageError::io("remove", &scratch, error))?;
+        ingested?;
+        self.store.write(&reader.into_records()?, Durability::Buffered)?;
+        Ok(())
+    }
+
+    /// Removes an outdated or half-installed replica.
+    fn remove(&self, group: GroupId, database: DatabaseId) -> Result<(), StoreError> {
+        let mut batch = Batch::default();
+        let snapshot = self.store.snapshot();
+        for range in [
+            KeyRange::prefixed(&keys::group(group)),
+            keys::everything(database),
+            keys::lazy_views(database),
+        ] {
+            // A needless range deletion would force the ingested files into level 0.
+            if snapshot.scan(range.clone(), Order::Ascending)?.entry().is_some() {
+                batch.delete_range(range);
+            }
+        }
+        if !batch.is_empty() {
+            self.store.write(&batch, Durability::Buffered)?;
+        }
+        Ok(())
+    }
+
+    /// Converts the copy into the state of a standalone storage in `to`, which must not exist.
+    pub(crate) fn finish(self, inventory: &Inventory, to: &Path) -> Result<(), BackupError> {
+        let Self { store, path } = self;
+        let batch = hand_back(&store, inventory)?;
+        store
+            .write(&batch, Durability::Synced)
             .map_err(StorageError::from)?;
-        let copy =
-            RocksStore::open_checkpoint(beside, MemoryPlan::for_limit(0)).map_err(StorageError::from)?;
-        let copy = sealed(copy, self.key.as_ref())?;
-        let batch = hand_back(&copy, inventory)?;
-        copy.write(&batch, Durability::Synced)
-            .map_err(StorageError::from)?;
-        // The files that it has since it was opened are no part of it.
-        copy.inner().checkpoint(to).map_err(StorageError::from)?;
-        drop(copy);
-        fs::remove_dir_all(beside).map_err(|error| StorageError::io("remove", beside, error).into())
+        // A second checkpoint leaves out the lock and log files of the open store.
+        store.inner().checkpoint(to).map_err(StorageError::from)?;
+        drop(store);
+        fs::remove_dir_all(&path).map_err(|error| StorageError::io("remove", &path, error).into())
     }
 }
 

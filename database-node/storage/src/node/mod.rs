@@ -15,7 +15,8 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
-pub use copying::{CopySource, Inventory};
+pub(crate) use copying::StateCopy;
+pub use copying::{CopySource, ImportError, Inventory};
 pub use growth::{Founding, Growth, GrowthStep, Heritage};
 
 use crate::directory::{DataDirectory, Format, Of};

@@ -125,6 +125,29 @@ impl<S: OrderedStore> EncryptedStore<S> {
         Ok(Cow::Owned(plain))
     }
 
+    /// Encrypts a batch of puts that the caller adds to the inner store itself. New data keys are written here.
+    pub(crate) fn encrypt(&self, puts: Batch) -> Result<Batch, StoreError> {
+        let Some(keys) = &self.keys else {
+            return Ok(puts);
+        };
+        let mut ring = keys.ring.write().unwrap_or_else(PoisonError::into_inner);
+        let (sealed, changed) = keys.seal(&ring, &puts)?;
+        let Some(changed) = changed else {
+            return Ok(sealed);
+        };
+        let (mut data_keys, mut values) = (Batch::default(), Batch::default());
+        for change in sealed.changes() {
+            match change {
+                Change::Put(key, wrapped) if is_reserved(key) => data_keys.put(key, wrapped),
+                Change::Put(key, value) => values.put(key, value),
+                _ => return Err(StoreError::Engine("a deletion cannot be ingested".to_owned())),
+            }
+        }
+        self.store.write(&data_keys, Durability::Buffered)?;
+        *ring = Arc::new(changed);
+        Ok(values)
+    }
+
     fn decrypting<'s>(&'s self, snapshot: impl FnOnce(&'s S) -> S::Snapshot<'s>) -> EncryptedSnapshot<'s, S> {
         // The same moment for both.
         let ring = self.keys.as_ref().map(Keys::ring);
@@ -416,6 +439,10 @@ impl<S: OrderedStore> OrderedStore for EncryptedStore<S> {
 
     fn unflushed(&self) -> u64 {
         self.store.unflushed()
+    }
+
+    fn is_near_write_stall(&self) -> bool {
+        self.store.is_near_write_stall()
     }
 
     fn make_room(&self) -> Result<(), StoreError> {

@@ -168,6 +168,12 @@ pub trait OrderedStore: Send + Sync + 'static {
         0
     }
 
+    /// Whether flushes or compactions are so far behind that more bulk writes would soon block every writer. A bulk writer
+    /// should back off while this is true.
+    fn is_near_write_stall(&self) -> bool {
+        false
+    }
+
     /// Gives room on the disk back as far as that can be had quickly.
     ///
     /// # Errors

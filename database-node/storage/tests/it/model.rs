@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pliantdb_core::{
-    Body, ChangeOutcome, Command, DatabaseName, DocumentAction, DocumentChange, Operation, Outcome,
-    Precondition, REQUEST_MEMORY, Rejection, RequestId, Revision, Slot, SlotCount, Timestamp, WriteAction,
+    APPLY_VERSION, Body, ChangeOutcome, Command, DatabaseName, DocumentAction, DocumentChange, Operation,
+    Outcome, Precondition, REQUEST_MEMORY, Rejection, RequestId, Revision, Slot, SlotCount, Timestamp,
+    WriteAction,
 };
 use pliantdb_storage::StorageError;
 use pliantdb_storage::machine::{CommandResult, StateMachine};
@@ -284,15 +285,15 @@ fn refuses_commands_it_cannot_apply_and_changes_nothing() {
     let before = (crate::store::everything(&*store), machine.applied());
 
     let unknown = Command {
-        version: 2,
+        version: APPLY_VERSION + 1,
         ..create(7, 2)
     };
     let error = machine.apply(&[create(6, 1), unknown]).unwrap_err();
     assert_eq!(
         error,
         StorageError::UnknownApplyVersion {
-            found: 2,
-            supported: 1
+            found: APPLY_VERSION + 1,
+            supported: APPLY_VERSION
         }
     );
     let none = Command {

@@ -1,5 +1,6 @@
 //! The store on RocksDB.
 
+mod ingestion;
 mod options;
 mod record_types;
 mod snapshot;
@@ -18,6 +19,9 @@ use super::wal::{self, SyncedFile, TornLog};
 use super::{Batch, BatchNumber, Change, Durability, Holds, OrderedStore, StoreError};
 use crate::memory::MemoryPlan;
 
+/// The number of level 0 files at which bulk writers back off. RocksDB delays all writes from 20 files on.
+const BACKOFF_LEVEL0_FILES: u64 = 12;
+
 /// An [`OrderedStore`] in a directory, on RocksDB.
 ///
 /// There are three kinds, which differ in what makes a batch safe, and in nothing that is read:
@@ -28,6 +32,7 @@ use crate::memory::MemoryPlan;
 pub struct RocksStore {
     db: DB,
     kind: Kind,
+    memory: MemoryPlan,
     cache: Cache,
     /// How to read, and how to read what needs no disk: made once, for making them costs a tenth of a read.
     reading: ReadOptions,
@@ -224,6 +229,7 @@ impl RocksStore {
             synced: AtomicU64::new(db.latest_sequence_number()),
             db,
             kind,
+            memory,
             cache,
             reading: ReadOptions::default(),
             reading_cached,
@@ -469,6 +475,15 @@ impl OrderedStore for RocksStore {
     fn unflushed(&self) -> u64 {
         let property = self.db.property_int_value(properties::CUR_SIZE_ALL_MEM_TABLES);
         property.ok().flatten().unwrap_or(0)
+    }
+
+    fn is_near_write_stall(&self) -> bool {
+        let property = |name| self.db.property_int_value(name).ok().flatten().unwrap_or(0);
+        // There are two memtables. Writes stop if the second fills up before the first is flushed.
+        let is_filling_last_memtable = property(properties::NUM_IMMUTABLE_MEM_TABLE) > 0
+            && property(properties::CUR_SIZE_ACTIVE_MEM_TABLE) >= self.memory.write_buffer as u64 / 2;
+        let level0 = self.db.property_int_value(properties::num_files_at_level(0));
+        is_filling_last_memtable || level0.ok().flatten().unwrap_or(0) >= BACKOFF_LEVEL0_FILES
     }
 
     /// A flush frees the log, and lets compaction see what was deleted.

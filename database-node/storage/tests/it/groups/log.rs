@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use pliantdb_core::{
-    Body, Change, ChangeAction, Command, DocumentAction, DocumentChange, Error, Expiry, GroupId, KeyAction,
-    KeyCondition, KeyListing, Operation, Outcome, Precondition, Rejection, Request, RequestId, Response,
-    Schematic, Timestamp, ViewId, WriteAction,
+    APPLY_VERSION, Body, Change, ChangeAction, Command, DocumentAction, DocumentChange, Error, Expiry,
+    GroupId, KeyAction, KeyCondition, KeyListing, Operation, Outcome, Precondition, Rejection, Request,
+    RequestId, Response, Schematic, Timestamp, ViewId, WriteAction,
 };
 use pliantdb_storage::StorageError;
 use pliantdb_storage::group::{GroupState, LogEntry, Position, Shard};
@@ -241,7 +241,7 @@ fn refuses_entries_it_cannot_apply_and_changes_nothing() {
     state.apply(&[logged(1, transact(vec![put("a")]))]).unwrap();
     let before = (everything(&*store), state.position().clone(), state.last_batch());
     let mut unknown = logged(3, transact(vec![put("c")]));
-    unknown.command.as_mut().unwrap().version = 2;
+    unknown.command.as_mut().unwrap().version = APPLY_VERSION + 1;
     let mut late = logged(3, transact(vec![put("c")]));
     late.command.as_mut().unwrap().timestamp = command(2, transact(Vec::new())).timestamp;
     let second = || logged(2, transact(vec![put("b")]));
@@ -260,7 +260,7 @@ fn refuses_entries_it_cannot_apply_and_changes_nothing() {
         expected: 3,
     };
     assert_eq!(state.apply(&[second(), second()]), Err(twice));
-    let (found, supported) = (2, 1);
+    let (found, supported) = (APPLY_VERSION + 1, APPLY_VERSION);
     let error = StorageError::UnknownApplyVersion { found, supported };
     assert_eq!(state.apply(&[second(), unknown]), Err(error));
     let error = state.apply(&[second(), late]).unwrap_err();

@@ -1,5 +1,6 @@
 //! The shards of consensus groups.
 
+mod backup;
 mod database;
 mod interrupted;
 mod log;
@@ -58,8 +59,8 @@ fn data(store: &impl OrderedStore, shard: &Shard) -> Entries {
     found
 }
 
-/// Everything that can be read of a shard.
-fn answers<S: OrderedStore>(state: &GroupState<S>) -> Vec<Response> {
+/// Requests that together read a whole shard.
+fn requests() -> Vec<Request> {
     let mut requests = Vec::new();
     for collection in ["orders", "plain"] {
         let collection: CollectionName = collection.parse().unwrap();
@@ -76,6 +77,11 @@ fn answers<S: OrderedStore>(state: &GroupState<S>) -> Vec<Response> {
         listing: KeyListing::default(),
     });
     requests
+}
+
+/// Everything that can be read of a shard.
+fn answers<S: OrderedStore>(state: &GroupState<S>) -> Vec<Response> {
+    requests()
         .iter()
         .map(|request| state.answer(request).unwrap())
         .collect()

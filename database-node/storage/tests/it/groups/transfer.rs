@@ -31,7 +31,7 @@ pub(super) fn chunks<S: OrderedStore>(snapshot: &GroupSnapshot<S>, limit: usize)
 }
 
 /// Always the same one.
-fn some_log() -> Vec<LogEntry> {
+pub(super) fn some_log() -> Vec<LogEntry> {
     let tree = script(300).new_tree(&mut TestRunner::deterministic());
     tree.unwrap().current()
 }
