@@ -1,5 +1,8 @@
 //! What a node does with the state of its shards, apart from consensus: it applies, reads, and sends and takes
 //! snapshots. A driver gives it tasks in order, on a thread of its own if it likes, and hands back what comes of them.
+//!
+//! [`Applier::run`] completes a task, including any sync. A driver that must not block uses [`Applier::start`], syncs the
+//! store on another thread, and then calls [`Applier::finish`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +14,7 @@ use pliantdb_storage::group::{
     install, is_installing, stage, staged,
 };
 use pliantdb_storage::machine::CommandResult;
-use pliantdb_storage::store::OrderedStore;
+use pliantdb_storage::store::{OrderedStore, StoreError};
 
 use crate::ids::{LogPoint, NodeId};
 use crate::mistakes::{Mistake, has};
@@ -114,7 +117,28 @@ pub enum Task {
 }
 
 impl Task {
-    /// Whether it waits for the disk, as most do not, and changes which states there are.
+    /// The group that the task belongs to; `None` for [`Task::Flush`].
+    #[must_use]
+    pub fn group(&self) -> Option<GroupId> {
+        match self {
+            Self::Create { group, .. }
+            | Self::Apply { group, .. }
+            | Self::Read { group, .. }
+            | Self::TakeSnapshot { group, .. }
+            | Self::DropSnapshot { group, .. }
+            | Self::ReadChunk { group, .. }
+            | Self::Stage { group, .. }
+            | Self::Install { group }
+            | Self::InstallChunk { group }
+            | Self::CompleteInstall { group }
+            | Self::Discard { group }
+            | Self::Destroy { group } => Some(*group),
+            Self::Flush => None,
+        }
+    }
+
+    /// Whether the task syncs the store or changes the set of replicas. Such a task must not overlap with
+    /// [`Applier::flush_aside`].
     #[must_use]
     pub fn waits_for_disk(&self) -> bool {
         matches!(
@@ -211,6 +235,30 @@ pub enum Done {
         /// Why.
         error: StorageError,
     },
+}
+
+/// The result of [`Applier::start`].
+#[must_use]
+#[allow(clippy::large_enum_variant, reason = "nearly all tasks finish at once")]
+pub enum Started<S> {
+    /// The task is complete, and may have a result.
+    Finished(Option<Done>),
+    /// The task's writes must become durable before its result is reported.
+    NeedsSync(PendingSync<S>),
+}
+
+/// A task that waits for a sync of the store. The driver must:
+///
+/// - pass it to [`Applier::finish`] after a sync that began after the task was started;
+/// - start no other task of the same group until then;
+/// - finish pending tasks in the order in which they were started. Otherwise [`Done::Flushed`] could report the position of
+///   a replica that has been replaced since.
+pub struct PendingSync<S>(AfterSync<S>);
+
+enum AfterSync<S> {
+    Installed(Box<GroupState<S>>),
+    Destroyed(GroupId),
+    Flushed(BTreeMap<GroupId, u64>),
 }
 
 /// What was in the store when it was opened.
@@ -328,30 +376,38 @@ impl<S: OrderedStore> Applier<S> {
         self.snapshots.len()
     }
 
-    /// Does something. Most tasks write to memory only; some wait for the disk ([`Task::waits_for_disk`]).
+    /// The store that holds the replicas.
+    #[must_use]
+    pub fn store(&self) -> &Arc<S> {
+        &self.store
+    }
+
+    /// Runs a task to completion. If the task needs a sync, this blocks on it.
     pub fn run(&mut self, task: Task) -> Option<Done> {
-        match task {
+        match self.start(task) {
+            Started::Finished(done) => done,
+            Started::NeedsSync(pending) => {
+                let synced = self.store.sync().map(drop);
+                Some(self.finish(pending, synced))
+            }
+        }
+    }
+
+    /// Runs a task up to the point where it needs a sync. This never syncs.
+    pub fn start(&mut self, task: Task) -> Started<S> {
+        let done = match task {
             Task::Create {
                 group,
                 shard,
                 position,
             } => {
                 let created = GroupState::create(&self.store, group, shard, position);
-                let error = self.keep(group, created).err()?;
-                Some(failed(group, error))
+                let kept = created.map(|state| self.keep(state));
+                kept.err().map(|error| failed(group, error))
             }
             Task::Apply { group, entries } => Some(self.apply(group, &entries)),
             Task::Read { group, read, request } => Some(self.read(group, read, &request)),
-            Task::TakeSnapshot { group, snapshot } => {
-                let taken = self.states.get(&group)?.snapshot();
-                let position = taken.position().clone();
-                self.snapshots.insert(group, (snapshot, taken));
-                Some(Done::SnapshotTaken {
-                    group,
-                    snapshot,
-                    position,
-                })
-            }
+            Task::TakeSnapshot { group, snapshot } => self.take_snapshot(group, snapshot),
             Task::DropSnapshot { group, snapshot } => {
                 if self.snapshots.get(&group).is_some_and(|(id, _)| *id == snapshot) {
                     self.snapshots.remove(&group);
@@ -367,20 +423,18 @@ impl<S: OrderedStore> Applier<S> {
                 to,
             } => {
                 let found = self.snapshots.get(&group).filter(|(id, _)| *id == snapshot);
-                let chunk = match found.map(|(_, found)| found.chunk(&after, limit)) {
-                    Some(Ok(chunk)) => Some(chunk),
-                    Some(Err(error)) => {
-                        return Some(failed(group, error));
-                    }
-                    None => None,
-                };
-                Some(Done::ChunkRead {
-                    group,
-                    snapshot,
-                    number,
-                    chunk,
-                    to,
-                })
+                Some(
+                    match found.map(|(_, found)| found.chunk(&after, limit)).transpose() {
+                        Ok(chunk) => Done::ChunkRead {
+                            group,
+                            snapshot,
+                            number,
+                            chunk,
+                            to,
+                        },
+                        Err(error) => failed(group, error),
+                    },
+                )
             }
             Task::Stage {
                 group,
@@ -393,23 +447,18 @@ impl<S: OrderedStore> Applier<S> {
                 let staged = staged(self.store.as_ref(), group).ok().flatten();
                 Some(Done::Staged { group, staged })
             }
-            Task::Install { group } => {
-                self.close(group);
-                #[cfg(feature = "mistakes")]
-                if has(Mistake::SnapshotWithoutMarker) {
-                    let installed = pliantdb_storage::group::install_unmarked(&self.store, group);
-                    return Some(self.installed(group, installed));
-                }
-                Some(self.installing(group, Installation::begin(self.store.as_ref(), group)))
-            }
-            Task::InstallChunk { group } => {
-                let mut installation = self.installing.remove(&group)?;
+            Task::Install { group } => Some(self.begin_install(group)),
+            Task::InstallChunk { group } => self.installing.remove(&group).map(|mut installation| {
                 let written = installation.write_next(self.store.as_ref());
-                Some(self.installing(group, written.map(|()| installation)))
-            }
+                self.installing(group, written.map(|()| installation))
+            }),
             Task::CompleteInstall { group } => {
-                let installed = self.installing.remove(&group)?.complete(&self.store);
-                Some(self.installed(group, installed))
+                let installation = self.installing.remove(&group);
+                match installation.map(|installation| installation.complete_buffered(&self.store)) {
+                    Some(Ok(state)) => return needs_sync(AfterSync::Installed(Box::new(state))),
+                    Some(Err(error)) => Some(failed(group, error)),
+                    None => None,
+                }
             }
             Task::Discard { group } => {
                 let discarded = discard_staged(self.store.as_ref(), group);
@@ -418,15 +467,29 @@ impl<S: OrderedStore> Applier<S> {
             Task::Destroy { group } => {
                 self.close(group);
                 self.installing.remove(&group);
-                let destroyed = GroupState::destroy(&self.store, group);
-                // For good, or the next replica of the group could take it for its own.
-                let synced = destroyed.and_then(|_| self.store.sync().map_err(StorageError::Commit));
-                Some(match synced {
-                    Ok(_) => Done::Destroyed { group },
-                    Err(error) => failed(group, error),
-                })
+                match GroupState::destroy(&self.store, group) {
+                    // Without the sync, the group's next replica could adopt the old state after a crash.
+                    Ok(_) => return needs_sync(AfterSync::Destroyed(group)),
+                    Err(error) => Some(failed(group, error)),
+                }
             }
-            Task::Flush => Some(self.flush()),
+            Task::Flush => match (self.positions(), has(Mistake::TruncateUnflushed)) {
+                (durable, true) => Some(Done::Flushed { durable }),
+                (durable, false) => return needs_sync(AfterSync::Flushed(durable)),
+            },
+        };
+        Started::Finished(done)
+    }
+
+    /// Completes a task with the result of its sync.
+    pub fn finish(&mut self, pending: PendingSync<S>, synced: Result<(), StoreError>) -> Done {
+        match (pending.0, synced.map_err(StorageError::Commit)) {
+            (AfterSync::Installed(state), Ok(())) => self.installed(*state),
+            (AfterSync::Installed(state), Err(error)) => failed(state.group(), error),
+            (AfterSync::Destroyed(group), Ok(())) => Done::Destroyed { group },
+            (AfterSync::Destroyed(group), Err(error)) => failed(group, error),
+            (AfterSync::Flushed(durable), Ok(())) => Done::Flushed { durable },
+            (AfterSync::Flushed(_), Err(error)) => Done::Failed { group: None, error },
         }
     }
 
@@ -441,6 +504,29 @@ impl<S: OrderedStore> Applier<S> {
         self.states.get(&group).map(GroupState::snapshot)
     }
 
+    fn take_snapshot(&mut self, group: GroupId, snapshot: u128) -> Option<Done> {
+        let taken = self.states.get(&group)?.snapshot();
+        let position = taken.position().clone();
+        self.snapshots.insert(group, (snapshot, taken));
+        Some(Done::SnapshotTaken {
+            group,
+            snapshot,
+            position,
+        })
+    }
+
+    fn begin_install(&mut self, group: GroupId) -> Done {
+        self.close(group);
+        #[cfg(feature = "mistakes")]
+        if has(Mistake::SnapshotWithoutMarker) {
+            return match pliantdb_storage::group::install_unmarked(&self.store, group) {
+                Ok(state) => self.installed(state),
+                Err(error) => failed(group, error),
+            };
+        }
+        self.installing(group, Installation::begin(self.store.as_ref(), group))
+    }
+
     /// An installation goes on, if nothing is wrong.
     fn installing(&mut self, group: GroupId, going: Result<Installation, StorageError>) -> Done {
         match going {
@@ -453,24 +539,16 @@ impl<S: OrderedStore> Applier<S> {
         }
     }
 
-    fn installed(&mut self, group: GroupId, state: Result<GroupState<S>, StorageError>) -> Done {
-        match self.keep(group, state) {
-            Ok(position) => Done::Installed { group, position },
-            Err(error) => failed(group, error),
-        }
+    fn installed(&mut self, state: GroupState<S>) -> Done {
+        let (group, position) = (state.group(), state.position().clone());
+        self.keep(state);
+        Done::Installed { group, position }
     }
 
-    fn keep(
-        &mut self,
-        group: GroupId,
-        state: Result<GroupState<S>, StorageError>,
-    ) -> Result<Position, StorageError> {
-        let state = state?;
-        let position = state.position().clone();
-        self.close(group);
+    fn keep(&mut self, state: GroupState<S>) {
+        self.close(state.group());
         self.watch.opened(&state);
-        self.states.insert(group, state);
-        Ok(position)
+        self.states.insert(state.group(), state);
     }
 
     /// Lets go of a state, if there is one.
@@ -519,18 +597,19 @@ impl<S: OrderedStore> Applier<S> {
         }
     }
 
-    fn flush(&self) -> Done {
-        self.flush_aside()()
+    /// The last applied entry of each group.
+    fn positions(&self) -> BTreeMap<GroupId, u64> {
+        let states = self.states.iter();
+        states
+            .map(|(group, state)| (*group, state.position().index))
+            .collect()
     }
 
     /// What [`Task::Flush`] does, to be done on another thread. Meanwhile no task may run that waits for the disk
     /// ([`Task::waits_for_disk`]): it puts another state in the place of one that this tells of.
     pub fn flush_aside(&self) -> impl FnOnce() -> Done + Send + use<S> {
         let store = Arc::clone(&self.store);
-        let positions = self.states.iter();
-        let durable = positions
-            .map(|(group, state)| (*group, state.position().index))
-            .collect();
+        let durable = self.positions();
         move || {
             let synced = match has(Mistake::TruncateUnflushed) {
                 true => Ok(0),
@@ -545,6 +624,10 @@ impl<S: OrderedStore> Applier<S> {
             }
         }
     }
+}
+
+fn needs_sync<S>(after: AfterSync<S>) -> Started<S> {
+    Started::NeedsSync(PendingSync(after))
 }
 
 fn failed(group: GroupId, error: StorageError) -> Done {

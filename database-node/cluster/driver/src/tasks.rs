@@ -1,7 +1,13 @@
-//! The thread of the applier, and the one on which it has its state flushed: what is committed meanwhile is applied.
+//! The applier thread. It never syncs: syncs run on a second thread, one at a time, while other groups' tasks continue.
 
-use std::sync::mpsc::Receiver;
+mod scheduler;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use pliantdb_cluster::Applier;
 use pliantdb_cluster::applier::{Done, Task};
@@ -10,82 +16,59 @@ use pliantdb_storage::store::OrderedStore;
 
 use crate::failure::Failure;
 use crate::inbox::{Inbox, Incoming};
+use scheduler::Scheduler;
 
-/// Does what comes, in order, until the node's thread has ended. What waits then is not done: it is in the log.
+/// How often an otherwise idle applier checks on a running sync or a postponed snapshot write.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Runs tasks until the node's thread has ended. Unfinished tasks are dropped; the log recovers their effects.
 pub(crate) fn run<L: OrderedStore, S: OrderedStore>(
-    mut applier: Applier<S>,
+    applier: Applier<S>,
     tasks: &Receiver<Task>,
     inbox: &Inbox<L>,
 ) {
+    let store = Arc::clone(applier.store());
+    let mut scheduler = Scheduler::new(applier);
     thread::scope(|scope| {
-        let mut flushing: Option<thread::ScopedJoinHandle<'_, ()>> = None;
-        while let Ok(task) = tasks.recv() {
-            if task.waits_for_disk()
-                && let Some(flushing) = flushing.take()
-                && flushing.join().is_err()
-            {
-                return inbox.fail(Failure::Panicked("flusher"));
-            }
-            if matches!(task, Task::Flush) {
-                let flush = applier.flush_aside();
-                flushing = Some(scope.spawn(move || {
-                    let _guard = FlushGuard(inbox);
-                    tell(inbox, flush());
-                }));
-                continue;
-            }
-            let Some(done) = applier.run(task) else {
-                continue;
+        let mut sync: Option<thread::ScopedJoinHandle<'_, _>> = None;
+        loop {
+            let received = match scheduler.is_idle() {
+                true => tasks.recv().map_err(RecvTimeoutError::from),
+                false => tasks.recv_timeout(POLL_INTERVAL),
             };
-            if !tell(inbox, done) {
+            let now = Instant::now();
+            match received {
+                Ok(task) => scheduler.submit(task, now),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return,
+            }
+            if let Some(finished) = sync.take_if(|sync| sync.is_finished()) {
+                let Ok(synced) = finished.join() else {
+                    return inbox.fail(Failure::Panicked("flusher"));
+                };
+                scheduler.end_sync(&synced);
+            }
+            scheduler.resume(now);
+            if scheduler.begin_sync() {
+                sync = Some(scope.spawn(|| store.sync().map(drop)));
+            }
+            if !scheduler.results().all(|done| report(inbox, done)) {
                 return;
             }
         }
     });
 }
 
-/// Sees to it that a flush that panics ends the node at once, and not when the next is due.
-struct FlushGuard<'a, L: OrderedStore>(&'a Inbox<L>);
-
-impl<L: OrderedStore> Drop for FlushGuard<'_, L> {
-    fn drop(&mut self) {
-        if thread::panicking() {
-            self.0.fail(Failure::Panicked("flusher"));
-        }
-    }
-}
-
-/// Tells the node what came of a task; gives whether there is one that goes on.
-fn tell<L: OrderedStore>(inbox: &Inbox<L>, done: Done) -> bool {
+/// Reports a task's result to the node. Returns whether the node is still running.
+fn report<L: OrderedStore>(inbox: &Inbox<L>, done: Done) -> bool {
     if let Done::Failed {
         error: error @ StorageError::Commit(_),
         ..
     } = done
     {
-        // What a store that cannot write has done only opening it anew can tell.
+        // After a failed write, only reopening the store reveals its contents.
         inbox.fail(Failure::State(error));
         return false;
     }
     inbox.put(Incoming::Done(done)).is_ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use pliantdb_storage::store::MemoryStore;
-
-    use super::*;
-    use crate::failure::Stopped;
-
-    #[test]
-    fn a_flush_that_panics_ends_the_node() {
-        let inbox = Inbox::<MemoryStore>::new(2, 100);
-        let flush = || {
-            let _guard = FlushGuard(&inbox);
-            panic!("a flush that fails in a way that nobody has thought of");
-        };
-        let flushed = thread::scope(|scope| scope.spawn(flush).join());
-        assert!(flushed.is_err());
-        let failure = Failure::Panicked("flusher");
-        assert_eq!(inbox.ended(), Some(Stopped::Failed(failure)));
-    }
 }

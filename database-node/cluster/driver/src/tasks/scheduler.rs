@@ -1,0 +1,112 @@
+//! Decides when each task runs. Tasks of one group run in order, and a group that waits does not delay the others.
+//!
+//! A group waits for one of two reasons: its last task needs a sync, or its next task writes snapshot data while the store is
+//! close to a write stall.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem;
+use std::time::{Duration, Instant};
+
+use pliantdb_cluster::Applier;
+use pliantdb_cluster::applier::{Done, PendingSync, Started, Task};
+use pliantdb_core::GroupId;
+use pliantdb_storage::store::{OrderedStore, StoreError};
+
+/// The longest that a snapshot write is postponed. A move must finish even if foreground writes alone keep the store busy.
+pub(super) const MAX_BACKOFF: Duration = Duration::from_millis(250);
+
+pub(super) struct Scheduler<S: OrderedStore> {
+    applier: Applier<S>,
+    /// Tasks that have not started, with their arrival times. No queue is empty.
+    queues: BTreeMap<GroupId, VecDeque<(Task, Instant)>>,
+    /// The groups with a task in `in_sync` or `next_sync`.
+    blocked: BTreeSet<GroupId>,
+    /// The tasks that the running sync covers, in start order. Empty if no sync runs.
+    in_sync: Vec<(Option<GroupId>, PendingSync<S>)>,
+    /// The tasks that started after the running sync began. They share the next one.
+    next_sync: Vec<(Option<GroupId>, PendingSync<S>)>,
+    results: Vec<Done>,
+}
+
+impl<S: OrderedStore> Scheduler<S> {
+    pub(super) fn new(applier: Applier<S>) -> Self {
+        Self {
+            applier,
+            queues: BTreeMap::new(),
+            blocked: BTreeSet::new(),
+            in_sync: Vec::new(),
+            next_sync: Vec::new(),
+            results: Vec::new(),
+        }
+    }
+
+    /// Whether every submitted task has finished.
+    pub(super) fn is_idle(&self) -> bool {
+        self.queues.is_empty() && self.in_sync.is_empty() && self.next_sync.is_empty()
+    }
+
+    /// Starts a task, or queues it if its group has to wait.
+    pub(super) fn submit(&mut self, task: Task, now: Instant) {
+        match task.group() {
+            Some(group) if self.queues.contains_key(&group) || self.must_wait(group, &task, now, now) => {
+                self.queues.entry(group).or_default().push_back((task, now));
+            }
+            _ => self.start(task),
+        }
+    }
+
+    /// Starts the queued tasks that no longer have to wait.
+    pub(super) fn resume(&mut self, now: Instant) {
+        let mut queues = mem::take(&mut self.queues);
+        queues.retain(|group, queue| {
+            while let Some((task, _)) =
+                queue.pop_front_if(|(task, arrived)| !self.must_wait(*group, task, *arrived, now))
+            {
+                self.start(task);
+            }
+            !queue.is_empty()
+        });
+        self.queues = queues;
+    }
+
+    /// Returns whether the caller must now sync the store, and then call [`Self::end_sync`].
+    pub(super) fn begin_sync(&mut self) -> bool {
+        let is_due = self.in_sync.is_empty() && !self.next_sync.is_empty();
+        if is_due {
+            self.in_sync = mem::take(&mut self.next_sync);
+        }
+        is_due
+    }
+
+    /// Finishes the tasks that the sync covered.
+    pub(super) fn end_sync(&mut self, synced: &Result<(), StoreError>) {
+        for (group, pending) in mem::take(&mut self.in_sync) {
+            self.results.push(self.applier.finish(pending, synced.clone()));
+            if let Some(group) = group {
+                self.blocked.remove(&group);
+            }
+        }
+    }
+
+    /// Removes and returns the results of finished tasks.
+    pub(super) fn results(&mut self) -> impl Iterator<Item = Done> {
+        self.results.drain(..)
+    }
+
+    fn must_wait(&self, group: GroupId, task: &Task, arrived: Instant, now: Instant) -> bool {
+        let may_back_off = matches!(task, Task::Stage { .. } | Task::InstallChunk { .. })
+            && now.duration_since(arrived) < MAX_BACKOFF;
+        self.blocked.contains(&group) || (may_back_off && self.applier.store().is_near_write_stall())
+    }
+
+    fn start(&mut self, task: Task) {
+        let group = task.group();
+        match self.applier.start(task) {
+            Started::Finished(done) => self.results.extend(done),
+            Started::NeedsSync(pending) => {
+                self.blocked.extend(group);
+                self.next_sync.push((group, pending));
+            }
+        }
+    }
+}
