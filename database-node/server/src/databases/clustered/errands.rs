@@ -239,15 +239,17 @@ impl Clustered {
         // Who reads it instead of the replica here, which is behind.
         let mut instead = None;
         let mut has_caught_up = false;
+        let mut guesses = 0;
         loop {
             let leader = group.heard.leader();
             let here = group.database();
             let other = match (&here, work.is_led()) {
                 (Some(_), false) => instead.take(),
                 (Some(_), true) => leader.filter(|leader| *leader != self.node),
-                (None, _) => leader
-                    .or_else(|| self.leader_by_meta(group.id))
-                    .filter(|leader| *leader != self.node),
+                (None, _) => leader.filter(|leader| *leader != self.node).or_else(|| {
+                    guesses += 1;
+                    self.guess_leader(group.id, guesses - 1)
+                }),
             };
             if other.is_some() && id.is_none() && work.is_one_write() {
                 given.give(here.as_ref());
@@ -293,6 +295,21 @@ impl Clustered {
                 }
             }
         }
+    }
+
+    /// The node to try when this one has no replica and knows no leader. The assigned leader comes first. It may be down or
+    /// still fetching its replica, so later attempts rotate through the other replicas, which redirect to the real leader.
+    fn guess_leader(&self, group: GroupId, attempt: usize) -> Option<NodeId> {
+        let catalog = self.catalog().ok()?;
+        let record = catalog.meta.group(group)?;
+        let mut nodes: Vec<_> = record
+            .replicas
+            .keys()
+            .copied()
+            .filter(|node| *node != self.node)
+            .collect();
+        nodes.sort_by_key(|node| *node != record.leader);
+        nodes.get(attempt.checked_rem(nodes.len())?).copied()
     }
 
     /// The position of what was just read or written here.
