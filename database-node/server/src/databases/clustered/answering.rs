@@ -14,6 +14,9 @@ use super::{Clustered, NotDone};
 /// How long another node waits for this one to know what it knows.
 const CATCHING_UP: Duration = Duration::from_secs(4);
 
+/// Starts the response to a request that cannot be decoded. Newer nodes recognize older ones by it, so it must not change.
+pub(super) const UNKNOWN_REQUEST: &str = "this version of pliant-node does not know what another asks";
+
 /// The answer of a node whose databases are not there yet.
 pub(super) fn not_yet() -> Bytes {
     answer(&Told::Later("the node is starting".to_owned()))
@@ -31,9 +34,7 @@ impl Clustered {
         let told = match decode(question) {
             Ok(question) => self.tell(question).await,
             // It is of a newer version: this node is upgraded soon, or another can do it.
-            Err(reason) => Told::Later(format!(
-                "this version of pliant-node does not know what another asks: {reason}"
-            )),
+            Err(reason) => Told::Later(format!("{UNKNOWN_REQUEST}: {reason}")),
         };
         answer(&told)
     }
@@ -49,7 +50,7 @@ impl Clustered {
         }
     }
 
-    async fn tell(self: &Arc<Self>, question: Question) -> Told {
+    pub(super) async fn tell(self: &Arc<Self>, question: Question) -> Told {
         match question {
             Question::Do(errand) => self.run_errand(errand).await,
             Question::Mark { group } => {
@@ -85,6 +86,17 @@ impl Clustered {
             }
             Question::HoldSnapshot { number } => Told::Count(u64::from(self.lent.hold(number))),
             Question::EndSnapshot { number } => Told::Count(self.lent.remove(number).map_or(0, |_| 1)),
+            Question::OpenBackupSnapshot { group } => {
+                let opened = self.open_backup_snapshot(group).await;
+                opened.map_or_else(|error| Told::Done(Err(error), None), Told::BackupSnapshot)
+            }
+            Question::ReadBackupChunk { number, after } => {
+                let chunk = self.backup_snapshots.read(number, after).await;
+                chunk.map_or_else(|error| Told::Done(Err(error), None), Told::BackupChunk)
+            }
+            Question::CloseBackupSnapshot { number } => {
+                Told::Count(self.backup_snapshots.remove(number).into())
+            }
             Question::Written => Told::Applied(self.written().await),
             Question::Apply { index } => {
                 // Whoever asks waits no longer.

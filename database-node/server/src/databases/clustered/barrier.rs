@@ -145,6 +145,11 @@ impl Clustered {
     /// # Errors
     /// [`Error::Unavailable`], at once when there is no replica here any more, and [`Error::Closed`].
     pub(super) async fn catch_up_with_leader(&self, group: &Group) -> Result<(), Error> {
+        self.catch_up_to_read_index(group).await.map(drop)
+    }
+
+    /// [`Self::catch_up_with_leader`], which also returns the leader's read index.
+    pub(super) async fn catch_up_to_read_index(&self, group: &Group) -> Result<Mark, Error> {
         let mut patience = Patience::new();
         // What the leader has gets on meanwhile, and is not waited for.
         let mut mark = None;
@@ -158,7 +163,7 @@ impl Clustered {
                     Err(not_done) => not_done,
                 },
                 Some(leaders) => match self.wait_for(group, Freshness::AtLeast(leaders)).await {
-                    Ok(Ok(_)) => return Ok(()),
+                    Ok(Ok(_)) => return Ok(leaders),
                     Ok(Err(refusal)) if group.id != META && group.database().is_none() => {
                         return Err(Error::Unavailable(refusal.to_string()));
                     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::node::Mark;
+use pliantdb_cluster::wire::SentChunk;
 use pliantdb_cluster_transport::MAX_ANSWER;
 use pliantdb_core::protocol::SchemaOffer;
 use pliantdb_core::{
@@ -97,6 +98,23 @@ pub(super) enum Question {
         /// The group.
         group: GroupId,
     },
+    /// Opens an up-to-date snapshot of the node's replica for a backup. [`Told::BackupSnapshot`].
+    OpenBackupSnapshot {
+        /// The database's group.
+        group: GroupId,
+    },
+    /// Reads a chunk of that snapshot. [`Told::BackupChunk`].
+    ReadBackupChunk {
+        /// The snapshot.
+        number: u64,
+        /// The cursor of the previous chunk; empty for the first.
+        after: Vec<u8>,
+    },
+    /// Releases that snapshot. [`Told::Count`].
+    CloseBackupSnapshot {
+        /// The snapshot.
+        number: u64,
+    },
 }
 
 impl Question {
@@ -108,6 +126,8 @@ impl Question {
             | Self::Propose { .. }
             | Self::Publish { .. }
             | Self::ReadSnapshot { .. }
+            | Self::OpenBackupSnapshot { .. }
+            | Self::ReadBackupChunk { .. }
             | Self::Apply { .. } => Pace::Busy,
             _ => Pace::Urgent,
         }
@@ -230,6 +250,9 @@ pub(super) enum Told {
     Session(Option<SharedSession>),
     /// The session was ended: whoever still has it has not heard of that.
     SessionEnded,
+    /// The number of the opened snapshot.
+    BackupSnapshot(u64),
+    BackupChunk(SentChunk),
 }
 
 /// That an answer is too large for the way between nodes.
@@ -326,6 +349,12 @@ mod tests {
             Question::Do(errand(Work::Snapshot)),
             Question::Lose { group, messages: 300 },
             Question::ConfirmedMark { group },
+            Question::OpenBackupSnapshot { group },
+            Question::ReadBackupChunk {
+                number: 300,
+                after: vec![1, 2],
+            },
+            Question::CloseBackupSnapshot { number: 300 },
         ]
     }
 
@@ -367,6 +396,11 @@ mod tests {
             Told::Done(Ok(Product::Schema(Some(offer()))), None),
             Told::Done(Ok(Product::Snapshot(node, 300)), None),
             Told::Done(Err(Error::Busy), None),
+            Told::BackupSnapshot(300),
+            Told::BackupChunk(SentChunk {
+                bytes: vec![3, 4, 5],
+                next: Some(vec![1, 2]),
+            }),
         ]
     }
 

@@ -72,7 +72,7 @@ impl Clustered {
     }
 
     /// Whether this node is to have a replica, as far as it knows.
-    fn holds(&self, group: GroupId) -> bool {
+    pub(super) fn holds(&self, group: GroupId) -> bool {
         let catalog = self.catalog().ok();
         let record = catalog.as_ref().and_then(|catalog| catalog.meta.group(group));
         record.is_some_and(|record| record.replicas.contains_key(&self.node))

@@ -9,13 +9,14 @@
 //! - `attempts`: what is tried again, and what is said in the end
 //! - `between`: what nodes ask each other; `answering`: answering it
 //! - `publishing`: messages reach subscribers on every node; `sessions`: so do logins
-//! - `tending`: what a node does for its databases by itself; `backing_up`: backups; `lending`:
+//! - `tending`: what a node does for its databases by itself; `backing_up`, `backup_source`: backups; `lending`:
 //!   snapshots for nodes without a replica
 //! - `catching_up`: what a node that was started lacks yet
 
 mod answering;
 mod attempts;
 mod backing_up;
+mod backup_source;
 mod barrier;
 mod between;
 mod catching_up;
@@ -49,6 +50,7 @@ use crate::access::Sessions;
 use crate::cluster::{Cluster, FINGERPRINT, HTTP, QUIC};
 use crate::executor::Executor;
 use crate::schemas::Schemas;
+use backup_source::BackupSnapshots;
 use catching_up::Behind;
 use changing::Gone;
 use groups::{Groups, Opening};
@@ -74,6 +76,7 @@ pub(crate) struct Clustered {
     subscribers: Subscribers,
     undelivered: Undelivered,
     lent: Lent,
+    backup_snapshots: BackupSnapshots,
     behind: Behind,
     runtime: tokio::runtime::Handle,
     /// Cancelled when it is closed.
@@ -191,6 +194,7 @@ impl Clustered {
             subscribers: Subscribers::default(),
             undelivered: Undelivered::default(),
             lent: Lent::new(snapshot_lifetime),
+            backup_snapshots: BackupSnapshots::default(),
             behind: Behind::default(),
             runtime: tokio::runtime::Handle::current(),
             stop: CancellationToken::new(),
@@ -357,6 +361,7 @@ impl Clustered {
         self.subscribers.close();
         self.groups.close();
         self.lent.close();
+        self.backup_snapshots.clear();
         if let Err(failure) = self.cluster.stop().await {
             tracing::error!(%failure, "the node had stopped by itself");
         }

@@ -65,6 +65,7 @@ fn tend(cluster: &Weak<Clustered>, retention: Duration) {
         };
         round += 1;
         cluster.lent.let_go_of_old();
+        cluster.backup_snapshots.remove_idle();
         let is_wanted = || !cluster.stop.is_cancelled();
         let is_due = round % ROUNDS == 0;
         let renews = is_due && cluster.all_have_these_schemas();

@@ -1,0 +1,253 @@
+//! Backups of a cluster in which no node holds every database.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Output;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use pliantdb_server::config::{Inputs, Settings};
+use pliantdb_server::{Collection, Connection, Embedded, Options, Server, Storage, StorageConnection};
+use pliantdb_storage::backup::{BackupTarget, restore};
+use pliantdb_storage::check::check;
+use pliantdb_storage::encryption::MasterKey;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::time::sleep;
+
+use super::nodes::{ADMIN, is_at_rest};
+use crate::node::{agent, ask, command};
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
+const DATABASES: usize = 7;
+
+#[derive(Debug, PartialEq, Serialize, Deserialize, Collection)]
+#[collection(name = "items")]
+struct Item(String);
+
+/// Five encrypted nodes in this process, in quorum mode.
+struct Cluster {
+    nodes: Vec<Embedded>,
+    /// How often [`Cluster::write`] has run.
+    rounds: usize,
+    root: TempDir,
+}
+
+fn database_name(number: usize) -> String {
+    format!("db-{number}")
+}
+
+/// The items that a round writes to a database. The first database starts with enough data for several chunks.
+fn items(database: usize, round: usize) -> Vec<String> {
+    let text = format!("{database}/{round};");
+    match (database, round) {
+        (0, 0) => vec![text.repeat(1 << 16); 10],
+        _ => vec![text],
+    }
+}
+
+impl Cluster {
+    async fn start() -> Self {
+        let mut cluster = Self {
+            nodes: Vec::new(),
+            rounds: 0,
+            root: tempfile::tempdir().unwrap(),
+        };
+        fs::write(cluster.path("key"), "a1".repeat(32)).unwrap();
+        fs::set_permissions(cluster.path("key"), fs::Permissions::from_mode(0o400)).unwrap();
+        for name in NAMES {
+            cluster.add_node(name).await;
+        }
+        cluster.settled_status().await;
+        cluster.admin("PUT", "/mode", r#"{"mode": "Quorum"}"#).await;
+        assert_eq!(cluster.settled_status().await["mode"], "Quorum");
+        let databases = cluster.nodes[0].databases();
+        for number in 0..DATABASES {
+            databases
+                .create_database::<()>(&database_name(number))
+                .await
+                .unwrap();
+        }
+        cluster
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.root.path().join(name)
+    }
+
+    async fn add_node(&mut self, name: &str) {
+        let any = || Some("127.0.0.1:0".to_owned());
+        let mut inputs = Inputs {
+            data: Some(self.path(name)),
+            quic_listen: any(),
+            admin_listen: any(),
+            nodes_listen: any(),
+            node_name: Some(name.to_owned()),
+            master_key_file: Some(self.path("key")),
+            backup_places: Some(vec![self.path("backups").display().to_string()]),
+            ..Inputs::default()
+        };
+        if !self.nodes.is_empty() {
+            let given = self.admin("POST", "/join-tokens", "{}").await;
+            let token = self.path(&format!("{name}.token"));
+            fs::write(&token, given["token"].as_str().unwrap()).unwrap();
+            inputs.join = Some(vec![given["seeds"][0].as_str().unwrap().to_owned()]);
+            inputs.join_token_file = Some(token);
+        }
+        let builder = Server::builder(Settings::load(inputs, None).unwrap());
+        self.nodes
+            .push(builder.memory_limit(128 << 20).embed().await.unwrap());
+    }
+
+    /// Retries an admin request at the first node until it succeeds.
+    async fn admin(&self, method: &str, path: &str, body: &str) -> Value {
+        let (address, began) = (self.nodes[0].admin_address().unwrap(), Instant::now());
+        loop {
+            let response = ask(&agent(), address, method, &format!("{ADMIN}{path}"), &[], body).unwrap();
+            if (200..300).contains(&response.status) {
+                return serde_json::from_str(&response.body).unwrap_or_default();
+            }
+            assert!(began.elapsed() < TIMEOUT, "{}", response.body);
+            sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    async fn settled_status(&self) -> Value {
+        let began = Instant::now();
+        loop {
+            let status = self.admin("GET", "", "").await;
+            if is_at_rest(&status) {
+                return status;
+            }
+            assert!(began.elapsed() < TIMEOUT, "{status:#}");
+            sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    /// Writes once more to each database.
+    async fn write(&mut self) {
+        let databases = self.nodes[self.rounds % self.nodes.len()].databases();
+        for number in 0..DATABASES {
+            let database = databases.database::<()>(&database_name(number)).await.unwrap();
+            for item in items(number, self.rounds) {
+                database.collection::<Item>().insert(Item(item)).await.unwrap();
+            }
+        }
+        self.rounds += 1;
+    }
+
+    fn back_up(&self, node: usize) -> Output {
+        let node = &self.nodes[node];
+        let server = format!(
+            "pliant://{}?fingerprint={}",
+            node.quic_address(),
+            node.fingerprint()
+        );
+        let mut backup = command();
+        backup
+            .args(["backup", "--server", &server, "--to"])
+            .arg(self.path("backups"));
+        backup.output().unwrap()
+    }
+
+    /// Backs up at a node, restores, and expects every acknowledged write.
+    fn assert_complete_backup(&self, node: usize) {
+        let output = self.back_up(node);
+        assert!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+        let restored = self.path(&format!("restored-{}", self.rounds));
+        std::thread::scope(|scope| scope.spawn(|| self.assert_restores(&restored)).join()).unwrap();
+    }
+
+    /// Runs outside the runtime, because the storage API blocks.
+    fn assert_restores(&self, restored: &Path) {
+        let target = BackupTarget::open(self.path("backups").to_str().unwrap(), []).unwrap();
+        restore(&target, None, restored).unwrap();
+        assert!(Storage::open(restored).is_err(), "the backup is not encrypted");
+        let key = Arc::new(MasterKey::from_file(&self.path("key")).unwrap());
+        let report = check(restored, Some(&*key)).unwrap();
+        assert!(
+            report.is_sound() && report.databases.len() == DATABASES + 1,
+            "{report:?}"
+        );
+        let options = Options {
+            encryption: Some(key),
+            ..Options::default()
+        };
+        let storage = Storage::open_with(restored, options).unwrap();
+        for number in 0..DATABASES {
+            let database = storage.database::<()>(&database_name(number)).unwrap();
+            let found = database.collection::<Item>().list().all().unwrap();
+            let mut found: Vec<_> = found.into_iter().map(|found| found.contents.0).collect();
+            found.sort();
+            let written = (0..self.rounds).flat_map(|round| items(number, round));
+            assert!(found == written.collect::<Vec<_>>(), "database {number} differs");
+        }
+    }
+}
+
+fn holds(database: &Value, node: &str) -> bool {
+    let nodes = ["voters", "replicas"].map(|role| database[role].as_array().unwrap());
+    nodes.iter().any(|nodes| nodes.contains(&json!(node)))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn any_node_backs_up_the_databases_that_it_does_not_hold() {
+    let mut cluster = Cluster::start().await;
+    let status = cluster.settled_status().await;
+    for name in NAMES {
+        let mut databases = status["databases"].as_array().unwrap().iter();
+        assert!(!databases.all(|database| holds(database, name)), "{status:#}");
+    }
+    for node in [0, 4] {
+        cluster.write().await;
+        cluster.assert_complete_backup(node);
+    }
+
+    // With one node down, nodes without a replica find the new leaders for their writes, and backups use other sources.
+    cluster.nodes.remove(1).stop().await;
+    for _ in 0..cluster.nodes.len() {
+        cluster.write().await;
+    }
+    cluster.assert_complete_backup(2);
+
+    // With two nodes down, a database that both of them hold has no leader.
+    let mut running = vec!["a", "c", "d", "e"];
+    let leaderless = |second| {
+        let databases = status["databases"].as_array().unwrap().iter();
+        databases.filter(move |database| holds(database, "b") && holds(database, second))
+    };
+    let shared = |node: &usize| leaderless(running[*node]).count();
+    let second = (0..running.len())
+        .filter(|node| shared(node) > 0)
+        .min_by_key(shared)
+        .unwrap();
+    cluster.nodes.remove(second).stop().await;
+    let second = running.remove(second);
+    // A node that does not hold such a database fails while it imports, after it has begun its copy.
+    let held = |node: &usize| {
+        leaderless(second)
+            .filter(|database| holds(database, running[*node]))
+            .count()
+    };
+    let maker = (0..running.len()).min_by_key(held).unwrap();
+    let backups = || fs::read_dir(cluster.path("backups/backups")).unwrap().count();
+    let before = backups();
+    let refused = cluster.back_up(maker);
+    let reason = String::from_utf8_lossy(&refused.stderr);
+    assert!(
+        !refused.status.success() && reason.contains("no backup was made"),
+        "{reason}"
+    );
+    assert_eq!(backups(), before);
+    assert!(!cluster.path(running[maker]).join("backup").exists());
+    for node in cluster.nodes {
+        node.stop().await;
+    }
+}
