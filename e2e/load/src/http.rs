@@ -73,15 +73,21 @@ impl Connection {
             name.eq_ignore_ascii_case("content-length")
                 .then(|| value.trim().parse::<usize>())
         });
+        let length = length.or_else(|| text.starts_with("HTTP/1.1 204").then_some(Ok(0)));
         let whole = head + length.ok_or("the answer has no length")??;
-        if !text.starts_with("HTTP/1.1 2") {
-            return Err(format!("{method} {path}: {}", text.lines().next().unwrap_or_default()).into());
-        }
+        let is_success = text.starts_with("HTTP/1.1 2");
+        let failure = (!is_success).then(|| text.lines().next().unwrap_or_default().to_owned());
         while self.answer.len() < whole {
             if self.stream.read_buf(&mut self.answer).await? == 0 {
                 return Err("the answer is cut short".into());
             }
         }
-        Ok(self.answer.get(head..whole).unwrap_or_default())
+        let body = self.answer.get(head..whole).unwrap_or_default();
+        match failure {
+            None => Ok(body),
+            Some(status) => {
+                Err(format!("{method} {path}: {status}: {}", String::from_utf8_lossy(body)).into())
+            }
+        }
     }
 }

@@ -37,9 +37,10 @@ struct Place {
     node: Option<Node>,
 }
 
-/// Three nodes; they end when this is dropped.
+/// Three or more nodes; they end when this is dropped.
 pub struct Cluster {
     program: PathBuf,
+    directory: PathBuf,
     places: Vec<Place>,
 }
 
@@ -52,34 +53,54 @@ impl Cluster {
         std::fs::create_dir_all(directory)?;
         let mut cluster = Self {
             program: program.to_owned(),
+            directory: directory.to_owned(),
             places: Vec::new(),
         };
-        for number in 1..=3 {
-            let name = format!("db-{number}");
-            let token_file = directory.join(format!("token-{number}"));
-            let mut joining = Vec::new();
-            if let Some(first) = cluster.places.first() {
-                let seed = first.listen.to_string();
-                let told: Value = serde_json::from_str(&cluster.control(&["join", "--name", &name])?)?;
-                std::fs::write(&token_file, told["token"].as_str().ok_or("there is no token")?)?;
-                joining = vec!["--join".to_owned(), seed];
-                joining.extend(["--join-token-file".to_owned(), token_file.display().to_string()]);
-            }
-            let mut place = Place {
-                data: directory.join(&name),
-                name,
-                // A port that is free now, for others have to be told.
-                listen: UdpSocket::bind("127.0.0.1:0")?.local_addr()?,
-                node: None,
-            };
-            place.start(program, &joining)?;
-            cluster.places.push(place);
+        for _ in 0..3 {
+            cluster.add_node()?;
         }
         if mode == Mode::Quorum {
             cluster.switch(mode)?;
         }
         cluster.wait_until_at_rest()?;
         Ok(cluster)
+    }
+
+    /// Starts the next node, `db-N`. The first bootstraps the cluster, and the others join it.
+    ///
+    /// # Errors
+    /// When the node does not start.
+    pub fn add_node(&mut self) -> Result<(), Failure> {
+        let number = self.places.len() + 1;
+        let name = format!("db-{number}");
+        let token_file = self.directory.join(format!("token-{number}"));
+        let mut joining = Vec::new();
+        if let Some(first) = self.places.first() {
+            let seed = first.listen.to_string();
+            let told: Value = serde_json::from_str(&self.control(&["join", "--name", &name])?)?;
+            std::fs::write(&token_file, told["token"].as_str().ok_or("there is no token")?)?;
+            joining = vec!["--join".to_owned(), seed];
+            joining.extend(["--join-token-file".to_owned(), token_file.display().to_string()]);
+        }
+        let mut place = Place {
+            data: self.directory.join(&name),
+            name,
+            // A port that is free now, for others have to be told.
+            listen: UdpSocket::bind("127.0.0.1:0")?.local_addr()?,
+            node: None,
+        };
+        place.start(&self.program, &joining)?;
+        self.places.push(place);
+        Ok(())
+    }
+
+    /// The admin address of the first running node.
+    ///
+    /// # Errors
+    /// When no node runs.
+    pub fn admin(&self) -> Result<SocketAddr, Failure> {
+        let node = self.places.iter().find_map(|place| place.node.as_ref());
+        Ok(node.ok_or("no node runs")?.admin)
     }
 
     /// Has `pliant-node cluster` do something, at any node that does it.

@@ -5,6 +5,8 @@
 //! `e2e/bench nodes` starts it with the part and the programs. From the environment: `NODES_ROUNDS`, `NODES_MILLISECONDS`
 //! (each timed run), `NODES_FAILOVERS`, `NODES_SWITCHES`, `NODES_DIRECTORY`; and of jobs and contenders only those of
 //! `NODES_JOBS` and `NODES_CONTENDERS`, with commas between.
+//!
+//! `e2e/bench rebalance` starts the part `rebalance`, and lists its variables.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "it is a command")]
 
@@ -12,6 +14,7 @@ mod clients;
 mod cluster;
 mod etcd;
 mod failover;
+mod rebalance;
 mod switch;
 mod throughput;
 
@@ -20,8 +23,8 @@ use std::path::PathBuf;
 use load::Failure;
 use server_bench::postgres;
 
-const USAGE: &str =
-    "usage: nodes-bench quorum|one-leader|failover|switch PLIANT-NODE ETCD ETCD-LOAD POSTGRES-PROGRAMS";
+const USAGE: &str = "usage: nodes-bench quorum|one-leader|failover|switch PLIANT-NODE ETCD ETCD-LOAD POSTGRES-PROGRAMS, \
+     or nodes-bench rebalance PLIANT-NODE";
 
 /// The programs that take part.
 struct Programs {
@@ -35,19 +38,22 @@ fn main() -> Result<(), Failure> {
     let argument = |at| std::env::args().nth(at).ok_or(USAGE);
     let part = argument(1)?;
     let program = |at| argument(at).map(PathBuf::from);
-    let programs = Programs {
-        node: program(2)?,
-        etcd: program(3)?,
-        etcd_load: program(4)?,
-        postgres: program(5)?,
+    let programs = || {
+        Ok::<_, Failure>(Programs {
+            node: program(2)?,
+            etcd: program(3)?,
+            etcd_load: program(4)?,
+            postgres: program(5)?,
+        })
     };
     let directory = postgres::directory("NODES_DIRECTORY", "pliantdb-nodes-")?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let lines = match part.as_str() {
-        "quorum" => throughput::quorum(&runtime, &programs, directory.path()),
-        "one-leader" => throughput::one_leader(&runtime, &programs, directory.path()),
-        "failover" => failover::run(&runtime, &programs, directory.path()),
-        "switch" => switch::run(&runtime, &programs, directory.path()),
+        "quorum" => throughput::quorum(&runtime, &programs()?, directory.path()),
+        "one-leader" => throughput::one_leader(&runtime, &programs()?, directory.path()),
+        "failover" => failover::run(&runtime, &programs()?, directory.path()),
+        "switch" => switch::run(&runtime, &programs()?, directory.path()),
+        "rebalance" => rebalance::run(&runtime, &program(2)?, directory.path()),
         _ => Err(USAGE.into()),
     }?;
     for line in lines {
