@@ -51,6 +51,8 @@ struct Fetching {
     /// When the last request or keepalive was sent.
     asked: Instant,
     heard: Instant,
+    /// When a new chunk was last staged.
+    advanced: Option<Instant>,
     /// Since when the next request has been waiting for the throttle.
     queued: Option<Instant>,
     /// The size of the outstanding request, which is reserved in the throttle.
@@ -75,10 +77,9 @@ impl Snapshots {
         self.fetching.contains_key(&id)
     }
 
-    /// The bytes received of each database snapshot that is being fetched or installed.
-    pub(super) fn transfers(&self) -> impl Iterator<Item = (GroupId, u64)> {
-        let databases = self.fetching.iter().filter(|(id, _)| **id != META);
-        databases.map(|(id, fetching)| (*id, fetching.received))
+    /// The number of database snapshots that are being fetched or installed.
+    pub(super) fn transfer_count(&self) -> usize {
+        self.fetching.keys().filter(|id| **id != META).count()
     }
 
     /// Asks for nothing more of the snapshot that is fetched, if one is.
@@ -178,6 +179,19 @@ impl<L: OrderedStore> Node<L> {
         }
     }
 
+    /// The bytes received of each database snapshot that is advancing, waiting for the throttle, or being installed.
+    ///
+    /// A stalled transfer is left out, so that the meta leader rolls its move back.
+    pub(super) fn active_transfers(&self) -> Vec<(GroupId, u64)> {
+        let is_recent = |at: Instant| self.last_tick.since(at) < FETCH_PATIENCE;
+        let active = self.snapshots.fetching.iter().filter(|(id, fetching)| {
+            let is_installing = self.groups.get(id).is_some_and(Group::is_installing);
+            let is_advancing = fetching.queued.is_some() || fetching.advanced.is_some_and(is_recent);
+            **id != META && (is_installing || is_advancing)
+        });
+        active.map(|(id, fetching)| (*id, fetching.received)).collect()
+    }
+
     /// The log index after which a replica that is fetching a snapshot, or the target of a move, still needs all entries.
     pub(super) fn needed_by_transfers(&self, id: GroupId) -> Option<u64> {
         let meta = self.meta()?;
@@ -236,6 +250,7 @@ impl<L: OrderedStore> Node<L> {
             after,
             asked: now.steady,
             heard: now.steady,
+            advanced: None,
             queued: None,
             requested: 0,
             round_trip: None,
@@ -471,6 +486,7 @@ impl<L: OrderedStore> Node<L> {
             // One that has come twice, and the next is asked for already; or one that was damaged, and is asked for again.
             Some(staged) if staged.chunks == fetching.number => {}
             Some(staged) => {
+                fetching.advanced = Some(now.steady);
                 (fetching.number, fetching.after) = (staged.chunks, staged.next.unwrap_or_default());
                 self.ask_for_chunk(now, id);
             }

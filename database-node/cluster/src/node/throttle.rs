@@ -84,7 +84,7 @@ impl<L: OrderedStore> Node<L> {
             .rebalancing();
         let copies = rebalancing.moves.values().filter(|running| running.is_copying());
         let elsewhere = copies.filter(|running| running.change.to != self.id()).count() as u64;
-        let here = self.snapshots.transfers().count().max(1) as u64;
+        let here = self.snapshots.transfer_count().max(1) as u64;
         Some(rebalancing.limits.bandwidth / (here + elsewhere) * here)
     }
 

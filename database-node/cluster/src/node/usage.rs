@@ -64,7 +64,7 @@ impl<L: OrderedStore> Node<L> {
         let report = UsageReport {
             free_bytes: reporter.usage.free_bytes,
             sizes,
-            transfers: self.snapshots.transfers().collect(),
+            transfers: self.active_transfers(),
             bytes_per_second: self.throttle.bytes_per_second(),
         };
         match self.id() == Some(leader) {

@@ -334,9 +334,14 @@ impl Meta {
         let Some(running) = self.rebalancing.moves.remove(&group) else {
             return;
         };
-        // The source deletes its replica once the group is settled, so there is no way back from there.
-        let is_settled = self.groups.get(&group).is_some_and(GroupRecord::is_settled);
-        let is_done = !running.is_copying() && (end == MoveEnd::Done || is_settled);
+        // The source deletes its replica once the group has settled. There is no way back from there, even if the group
+        // has become unsettled again.
+        let is_final = |(record, (voters, _)): (&GroupRecord, &(BTreeSet<NodeId>, NodeId))| {
+            let is_released = |node: &NodeId| record.replica_on(*node).is_none();
+            end == MoveEnd::Done || record.is_settled() || voters.iter().any(is_released)
+        };
+        let promoted = self.groups.get(&group).zip(running.previous.as_ref());
+        let is_done = promoted.is_some_and(is_final);
         if let Some((voters, leader)) = running.previous.filter(|_| !is_done) {
             self.set_voters(group, voters, leader);
         }

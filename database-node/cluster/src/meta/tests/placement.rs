@@ -103,6 +103,33 @@ fn a_database_starts_on_eligible_nodes_and_its_filter_forbids_one_leader_mode() 
     cluster.switch(leads(1));
 }
 
+#[test]
+fn a_move_is_not_rolled_back_to_a_source_that_has_released_its_replica() {
+    let mut cluster = in_zones("aaaa");
+    cluster.apply(drain(1, true));
+    let (group, id) = (SHARD, cluster.index + 1);
+    cluster.apply(MetaCommand::Rebalance(RebalanceCommand::Start {
+        change: Move {
+            group,
+            kind: MoveKind::MoveReplica,
+            from: Some(node(1)),
+            to: Some(node(4)),
+            reason: MoveReason::Drain,
+            bytes: 300,
+        },
+        step: None,
+        as_of: cluster.shard().epoch,
+        now_ms: 0,
+    }));
+    cluster.apply(MetaCommand::Rebalance(RebalanceCommand::Promote { group, id }));
+    cluster.settle();
+    let replica = cluster.shard().replicas[&node(2)];
+    cluster.apply(MetaCommand::ReplaceReplica { group, replica });
+    let end = MoveEnd::Failed;
+    cluster.apply(MetaCommand::Rebalance(RebalanceCommand::End { group, id, end }));
+    assert_eq!(cluster.shard().voters, nodes(&[2, 3, 4]));
+}
+
 /// Logs, checkpoints and snapshots contain these bytes, including the order of the admin API's enums.
 #[test]
 fn commands_and_state_of_version_2_keep_their_encoding() {

@@ -1,6 +1,7 @@
 //! Plans, permits, moves and the throttle, on clusters of whole nodes.
 
 use pliantdb_core::admin::rebalance::{Approval, MoveState, PlannerState};
+use pliantdb_storage::store::Fault;
 
 use super::*;
 use crate::meta::{Consent, Permit, Plan, PlanEnd, Policy, RebalanceCommand, Rule};
@@ -329,6 +330,16 @@ fn a_move_whose_target_stays_down_is_rolled_back() {
     cluster.until(400, |cluster| cluster.is_in_place());
     assert_eq!(cluster.replica_counts(), [1, 1, 1, 0]);
     assert!(cluster.progress().obstacles[&0].contains("unreachable node machine-3"));
+}
+
+#[test]
+fn a_move_whose_target_cannot_stage_chunks_is_rolled_back() {
+    let mut cluster = Cluster::with_one_planned_move();
+    cluster.permit(0, None);
+    assert!(cluster.transferred_in(30) > 0);
+    cluster.machines[3].state.set_fault(Fault::NoSpace);
+    cluster.until(800, |cluster| cluster.plan().unwrap().steps[0].failures == 1);
+    assert_eq!(cluster.replica_counts(), [1, 1, 1, 0]);
 }
 
 #[test]

@@ -24,7 +24,7 @@ const PROMOTION_LAG: u64 = 4_096;
 /// A value that changes whenever a move makes progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Activity {
-    /// The target is fetching or installing a snapshot. The time keeps the value changing.
+    /// The target reports an active transfer. The time keeps the value changing.
     Transferring(u64, crate::timing::Instant),
     /// The move with this id has applied the log up to an index.
     CatchingUp(u64, u64),
