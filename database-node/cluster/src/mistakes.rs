@@ -53,7 +53,7 @@ pub enum Mistake {
 
 impl Mistake {
     /// Every one.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 22] = [
         Self::AcknowledgeBeforeSync,
         Self::LeaseWithoutDrift,
         Self::OneStepChange,
@@ -72,6 +72,10 @@ impl Mistake {
         Self::LeaseWhileAsleep,
         Self::AnswerUnconfirmed,
         Self::HandOverUnseen,
+        Self::MoveOutsidePermit,
+        Self::TransferIgnoresClose,
+        Self::PausedMoveNeverResumes,
+        Self::PromoteEmptyTarget,
     ];
 }
 

@@ -1,7 +1,9 @@
 //! What goes wrong, and what owners do meanwhile.
 
 mod clocks;
+mod moves;
 mod owners;
+mod rebalancing;
 mod stopping;
 mod targeted;
 
@@ -14,9 +16,11 @@ use pliantdb_cluster::{META, Meta, Mode, NodeId};
 use pliantdb_storage::store::Fault;
 use rand::RngExt;
 
+pub use moves::Participant;
+
 use crate::clients::Clients;
 use crate::forcing::Owners;
-use crate::scenario::{Clocks, Scenario};
+use crate::scenario::{Clocks, Scenario, Version};
 use crate::steps::Step;
 use crate::world::{Happening, MS, SECOND, Time, Turn, World};
 
@@ -48,6 +52,16 @@ pub enum Mending {
     Cut(Vec<(usize, usize)>),
     /// The steady clock of a machine runs right again.
     Clock(usize),
+    /// The wall clock of a machine is corrected.
+    WallClock(usize),
+    /// The owner takes the next action on rebalancing.
+    Rebalance,
+    /// The owner lifts the limit on the apply version.
+    RaiseVersion,
+    /// The owner switches the mode.
+    Switch,
+    /// The owner forces the groups that have no majority.
+    Force,
     /// A machine that is not part of the cluster joins.
     Join(usize),
     /// A process that was to stop ends, if it is still that start of the machine.
@@ -70,6 +84,8 @@ pub struct Faults {
     pub struck: u64,
     /// How many of them struck directly after a step of a node.
     pub struck_after: BTreeMap<Step, u64>,
+    /// How often each participant of a move was crashed or cut off in each phase.
+    pub struck_in_moves: BTreeMap<(Step, Participant), u64>,
     /// How many changes of mode or leader were asked for.
     pub changes: u64,
     /// What owners asked to force.
@@ -99,6 +115,7 @@ impl Faults {
             scenario,
             struck: 0,
             struck_after: BTreeMap::new(),
+            struck_in_moves: BTreeMap::new(),
             changes: 0,
             owners: Owners::default(),
             turned: 0,
@@ -117,6 +134,12 @@ impl Faults {
     /// Lets the first fault come.
     pub fn begin(&mut self, world: &mut World) {
         self.begun = true;
+        if self.scenario.is_rebalancing {
+            world.schedule(0, happening(Mending::Rebalance));
+        }
+        if self.scenario.version == Version::Raised {
+            self.mend(world, SECOND..60 * SECOND, Mending::RaiseVersion);
+        }
         self.wait(world);
     }
 
@@ -171,6 +194,11 @@ impl Faults {
             return;
         }
         self.struck += 1;
+        if self.awaits_move(world) && world.random.random_bool(0.85) {
+            self.strike_gently(world);
+            self.look_after(world, clients);
+            return self.wait(world);
+        }
         match self.scenario.clocks {
             // With clocks that are wrong it is leases that fail.
             Clocks::Wild if world.random.random_bool(0.15) => self.isolate_leader(world, clients),
@@ -190,13 +218,7 @@ impl Faults {
             20..26 => self.stop_in_good_order(world, host),
             26..44 => self.cut(world, host),
             44..47 => self.isolate_leader(world, clients),
-            47..52 => {
-                world.network.lost_per_mille = world.random.random_range(10..250);
-                world.network.repeated_per_mille = world.random.random_range(0..100);
-                world.network.late_per_mille = world.random.random_range(0..100);
-                world.say(|| "the network loses, repeats and delays".to_owned());
-                self.mend(world, SECOND..8 * SECOND, Mending::Network);
-            }
+            47..52 => self.degrade_network(world),
             52..56 => self.stall(world, host),
             56..59 => self.cut_and_blink(world, clients),
             59..63 => self.slow(world, host),
@@ -221,6 +243,24 @@ impl Faults {
         }
         self.look_after(world, clients);
         self.wait(world);
+    }
+
+    /// A fault that leaves all nodes reachable.
+    fn strike_gently(&mut self, world: &mut World) {
+        let host = Self::anybody(world);
+        match world.random.random_range(0..4) {
+            0 => self.degrade_network(world),
+            1 => self.jump_wall_clock(world, host),
+            _ => self.slow(world, host),
+        }
+    }
+
+    fn degrade_network(&mut self, world: &mut World) {
+        world.network.lost_per_mille = world.random.random_range(10..250);
+        world.network.repeated_per_mille = world.random.random_range(0..100);
+        world.network.late_per_mille = world.random.random_range(0..100);
+        world.say(|| "the network loses, repeats and delays".to_owned());
+        self.mend(world, SECOND..8 * SECOND, Mending::Network);
     }
 
     fn mend(&mut self, world: &mut World, range: std::ops::Range<Time>, what: Mending) {
@@ -378,9 +418,14 @@ impl Faults {
             _ => None,
         };
         let host = leader.unwrap_or_else(|| Self::anybody(world));
+        self.take_down(world, host, 8 * SECOND..25 * SECOND);
+    }
+
+    /// Crashes a machine, and starts it again after the given time.
+    fn take_down(&mut self, world: &mut World, host: usize, downtime: std::ops::Range<Time>) {
         if world.hosts.get(host).is_some_and(crate::world::Host::is_up) {
             world.crash(host);
-            self.mend(world, 8 * SECOND..25 * SECOND, Mending::Start(host));
+            self.mend(world, downtime, Mending::Start(host));
         }
     }
 
@@ -398,7 +443,16 @@ impl Faults {
         match what {
             Mending::Start(host) => world.start(host),
             Mending::Stop { host, life } => self.stop_process(world, host, life),
-            Mending::Blink(_) | Mending::Cut(_) if self.stopped => {}
+            Mending::Blink(_) | Mending::Cut(_) | Mending::Switch | Mending::Force if self.stopped => {}
+            Mending::Switch => self.change(world),
+            Mending::Force => self.force(world),
+            Mending::Rebalance => self.manage_rebalancing(world),
+            Mending::RaiseVersion => self.raise_version(world),
+            Mending::WallClock(host) => {
+                if let Some(machine) = world.hosts.get_mut(host) {
+                    machine.clock.wall_error_ms = 0;
+                }
+            }
             Mending::Blink(host) => {
                 if world.hosts.get(host).is_some_and(crate::world::Host::is_up) {
                     world.crash(host);

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use pliantdb_cluster::mistakes::Mistake;
 use pliantdb_simulator::steps::Step;
+use pliantdb_simulator::world::MoveEvent;
 use pliantdb_simulator::{Scenario, Verdict, run};
 
 /// Simulates clusters on bad days: each seed is a cluster, its clients and two minutes of faults.
@@ -35,6 +36,21 @@ struct Arguments {
     /// Instead: plants each known mistake, and tells how many seeds it took to catch it.
     #[arg(long)]
     mistakes: bool,
+    /// With --mistakes: only this seeded bug, by its name in the table. Can be repeated.
+    #[arg(long, value_parser = mistake, requires = "mistakes")]
+    only: Vec<Mistake>,
+}
+
+fn mistake(name: &str) -> Result<Mistake, String> {
+    let found = Mistake::ALL
+        .into_iter()
+        .find(|mistake| format!("{mistake:?}") == name);
+    found.ok_or_else(|| {
+        format!(
+            "there is no seeded bug {name:?}; choose one of {:?}",
+            Mistake::ALL
+        )
+    })
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
@@ -65,6 +81,7 @@ struct Sums {
     turned: u64,
     drifts: u64,
     struck_after: BTreeMap<Step, u64>,
+    moves: BTreeMap<MoveEvent, u64>,
     stops: (u64, u64),
     away: u64,
     least_faults: Option<u64>,
@@ -105,7 +122,8 @@ fn main() -> std::process::ExitCode {
 fn plant_all(arguments: &Arguments) -> std::process::ExitCode {
     println!("| mistake | seeds | virtual minutes | caught by |\n|---|---|---|---|");
     let mut escaped = 0;
-    for mistake in Mistake::ALL {
+    let is_chosen = |mistake: &Mistake| arguments.only.is_empty() || arguments.only.contains(mistake);
+    for mistake in Mistake::ALL.into_iter().filter(is_chosen) {
         match pliantdb_simulator::caught(mistake, arguments.seed, arguments.seeds) {
             Some(caught) => println!(
                 "| {mistake:?} | {} | {:.0} | {} |",
@@ -154,6 +172,9 @@ fn work(arguments: &Arguments, began: Instant, next: &AtomicU64, sums: &Mutex<Su
         for (step, count) in &verdict.struck_after {
             *sums.struck_after.entry(*step).or_default() += count;
         }
+        for (event, count) in &verdict.moves {
+            *sums.moves.entry(*event).or_default() += count;
+        }
         sums.least_faults = Some(sums.least_faults.unwrap_or(u64::MAX).min(verdict.faults));
         sums.least_operations = Some(sums.least_operations.unwrap_or(u64::MAX).min(verdict.operations));
         if !verdict.violations.is_empty() {
@@ -170,7 +191,7 @@ fn work(arguments: &Arguments, began: Instant, next: &AtomicU64, sums: &Mutex<Su
 fn describe(verdict: &Verdict) {
     println!("seed {} fails:", verdict.seed);
     for violation in &verdict.violations {
-        let seen: String = violation.seen.chars().take(4_000).collect();
+        let seen: String = violation.seen.chars().take(8_000).collect();
         println!("  not so: {}\n  {seen}", violation.invariant);
     }
 }
@@ -200,6 +221,7 @@ fn tell(sums: &Sums, took: Duration) {
             "handed_over_before": sums.stops.1,
             "leaders_that_stayed_away": sums.away,
             "struck_after": sums.struck_after.iter().map(|(step, count)| (format!("{step:?}"), count)).collect::<BTreeMap<_, _>>(),
+            "moves": sums.moves.iter().map(|(event, count)| (format!("{event:?}"), count)).collect::<BTreeMap<_, _>>(),
             "digest": format!("{:016x}", sums.digest),
             "seconds": took.as_secs(),
             "times_real_time": (hours * 3600.0 / took.as_secs_f64()).round(),

@@ -7,14 +7,14 @@ use pliantdb_cluster::node::Event;
 use pliantdb_cluster::{Meta, Mode};
 
 use crate::clients::{self, Clients, Database};
-use crate::faults::Faults;
+use crate::faults::{Faults, Participant};
 use crate::history::ForcedGroup;
 use crate::invariants::healing::{self, Stuck};
 use crate::invariants::{Evidence, Violation, check, clocks, guarantee, panics};
-use crate::scenario::{Clocks, Scenario};
+use crate::scenario::{Clocks, Scenario, Version};
 use crate::states::{look, states};
 use crate::steps::Step;
-use crate::world::{Happening, MS, SECOND, Time, World};
+use crate::world::{Happening, MS, MoveEvent, SECOND, Time, World};
 
 /// What came of a seed.
 #[derive(Debug, Clone, Default)]
@@ -51,6 +51,12 @@ pub struct Verdict {
     pub drifts: u64,
     /// How many faults struck directly after a step of a node.
     pub struck_after: BTreeMap<Step, u64>,
+    /// How often each participant of a move was crashed or cut off in each phase.
+    pub struck_in_moves: BTreeMap<(Step, Participant), u64>,
+    /// How often each event of rebalancing occurred.
+    pub moves: BTreeMap<MoveEvent, u64>,
+    /// The cluster's apply version at the end.
+    pub apply_version: u16,
     /// How many processes were told to stop in good order, and how many of those have handed over all before.
     pub stops: (u64, u64),
     /// How often the leader of all databases stayed away after that, and was to be replaced by itself.
@@ -152,6 +158,9 @@ impl Run {
     fn new(scenario: &Scenario, mistake: Option<Mistake>, is_loud: bool) -> Self {
         let mut world = World::new(scenario.seed, scenario.nodes, scenario.drift_ppm);
         world.is_loud = is_loud;
+        if scenario.version != Version::Newest {
+            world.max_apply_version = 1;
+        }
         if scenario.clocks == Clocks::Wild {
             world.let_clocks_run_wild();
         }
@@ -192,6 +201,7 @@ impl Run {
             overstated: self.overstated.as_deref(),
             owners: &self.faults.owners,
             decisions: self.world.decisions(),
+            moves: &self.world.moves,
             told: &self.world.told,
             differing: &self.world.differing,
             contents: &contents,
@@ -218,6 +228,9 @@ impl Run {
             turned: self.faults.turned,
             drifts: self.world.drifts.len() as u64,
             struck_after: self.faults.struck_after.clone(),
+            struck_in_moves: self.faults.struck_in_moves.clone(),
+            moves: self.world.moves.events.clone(),
+            apply_version: self.meta().map_or(0, |meta| meta.apply_version()),
             stops: self.faults.stops,
             away: self.away,
         }
@@ -426,7 +439,7 @@ impl Run {
         }
         self.faults.come_back(&mut self.world);
         let until = self.world.now() + healing::BOUND;
-        let is_at_rest = |run: &Self| healing::is_at_rest(run.meta().as_ref(), &run.clients, &run.faults);
+        let is_at_rest = |run: &Self| healing::is_at_rest(&run.world, &run.clients, &run.faults);
         match self.go_on(until, is_at_rest) {
             true => Ok(()),
             false => Err(Stuck::healing("the cluster did not come to rest", &self.world)),
@@ -439,7 +452,7 @@ impl Run {
         self.clients.watchers.close();
         self.faults.heal(&mut self.world);
         let until = self.world.now() + healing::BOUND;
-        let is_at_rest = |run: &Self| healing::is_at_rest(run.meta().as_ref(), &run.clients, &run.faults);
+        let is_at_rest = |run: &Self| healing::is_at_rest(&run.world, &run.clients, &run.faults);
         if !self.go_on(until, is_at_rest) {
             return Err(Stuck::healing("the cluster did not come to rest", &self.world));
         }

@@ -16,6 +16,17 @@ pub enum Clocks {
     Turning,
 }
 
+/// The apply version at which a cluster runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Version {
+    /// The newest.
+    Newest,
+    /// Version 1, which has no moves.
+    HeldBack,
+    /// Version 1 at first, and the newest after a rolling restart.
+    Raised,
+}
+
 /// What a simulated cluster is, and what happens to it. Everything comes of the seed.
 #[derive(Debug, Clone)]
 pub struct Scenario {
@@ -45,6 +56,10 @@ pub struct Scenario {
     pub drift_ppm: u32,
     /// Whether clocks keep to that.
     pub clocks: Clocks,
+    /// The apply version.
+    pub version: Version,
+    /// Whether the owner keeps causing plans and managing their permits, at a low bandwidth.
+    pub is_rebalancing: bool,
 }
 
 impl Scenario {
@@ -53,7 +68,7 @@ impl Scenario {
     pub fn of(seed: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let nodes = [2, 3, 3, 3, 4, 5, 5][random.random_range(0..7)];
-        Self {
+        let mut scenario = Self {
             seed,
             nodes,
             databases: random.random_range(1..=2),
@@ -71,6 +86,19 @@ impl Scenario {
                 15..35 => Clocks::Turning,
                 _ => Clocks::Right,
             },
+            version: match random.random_range(0..100) {
+                0..15 => Version::HeldBack,
+                15..30 => Version::Raised,
+                _ => Version::Newest,
+            },
+            is_rebalancing: false,
+        };
+        // A move needs a node that has no replica.
+        if nodes > 3 && scenario.version != Version::HeldBack && random.random_bool(0.65) {
+            scenario.is_rebalancing = true;
+            scenario.begins_as_quorum = true;
+            scenario.databases += 1;
         }
+        scenario
     }
 }

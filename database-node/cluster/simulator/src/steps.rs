@@ -1,4 +1,4 @@
-//! The steps of switches, promotions, joining, leaving and snapshots. A fault can strike directly after each.
+//! The steps of switches, promotions, joining, leaving, snapshots and moves. A fault can strike directly after each.
 
 use pliantdb_cluster::Meta;
 use pliantdb_cluster::group::config::GroupConfig;
@@ -46,11 +46,25 @@ pub enum Step {
     SnapshotMarked,
     /// A replica has put a snapshot in place.
     SnapshotInstalled,
+    /// A move has started.
+    MoveStarted,
+    /// A move's target has received its first chunks.
+    MoveCopying,
+    /// A move's target has staged its snapshot, and begins to install it.
+    MoveInstalling,
+    /// A move's target has become a wanted voter.
+    MovePromoted,
+    /// A move's group has entered its joint configuration.
+    MoveJoint,
+    /// A move has ended with its new voters and leader in place.
+    MoveFinished,
+    /// A move has been rolled back.
+    MoveRolledBack,
 }
 
 impl Step {
     /// Every one.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 26] = [
         Self::SwitchBegun,
         Self::SwitchAborted,
         Self::SwitchEnded,
@@ -70,6 +84,24 @@ impl Step {
         Self::SnapshotStaged,
         Self::SnapshotMarked,
         Self::SnapshotInstalled,
+        Self::MoveStarted,
+        Self::MoveCopying,
+        Self::MoveInstalling,
+        Self::MovePromoted,
+        Self::MoveJoint,
+        Self::MoveFinished,
+        Self::MoveRolledBack,
+    ];
+
+    /// The phases of a move.
+    pub const OF_MOVES: [Self; 7] = [
+        Self::MoveStarted,
+        Self::MoveCopying,
+        Self::MoveInstalling,
+        Self::MovePromoted,
+        Self::MoveJoint,
+        Self::MoveFinished,
+        Self::MoveRolledBack,
     ];
 }
 

@@ -21,6 +21,14 @@ impl Faults {
         if self.scenario.clocks == Clocks::Right && world.random.random_bool(0.5) {
             return world.turn_clock(host, Turn::Right);
         }
+        self.jump_wall_clock(world, host);
+    }
+
+    /// Makes a wall clock wrong by up to a minute. Where permits matter it is corrected later, or few would ever be open.
+    pub(super) fn jump_wall_clock(&mut self, world: &mut World, host: usize) {
+        if self.scenario.is_rebalancing {
+            self.mend(world, SECOND..12 * SECOND, Mending::WallClock(host));
+        }
         let error = world.random.random_range(-60_000..60_000);
         if let Some(machine) = world.hosts.get_mut(host) {
             machine.clock.wall_error_ms = error;

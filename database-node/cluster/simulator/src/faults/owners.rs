@@ -57,6 +57,11 @@ impl Faults {
             return;
         }
         let node = nodes[world.random.random_range(0..nodes.len())];
+        self.drain(world, node);
+    }
+
+    /// Drains a node, and takes that back after a while.
+    pub(super) fn drain(&mut self, world: &mut World, node: NodeId) {
         world.say(|| format!("the owner drains {node}"));
         let is_draining = true;
         self.tell(world, Ask::Change(MetaCommand::SetDraining { node, is_draining }));
@@ -181,7 +186,7 @@ impl Faults {
     }
 
     /// Makes the database that does not stay, or deletes it.
-    fn make_or_delete_database(&mut self, world: &mut World, clients: &mut Clients) {
+    pub(super) fn make_or_delete_database(&mut self, world: &mut World, clients: &mut Clients) {
         match Self::passing(world) {
             Some(Database { name, group }) => {
                 world.say(|| format!("the owner deletes the database {name}, which is group {group}"));

@@ -32,6 +32,9 @@ impl Faults {
         self.count(step);
         world.say(|| format!("a fault strikes machine {host} after {step:?} of {group:?}"));
         match (step, group, to) {
+            (_, Some(group), _) if Step::OF_MOVES.contains(&step) => {
+                self.strike_move(world, clients, step, group)
+            }
             (Step::HandedOver, Some(group), Some(to)) if world.random.random_bool(0.7) => {
                 self.deafen(world, clients, group, host, to);
             }
@@ -166,5 +169,7 @@ fn chance(step: Step) -> f64 {
         Step::SwitchAborted | Step::NodeDrained => 0.03,
         Step::Forced | Step::ForceConfirmed | Step::NodeAdded | Step::NodeRemoved => 0.1,
         Step::SnapshotMarked => 1.0,
+        Step::MoveStarted | Step::MoveFinished | Step::MoveRolledBack => 0.12,
+        Step::MoveCopying | Step::MoveInstalling | Step::MovePromoted | Step::MoveJoint => 0.15,
     }
 }

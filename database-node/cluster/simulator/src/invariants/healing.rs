@@ -1,10 +1,13 @@
-//! Without faults a cluster comes together, and after them it comes to rest, ends its switch, answers, and has all its
+//! Without faults a cluster comes together, and after them it comes to rest, ends its switch and its plans, answers, and has all its
 //! replicas equally far; each in time.
 
 use std::collections::BTreeMap;
 
 use pliantdb_cluster::Meta;
+use pliantdb_cluster::meta::GroupRecord;
+use pliantdb_cluster::node::RebalanceProgress;
 use pliantdb_core::GroupId;
+use pliantdb_core::admin::rebalance::PlannerState;
 
 use super::{Evidence, Replica};
 use crate::clients::Clients;
@@ -37,11 +40,43 @@ pub(super) fn check(evidence: &Evidence<'_>) -> Result<(), String> {
 }
 
 /// Whether nothing is under way any more.
-pub(crate) fn is_at_rest(meta: Option<&Meta>, clients: &Clients, faults: &Faults) -> bool {
-    let is_settled = meta.is_some_and(|meta| {
-        meta.switch().is_none() && meta.groups().values().all(|record| record.is_settled())
+pub(crate) fn is_at_rest(world: &World, clients: &Clients, faults: &Faults) -> bool {
+    let is_settled = Faults::meta(world).is_some_and(|(_, meta)| {
+        let is_in_place = meta
+            .groups()
+            .iter()
+            .all(|(group, record)| meta.is_in_place(*group, record));
+        meta.switch().is_none() && is_in_place && has_finished_rebalancing(world, &meta)
     });
     is_settled && clients.are_idle() && !faults.is_replacing()
+}
+
+/// Whether the last plan has ended, the planner finds no further move, and every rule holds that can hold.
+fn has_finished_rebalancing(world: &World, meta: &Meta) -> bool {
+    let rebalancing = meta.rebalancing();
+    if rebalancing.plan.is_some() || !rebalancing.moves.is_empty() {
+        return false;
+    }
+    let is_placed = |record: &GroupRecord| {
+        let Some(policy) = record.shard.as_ref().map(|shard| meta.policy(&shard.database)) else {
+            return true;
+        };
+        let has_target = meta.candidates(policy).any(|node| !record.voters.contains(&node));
+        !has_target || record.voters.iter().all(|node| policy.allows(*node))
+    };
+    let is_idle = |progress: RebalanceProgress| {
+        progress.state == PlannerState::Balanced || !progress.blocked.is_empty()
+    };
+    !meta.is_planner_active()
+        || (meta.groups().values().all(is_placed) && progress(world).is_some_and(is_idle))
+}
+
+/// The meta leader's view of rebalancing.
+fn progress(world: &World) -> Option<RebalanceProgress> {
+    world.hosts.iter().find_map(|machine| {
+        let node = &machine.process.as_ref()?.node;
+        node.rebalance_progress(machine.clock.now(world.now()))
+    })
 }
 
 /// Whether nobody is behind.
@@ -79,6 +114,9 @@ fn describe(what: &str, world: &World) -> String {
     if let Some((_, meta)) = Faults::meta(world) {
         let (mode, switch, epoch, failover) = (meta.mode(), meta.switch(), meta.epoch(), meta.failover());
         seen.push(format!("{mode:?} {switch:?} {epoch} {failover:?}"));
+        let rebalancing = meta.rebalancing();
+        seen.push(format!("{:?} {:?}", rebalancing.plan, rebalancing.moves));
+        seen.push(format!("{:?}", progress(world)));
         for (group, record) in meta.groups() {
             let (voters, learners) = (record.voting(), record.learning());
             let (leader, epoch, settled) = (record.leader, record.epoch, record.settled);

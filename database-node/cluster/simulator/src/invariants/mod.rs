@@ -13,6 +13,8 @@ mod linearizable;
 mod once;
 mod own;
 pub(crate) mod panics;
+pub(crate) mod permits;
+pub(crate) mod redundancy;
 mod replaced;
 mod sessions;
 
@@ -24,7 +26,7 @@ use crate::clients::Contents;
 use crate::forcing::{Decisions, Owners};
 use crate::history::History;
 use crate::scenario::Clocks;
-use crate::world::{Drift, Host, Told};
+use crate::world::{Drift, Host, Moves, Told};
 
 /// What a machine has of a group: the machine, how far it has applied the log, and a digest of its state.
 pub type Replica = (usize, u64, u64);
@@ -53,6 +55,8 @@ pub struct Evidence<'a> {
     pub owners: &'a Owners,
     /// What was decided about groups that were forced.
     pub decisions: &'a Decisions,
+    /// What was observed of moves.
+    pub moves: &'a Moves,
     /// What nodes told of.
     pub told: &'a [Told],
     /// Where replicas have applied different entries.
@@ -75,11 +79,13 @@ pub struct Violation {
 /// Everything that does not hold.
 #[must_use]
 pub fn check(evidence: &Evidence<'_>) -> Vec<Violation> {
-    let all: [(&'static str, Check); 14] = [
+    let all: [(&'static str, Check); 16] = [
         (
             "without faults a cluster comes to rest and answers",
             healing::check,
         ),
+        ("planned moves run only under a permit", permits::check),
+        ("a move never costs redundancy", redundancy::check),
         ("what is published is given", guarantee::check),
         (
             "while a switch is open nobody is replaced by itself",

@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 use super::{MS, Time};
 
 /// When the world begins, in milliseconds since the Unix epoch.
-const BEGINNING_MS: i64 = 1_800_000_000_000;
+pub(super) const BEGINNING_MS: i64 = 1_800_000_000_000;
 /// The rate of a clock that is right.
 pub(super) const MILLION: u64 = 1_000_000;
 

@@ -61,6 +61,8 @@ pub struct Process {
     pub is_applying: bool,
     /// Whether it has taken something of which it has yet to look at what follows.
     pub is_gathering: bool,
+    /// When its sizes and free space are next measured.
+    pub(super) next_measurement: Time,
     /// What it has published for readers who do not ask it.
     standings: BTreeMap<GroupId, Standing>,
 }
@@ -178,6 +180,7 @@ impl Host {
             tasks: VecDeque::new(),
             is_applying: false,
             is_gathering: false,
+            next_measurement: now,
             standings: BTreeMap::new(),
         });
         Ok(())

@@ -18,7 +18,7 @@ impl World {
         if machine.process.is_some() {
             return;
         }
-        if let Err(error) = machine.start(now, seed, self.timing.clone(), limits()) {
+        if let Err(error) = machine.start(now, seed, self.timing.clone(), limits(self.max_apply_version)) {
             self.say(|| format!("machine {host} does not start: {error}"));
             return;
         }
@@ -32,6 +32,7 @@ impl World {
             self.ask_to_join(host, token);
         }
         self.say(|| format!("machine {host} starts"));
+        self.notice_replicas(host);
         if self.hosts.get(host).is_some_and(|machine| machine.is_space_short) {
             self.step(host, Input::Space(Room::Little));
         }
@@ -125,7 +126,7 @@ impl World {
 }
 
 /// Small, so that snapshots are met.
-fn limits() -> Limits {
+fn limits(max_apply_version: u16) -> Limits {
     Limits {
         flush_entries: 40,
         flush_bytes: 20_000,
@@ -133,6 +134,6 @@ fn limits() -> Limits {
         held_bytes: 400,
         tail_entries: 20,
         chunk_bytes: 2_000,
-        ..Limits::default()
+        max_apply_version,
     }
 }

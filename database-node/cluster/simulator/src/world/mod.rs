@@ -6,15 +6,17 @@ mod disks;
 mod happening;
 mod host;
 mod machines;
+mod moves;
 mod network;
 mod noticing;
+mod usage;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
 use pliantdb_cluster::node::{Answer, Ask, Event};
 use pliantdb_cluster::wire::{Envelope, Peer};
-use pliantdb_cluster::{Incarnation, Input, NodeId, Output, Timing};
+use pliantdb_cluster::{Incarnation, Input, META, NodeId, Output, Timing};
 use pliantdb_core::{GroupId, Request, Response};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -26,6 +28,8 @@ use deciding::Deciding;
 pub use happening::Happening;
 use happening::Scheduled;
 pub use host::{Host, Process};
+pub(crate) use moves::started;
+pub use moves::{MoveEvent, Moves};
 pub use network::Network;
 use noticing::Noticed;
 
@@ -85,6 +89,10 @@ pub struct World {
     applied: BTreeMap<(GroupId, Incarnation, u64), (u64, usize, u64)>,
     /// Where replicas have applied different entries.
     pub differing: Vec<String>,
+    /// What has been observed of moves.
+    pub moves: Moves,
+    /// The highest apply version that processes announce from their next start.
+    pub max_apply_version: u16,
     noticed: Noticed,
     deciding: Deciding,
     drift_ppm: u32,
@@ -124,6 +132,8 @@ impl World {
             drifts: Vec::new(),
             applied: BTreeMap::new(),
             differing: Vec::new(),
+            moves: Moves::default(),
+            max_apply_version: u16::MAX,
             noticed: Noticed::default(),
             deciding: Deciding::default(),
             drift_ppm,
@@ -167,6 +177,12 @@ impl World {
     #[must_use]
     pub fn now(&self) -> Time {
         self.now
+    }
+
+    /// What a correct wall clock shows.
+    #[must_use]
+    pub fn true_wall_ms(&self) -> u64 {
+        clock::BEGINNING_MS as u64 + self.now / MS
     }
 
     /// A digest of all that has happened.
@@ -288,7 +304,11 @@ impl World {
         if self.waits(host, Happening::Tick { host, life }).is_none() {
             return;
         }
+        self.measure(host);
         self.step(host, Input::Tick);
+        if let Some(machine) = self.hosts.get(host) {
+            self.moves.permits.ticked(machine, self.now);
+        }
         self.schedule(wait, Happening::Tick { host, life });
     }
 
@@ -360,7 +380,12 @@ impl World {
             let token = *token;
             return self.answer(host, token, answer);
         }
+        let written = process.node.meta_written();
         process.node.take(local, input);
+        if process.node.leads(META) {
+            let appended = written + 1..=process.node.meta_written();
+            self.moves.permits.proposed(appended, local.wall_ms);
+        }
         let (share, random) = &mut self.gathered;
         if *share > 0 && random.random_range(0..1000) < *share {
             if !std::mem::replace(&mut process.is_gathering, true) {

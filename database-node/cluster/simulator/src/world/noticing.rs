@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use pliantdb_cluster::applier::{Done, Task};
+use pliantdb_cluster::group::Role;
 use pliantdb_cluster::group::config::GroupConfig;
 use pliantdb_cluster::node::Event;
 use pliantdb_cluster::wire::raft::Body;
@@ -57,9 +58,15 @@ impl World {
 
     /// Looks at what a node knows after it has done something.
     pub(super) fn notice(&mut self, host: usize, outputs: &[Output]) {
+        self.notice_moves(host);
         let Some(process) = self.hosts.get(host).and_then(|machine| machine.process.as_ref()) else {
             return;
         };
+        for output in outputs {
+            if let (Output::Run(Task::Destroy { group }), Some(meta)) = (output, process.node.meta()) {
+                self.moves.redundancy.destroyed(host, *group, meta, self.now);
+            }
+        }
         let applied = process.node.meta_applied();
         let known = self.noticed.meta.get(&host);
         let is_meta_new = known.is_none_or(|(at, _)| *at < applied);
@@ -71,6 +78,7 @@ impl World {
             return;
         }
         let reports = process.node.replicas();
+        self.moves.redundancy.saw(host, &reports);
         if let Some(meta) = process.node.meta().filter(|_| is_meta_new).cloned() {
             let steps = known
                 .map(|(_, before)| between(before, &meta))
@@ -93,6 +101,12 @@ impl World {
             self.noticed.configs.insert(key, config);
             for step in steps {
                 self.noticed.note(host, step, Some(report.group), None);
+                if step == Step::JointEntered
+                    && report.role == Role::Leader
+                    && self.moves.running(report.group).is_some()
+                {
+                    self.noticed.note(host, Step::MoveJoint, Some(report.group), None);
+                }
             }
         }
     }
@@ -100,6 +114,7 @@ impl World {
     /// Looks at what a machine sends to another.
     pub(super) fn notice_sent(&mut self, from: usize, to: usize, envelope: &Envelope) {
         for message in &envelope.messages {
+            self.notice_fetch(from, message);
             let Message::Raft(message) = message else {
                 continue;
             };
@@ -118,6 +133,9 @@ impl World {
 
     /// Looks at what a node tells of.
     pub(super) fn notice_told(&mut self, host: usize, event: &Event) {
+        if matches!(event, Event::Installed { .. }) {
+            self.notice_replicas(host);
+        }
         if let Event::ForceConfirmed { group, incarnation } = event
             && self.noticed.confirmed.insert((host, *group, *incarnation))
         {
@@ -133,6 +151,9 @@ impl World {
                 staged: Some(staged),
             } if staged.is_complete => {
                 self.noticed.note(host, Step::SnapshotStaged, Some(*group), None);
+                if self.incoming_move(host, *group).is_some() {
+                    self.noticed.note(host, Step::MoveInstalling, Some(*group), None);
+                }
             }
             Done::Installed { group, .. } => {
                 self.noticed

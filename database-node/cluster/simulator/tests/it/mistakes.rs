@@ -45,4 +45,8 @@ are_caught! {
     orders_without_epochs: OrdersWithoutEpoch in 600,
     a_diverged_replica_that_stays: DivergedReplicaStays in 200,
     handing_over_to_whoever_lacks_something: HandOverUnseen in 200,
+    a_move_that_starts_outside_its_permit: MoveOutsidePermit in 200,
+    a_transfer_that_ignores_the_close: TransferIgnoresClose in 200,
+    a_paused_move_that_never_resumes: PausedMoveNeverResumes in 200,
+    promoting_an_empty_target: PromoteEmptyTarget in 200,
 }

@@ -4,7 +4,10 @@ use std::io::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use pliantdb_simulator::faults::Participant;
+use pliantdb_simulator::scenario::Version;
 use pliantdb_simulator::steps::Step;
+use pliantdb_simulator::world::MoveEvent;
 use pliantdb_simulator::{Scenario, Verdict, run};
 
 /// `PLIANT_SEEDS` says how many; `PLIANT_SEED` is the first.
@@ -107,4 +110,37 @@ fn hold_whatever_happens() {
         sum(|verdict| verdict.answered) * 10 >= sum(|verdict| verdict.operations) * 9,
         "clients mostly waited"
     );
+    assert_moves_are_exercised(&verdicts);
+}
+
+fn assert_moves_are_exercised(verdicts: &[Verdict]) {
+    let count = verdicts.len() as u64;
+    for event in MoveEvent::ALL {
+        let times: u64 = verdicts
+            .iter()
+            .filter_map(|verdict| verdict.moves.get(&event))
+            .sum();
+        println!("{event:?}: {times} times");
+        assert!(times >= count / 20, "{event:?} occurred only {times} times");
+    }
+    let struck = |step: Step, participant: Participant| -> u64 {
+        let counts = verdicts
+            .iter()
+            .filter_map(|verdict| verdict.struck_in_moves.get(&(step, participant)));
+        counts.sum()
+    };
+    for participant in Participant::ALL {
+        let times = Step::OF_MOVES.map(|step| struck(step, participant));
+        println!("{participant:?} struck by phase: {times:?}");
+        // A hundred seeds strike every participant, and a thousand strike each one in every phase.
+        assert!(
+            times.iter().sum::<u64>() >= count / 50 && times.iter().all(|times| *times >= count / 500),
+            "the {participant:?} was struck only {times:?} times in {:?}",
+            Step::OF_MOVES
+        );
+    }
+    for verdict in verdicts {
+        let is_held_back = Scenario::of(verdict.seed).version == Version::HeldBack;
+        assert_eq!(verdict.apply_version == 1, is_held_back, "seed {}", verdict.seed);
+    }
 }
