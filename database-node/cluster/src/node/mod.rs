@@ -369,10 +369,10 @@ impl<L: OrderedStore> Node<L> {
                     self.receive_raft(now, message);
                 }
                 (Message::Fetch(fetch), Peer::Node(node)) => {
-                    self.fetch_asked(now, node, fetch, self.settings.limits.chunk_bytes)
+                    self.fetch_asked(now, node, fetch, self.settings.limits.chunk_bytes);
                 }
                 (Message::FetchUpTo { fetch, bytes }, Peer::Node(node)) => {
-                    self.fetch_asked(now, node, fetch, bytes as usize)
+                    self.fetch_asked(now, node, fetch, bytes as usize);
                 }
                 (Message::Usage(report), Peer::Node(node)) => self.usage_reported(node, report),
                 (Message::Chunk(chunk), Peer::Node(node)) => self.chunk_came(now, node, chunk),

@@ -33,7 +33,7 @@ impl Faults {
         world.say(|| format!("a fault strikes machine {host} after {step:?} of {group:?}"));
         match (step, group, to) {
             (_, Some(group), _) if Step::OF_MOVES.contains(&step) => {
-                self.strike_move(world, clients, step, group)
+                self.strike_move(world, clients, step, group);
             }
             (Step::HandedOver, Some(group), Some(to)) if world.random.random_bool(0.7) => {
                 self.deafen(world, clients, group, host, to);

@@ -79,7 +79,7 @@ impl Moves {
         for (group, running) in &old.moves {
             match new.moves.get(group).filter(|now| now.id == running.id) {
                 Some(now) if running.is_copying() && !now.is_copying() => {
-                    steps.push((Step::MovePromoted, *group))
+                    steps.push((Step::MovePromoted, *group));
                 }
                 Some(_) => {}
                 None => {
