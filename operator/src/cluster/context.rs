@@ -51,12 +51,8 @@ pub struct Context {
 impl Context {
     /// The context of a controller, which is woken by `lookout`.
     pub fn new(client: Client, settings: Settings, metrics: Arc<Metrics>, lookout: Lookout) -> Arc<Self> {
-        let reporter = Reporter {
-            controller: names::FIELD_MANAGER.into(),
-            instance: Some(settings.identity.clone()),
-        };
         Arc::new(Self {
-            recorder: Recorder::new(client.clone(), reporter),
+            recorder: recorder(&client, &settings),
             client,
             settings,
             metrics,
@@ -96,4 +92,13 @@ impl Context {
         self.lookout.forget(namespace, name);
         self.metrics.forget_cluster(namespace, name);
     }
+}
+
+/// A recorder merges events that have the same reason into one series, which keeps the first message.
+pub fn recorder(client: &Client, settings: &Settings) -> Recorder {
+    let reporter = Reporter {
+        controller: names::FIELD_MANAGER.into(),
+        instance: Some(settings.identity.clone()),
+    };
+    Recorder::new(client.clone(), reporter)
 }

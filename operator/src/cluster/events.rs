@@ -2,10 +2,10 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::Resource;
-use kube::runtime::events::{Event, EventType};
+use kube::runtime::events::{Event, EventType, Recorder};
 use pliant_crds::{ConditionType, PliantCluster, PliantClusterStatus};
 
-use super::context::Context;
+use super::context::{self, Context};
 
 /// What the API server takes as a note, in bytes.
 const LONGEST_NOTE: usize = 1_000;
@@ -19,14 +19,14 @@ pub async fn publish_changes(
 ) {
     let conditions = changes(&before.conditions, &now.conditions);
     for event in conditions.into_iter().chain(happenings(before, now)) {
-        publish(context, cluster, event).await;
+        publish(&context.recorder, cluster, event).await;
     }
 }
 
 /// Publishes that something was done. `action` is what, `note` is to whom and why.
 pub async fn publish_action(context: &Context, cluster: &PliantCluster, action: &'static str, note: String) {
     publish(
-        context,
+        &context.recorder,
         cluster,
         event(EventType::Normal, action, "Reconcile", &note),
     )
@@ -46,12 +46,14 @@ pub async fn publish_rebalance(
     } else {
         EventType::Normal
     };
-    publish(context, cluster, event(type_, reason, "Rebalance", note)).await;
+    // A new recorder, because the shared one would show an earlier plan's message for this event.
+    let recorder = context::recorder(&context.client, &context.settings);
+    publish(&recorder, cluster, event(type_, reason, "Rebalance", note)).await;
 }
 
-async fn publish(context: &Context, cluster: &PliantCluster, event: Event) {
+async fn publish(recorder: &Recorder, cluster: &PliantCluster, event: Event) {
     // An event is a courtesy; the status is the record. So a failure is logged and nothing waits for it.
-    if let Err(error) = context.recorder.publish(&event, &cluster.object_ref(&())).await {
+    if let Err(error) = recorder.publish(&event, &cluster.object_ref(&())).await {
         tracing::warn!(reason = event.reason, "the event was not published: {error}");
     }
 }

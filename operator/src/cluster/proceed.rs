@@ -125,17 +125,10 @@ pub async fn next(
             }),
             ..came_to(Doing::Changing(why))
         }),
-        (Err(NodeError::Refused(why)), _) if step.depends_on_placement() => {
-            let change = match &step {
-                Step::Drain { node } => format!("drain {node}"),
-                Step::Mode(_) => "switch the mode".into(),
-                _ => "change the replication factor".into(),
-            };
-            Ok(Proceeded {
-                problem: Some(Problem::ChangeRefused(format!("cannot {change}: {why}"))),
-                ..came_to(Doing::Blocked)
-            })
-        }
+        (Err(NodeError::Refused(why)), _) if step.depends_on_placement() => Ok(Proceeded {
+            problem: Some(Problem::ChangeRefused(why)),
+            ..came_to(Doing::Blocked)
+        }),
         (Err(source), _) => Err(Error::Node { doing: note, source }),
     }
 }

@@ -95,7 +95,7 @@ fn a_manual_plan_is_deferred_approved_for_a_window_and_cancelled() {
     );
     let decide = |arguments: &[&str], said: &str| {
         api.change(|cluster| {
-            cluster["status"]["observedGeneration"] = cluster["metadata"]["generation"].clone()
+            cluster["status"]["observedGeneration"] = cluster["metadata"]["generation"].clone();
         });
         let done = api.run(arguments);
         assert!(done.stdout.contains(said), "{done:?}");

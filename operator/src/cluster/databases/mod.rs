@@ -41,7 +41,12 @@ pub async fn run(shared: Arc<Context>, stop: CancellationToken) {
         return;
     }
     let (cached, writer) = reflector::store();
-    let specs = watcher(shared.watched::<PliantDatabase>(), watcher::Config::default())
+    // With pages, the controller would see resources before the cache has them, and skip them.
+    let unpaged = watcher::Config {
+        page_size: None,
+        ..watcher::Config::default()
+    };
+    let specs = watcher(shared.watched::<PliantDatabase>(), unpaged)
         .modify(|database| {
             database.metadata.managed_fields = None;
             database.metadata.annotations = None;

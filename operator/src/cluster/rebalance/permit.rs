@@ -237,8 +237,10 @@ fn pending(plan: &Plan) -> impl Iterator<Item = &Move> {
         .filter(|planned| planned.state == MoveState::Pending)
 }
 
+/// The time that a move needs. The nodes start it only with a margin of 10 %.
 fn duration(planned: &Move) -> SignedDuration {
-    SignedDuration::from_secs(report::signed(planned.expected_seconds))
+    let expected = report::signed(planned.expected_seconds);
+    SignedDuration::from_secs(expected.saturating_add(expected / 10))
 }
 
 #[cfg(test)]
@@ -336,7 +338,7 @@ mod tests {
         let scheduling = scheduled(json!({"windows": [nightly()]}), &plan, "18T12:00");
         assert_eq!(scheduling.grant, night(19));
         let message = scheduling.window_too_short.expect("a message");
-        assert!(message.starts_with("moving db1 takes up to 2h00m"), "{message}");
+        assert!(message.starts_with("moving db1 takes up to 2h12m"), "{message}");
         assert!(
             message.contains("lasts 1h00m") && message.contains("bandwidth"),
             "{message}"

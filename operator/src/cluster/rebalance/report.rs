@@ -120,6 +120,8 @@ pub(super) fn record(
         .moves
         .iter()
         .filter(|planned| planned.state == MoveState::Done);
+    let mut nodes: Vec<NodeBytes> = plan.nodes.iter().map(|node| node_bytes(plan, node)).collect();
+    nodes.sort_by(|one, other| one.name.cmp(&other.name));
     PliantRebalanceStatus {
         phase: phase(plan),
         reason: plan.reason.clone(),
@@ -144,7 +146,7 @@ pub(super) fn record(
         moves_total: signed(plan.moves.len()),
         moves_done: signed(done.count()),
         moves: bounded(&plan.moves),
-        nodes: plan.nodes.iter().map(|node| node_bytes(plan, node)).collect(),
+        nodes,
     }
 }
 
