@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::command::{Output, run, wait_for};
 use crate::database::Database;
 
-const SWITCH_HOLD: &str = "test/switch-hold";
+const SWITCH_HOLD: &str = "admin/test/switch-hold";
 
 /// The phase at which the nodes hold a mode switch.
 #[derive(Clone, Copy, Debug)]
@@ -39,7 +39,28 @@ impl AdminApi {
 
     /// The cluster's status as one node reports it.
     pub fn status(&self, pod: &str) -> Value {
-        self.call(pod, "v1/cluster", &[]).json()
+        self.call(pod, "admin/v1/cluster", &[]).json()
+    }
+
+    /// The current rebalancing plan, from the first node that responds; `null` if there is none.
+    pub fn plan(&self) -> Value {
+        let mut responses = self
+            .addresses
+            .keys()
+            .map(|pod| self.call(pod, "admin/v1/cluster/rebalance", &[]));
+        let response = responses.find(|response| response.success);
+        response.map_or(Value::Null, |response| response.json()["plan"].take())
+    }
+
+    /// The pod that leads the meta group.
+    pub fn meta_leader(&self) -> String {
+        let leads = |pod: &&String| {
+            self.call(pod, "metrics", &[])
+                .stdout
+                .contains("\npliantdb_cluster_supervises 1")
+        };
+        let find = || self.addresses.keys().find(leads).cloned();
+        wait_for("a meta leader", Duration::from_secs(60), find, Option::is_some).unwrap_or_default()
     }
 
     /// Makes every node hold the next switch, whichever of them is the meta leader then.
@@ -75,6 +96,6 @@ impl AdminApi {
             .args(["--silent", "--show-error", "--fail-with-body", "--insecure"])
             .args(["--max-time", "20", "--oauth2-bearer", &self.token])
             .args(arguments)
-            .arg(format!("https://{}:6483/admin/{path}", self.addresses[pod])))
+            .arg(format!("https://{}:6483/{path}", self.addresses[pod])))
     }
 }

@@ -12,6 +12,7 @@ mod listener;
 mod load;
 mod namespace;
 mod process;
+mod rebalancing;
 mod switch_log;
 
 pub use admin_api::{AdminApi, SwitchHold};
@@ -21,4 +22,5 @@ pub use database::Database;
 pub use listener::Listener;
 pub use load::{Came, Load};
 pub use namespace::Namespace;
+pub use rebalancing::SampleData;
 pub use switch_log::SwitchLog;

@@ -19,6 +19,7 @@ mod moments;
 mod namespaces;
 mod programs;
 mod quickstart;
+mod rebalancing;
 mod refusals;
 mod rest;
 mod retention;

@@ -2,11 +2,11 @@
 
 use std::process::Command;
 
-use e2e::{Bed, CALM, Database, Load, Namespace, run, run_with_input};
+use e2e::{Bed, CALM, Database, Load, Namespace, SampleData, run, run_with_input};
 use serde_json::json;
 
 #[test]
-fn the_quickstart_database_is_ready_and_becomes_a_quorum_and_back_while_clients_write() {
+fn the_quickstart_database_is_ready_and_switches_modes_and_rebalances_while_clients_write() {
     let _calm = CALM.read();
     let shown = Bed::kubectl(&["get", "pliantcluster", "quickstart"]).ok();
     let mut lines = shown
@@ -38,10 +38,30 @@ fn the_quickstart_database_is_ready_and_becomes_a_quorum_and_back_while_clients_
         namespace.patch("quickstart", &patch).ok();
         let message = namespace.await_condition("quickstart", "ModeReached", "True", "AsWanted");
         assert!(message.contains(mode), "{message}");
+        if mode == "Quorum" {
+            rebalance(&database);
+        }
     }
+    database.await_ready();
     let came = load.end();
     println!("the quickstart database became a quorum and back: {came:?}");
     came.without_a_stop();
+}
+
+/// Adds a fourth node, waits until it has its share of the data, and removes it again.
+fn rebalance(cluster: &Database<'_>) {
+    let data = SampleData::create(cluster, 4);
+    cluster.change(&json!({"nodes": 4}));
+    cluster.await_plan("a completed plan for four nodes", |plan| {
+        plan["phase"] == "Completed" && plan["nodes"].as_array().map(Vec::len) == Some(4)
+    });
+    let moved = |name: &String| cluster.voters(name).contains(&"quickstart-3".to_owned());
+    assert!(data.names.iter().any(moved), "the new node has no replica");
+    data.verify(cluster);
+    for name in &data.names {
+        cluster.curl(&["-X", "DELETE"], name).ok();
+    }
+    cluster.change(&json!({"nodes": 3}));
 }
 
 #[test]

@@ -24,7 +24,7 @@ fn is_apart(namespace: &Namespace, pod: &str) -> bool {
 }
 
 /// Has each node of a database on a machine of its own: the operator only prefers that.
-fn spread(name: &str) -> Value {
+pub(super) fn spread(name: &str) -> Value {
     json!({"topologySpreadConstraints": [{
         "maxSkew": 1, "topologyKey": "kubernetes.io/hostname", "whenUnsatisfiable": "DoNotSchedule",
         "labelSelector": {"matchLabels": {"app.kubernetes.io/instance": name}}

@@ -8,4 +8,5 @@ mod absence;
 mod cutting;
 mod leadership;
 mod pace;
+mod rebalancing;
 mod upgrade;
