@@ -95,18 +95,34 @@ async fn apply(
         Ok(connection) => connection,
         Err((reason, message)) => return Ok(Outcome::NotReady(reason, message)),
     };
-    // Before the database is created, so that deleting the resource cannot leave it behind.
+    let (client, node) = (&connection.client, &connection.node);
+    let current = match check(&connection, &name, &rule).await {
+        Ok(Some(refused @ Outcome::Refused(_))) => return Ok(refused),
+        Ok(current) => current,
+        Err(error) => return Ok(failed(error)),
+    };
+    // Only an accepted resource may delete its database. The finalizer precedes the creation, so that deleting the
+    // resource cannot leave the database behind.
     if deletes {
         set_finalizer(context, database, true).await?;
     }
-    Ok(match place(&connection, &name, &rule).await {
-        Ok(outcome) => outcome,
-        Err(NodeError::Refused(message)) => Outcome::NotReady("Refused", message),
-        Err(error) => Outcome::NotReady(
+    Ok(match current {
+        Some(applied) => applied,
+        None => client
+            .set_placement(node, &name, &rule, false)
+            .await
+            .map_or_else(failed, Outcome::Applied),
+    })
+}
+
+fn failed(error: NodeError) -> Outcome {
+    match error {
+        NodeError::Refused(message) => Outcome::NotReady("Refused", message),
+        error => Outcome::NotReady(
             "ClusterUnavailable",
             format!("cannot set the placement; retrying: {error}"),
         ),
-    })
+    }
 }
 
 fn desired(database: &PliantDatabase) -> Result<(DatabaseName, Placement), String> {
@@ -129,22 +145,21 @@ fn desired(database: &PliantDatabase) -> Result<(DatabaseName, Placement), Strin
     Ok((name, rule))
 }
 
-async fn place(connection: &Connection, name: &DatabaseName, rule: &Placement) -> Result<Outcome, NodeError> {
+/// Returns the outcome if the rule is already set or would be refused, and `None` if it can be set.
+async fn check(
+    connection: &Connection,
+    name: &DatabaseName,
+    rule: &Placement,
+) -> Result<Option<Outcome>, NodeError> {
     let Connection { client, node } = connection;
     if let Some(current) = client.placement(node, name).await?
         && current.placement == *rule
     {
-        return Ok(Outcome::Applied(current));
+        return Ok(Some(Outcome::Applied(current)));
     }
     // Unlike an error response, a dry run explains a refusal node by node.
     let trial = client.set_placement(node, name, rule, true).await?;
-    if trial.refusal.is_some() {
-        return Ok(Outcome::Refused(trial));
-    }
-    client
-        .set_placement(node, name, rule, false)
-        .await
-        .map(Outcome::Applied)
+    Ok(trial.refusal.is_some().then_some(Outcome::Refused(trial)))
 }
 
 /// Deletes the database if the resource asks for that. Returns the reason if the finalizer must stay.

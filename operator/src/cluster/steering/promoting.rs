@@ -140,6 +140,14 @@ fn forced(
                 "in the mode Quorum no node leads alone: leave the node out to let databases go on of which most voters are gone",
             );
         }
+        // Recovering the meta group leaves the cluster with one leader.
+        (None, Mode::OneLeader) if was_begun => {
+            return (
+                PromotionPhase::Done,
+                "the surviving nodes have recovered".into(),
+                None,
+            );
+        }
         (None, Mode::OneLeader) => return refused("name the node that is to lead"),
         (Some(name), Mode::OneLeader) if !status.nodes.iter().any(|node| node.name == *name) => {
             return refused(unknown(status, name));
@@ -192,22 +200,28 @@ fn forced(
             node.name
         ));
     }
-    // Whoever is left decides alone only when there is nobody left to decide with.
-    let left = status.nodes.len() - gone().count();
-    let alone = match (status.supervised, left) {
-        (true, _) => None,
-        (false, 1) => {
-            let mut there = status.nodes.iter();
-            let there =
-                there.find(|node| matches!(situation.nodes.get(&node.name), Some(Standing::Member(_))));
-            match (there, &node) {
-                (Some(there), Some(asked)) if there.name != *asked => {
-                    return refused(format!("only {} is left: let that one lead", there.name));
-                }
-                (there, _) => there.map(|there| there.name.clone()),
-            }
+    // The meta group is recovered only if the survivors cannot be its majority. From five active nodes, it has five voters.
+    let is_member = |name: &&String| matches!(situation.nodes.get(*name), Some(Standing::Member(_)));
+    let survivors: Vec<&String> = status
+        .nodes
+        .iter()
+        .map(|node| &node.name)
+        .filter(is_member)
+        .collect();
+    let active = status.nodes.iter().filter(|node| node.state == NodeState::Active);
+    let is_minority = survivors.len() == 1 || (survivors.len() == 2 && active.count() >= 5);
+    let alone = match &node {
+        _ if status.supervised => None,
+        _ if !is_minority => return waits("the nodes that are left have yet to agree on who decides"),
+        Some(asked) if !survivors.contains(&asked) => {
+            let names: Vec<&str> = survivors.iter().map(|name| name.as_str()).collect();
+            return refused(format!(
+                "{asked} is gone; promote a surviving node: {}",
+                names.join(", ")
+            ));
         }
-        (false, _) => return waits("the nodes that are left have yet to agree on who decides"),
+        Some(asked) => Some(asked.clone()),
+        None => survivors.first().map(|name| (*name).clone()),
     };
     let step = Step::Force { node, consent, alone };
     let message = "the databases go on with what is left; what only others had is lost";

@@ -183,6 +183,29 @@ fn nobody_is_forced_while_the_old_leader_may_run() {
 }
 
 #[test]
+fn two_survivors_of_five_recover_the_meta_group() {
+    let mut world = World::new();
+    world.settle(&wanted(5, Mode::Quorum));
+    world
+        .starting
+        .extend(["shop-0", "shop-1", "shop-2"].map(String::from));
+    let forced = valid(|cluster| {
+        (cluster.spec.nodes, cluster.spec.mode) = (Some(5), Mode::Quorum);
+        let promotion = json!({"request": "r1", "force": "AcceptSplitBrain"});
+        cluster.spec.promotion = Some(serde_json::from_value(promotion).expect("a promotion"));
+    });
+    let plan = world.plan(&forced);
+    let recovers = matches!(&plan.next, Next::Do(Step::Force { alone: Some(node), .. }) if node == "shop-3");
+    assert!(recovers, "{plan:?}");
+
+    world.promoted = plan.promotion;
+    let status = world.status.as_mut().expect("a cluster");
+    (status.mode, status.leader) = (admin::Mode::OneLeader, Some("shop-3".into()));
+    let phase = world.plan(&forced).promotion.map(|promotion| promotion.phase);
+    assert_eq!(phase, Some(PromotionPhase::Done));
+}
+
+#[test]
 fn the_node_whose_volume_has_databases_founds_the_cluster() {
     let mut world = World::new();
     let three = wanted(3, Mode::OneLeader);
