@@ -290,6 +290,7 @@ impl Meta {
             Mode::Quorum => {
                 let needed = usize::from(self.replication_factor).max(MAJORITY_NODES);
                 self.need_nodes("quorum mode", needed, self.active().count())?;
+                self.require_eligible_nodes(|_| true)?;
             }
             Mode::OneLeader { leader } => {
                 if self.node(leader)?.state != NodeState::Active {

@@ -10,7 +10,7 @@ use pliantdb_storage::machine::CommandResult;
 use pliantdb_storage::store::OrderedStore;
 
 use super::replicas::{Aside, Unmatched, encode_config};
-use super::{Answer, Event, Mark, Node, Room, SwitchPhase};
+use super::{Answer, Checkpoint, Event, Mark, Node, Room, SwitchPhase};
 use crate::applier::Task;
 use crate::group::config::GroupConfig;
 use crate::group::payload::Payload;
@@ -229,6 +229,7 @@ impl<L: OrderedStore> Node<L> {
 
     /// Applies what the meta group has committed: at once, for everything here goes by it.
     fn apply_meta(&mut self, now: Now, committed: Vec<Committed>) {
+        let version = self.meta.as_ref().map(Checkpoint::record_version);
         for Committed { at, payload, config } in committed {
             let Some(checkpoint) = &mut self.meta else {
                 return;
@@ -294,6 +295,16 @@ impl<L: OrderedStore> Node<L> {
             }
         }
         self.touched.insert(META);
+        // An older release then refuses to start, instead of serving the databases of an outdated checkpoint.
+        if let Some(checkpoint) = self
+            .meta
+            .as_ref()
+            .filter(|now| Some(now.record_version()) != version)
+            .cloned()
+            && let Err(error) = log::put_checkpoint(self.batch(), checkpoint.record_version(), &checkpoint)
+        {
+            self.log_failed(&error);
+        }
     }
 
     fn tell_of_switch(&mut self, before: Option<crate::meta::Switch>, after: Option<crate::meta::Switch>) {

@@ -180,7 +180,7 @@ impl Cluster {
         let node = asked.node.as_deref().map(|name| named(&meta, name)).transpose()?;
         let is_quorum = meta.mode() == Mode::Quorum;
         match (asked.force, node) {
-            (_, Some(_)) if is_quorum => Err(AdminError::Refused(
+            (_, Some(_)) if is_quorum && !(asked.force && asked.alone) => Err(AdminError::Refused(
                 "in quorum mode no node leads alone; set the mode to OneLeader for that. To let databases go on of which most \
                  voters are gone for good, force without naming a node"
                     .to_owned(),

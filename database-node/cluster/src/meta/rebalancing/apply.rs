@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use pliantdb_core::admin::rebalance::{MoveKind, MoveReason, MoveState};
+use pliantdb_core::admin::rebalance::{Approval, MoveKind, MoveReason, MoveState};
 use pliantdb_core::{DatabaseName, GroupId};
 
 use super::{
@@ -202,11 +202,12 @@ impl Meta {
         let steps: Vec<Step> = steps.collect();
         if !steps.is_empty() {
             self.rebalancing.last_plan += 1;
+            let permit = self.inherited_deferral(now_ms);
             self.rebalancing.plan = Some(Plan {
                 id: self.rebalancing.last_plan,
                 created_ms: now_ms,
                 started_ms: None,
-                permit: None,
+                permit,
                 is_cancelled: false,
                 steps,
                 nodes: nodes.clone(),
@@ -214,6 +215,14 @@ impl Meta {
             });
         }
         Ok(())
+    }
+
+    /// The permit of a superseded plan that was deferred. Without it, automatic approval would run the next plan at once.
+    fn inherited_deferral(&self, now_ms: u64) -> Option<Permit> {
+        let (plan, end) = self.rebalancing.history.last()?;
+        let applies = *end == PlanEnd::Superseded && self.approval() == Approval::Automatic;
+        plan.permit
+            .filter(|permit| applies && permit.not_before_ms.is_some_and(|opens| opens > now_ms))
     }
 
     fn start_move(
@@ -450,6 +459,23 @@ impl Meta {
                 PlanEnd::Completed
             };
             self.end_plan(end);
+        }
+    }
+
+    /// Refuses if a database that matches `is_affected` has fewer eligible nodes than its replication factor.
+    pub(crate) fn require_eligible_nodes(&self, is_affected: impl Fn(&Policy) -> bool) -> Applied {
+        let short = self.rebalancing.policies.iter().filter_map(|(name, policy)| {
+            let (needed, found) = (self.replicas_under(policy), self.candidates(policy).count());
+            let is_short =
+                found < usize::from(needed) && is_affected(policy) && self.database(name).is_some();
+            is_short.then(|| format!("database {name} needs {needed} eligible nodes, but would have {found}"))
+        });
+        match short.collect::<Vec<_>>().as_slice() {
+            [] => Ok(()),
+            short => invalid(format!(
+                "{}; add nodes or relax the placement rule",
+                short.join("; ")
+            )),
         }
     }
 

@@ -219,3 +219,25 @@ fn commands_and_state_of_version_2_keep_their_encoding() {
     assert_eq!(cluster.meta.groups()[&SHARD].voters, nodes(&[2, 3, 4]));
     expect_file!["recorded_v2.txt"].assert_eq(&lines(encoded));
 }
+
+#[test]
+fn a_switch_to_quorum_is_refused_while_a_rule_leaves_too_few_nodes() {
+    let mut cluster = in_zones("aaaaa");
+    cluster.apply(MetaCommand::Rebalance(only_on("shop", &[1, 2, 3])));
+    let holder = (replica(1, 1), LogPoint { index: 9, term: 1 });
+    cluster.apply(MetaCommand::Force(Force {
+        as_of: cluster.meta.epoch(),
+        heard: Epoch::default(),
+        leader: Some(node(1)),
+        holders: BTreeMap::from([(SHARD, holder)]),
+        consent: Consent::ProcessGone,
+    }));
+    cluster.apply(remove(2, true));
+    let refusal = cluster.refused(MetaCommand::Switch { to: Mode::Quorum });
+    assert!(
+        refusal
+            .to_string()
+            .contains("shop needs 3 eligible nodes, but would have 2"),
+        "{refusal}"
+    );
+}

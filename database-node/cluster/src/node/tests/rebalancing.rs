@@ -503,6 +503,15 @@ fn a_held_back_cluster_writes_version_1_and_refuses_rebalancing() {
         cluster.node_mut(host).settings.limits.max_apply_version = u16::MAX;
     }
     cluster.until(50, |cluster| cluster.meta().supports_rebalancing());
+    cluster.pass(10);
+    let stored: Checkpoint = crate::log::read_checkpoint(cluster.machines[1].log.as_ref())
+        .unwrap()
+        .unwrap();
+    assert_eq!(
+        stored.record_version(),
+        2,
+        "the previous release must refuse this log"
+    );
     cluster.configure(Approval::Manual, 77);
     // A joining node gets the settings in a snapshot, and keeps them over a restart.
     cluster.add_nodes(1);
@@ -519,4 +528,31 @@ fn a_held_back_cluster_writes_version_1_and_refuses_rebalancing() {
             .as_secs(),
         77
     );
+}
+
+#[test]
+fn a_deferral_carries_over_to_the_next_plan_under_automatic_approval() {
+    let mut cluster = Cluster::with_one_planned_move();
+    cluster.permit(3_600, None);
+    cluster.configure(Approval::Automatic, 600);
+    let deferred = cluster.plan().unwrap().clone();
+    cluster.add_nodes(1);
+    cluster.until(200, |cluster| {
+        cluster.plan().is_some_and(|plan| plan.id > deferred.id)
+    });
+    assert_eq!(cluster.plan().unwrap().permit, deferred.permit);
+    assert_eq!(cluster.transferred_in(50), 0);
+}
+
+#[test]
+fn a_node_that_a_pending_placement_fix_needs_cannot_drain() {
+    let mut cluster = Cluster::with_one_planned_move();
+    let drain = MetaCommand::SetDraining {
+        node: node(3),
+        is_draining: true,
+    };
+    let answer = cluster.answer(cluster.leader(META).unwrap(), Ask::Change(drain));
+    let is_refused =
+        matches!(&answer, Some(Answer::Refused(why)) if why.to_string().contains("database-0 needs 3"));
+    assert!(is_refused, "{answer:?}");
 }

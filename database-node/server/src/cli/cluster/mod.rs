@@ -342,7 +342,24 @@ fn promote(args: &PromoteArgs, out: Output) -> Result<(), Failure> {
         false => is_settled(status),
     };
     finish(&mut waiting, connection::read(&begun)?, wanted, has_ended)?;
+    if args.force {
+        report_unrecovered(&admin.status()?, out);
+    }
     done(out, "promoted", name)
+}
+
+/// Names the databases that were never forced and have not reached their new leader: no survivor may have them.
+fn report_unrecovered(status: &ClusterStatus, out: Output) {
+    let databases = status.databases.iter().filter(|_| status.mode == Mode::OneLeader);
+    let pending = databases.filter(|database| !database.settled && database.forced == 0);
+    let names: Vec<&str> = pending.map(|database| database.name.as_str()).collect();
+    if !names.is_empty() {
+        out.note(&format!(
+            "These databases are not recovered yet: {}. If they stay unavailable, start a node that holds them and \
+             force again, or delete them and import them from a backup",
+            names.join(", ")
+        ));
+    }
 }
 
 /// Whether everything is where it is to be.

@@ -124,6 +124,15 @@ pub(super) fn run(command: &RebalanceCommand, out: Output) -> Result<(), Failure
             let closes = length.map(|length| opens.checked_add(length)).transpose();
             let closes = closes
                 .map_err(|_| Failure::usage("--for is too long; omit it for a window that never closes"))?;
+            if let Some(end) = closes
+                .into_iter()
+                .chain(*start_cutoff)
+                .find(|end| *end <= Timestamp::now())
+            {
+                let message =
+                    format!("the window ended at {end}; choose a later --not-before or --start-cutoff");
+                return Err(Failure::usage(message));
+            }
             let [not_before, start_cutoff, closes] =
                 [*not_before, *start_cutoff, closes].map(|time| time.map(|time| time.to_string()));
             decide(

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::nodes::{Places, is_at_rest, names, send, token, until};
 use crate::node::{Node, command};
 
-fn at(node: &Node, arguments: &[&str]) -> Command {
+pub(super) fn at(node: &Node, arguments: &[&str]) -> Command {
     let mut command = command();
     let admin = format!("http://{}", node.admin);
     command.arg("cluster").args(arguments).args(["--admin", &admin]);

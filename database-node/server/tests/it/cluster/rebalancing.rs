@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use super::cli::{json, refused, text};
+use super::cli::{at, json, refused, text};
 use super::nodes::{Places, is_at_rest, names, send, token, until};
 use crate::node::Node;
 
@@ -176,6 +176,15 @@ fn placement_rules_select_nodes_and_bad_input_names_the_fix() {
     );
     assert!(refused(&a, &set(&["--replication-factor", "4"]), 1).contains("choose 3, 5 or 7"));
     assert!(refused(&a, &["rebalance", "configure", "--bandwidth", "0"], 1).contains("bandwidth is 0"));
+    let expired = [
+        "rebalance",
+        "approve",
+        "--not-before",
+        "2020-01-01T00:00:00Z",
+        "--for",
+        "1h",
+    ];
+    assert!(refused(&a, &expired, 2).contains("ended at 2020-01-01T01:00:00Z"));
     assert!(refused(&a, &["rebalance", "approve", "99"], 1).contains("plan 99 is not the current plan"));
     assert_eq!(a.get("/v1/shop").status, 404, "a refused rule creates nothing");
 
@@ -210,6 +219,37 @@ fn placement_rules_select_nodes_and_bad_input_names_the_fix() {
     text(&a, &["drain", "c", "--timeout", "2m"]);
     assert_eq!(holders(), "abd");
     assert_eq!(a.get("/v1/shop/orders/1").status, 200);
+}
+
+#[test]
+fn forced_recovery_takes_databases_from_other_survivors_and_names_the_lost_ones() {
+    let places = Places::new();
+    let [a, b, c] = places.three();
+    let [d, _e] = ["d", "e"].map(|name| places.join(name, &token(&a), &[]));
+    until(&a, |status| names(status).len() == 5 && is_at_rest(status));
+    text(&a, &["rebalance", "configure", "--approval", "manual"]);
+    text(&a, &["switch", "quorum"]);
+    for name in ["abc", "abd", "abe"] {
+        let filter = format!("'{name}'.contains(node.name)");
+        text(&a, &["placement", "set", name, "--create", "--filter", &filter]);
+        assert_eq!(a.put(&format!("/v1/{name}/things/1"), "1").status, 201);
+    }
+    until(&d, is_at_rest);
+    for mut node in [a, b, c] {
+        node.kill();
+    }
+    until(&d, |status| status["supervised"] == false);
+    let recovery = ["promote", "d", "--force", "--old-leader-is-gone", "--alone"];
+    let output = at(&d, &recovery).output().unwrap();
+    let notes = String::from_utf8_lossy(&output.stderr);
+    let lost = notes.lines().find(|line| line.contains("not recovered yet"));
+    assert!(
+        output.status.success() && lost.is_some_and(|line| line.contains("abc") && !line.contains("abe")),
+        "{notes}"
+    );
+    for name in ["abd", "abe"] {
+        assert_eq!(d.get(&format!("/v1/{name}/things/1")).status, 200, "{name}");
+    }
 }
 
 #[test]

@@ -223,6 +223,14 @@ impl<L: OrderedStore> Node<L> {
             now,
         }
         .drain_obstacle(node)
+        // The planner sees only the node's current replicas, but a rule may need the node for a pending move.
+        .or_else(|| {
+            Some(
+                meta.require_eligible_nodes(|policy| policy.eligible.is_some() && policy.allows(node))
+                    .err()?
+                    .to_string(),
+            )
+        })
     }
 
     /// The progress of rebalancing; `None` unless this node leads the meta group.

@@ -1,4 +1,8 @@
 //! How a replica that is far behind gets the state: it is told of a snapshot, and fetches it chunk by chunk.
+//!
+//! This is the receiver; `offers` is the sender.
+
+mod offers;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,26 +10,25 @@ use std::time::Duration;
 use pliantdb_core::GroupId;
 use pliantdb_storage::group::{Chunk, Position, Staged};
 use pliantdb_storage::store::OrderedStore;
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::replicas::Unmatched;
-use super::throttle::{MAX_CHUNK_FACTOR, chunk_size};
+use super::throttle::chunk_size;
 use super::{Checkpoint, Event, Node};
 use crate::applier::Task;
 use crate::group::{Group, Halt};
-use crate::ids::{LogPoint, NodeId, ReplicaId};
+use crate::ids::{LogPoint, NodeId};
 use crate::log;
 use crate::meta::META;
 use crate::timing::{Instant, Now};
 use crate::wire::raft::{Body, RaftMessage};
-use crate::wire::{Fetch, FetchedChunk, Message, Peer, SentChunk};
+use crate::wire::{Fetch, FetchedChunk, Message, Peer};
+use offers::Offer;
 
 /// A chunk that does not come is asked for again after this.
 const CHUNK_PATIENCE: Duration = Duration::from_millis(1_000);
 /// A snapshot of which nothing comes for so long is given up.
 const FETCH_PATIENCE: Duration = Duration::from_secs(10);
-/// A snapshot is offered to new replicas for so long.
-const OFFER_LIFE: Duration = Duration::from_secs(60);
 
 /// The snapshots on their way.
 #[derive(Default)]
@@ -57,19 +60,9 @@ struct Fetching {
     queued: Option<Instant>,
     /// The size of the outstanding request, which is reserved in the throttle.
     requested: usize,
-    /// The shortest round trip of a chunk. Each timeout halves it, so that a slow link gets smaller chunks.
-    round_trip: Option<Duration>,
+    /// The average time from a request until its chunk is staged. Slow chunks halve it, so that the next ones are smaller.
+    round_trip: Duration,
     received: u64,
-}
-
-struct Offer {
-    snapshot: u128,
-    is_taken: bool,
-    /// Up to which entry it goes.
-    index: u64,
-    since: Instant,
-    /// When each replica asked last.
-    fetched: BTreeMap<ReplicaId, Instant>,
 }
 
 impl Snapshots {
@@ -89,94 +82,9 @@ impl Snapshots {
 }
 
 impl<L: OrderedStore> Node<L> {
-    /// Takes a snapshot when consensus has asked for one that is not there.
-    pub(super) fn look_at_snapshot(&mut self, id: GroupId) {
-        let Some(group) = self.groups.get(&id) else {
-            return;
-        };
-        if !group.log().take_wanted() || group.is_installing() {
-            return;
-        }
-        if self
-            .snapshots
-            .offers
-            .get(&id)
-            .is_some_and(|offer| !offer.is_taken)
-        {
-            return;
-        }
-        self.snapshots.made += 1;
-        let seed = self.settings.seed ^ self.snapshots.made;
-        let snapshot = xxh3_128_with_seed(&id.get().to_be_bytes(), seed);
-        self.snapshots.offers.insert(
-            id,
-            Offer {
-                snapshot,
-                is_taken: false,
-                index: 0,
-                since: self.last_tick,
-                fetched: BTreeMap::new(),
-            },
-        );
-        match id {
-            META => self.take_meta_snapshot(snapshot),
-            _ => self.run(Task::TakeSnapshot { group: id, snapshot }),
-        }
-    }
-
-    fn take_meta_snapshot(&mut self, snapshot: u128) {
-        let Some(checkpoint) = &self.meta else {
-            return;
-        };
-        let Ok(bytes) = postcard::to_stdvec(checkpoint) else {
-            return;
-        };
-        let bytes = seal(bytes);
-        let (at, members) = (checkpoint.at, checkpoint.config.members.clone());
-        self.snapshots.meta.clear();
-        self.snapshots.meta.insert(snapshot, bytes);
-        if let Some(offer) = self.snapshots.offers.get_mut(&META) {
-            (offer.is_taken, offer.index) = (true, at.index);
-        }
-        if let Some(group) = self.groups.get_mut(&META) {
-            group.offer_snapshot(snapshot, at, &members);
-        }
-    }
-
-    pub(super) fn snapshot_taken(&mut self, now: Now, id: GroupId, snapshot: u128, position: &Position) {
-        let Some(offer) = self
-            .snapshots
-            .offers
-            .get_mut(&id)
-            .filter(|offer| offer.snapshot == snapshot)
-        else {
-            return;
-        };
-        (offer.is_taken, offer.index, offer.since) = (true, position.index, now.steady);
-        let at = LogPoint {
-            index: position.index,
-            term: position.term,
-        };
-        if let (Ok(config), Some(group)) = (Self::position_config(position), self.groups.get_mut(&id)) {
-            group.offer_snapshot(snapshot, at, &config.members);
-        }
-    }
-
     pub(super) fn forget_snapshots(&mut self, id: GroupId) {
         self.snapshots.fetching.remove(&id);
         self.withdraw(id);
-    }
-
-    /// Offers a group's snapshot no longer, and lets go of it.
-    fn withdraw(&mut self, id: GroupId) {
-        if let Some(group) = self.groups.get_mut(&id) {
-            group.withdraw_snapshot();
-        }
-        match self.snapshots.offers.remove(&id) {
-            Some(_) if id == META => self.snapshots.meta.clear(),
-            Some(Offer { snapshot, .. }) => self.run(Task::DropSnapshot { group: id, snapshot }),
-            None => {}
-        }
     }
 
     /// The bytes received of each database snapshot that is advancing, waiting for the throttle, or being installed.
@@ -190,23 +98,6 @@ impl<L: OrderedStore> Node<L> {
             **id != META && (is_installing || is_advancing)
         });
         active.map(|(id, fetching)| (*id, fetching.received)).collect()
-    }
-
-    /// The log index after which a replica that is fetching a snapshot, or the target of a move, still needs all entries.
-    pub(super) fn needed_by_transfers(&self, id: GroupId) -> Option<u64> {
-        let meta = self.meta()?;
-        let target = meta
-            .rebalancing()
-            .moves
-            .get(&id)
-            .and_then(|running| running.change.copy_target());
-        let target = target.and_then(|node| meta.group(id)?.replicas.get(&node).copied());
-        let matched = target.and_then(|target| self.groups.get(&id)?.matched(target));
-        // A target that is restarting does not fetch, but will resume.
-        let awaits_snapshot = target.is_some() && matched.is_none();
-        let offer = self.snapshots.offers.get(&id);
-        let offer = offer.filter(|offer| offer.is_taken && (awaits_snapshot || !offer.fetched.is_empty()));
-        matched.into_iter().chain(offer.map(|offer| offer.index)).min()
     }
 
     /// A leader's offer of a snapshot is kept back until it is fetched; any other message is given back.
@@ -253,7 +144,7 @@ impl<L: OrderedStore> Node<L> {
             advanced: None,
             queued: None,
             requested: 0,
-            round_trip: None,
+            round_trip: Duration::ZERO,
             received: 0,
         };
         self.snapshots.fetching.insert(id, fetching);
@@ -289,11 +180,7 @@ impl<L: OrderedStore> Node<L> {
             let Some(fetching) = self.snapshots.fetching.get_mut(&id).filter(|_| may_fetch) else {
                 continue;
             };
-            let bytes = chunk_size(
-                rate,
-                fetching.round_trip.unwrap_or_default(),
-                self.settings.limits.chunk_bytes,
-            );
+            let bytes = chunk_size(rate, fetching.round_trip, self.settings.limits.chunk_bytes);
             if !self.throttle.reserve(now.steady, rate, bytes) {
                 break;
             }
@@ -333,85 +220,11 @@ impl<L: OrderedStore> Node<L> {
         if is_throttled && (is_installing || fetching.queued.is_some()) {
             return self.send_fetch(now, id, Some(0));
         }
-        fetching.round_trip = fetching.round_trip.map(|round_trip| round_trip / 2);
+        fetching.round_trip /= 2;
         let bytes = is_throttled
             .then_some(fetching.requested)
             .filter(|bytes| *bytes > 0);
         self.send_fetch(now, id, bytes);
-    }
-
-    pub(super) fn fetch_asked(&mut self, now: Now, from: NodeId, fetch: Fetch, limit: usize) {
-        let Fetch {
-            group,
-            to,
-            snapshot,
-            number,
-            after,
-        } = fetch;
-        if let Some(offer) = self.snapshots.offers.get_mut(&group) {
-            offer.fetched.insert(to, now.steady);
-        }
-        if limit == 0 {
-            return;
-        }
-        let limit = limit.min(MAX_CHUNK_FACTOR * self.settings.limits.chunk_bytes);
-        if group != META {
-            return self.run(Task::ReadChunk {
-                group,
-                snapshot,
-                number,
-                after,
-                limit,
-                to: from,
-            });
-        }
-        // Of the meta group the cursor is how many bytes have come.
-        let start = <[u8; 8]>::try_from(after.as_slice()).map_or(0, u64::from_be_bytes);
-        let start = usize::try_from(start).unwrap_or(usize::MAX);
-        let chunk = self.snapshots.meta.get(&snapshot).and_then(|bytes| {
-            let end = bytes.len().min(start.saturating_add(limit));
-            let next = (end < bytes.len()).then(|| (end as u64).to_be_bytes().to_vec());
-            let bytes = bytes.get(start..end)?.to_vec();
-            Some(SentChunk { bytes, next })
-        });
-        self.send_chunk(group, snapshot, number, chunk, from);
-    }
-
-    pub(super) fn chunk_read(
-        &mut self,
-        group: GroupId,
-        snapshot: u128,
-        number: u32,
-        chunk: Option<Chunk>,
-        to: NodeId,
-    ) {
-        let offer = self.snapshots.offers.get(&group);
-        if chunk.is_none() && offer.is_some_and(|offer| offer.snapshot == snapshot) {
-            // It is not there any more: another is to be taken.
-            self.withdraw(group);
-        }
-        let chunk = chunk.map(|chunk| SentChunk {
-            bytes: chunk.bytes,
-            next: chunk.next,
-        });
-        self.send_chunk(group, snapshot, number, chunk, to);
-    }
-
-    fn send_chunk(
-        &mut self,
-        group: GroupId,
-        snapshot: u128,
-        number: u32,
-        chunk: Option<SentChunk>,
-        to: NodeId,
-    ) {
-        let message = FetchedChunk {
-            group,
-            snapshot,
-            number,
-            chunk,
-        };
-        self.tell(Peer::Node(to), Message::Chunk(message));
     }
 
     pub(super) fn chunk_came(&mut self, now: Now, from: NodeId, fetched: FetchedChunk) {
@@ -441,8 +254,6 @@ impl<L: OrderedStore> Node<L> {
             let requested = std::mem::take(&mut fetching.requested);
             // Otherwise it is a duplicate, or the request was not throttled.
             if requested > 0 {
-                let round_trip = now.steady.since(fetching.asked);
-                fetching.round_trip = Some(round_trip.min(fetching.round_trip.unwrap_or(Duration::MAX)));
                 fetching.received += chunk.bytes.len() as u64;
                 self.throttle.settle(requested, chunk.bytes.len());
             }
@@ -487,6 +298,10 @@ impl<L: OrderedStore> Node<L> {
             Some(staged) if staged.chunks == fetching.number => {}
             Some(staged) => {
                 fetching.advanced = Some(now.steady);
+                fetching.round_trip = match now.steady.since(fetching.asked) {
+                    slow if slow > CHUNK_PATIENCE / 2 => fetching.round_trip / 2,
+                    latest => (3 * fetching.round_trip + latest) / 4,
+                };
                 (fetching.number, fetching.after) = (staged.chunks, staged.next.unwrap_or_default());
                 self.ask_for_chunk(now, id);
             }
@@ -612,29 +427,6 @@ impl<L: OrderedStore> Node<L> {
             self.retry_fetch(now, id);
         }
         self.tick_offers(now);
-    }
-
-    fn tick_offers(&mut self, now: Now) {
-        let ids: Vec<GroupId> = self.snapshots.offers.keys().copied().collect();
-        for id in ids {
-            let (Some(offer), Some(group)) = (self.snapshots.offers.get_mut(&id), self.groups.get_mut(&id))
-            else {
-                continue;
-            };
-            // Whoever was told of it and does not fetch it may not have been told: consensus is to try again.
-            for replica in group.waiting_for_snapshot() {
-                let asked = *offer.fetched.entry(replica).or_insert(now.steady);
-                if now.steady.since(asked) > 3 * CHUNK_PATIENCE {
-                    offer.fetched.remove(&replica);
-                    group.snapshot_failed(replica);
-                    self.touched.insert(id);
-                }
-            }
-            let last = offer.fetched.values().copied().max().unwrap_or(offer.since);
-            if now.steady.since(last.max(offer.since)) > OFFER_LIFE {
-                self.withdraw(id);
-            }
-        }
     }
 }
 
