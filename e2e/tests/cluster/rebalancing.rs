@@ -157,6 +157,15 @@ fn placement_rules_move_replicas_and_impossible_changes_are_refused() {
     await_reason(&namespace, "orders", "Placed", "Placed");
     assert_eq!(cluster.voters("orders"), ["db-0", "db-1", "db-2"]);
 
+    // A resource that was never accepted does not delete the database that it names.
+    cluster
+        .curl(&["-X", "PUT", "--json", "1"], "default/things/one")
+        .ok();
+    apply(&namespace, "default", &orders("node.name == 'db-0'")).ok();
+    await_reason(&namespace, "default", "Ready", "Refused");
+    delete("default");
+    assert_eq!(cluster.curl(&[], "default/things/one").ok(), "1");
+
     let duplicate = json!({"cluster": "db", "name": "orders", "deletionPolicy": "Delete"});
     apply(&namespace, "second", &duplicate).ok();
     await_reason(&namespace, "second", "Ready", "Conflict");

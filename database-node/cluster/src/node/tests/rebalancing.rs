@@ -556,3 +556,21 @@ fn a_node_that_a_pending_placement_fix_needs_cannot_drain() {
         matches!(&answer, Some(Answer::Refused(why)) if why.to_string().contains("database-0 needs 3"));
     assert!(is_refused, "{answer:?}");
 }
+
+#[test]
+fn repair_preempts_a_planned_move_of_the_same_database() {
+    let mut cluster = Cluster::with_one_planned_move();
+    cluster.change(MetaCommand::Rebalance(RebalanceCommand::Configure {
+        approval: None,
+        bandwidth: Some(1_024),
+        max_concurrent_moves: None,
+        repair_delay_seconds: Some(10),
+    }));
+    cluster.permit(0, None);
+    assert!(cluster.transferred_in(30) > 0);
+    cluster.stop(2);
+    cluster.until(200, |cluster| {
+        let running = cluster.meta().rebalancing().moves.get(&GROUP);
+        running.is_some_and(|running| running.change.from == Some(node(2)))
+    });
+}

@@ -71,11 +71,17 @@ impl Clustered {
         self.behind.groups().remove(&id);
     }
 
-    /// Whether this node is to have a replica, as far as it knows.
+    /// Whether this node should have a usable replica. The target of a move has none until the throttled copy ends.
     pub(super) fn holds(&self, group: GroupId) -> bool {
-        let catalog = self.catalog().ok();
-        let record = catalog.as_ref().and_then(|catalog| catalog.meta.group(group));
-        record.is_some_and(|record| record.replicas.contains_key(&self.node))
+        let Ok(catalog) = self.catalog() else { return false };
+        let running = catalog.meta.rebalancing().moves.get(&group);
+        let is_target =
+            running.is_some_and(|running| running.is_copying() && running.change.to == Some(self.node));
+        !is_target
+            && catalog
+                .meta
+                .group(group)
+                .is_some_and(|record| record.replicas.contains_key(&self.node))
     }
 
     /// Waits until nothing has come for a while to the replicas that are behind.

@@ -83,6 +83,16 @@ impl View<'_> {
     fn end_of_copy(self, running: &RunningMove) -> Option<MoveEnd> {
         let change = &running.change;
         let to = change.to?;
+        // A group has one move at a time, and its repair must not wait for a planned one.
+        let mut staying = self
+            .meta
+            .group(change.group)?
+            .voters
+            .iter()
+            .filter(|node| Some(**node) != change.from);
+        if change.needs_permit() && staying.any(|node| self.has_failed(*node)) {
+            return Some(MoveEnd::Paused);
+        }
         let was_open = |ago_ms: u64| {
             let at = self.now.wall_ms.saturating_sub(ago_ms).max(running.started_ms);
             self.meta.permit().is_some_and(|permit| permit.is_open(at))
