@@ -5,7 +5,7 @@ use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use pliantdb_storage::{
     Collection, Connection, DocumentId, Emit, Map, Reduce, Schema, Storage, StorageConnection, View,
@@ -46,18 +46,18 @@ impl Reduce for ByCountry {
     }
 }
 
-/// An unpacked archive.
-struct Fixture(TempDir);
+/// An unpacked archive, and the commit that wrote it.
+struct Fixture(TempDir, &'static str);
 
 impl Fixture {
-    fn unpack(commit: &str) -> Self {
+    fn unpack(commit: &'static str) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let unpacked = Command::new("tar")
             .args(["-xzf", &format!("tests/fixtures/{commit}.tar.gz"), "-C"])
             .arg(directory.path())
             .status();
         assert!(unpacked.unwrap().success());
-        Self(directory)
+        Self(directory, commit)
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -222,6 +222,30 @@ fn cluster_restarts(fixture: &Fixture) {
     let status = nodes[0].admin_get("/admin/v1/cluster", &[BEARER]).json();
     assert_eq!(status["mode"], "Quorum", "{status}");
     assert_writable(&nodes[2]);
+    assert_rebalancing_state(fixture, &nodes[2]);
+}
+
+/// A cluster of apply version 1 rises to version 2 with default settings. A later one keeps what it had.
+fn assert_rebalancing_state(fixture: &Fixture, node: &Node) {
+    let get = |path: &str| {
+        node.admin_get(&format!("/admin/v1/cluster{path}"), &[BEARER])
+            .json()
+    };
+    let started = Instant::now();
+    while get("/rebalance")["state"] != "Balanced" {
+        assert!(
+            started.elapsed() < Duration::from_secs(60),
+            "{}",
+            get("/rebalance")
+        );
+        sleep(Duration::from_millis(100));
+    }
+    let (bandwidth, filter) = match fixture.1 {
+        "d71e3fe" => (32 << 20, Value::Null),
+        _ => (7 << 20, json!("node.name != 'other'")),
+    };
+    assert_eq!(get("/rebalance")["settings"]["bandwidth"], bandwidth);
+    assert_eq!(get("/databases/shop/placement")["placement"]["filter"], filter);
 }
 
 /// Runs every check on the fixture of each commit.
@@ -240,4 +264,4 @@ macro_rules! fixtures {
     )+};
 }
 
-fixtures!(written_by_d71e3fe: "d71e3fe");
+fixtures!(written_by_d71e3fe: "d71e3fe", written_by_d55a1ed: "d55a1ed");
