@@ -184,7 +184,7 @@ fn placement_rules_select_nodes_and_bad_input_names_the_fix() {
         "--for",
         "1h",
     ];
-    assert!(refused(&a, &expired, 2).contains("ended at 2020-01-01T01:00:00Z"));
+    assert!(refused(&a, &expired, 3).contains("ended at 2020-01-01T01:00:00Z"));
     assert!(refused(&a, &["rebalance", "approve", "99"], 1).contains("plan 99 is not the current plan"));
     assert_eq!(a.get("/v1/shop").status, 404, "a refused rule creates nothing");
 
