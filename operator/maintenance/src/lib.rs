@@ -14,6 +14,7 @@
 //!   that time, as soon as it has been; if it is put back, the first time.
 //! - Any other (`*/30 * * * *`) follows the clock: it does not open at times that do not come, and twice at those that come twice.
 
+mod cron;
 mod maintenance;
 mod opening;
 mod resource;

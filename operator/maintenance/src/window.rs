@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use croner::Cron;
-use croner::parser::{CronParser, Seconds};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, Zoned};
 use pliant_crds::Work;
+
+use crate::cron;
 
 /// What is wrong with a window.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -57,7 +58,7 @@ impl Window {
     /// How long one may be open.
     pub const LONGEST: SignedDuration = SignedDuration::from_hours(7 * 24);
 
-    /// A window of that name. `start` has the five fields of cron; `zone` is a name of the IANA database; nothing begins in the
+    /// A window of that name. `start` is a CronJob schedule; `zone` is a name of the IANA database; nothing begins in the
     /// last `cutoff` of an opening.
     ///
     /// # Errors
@@ -74,12 +75,7 @@ impl Window {
             start: start.to_owned(),
             problem,
         };
-        let fields = start.split_whitespace().count();
-        if fields != 5 {
-            return Err(wrong(format!("it has {fields} fields")));
-        }
-        let parser = CronParser::builder().seconds(Seconds::Disallowed).build();
-        let cron = parser.parse(start).map_err(|error| wrong(error.to_string()))?;
+        let cron = cron::parse(start).map_err(wrong)?;
         let minute = SignedDuration::from_mins(1);
         let is_whole = |duration: SignedDuration| duration.as_nanos() % minute.as_nanos() == 0;
         if duration < minute || duration > Self::LONGEST || !is_whole(duration) {

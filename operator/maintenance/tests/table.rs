@@ -284,11 +284,45 @@ fn work_that_does_not_fit_waits_and_what_never_fits_is_told() {
 }
 
 #[test]
+fn cronjob_shorthands_open_like_their_long_forms() {
+    let next = |start| openings(&one(start, "1m", "Europe/Berlin"), "2026-03-27T12:07:00Z", 12);
+    for (short, long) in [
+        ("@hourly", "0 * * * *"),
+        ("@daily", "0 0 * * *"),
+        ("@midnight", "0 0 * * *"),
+        (" @Weekly ", "0 0 * * 0"),
+        ("@monthly", "0 0 1 * *"),
+        ("@yearly", "0 0 1 1 *"),
+        ("@annually", "0 0 1 1 *"),
+        ("0/15 * * * *", "0,15,30,45 * * * *"),
+        ("7,40/10 3/12 * * *", "7,40,50 3,15 * * *"),
+        ("0 2 20/5 OCT/2 *", "0 2 20,25,30 10,12 *"),
+        ("0 2 * * MON/2", "0 2 * * MON,WED,FRI"),
+        ("0 2 * * SUN/3", "0 2 * * SUN,WED,SAT"),
+    ] {
+        assert_eq!(next(short), next(long), "{short}");
+    }
+}
+
+#[test]
+fn day_of_month_and_weekday_together_mean_either() {
+    are(
+        &openings(&one("0 2 1 * SAT", "1h", "UTC"), "2026-11-29T00:00:00Z", 2),
+        &[
+            ("2026-12-01T02:00:00Z", "2026-12-01T03:00:00Z"),
+            ("2026-12-05T02:00:00Z", "2026-12-05T03:00:00Z"),
+        ],
+    );
+}
+
+#[test]
 fn what_is_wrong_is_said() {
     for (start, word) in [
         ("0 2 * *", "4 fields"),
         ("0 0 2 * * SAT", "6 fields"),
-        ("@daily", "1 fields"),
+        ("@reboot", "@daily"),
+        ("@every 1h", "@daily"),
+        ("60/15 * * * *", "60/15"),
         ("60 2 * * *", "60 2 * * *"),
         ("0 2 * * SATURN", "SATURN"),
         ("0 0 30 2 *", "no year"),
