@@ -9,7 +9,9 @@ use clap::{Parser, Subcommand};
 use crate::access::AccessArgs;
 use crate::failure::{EXIT_CODES, Failure};
 use crate::output::{Format, Output};
-use crate::{cancel, decide, logs, placement, promote, rebalance, report, shell, status, switch, windows};
+use crate::{
+    cancel, decide, logs, placement, promote, rebalance, report, restart, shell, status, switch, windows,
+};
 
 /// What stands over the arguments that every command takes.
 pub(crate) const EVERYWHERE: &str = "With every command";
@@ -49,6 +51,9 @@ enum Command {
     /// Change between one leader and a quorum
     #[command(after_help = switch::ABOUT_MODES)]
     Switch(switch::SwitchArgs),
+    /// Restart the nodes, one at a time
+    #[command(after_help = restart::ABOUT)]
+    Restart(restart::RestartArgs),
     /// Show the next maintenance windows, and what would begin in them
     Windows(windows::WindowsArgs),
     /// Show or follow the rebalancing plan
@@ -99,6 +104,7 @@ async fn run(command: Command, access: AccessArgs, out: Output) -> Result<(), Fa
         Command::Status(args) => status::run(&args, &access, out).await,
         Command::Promote(args) => promote::run(&args, &access, out).await,
         Command::Switch(args) => switch::run(&args, &access, out).await,
+        Command::Restart(args) => restart::run(&args, &access, out).await,
         Command::Windows(args) => windows::run(&args, &access, out).await,
         Command::Rebalance(command) => rebalance::run(&command, &access, out).await,
         Command::Placement(command) => placement::run(&command, &access, out).await,

@@ -5,7 +5,7 @@
 //! - `promote`, `switch`: who acknowledges writes; `waiting`: until it is so
 //! - `decide`, `cancel`: work that waits for a maintenance window
 //! - `rebalance`, `placement`: where the data is, and how it moves
-//! - `shell`, `logs`, `report`: the nodes
+//! - `restart`, `shell`, `logs`, `report`: the nodes
 //! - `access`: the API server; `objects`: what the operator makes there
 //! - `output`, `failure`, `moment`: what people and programs are told
 
@@ -22,6 +22,7 @@ mod placement;
 mod promote;
 mod rebalance;
 mod report;
+mod restart;
 #[cfg(test)]
 mod samples;
 mod shell;

@@ -4,11 +4,12 @@ use std::path::Path;
 
 use crate::run::Program;
 
-const COMMANDS: [&str; 14] = [
+const COMMANDS: [&str; 15] = [
     "",
     "status",
     "promote",
     "switch",
+    "restart",
     "windows",
     "rebalance show",
     "rebalance watch",

@@ -9,5 +9,6 @@ mod leading;
 mod nodes;
 mod rebalance;
 mod report;
+mod restart;
 mod run;
 mod status;
