@@ -95,6 +95,22 @@ fn the_operator_cannot_list_secrets_and_holds_no_wildcards() {
 }
 
 #[test]
+fn operator_pod_names_no_user_unless_configured() {
+    let deployment = |values| of_kind(&objects(values), "Deployment")[0].clone();
+    let default = deployment(&[]);
+    assert!(default.contains("runAsNonRoot: true"), "{default}");
+    assert!(
+        !default.contains("runAsUser") && !default.contains("runAsGroup"),
+        "{default}"
+    );
+    let configured = deployment(&["podSecurityContext.runAsUser=1000"]);
+    assert!(
+        configured.contains("runAsUser: 1000") && configured.contains("runAsNonRoot: true"),
+        "{configured}"
+    );
+}
+
+#[test]
 fn wrong_values_are_refused_by_name() {
     let cases = [
         ("replicas=many", "replicas"),

@@ -38,6 +38,11 @@ resources:
   requests: {cpu: 10m, memory: 32Mi}
   limits: {memory: 128Mi}
 
+# The image runs as user 65532. No user is named here, so that OpenShift can assign one.
+podSecurityContext:
+  runAsNonRoot: true
+  seccompProfile: {type: RuntimeDefault}
+
 podLabels: {}
 podAnnotations: {}
 nodeSelector: {}

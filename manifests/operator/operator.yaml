@@ -188,9 +188,8 @@ spec:
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        seccompProfile: {type: RuntimeDefault}
+        seccompProfile:
+          type: RuntimeDefault
       containers:
         - name: operator
           image: "docker.io/pliantdb/pliant-operator:0.1.0"
@@ -201,7 +200,7 @@ spec:
             - name: PLIANT_OPERATOR_LEASE
               value: "pliant-operator"
             - name: PLIANT_OPERATOR_LISTEN
-              value: 0.0.0.0:8080
+              value: "[::]:8080"
             - name: PLIANT_OPERATOR_NODE_IMAGE
               value: "docker.io/pliantdb/pliant-node"
             - name: PLIANT_OPERATOR_NODE_VERSION

@@ -1,5 +1,7 @@
 //! Health, readiness and metrics over HTTP.
 
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -17,6 +19,20 @@ pub struct Vitals {
     pub metrics: Arc<Metrics>,
     /// Whether the operator does what it is for: it stands by, or it acts and has seen all PliantClusters.
     pub ready: Arc<AtomicBool>,
+}
+
+/// Binds a listener. `[::]` accepts both address families, and falls back to IPv4 on a kernel without IPv6.
+///
+/// # Errors
+/// If the address cannot be bound.
+pub async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+    match TcpListener::bind(address).await {
+        Err(error) if address.ip() == Ipv6Addr::UNSPECIFIED && error.kind() != io::ErrorKind::AddrInUse => {
+            tracing::info!(%error, "IPv6 is unavailable; listening on IPv4 only");
+            TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())).await
+        }
+        bound => bound,
+    }
 }
 
 /// Serves `/healthz`, `/readyz` and `/metrics` on `listener` until `stop`.

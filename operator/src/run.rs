@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use kube::{Client, Config};
-use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -36,7 +35,7 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
         ready: Arc::new(AtomicBool::new(false)),
     };
 
-    let listener = TcpListener::bind(settings.listen)
+    let listener = http::bind(settings.listen)
         .await
         .with_context(|| format!("cannot listen on {}", settings.listen))?;
     let server = tokio::spawn(http::serve(listener, vitals.clone(), stop.clone()));

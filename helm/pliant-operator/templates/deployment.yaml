@@ -37,11 +37,8 @@ spec:
       {{- with .Values.affinity }}
       affinity: {{- toYaml . | nindent 8 }}
       {{- end }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        seccompProfile: {type: RuntimeDefault}
+      {{- /* `helm upgrade --reuse-values` does not bring the defaults of a newer chart. */}}
+      securityContext: {{- toYaml (.Values.podSecurityContext | default (dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault"))) | nindent 8 }}
       containers:
         - name: operator
           image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
@@ -52,7 +49,7 @@ spec:
             - name: PLIANT_OPERATOR_LEASE
               value: {{ include "pliant-operator.name" . | quote }}
             - name: PLIANT_OPERATOR_LISTEN
-              value: 0.0.0.0:8080
+              value: "[::]:8080"
             {{- with .Values.watchNamespace }}
             - name: PLIANT_OPERATOR_NAMESPACE
               value: {{ . | quote }}
