@@ -3,12 +3,13 @@
 
 kubectl() { KUBECONFIG=$KUBECONFIG "$(dirname "$(program kube kube)")/kubectl" --request-timeout=10s "$@"; }
 
-bed_up() { # [--nodes N]
-    local wanted='' n
+bed_up() { # [--nodes N] [--no-zones]
+    local wanted='' no_zones='' n
     while (($#)); do
         case $1 in
         --nodes) wanted=${2:?--nodes needs a number} && shift 2 ;;
         --nodes=*) wanted=${1#*=} && shift ;;
+        --no-zones) no_zones=yes && shift ;;
         *) fail "up: unknown argument $1" ;;
         esac
     done
@@ -20,6 +21,10 @@ bed_up() { # [--nodes N]
     identity || true # checks the name
     lock_testbed
     allocate_index
+    if [[ -n $no_zones && ! -e $STATE/no-zones ]]; then
+        [[ ! -f $STATE/nodes ]] || fail "up: --no-zones needs a new testbed: run 'testbed --name $NAME down' first"
+        write_file "$STATE/no-zones" </dev/null
+    fi
     [[ -n $wanted || -f $STATE/nodes ]] || wanted=3
     if [[ -n $wanted ]] && ((NODES > wanted)); then say "it has $NODES nodes already and keeps them"; fi
     if [[ ! -f $STATE/nodes ]] || ((wanted > NODES)); then NODES=$wanted && echo "$NODES" | write_file "$STATE/nodes"; fi

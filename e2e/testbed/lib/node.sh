@@ -10,7 +10,8 @@ node_start() { # N
 
 node_files() { # N
     local n=$1 name=node$1 kube
-    local dir=$STATE/$name
+    local dir=$STATE/$name labels=topology.kubernetes.io/region=testbed,topology.kubernetes.io/zone=z$n
+    [[ ! -e $STATE/no-zones ]] || labels=
     kube=$(dirname "$(program kube kube)")
     mkdir -p "$dir/disk"
     certificate "$name" "system:node:$name" system:nodes "IP:$(node_ip "$n"),DNS:$name"
@@ -23,8 +24,7 @@ node_files() { # N
     service "$name" containerd containerd --config "$dir/containerd.toml"
     BEFORE="$(printf '%q ' bash "$HERE/lib/import-images.sh" "$STATE/images" "$dir/disk/imported")" \
         service "$name" kubelet "$kube/kubelet" --config "$dir/kubelet.yaml" --kubeconfig "$dir/kubelet.kubeconfig" \
-        --hostname-override "$name" --node-ip "$(node_ip "$n")" \
-        --node-labels "topology.kubernetes.io/region=testbed,topology.kubernetes.io/zone=z$n"
+        --hostname-override "$name" --node-ip "$(node_ip "$n")" ${labels:+--node-labels "$labels"}
     # The machine's connection table is not this node's to size.
     service "$name" kube-proxy "$kube/kube-proxy" --kubeconfig "$dir/proxy.kubeconfig" --hostname-override "$name" \
         --cluster-cidr "$POD_NET" --conntrack-max-per-core 0 \
