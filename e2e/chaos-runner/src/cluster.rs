@@ -165,7 +165,7 @@ impl Cluster {
     fn launch(&mut self, index: usize) -> Result<(), Failure> {
         let (drawn, has_other) = (self.builds.draw(), self.builds.has_other());
         let (node, hosts) = self.node(index)?;
-        // A founder of the newer build would raise the version before nodes of the older one have joined.
+        // A bootstrap node of the newer build would raise the version before nodes of the older one have joined.
         node.allows_rollback = drawn.is_some() || (has_other && node.place.starts() == 0);
         if let Some(program) = drawn {
             say(&format!("{} starts as {}", node.name(), program.display()));

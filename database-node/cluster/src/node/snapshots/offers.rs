@@ -220,7 +220,7 @@ impl<L: OrderedStore> Node<L> {
             else {
                 continue;
             };
-            // Whoever was told of it and does not fetch it may not have been told: consensus is to try again.
+            // A replica that does not fetch the snapshot may have missed the offer, so Raft must send it again.
             for replica in group.waiting_for_snapshot() {
                 let asked = *offer.fetched.entry(replica).or_insert(now.steady);
                 if now.steady.since(asked) > 3 * CHUNK_PATIENCE {

@@ -100,7 +100,7 @@ enum TransferError {
 }
 
 impl Importer<'_> {
-    /// Tries each replica in turn. Every round reads the replicas anew, because the database may be moving.
+    /// Tries each replica in turn. Every round looks the replicas up again, because the database may be moving.
     fn import(
         &mut self,
         group: GroupId,
