@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     ComputeResources, Failover, Maintenance, Mode, NodeGroup, PliantClusterStatus, PodTemplate, Promotion,
-    Rebalance, Services, Storage, Tls,
+    Rebalance, ServiceAccountTemplate, Services, Storage, Tls,
 };
 
 /// The longest name of a cluster. Its objects and the labels of its pods add up to 23 characters, and
@@ -107,6 +107,12 @@ pub struct PliantClusterSpec {
     /// The CPU and memory of each node. Left out: requests of 100m CPU and 256Mi memory, and a memory limit of
     /// 512Mi. A change restarts the nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    // Kubernetes 1.31 estimates the cost of an int-or-string by the largest request, which leaves no budget for all
+    // resource names or for node groups. The operator checks those.
+    #[x_kube(
+        validation = Rule::new("!has(self.limits) || !has(self.requests) || ['cpu', 'memory', 'ephemeral-storage'].all(name, !(name in self.requests) || !(name in self.limits) || !(type(self.requests[name]) == int ? quantity('0').add(int(self.requests[name])) : quantity(self.requests[name])).isGreaterThan(type(self.limits[name]) == int ? quantity('0').add(int(self.limits[name])) : quantity(self.limits[name])))")
+            .message("requests cannot be greater than limits")
+    )]
     pub resources: Option<ComputeResources>,
 
     /// The certificate that the nodes show their clients. Left out: HTTP and WebSocket without TLS, and QUIC with a
@@ -131,6 +137,10 @@ pub struct PliantClusterSpec {
     /// Additions to the pods that run the nodes. A change restarts the nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod_template: Option<PodTemplate>,
+
+    /// Additions to the pods' ServiceAccount. A change restarts no node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service_account: Option<ServiceAccountTemplate>,
 
     /// True: the operator changes nothing of this cluster and only reports its status. The nodes go on.
     #[serde(default)]

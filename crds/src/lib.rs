@@ -12,8 +12,10 @@ mod mode;
 mod node_group;
 mod pod_template;
 mod quantity;
+mod raw_object;
 mod rebalance;
 mod resources;
+mod service_account;
 mod services;
 mod status;
 mod storage;
@@ -30,17 +32,19 @@ pub use mode::{Consent, Failover, FailoverPolicy, Mode, Promotion};
 pub use node_group::NodeGroup;
 pub use pod_template::{PodTemplate, RESERVED_LABEL_PREFIXES, RESERVED_VARIABLES};
 pub use quantity::{InvalidQuantity, Quantity};
+pub use raw_object::RawObject;
 pub use rebalance::{
     Approval, BlockedDatabase, Move, NodeBytes, PliantRebalance, PliantRebalanceSpec, PliantRebalanceStatus,
     Rebalance, RebalancePhase, RebalanceSummary,
 };
 pub use resources::ComputeResources;
-pub use services::{ServiceTemplate, ServiceType, Services};
+pub use service_account::ServiceAccountTemplate;
+pub use services::{ExternalTrafficPolicy, Protocol, ServiceTemplate, ServiceType, Services};
 pub use status::{
     ConditionType, Member, MemberState, ModeStatus, PastWindow, PendingOperation, PliantClusterStatus,
     PromotionPhase, PromotionStatus, Role, SwitchPhase, UpcomingWindow,
 };
-pub use storage::{Retention, Storage};
+pub use storage::{GroupStorage, Retention, Storage};
 pub use tls::{Issuer, IssuerKind, IssuerRef, Tls};
 pub use yaml::{MANIFEST_FOLDERS, Manifest, manifests};
 

@@ -54,9 +54,10 @@ pub struct MaintenanceWindow {
     #[schemars(length(min = 1, max = 63))]
     pub name: String,
 
-    /// When it opens, as five fields of cron (minute, hour, day of the month, month, day of the week), such as
-    /// 0 2 * * SAT.
-    #[schemars(length(min = 9, max = 128), regex(pattern = r"^\S+(\s+\S+){4}$"))]
+    /// When it opens, as the schedule of a CronJob: five fields (minute, hour, day of the month, month, day of the week)
+    /// such as 0 2 * * SAT, or one of @hourly, @daily, @midnight, @weekly, @monthly, @yearly and @annually. With both a
+    /// day of the month and a day of the week, it opens on days that match either.
+    #[schemars(length(min = 6, max = 128), regex(pattern = r"^(@[A-Za-z]+|\S+(\s+\S+){4})$"))]
     pub start: String,
 
     /// For how long it is open, in whole minutes, such as 3h.

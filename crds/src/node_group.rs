@@ -5,11 +5,16 @@ use std::collections::BTreeMap;
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::ComputeResources;
+use crate::{ComputeResources, GroupStorage};
 
 /// Nodes that are alike: one StatefulSet.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
+#[x_kube(
+    validation = Rule::new("has(self.storage) && has(self.storage.storageClassName) ? has(oldSelf.storage) && has(oldSelf.storage.storageClassName) && self.storage.storageClassName == oldSelf.storage.storageClassName : !(has(oldSelf.storage) && has(oldSelf.storage.storageClassName))")
+        .message("storage.storageClassName of a node group cannot be changed: replace the group with one that has another name and the new class")
+        .reason(Reason::FieldValueForbidden)
+)]
 pub struct NodeGroup {
     /// The name of the group. Its nodes are called CLUSTER-GROUP-0, CLUSTER-GROUP-1 and so on.
     #[schemars(length(min = 1, max = 32), regex(pattern = r"^[a-z]([-a-z0-9]*[a-z0-9])?$"))]
@@ -42,4 +47,8 @@ pub struct NodeGroup {
     /// The CPU and memory of each node of the group. Left out: those of the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<ComputeResources>,
+
+    /// The volume of each node of the group. Fields that are left out come from spec.storage.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage: Option<GroupStorage>,
 }

@@ -8,6 +8,8 @@ use k8s_openapi::api::core::v1::{
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::RawObject;
+
 /// Label and annotation keys that begin so belong to the operator.
 pub const RESERVED_LABEL_PREFIXES: [&str; 2] = ["app.kubernetes.io/", "pliantdb.dev/"];
 
@@ -65,7 +67,7 @@ pub struct PodTemplate {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub affinity: Option<Affinity>,
 
-    /// How the pods are spread over zones and Kubernetes nodes.
+    /// How the pods are spread. Replaces the default, which prefers different Kubernetes nodes and zones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 16),
@@ -96,7 +98,34 @@ pub struct PodTemplate {
     )]
     pub env: Vec<EnvVar>,
 
-    /// Seconds that a node has to finish the requests it took when it is stopped. 30 when left out.
+    /// Containers to run beside the node, as in a pod's containers. The operator validates them, and reports errors in the
+    /// condition Degraded.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16))]
+    pub sidecars: Vec<RawObject>,
+
+    /// Containers to run before the node starts, as in a pod's initContainers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16))]
+    pub init_containers: Vec<RawObject>,
+
+    /// Volumes to add, as in a pod's volumes. The names data, config, admin, nodes and tls are reserved.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32))]
+    pub volumes: Vec<RawObject>,
+
+    /// Mounts to add to the node's container, as in a container's volumeMounts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32))]
+    pub volume_mounts: Vec<RawObject>,
+
+    /// Fields of a pod's securityContext. Each replaces the operator's default: runAsNonRoot, the RuntimeDefault seccomp
+    /// profile and, except on OpenShift, 65532 as user, group and fsGroup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub security_context: Option<RawObject>,
+
+    /// Seconds that a pod has to stop, including up to 5 in which it keeps serving while its endpoints are withdrawn.
+    /// Defaults to 30.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 5, max = 3600))]
     pub termination_grace_period_seconds: Option<i64>,

@@ -5,7 +5,7 @@ use std::fmt;
 
 use k8s_openapi::apimachinery::pkg::api::resource;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 /// The suffixes that a quantity may carry, with the factor each stands for.
 /// Milli is last and is handled apart: it divides.
@@ -27,8 +27,8 @@ const SUFFIXES: [(&str, u128); 12] = [
 /// What the API server checks by itself; the same language as [`Quantity::milli`] reads.
 const PATTERN: &str = r"^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$";
 
-/// An amount such as `10Gi`, `500m` or `1.5`, written as a string.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// An amount such as `10Gi`, `500m` or `1.5`. A number deserializes to the same value as its string.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(transparent)]
 pub struct Quantity(pub String);
 
@@ -69,6 +69,12 @@ impl Quantity {
     }
 }
 
+impl<'de> Deserialize<'de> for Quantity {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        resource::Quantity::deserialize(deserializer).map(|quantity| Self(quantity.0))
+    }
+}
+
 impl fmt::Display for Quantity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
@@ -93,6 +99,11 @@ impl JsonSchema for Quantity {
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
         json_schema!({"type": "string", "pattern": PATTERN, "maxLength": 24})
     }
+}
+
+/// The schema of a quantity that may also be a whole number. A CRD has no type for "any number or string".
+pub(crate) fn int_or_string_schema() -> Schema {
+    json_schema!({"x-kubernetes-int-or-string": true, "pattern": PATTERN, "maxLength": 24, "minimum": 0})
 }
 
 /// A text that is not a quantity.
@@ -126,6 +137,13 @@ mod tests {
         assert_eq!(milli("1Gi"), milli("1024Mi"));
         assert!(milli("1G") < milli("1Gi"));
         assert_eq!(milli("999999999999999Ei"), Some(999_999_999_999_999_000 << 60));
+    }
+
+    #[test]
+    fn number_equals_its_string() {
+        let read = |json| serde_json::from_str::<Quantity>(json).expect("a quantity");
+        assert_eq!(read("2"), read("\"2\""));
+        assert_eq!(read("134217728").milli(), read("\"128Mi\"").milli());
     }
 
     #[test]

@@ -73,7 +73,8 @@ pub struct PliantClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
 
-    /// The size that every volume has at least been asked for. The spec's size cannot go below it.
+    /// The size that every volume has reached, not counting node groups with a size of their own. spec.storage.size
+    /// cannot go below it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume_size: Option<Quantity>,
 

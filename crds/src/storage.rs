@@ -34,6 +34,23 @@ pub struct Storage {
     pub retention: Retention,
 }
 
+/// The volume of each node of a node group.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct GroupStorage {
+    /// The size of each volume, such as 10Gi. A larger size expands the volumes; a smaller one applies only to new volumes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[x_kube(
+        validation = Rule::new("!quantity(self).isLessThan(quantity('256Mi'))").message("size must be at least 256Mi: the node keeps 64Mi and more of it free")
+    )]
+    pub size: Option<Quantity>,
+
+    /// The storage class of the volumes. Immutable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub storage_class_name: Option<String>,
+}
+
 /// What happens to the volumes of a cluster that is deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Retention {

@@ -89,7 +89,7 @@ fn the_operator_cannot_list_secrets_and_holds_no_wildcards() {
                 .and_then(|(_, rest)| rest.split_once(']'))
                 .map(|(verbs, _)| verbs.split(", ").collect())
                 .unwrap_or_default();
-            assert_eq!(verbs, BTreeSet::from(["create", "get", "patch"]));
+            assert_eq!(verbs, BTreeSet::from(["create", "delete", "get", "patch"]));
         }
     }
 }

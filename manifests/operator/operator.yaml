@@ -52,29 +52,36 @@ rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get, list, watch, create, patch, delete]
+  # The operator deletes no ServiceAccount, Service, budget, Secret or Certificate. With OwnerReferencesPermissionEnforcement,
+  # it needs that verb to adopt those of an earlier cluster.
   - apiGroups: [""]
     resources: [serviceaccounts, services]
-    verbs: [get, list, watch, create, patch]
+    verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
-    verbs: [get, list, watch, create, patch]
+    verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [""]
     resources: [secrets]
-    verbs: [get, create, patch]
+    verbs: [get, create, patch, delete]
+  # Pods are created only as dry runs.
   - apiGroups: [""]
     resources: [pods]
-    verbs: [list, watch, patch, delete]
-  # Deleted are only volumes of nodes that have left their cluster, when others have all that was in them.
+    verbs: [list, watch, create, patch, delete]
+  # The operator deletes only PVCs of nodes that have left their cluster, and unbound ones whose size was reverted.
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [get, list, patch, delete]
   # Of clusters with spec.tls.issuer CertManager.
   - apiGroups: [cert-manager.io]
     resources: [certificates]
-    verbs: [get, create, patch]
+    verbs: [get, create, patch, delete]
+  # To report why a pod, volume or load balancer is stuck.
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [list]
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, patch]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use k8s_openapi::NamespaceResourceScope;
 use kube::runtime::events::{Recorder, Reporter};
 use kube::{Api, Client, Resource};
-use tokio::sync::Semaphore;
+use tokio::sync::{OnceCell, Semaphore};
 
 use super::applied::Applied;
 use super::failures::Failures;
@@ -43,6 +43,8 @@ pub struct Context {
     pub lookout: Lookout,
     /// The zones and regions of Kubernetes nodes.
     pub topology: TopologyCache,
+    /// Whether this is an OpenShift cluster, once that is known.
+    pub is_openshift: OnceCell<bool>,
     /// The turns that clusters take, in the order in which they have come. The controller would take them in no order, and
     /// one might wait for as long as others come.
     pub turns: Semaphore,
@@ -61,6 +63,7 @@ impl Context {
             failures_beside: Failures::new(PAUSE_BESIDE),
             lookout,
             topology: TopologyCache::default(),
+            is_openshift: OnceCell::new(),
             turns: Semaphore::new(TURNS),
         })
     }

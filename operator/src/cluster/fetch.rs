@@ -10,11 +10,12 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::ListParams;
 use kube::{Resource, ResourceExt};
-use pliant_crds::PliantCluster;
+use pliant_crds::{PliantCluster, Quantity};
 use serde::de::DeserializeOwned;
 
 use super::build::RECORD_KEY;
 use super::context::Context;
+use super::diagnosis::Diagnosis;
 use super::error::Error;
 use super::known::Known;
 use super::names;
@@ -30,6 +31,10 @@ pub struct Observed {
     pub sets: BTreeMap<String, NodeSet>,
     /// What else carries the cluster's labels.
     pub known: Known,
+    /// The Services.
+    pub services: Vec<Service>,
+    /// Why objects are stuck, according to their Events.
+    pub diagnosis: Diagnosis,
     /// The nodes that have a volume, of groups too that are no longer wanted.
     pub volumes: BTreeSet<String>,
     /// Where the pods are that have a machine, whoever owns them, by their names.
@@ -60,9 +65,19 @@ pub struct NodeSet {
     pub claims: Vec<PersistentVolumeClaim>,
     /// What the operator last let its nodes run.
     pub record: Option<Record>,
+    /// The size that the spec asks of its volumes; `None` if the group was removed.
+    pub volume_size: Option<Quantity>,
 }
 
 impl NodeSet {
+    /// The PVCs that are being expanded and have not reached the spec's size.
+    pub fn growing_claims(&self) -> impl Iterator<Item = &PersistentVolumeClaim> {
+        let size = self.volume_size.as_ref();
+        self.claims
+            .iter()
+            .filter(move |claim| size.is_some_and(|size| volumes::is_growing(size, claim)))
+    }
+
     /// Whether the StatefulSet was removed to be made anew, and its pods go on without it.
     pub fn is_being_remade(&self) -> bool {
         self.stateful_set.is_none() && !self.pods.is_empty()
@@ -85,6 +100,11 @@ impl Observed {
     /// The claims of all nodes' volumes.
     pub fn claims(&self) -> impl Iterator<Item = &PersistentVolumeClaim> {
         self.sets.values().flat_map(|set| &set.claims)
+    }
+
+    /// The first PVC that is being expanded and has not reached the spec's size.
+    pub fn growing_claim(&self) -> Option<&PersistentVolumeClaim> {
+        self.sets.values().flat_map(NodeSet::growing_claims).next()
     }
 }
 
@@ -112,7 +132,7 @@ pub async fn fetch(context: &Context, cluster: &PliantCluster) -> Result<Observe
     )?;
     let (config_maps, services, accounts, budgets) = tokio::try_join!(
         list::<ConfigMap>(context, &namespace, &own),
-        list_metadata::<Service>(context, &namespace, &own),
+        list::<Service>(context, &namespace, &own),
         list_metadata::<ServiceAccount>(context, &namespace, &own),
         list_metadata::<PodDisruptionBudget>(context, &namespace, &own)
     )?;
@@ -122,7 +142,16 @@ pub async fn fetch(context: &Context, cluster: &PliantCluster) -> Result<Observe
 
     let mut sets: BTreeMap<String, NodeSet> = wanted(cluster)
         .into_keys()
-        .map(|name| (name, NodeSet::default()))
+        .map(|name| {
+            let size = own_volume_size(cluster, &name).unwrap_or(&cluster.spec.storage.size);
+            (
+                name,
+                NodeSet {
+                    volume_size: Some(size.clone()),
+                    ..NodeSet::default()
+                },
+            )
+        })
         .collect();
     for stateful_set in stateful_sets {
         let set = sets.entry(stateful_set.name_any()).or_default();
@@ -159,12 +188,14 @@ pub async fn fetch(context: &Context, cluster: &PliantCluster) -> Result<Observe
     let (placed, volumes) = (placed.collect(), volumes.collect());
     let mut known = Known::default();
     known.add::<ConfigMap>(config_maps.into_iter().map(|found| found.metadata));
-    known.add::<Service>(services);
+    known.add::<Service>(services.iter().map(|service| service.metadata.clone()));
     known.add::<ServiceAccount>(accounts);
     known.add::<PodDisruptionBudget>(budgets);
     Ok(Observed {
         sets,
         known,
+        services,
+        diagnosis: Diagnosis::default(),
         volumes,
         placed,
         nodes: BTreeMap::new(),
@@ -226,6 +257,13 @@ pub fn wanted(cluster: &PliantCluster) -> BTreeMap<String, i32> {
             .map(|group| (names::group(&name, &group.name), group.nodes))
             .collect(),
     }
+}
+
+/// The volume size of the node group that has the StatefulSet `set`, if the group sets one.
+pub fn own_volume_size<'a>(cluster: &'a PliantCluster, set: &str) -> Option<&'a Quantity> {
+    let mut groups = cluster.spec.node_groups.iter();
+    let group = groups.find(|group| names::group(&cluster.name_any(), &group.name) == set)?;
+    group.storage.as_ref()?.size.as_ref()
 }
 
 /// Whether a pod is a node of the StatefulSet `set`. Labels alone prove nothing: anybody may set them. A pod without an

@@ -176,7 +176,10 @@ pub fn mislabelled<'a>(
         let changes = differs.map(|(label, holds)| (label, holds.then_some("true")));
         (pod, changes.collect::<BTreeMap<_, _>>())
     });
-    wrong.filter(|(_, changes)| !changes.is_empty()).collect()
+    let mut wrong: Vec<_> = wrong.filter(|(_, changes)| !changes.is_empty()).collect();
+    // The new leader is labelled first, so that the leader Service is never without an endpoint.
+    wrong.sort_by_key(|(_, changes)| changes.get(LEADS_LABEL) == Some(&None));
+    wrong
 }
 
 #[cfg(test)]
@@ -254,6 +257,8 @@ mod tests {
                 ("b".to_string(), json!({"pliantdb.dev/leads": null})),
             ]
         );
+        let reversed = mislabelled(pods.iter().rev(), &samples::status("a", &["a", "b"]));
+        assert_eq!(reversed[0].0.name_any(), "a", "the new leader comes first");
         let all = json!({"pliantdb.dev/leads": "true", "pliantdb.dev/follows": "true"});
         assert_eq!(
             changes(&samples::quorum(&["a", "b"])),

@@ -25,6 +25,9 @@ pub const REGION_LABEL: &str = "topology.kubernetes.io/region";
 /// The label that names the version a pod runs.
 pub const VERSION_LABEL: &str = "app.kubernetes.io/version";
 
+/// With this annotation set to `true`, a PliantCluster's pods are replaced without a dry run.
+pub const SKIP_DRY_RUN_ANNOTATION: &str = "pliantdb.dev/skip-dry-run";
+
 /// The volume of a node, and the prefix of its claim's name.
 pub const DATA_VOLUME: &str = "data";
 /// What the name of each [`release`] ends with.
@@ -64,6 +67,17 @@ pub fn labels(cluster: &str) -> BTreeMap<String, String> {
         (INSTANCE_LABEL, cluster),
         (COMPONENT_LABEL, "node"),
         (MANAGED_BY_LABEL, FIELD_MANAGER),
+    ]
+    .map(|(key, value)| (key.to_string(), value.to_string()))
+    .into()
+}
+
+/// Annotations for objects that can be without an owner. With label tracking, Argo CD takes such an object for part of the
+/// Application that its instance label names, and would prune it.
+pub fn no_prune_annotations() -> BTreeMap<String, String> {
+    [
+        ("argocd.argoproj.io/sync-options", "Prune=false,Delete=false"),
+        ("argocd.argoproj.io/compare-options", "IgnoreExtraneous"),
     ]
     .map(|(key, value)| (key.to_string(), value.to_string()))
     .into()

@@ -26,7 +26,7 @@ pub fn is_running(pod: &Pod) -> bool {
 
 /// Whether it does not run for a reason that another image or setting may be the cure for.
 pub fn is_failing(pod: &Pod) -> bool {
-    trouble(pod).is_some() && !is_running(pod)
+    trouble(pod).is_some() && (!is_running(pod) || added_container_trouble(pod).is_some())
 }
 
 /// Since when the pod has been ready, or has not been.
@@ -56,7 +56,26 @@ pub fn trouble(pod: &Pod) -> Option<String> {
     if let Some(("False", message)) = condition(pod, "PodScheduled") {
         return Some(format!("{name} finds no Kubernetes node: {message}"));
     }
-    let container = node(pod)?;
+    let of_node = node(pod).and_then(|container| container_trouble(name, container));
+    of_node.or_else(|| added_container_trouble(pod))
+}
+
+/// What keeps a sidecar or an init container from running.
+fn added_container_trouble(pod: &Pod) -> Option<String> {
+    let (name, status) = (pod.metadata.name.as_deref()?, pod.status.as_ref()?);
+    let containers = status
+        .init_container_statuses
+        .iter()
+        .chain(&status.container_statuses)
+        .flatten();
+    // An init container that has completed counts as ready.
+    let mut unready = containers.filter(|container| container.name != CONTAINER && !container.ready);
+    unready.find_map(|container| {
+        container_trouble(&format!("the container {} of {name}", container.name), container)
+    })
+}
+
+fn container_trouble(name: &str, container: &ContainerStatus) -> Option<String> {
     let waiting = container.state.as_ref().and_then(|state| state.waiting.as_ref());
     match waiting.and_then(|waiting| waiting.reason.as_deref()) {
         Some("ErrImagePull" | "ImagePullBackOff" | "InvalidImageName" | "ErrImageNeverPull") => {
@@ -72,8 +91,10 @@ pub fn trouble(pod: &Pod) -> Option<String> {
         _ => {}
     }
     // Between two crashes the container runs for a moment; it has not recovered until it is ready.
-    let failed = last_failure(container)?;
     let again = waiting.and_then(|waiting| waiting.reason.as_deref()) == Some("CrashLoopBackOff");
+    let Some(failed) = last_failure(container) else {
+        return again.then(|| format!("{name} keeps exiting with code 0"));
+    };
     (again || container.restart_count >= MANY_RESTARTS)
         .then(|| format!("{name} keeps failing: {}", last_words(failed)))
 }
@@ -202,6 +223,24 @@ mod tests {
             trouble(&container(1, running, ended(log))),
             None,
             "one crash is no loop"
+        );
+    }
+
+    #[test]
+    fn failing_sidecars_and_init_containers_are_named() {
+        let status = |name: &str, ready: bool, state: Value| json!({"name": name, "image": "i:1", "imageID": "", "ready": ready, "restartCount": 3, "state": state});
+        let running = status("node", true, json!({"running": {}}));
+        let unpulled = status("log", false, json!({"waiting": {"reason": "ImagePullBackOff"}}));
+        let sidecar = pod(json!({"containerStatuses": [unpulled, running]}));
+        assert_eq!(
+            trouble(&sidecar).as_deref(),
+            Some("the container log of shop-0 cannot get the image i:1")
+        );
+        assert!(is_failing(&sidecar), "a correction must not wait for a window");
+        let init = pod(json!({"initContainerStatuses": [status("seed", false, ended("no bucket"))]}));
+        assert_eq!(
+            trouble(&init).as_deref(),
+            Some("the container seed of shop-0 keeps failing: no bucket")
         );
     }
 

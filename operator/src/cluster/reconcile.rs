@@ -18,7 +18,6 @@ use super::context::Context;
 use super::error::{Error, FailureKind, is_not_found, is_unknown_field};
 use super::failures::{Failures, Pending, Subject};
 use super::fetch::{Observed, fetch};
-use super::known::Known;
 use super::lookout::Watched;
 use super::schedule::Agenda;
 use super::status::{status, without_rebalancing};
@@ -27,8 +26,8 @@ use super::steps::Nodes;
 use super::validate::{ValidCluster, validate};
 use super::verdict::{ClusterVerdict, Doing, Problem, Verdict};
 use super::{
-    build, events, machines, members, names, proceed, rebalance, rollout, sets, token, topology, volumes,
-    windows,
+    build, claims, diagnosis, dry_run, events, eviction, machines, members, names, platform, proceed,
+    rebalance, rollout, sets, token, topology, windows,
 };
 use crate::metrics::{Outcome, Verb};
 
@@ -72,6 +71,7 @@ async fn turn(context: &Context, namespace: &str, name: &str) -> Result<(Action,
         return Ok((Action::await_change(), Outcome::Success));
     };
     let (mut observed, access) = tokio::try_join!(fetch(context, &cluster), Access::read(context, &cluster))?;
+    observed.diagnosis = diagnosis::diagnose(context, namespace, &observed, Timestamp::now()).await;
     let nodes = Nodes::find(context, &cluster, observed.pods(), &access);
     if let Some(nodes) = &nodes {
         let founded = cluster
@@ -206,18 +206,22 @@ pub fn note_failure(failures: &Failures, cluster: &PliantCluster, error: &Error)
 
 /// When to look again.
 fn again(verdict: &Verdict, observed: &Observed) -> Duration {
-    let claims: Vec<_> = observed.claims().cloned().collect();
-    if verdict.is_on_its_way() || volumes::growing(&claims).is_some() {
+    let is_resize_stuck = !observed.diagnosis.expansions.is_empty();
+    if verdict.is_on_its_way() || (observed.growing_claim().is_some() && !is_resize_stuck) {
         return SOON;
     }
+    let at_rest = match diagnosis::has_suspects(observed) {
+        true => STUCK,
+        false => AT_REST,
+    };
     let Some(found) = &verdict.cluster else {
-        return AT_REST;
+        return at_rest;
     };
     // Nobody tells when there is room on a disk again.
     let longest = match verdict.doing == Doing::Blocked || matches!(found.mode, steering::Reached::Missing(_))
     {
         true => STUCK,
-        false => AT_REST,
+        false => at_rest,
     };
     // Exactly when a maintenance window opens or closes.
     let now = Timestamp::now();
@@ -234,7 +238,7 @@ async fn act(
     nodes: Option<&Nodes>,
     labelled: Result<(), Error>,
 ) -> Result<Verdict, Error> {
-    let valid = match validate(cluster, &context.settings) {
+    let mut valid = match validate(cluster, &context.settings) {
         Ok(valid) => valid,
         Err(errors) => {
             // So that it is tried again soon: the leader's Service is needed whatever the spec says.
@@ -244,6 +248,7 @@ async fn act(
             return Ok(Verdict::invalid(errors));
         }
     };
+    valid.is_openshift = platform::is_openshift(context).await?;
     for live in observed.sets.values().filter_map(|set| set.stateful_set.as_ref()) {
         check_owner(&valid, "StatefulSet", &live.metadata)?;
     }
@@ -270,15 +275,16 @@ async fn act(
     agenda.waiting.extend(plan.pending.clone());
     let problem_of_sets = sets::run(context, cluster, &valid, observed, &mut agenda, now).await?;
     let account = steering::account(&observed.nodes);
-    let restart = rollout::next(&observed.sets, account, &valid.schedule, &mut agenda, now);
+    let (restart, refusal) = next_restart(context, &valid, observed, &mut agenda, now).await?;
+    let problem_of_sets = problem_of_sets.or(refusal);
     let mut proceeded = proceed::next(context, cluster, observed, nodes, &plan, restart, &mut agenda).await?;
     match issued.obstacle {
         Some(Obstacle::Wait(why)) => proceeded.doing = Doing::Changing(why),
         Some(Obstacle::Problem(why)) => proceeded.problem = Some(Problem::NoCertificate(why)),
         None => {}
     }
-    // No watch tells when the name is free.
-    if matches!(problem_of_sets, Some(Problem::NameTaken(_)))
+    // No watch reports when the name is free, or when admission accepts the pod.
+    if matches!(problem_of_sets, Some(Problem::NameTaken(_) | Problem::Refused(_)))
         && matches!(proceeded.doing, Doing::Nothing | Doing::Holding)
     {
         proceeded.doing = Doing::Blocked;
@@ -290,6 +296,7 @@ async fn act(
             proceeded.doing = beside.doing;
         }
     }
+    claims::protect(context, &valid, observed).await;
     if let Some(status) = account {
         sets::release_volumes(context, observed, status).await?;
     }
@@ -318,6 +325,27 @@ async fn act(
     })
 }
 
+/// The next step of a rolling restart or an eviction. A pod whose replacement would be refused stays, which is the problem.
+pub async fn next_restart<'a>(
+    context: &Context,
+    valid: &ValidCluster,
+    observed: &'a Observed,
+    agenda: &mut Agenda,
+    now: Timestamp,
+) -> Result<(rollout::Next<'a>, Option<Problem>), Error> {
+    let account = steering::account(&observed.nodes);
+    let next = rollout::next(&observed.sets, account, &valid.schedule, agenda, now);
+    if let Some(successor) = eviction::successor(observed) {
+        return Ok((rollout::Next::HandOver(successor), None));
+    }
+    if let rollout::Next::Restart(pod) = next
+        && let Some(refusal) = dry_run::check_restart(context, valid, observed, pod).await?
+    {
+        return Ok((rollout::Next::Nothing, Some(Problem::Refused(refusal))));
+    }
+    Ok((next, None))
+}
+
 /// Sees to what is beside the nodes. What is refused of it, as by a quota for Services, keeps no nodes from being made, and
 /// whatever fails of it keeps none that are there from being helped: it has a pause of its own before the next try, and what
 /// there is to say of it is given.
@@ -334,7 +362,7 @@ async fn surround(
         return Ok(Some(Verdict::from(&pending)));
     }
     let mut errors: Vec<Error> = labelled.err().into_iter().collect();
-    errors.extend(apply_surroundings(context, valid, &observed.known).await);
+    errors.extend(apply_surroundings(context, valid, observed).await);
     // What needs a person comes first.
     errors.sort_by_key(|error| match error.failure().kind {
         FailureKind::Refused | FailureKind::NameTaken => 0,
@@ -359,8 +387,8 @@ async fn surround(
 }
 
 /// Applies what changes nothing in a running node: all of it, whatever fails. Gives what has.
-async fn apply_surroundings(context: &Context, valid: &ValidCluster, known: &Known) -> Vec<Error> {
-    let surroundings = build::surroundings(valid);
+async fn apply_surroundings(context: &Context, valid: &ValidCluster, observed: &Observed) -> Vec<Error> {
+    let (known, surroundings) = (&observed.known, build::surroundings(valid, &observed.services));
     let (account, budget) = (&surroundings.service_account, &surroundings.pod_disruption_budget);
     let services = surroundings.services.iter();
     let services = services.map(|service| apply(context, valid, known.of(service), service));

@@ -8,20 +8,20 @@ use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod};
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use kube::api::{DeleteParams, Patch, PatchParams, PropagationPolicy};
-use pliant_crds::{PliantCluster, Quantity};
+use pliant_crds::PliantCluster;
 use pliantdb_core::admin::ClusterStatus;
 use serde_json::json;
 
 use super::apply::{apply, check_owner, only_this};
 use super::context::Context;
-use super::error::{Error, FailureKind, answer, is_not_found, is_refusal};
+use super::error::{Error, FailureKind, is_not_found};
 use super::fetch::{NodeSet, Observed};
 use super::known::Known;
 use super::release::{self, Held, Record};
 use super::schedule::Agenda;
 use super::validate::{Group, ValidCluster};
 use super::verdict::Problem;
-use super::{build, events, names, pods, rollout, steering, volumes};
+use super::{build, claims, dry_run, events, names, pods, rollout, steering, volumes};
 use crate::metrics::Verb;
 
 /// How long a StatefulSet may take to go while its pods stay.
@@ -51,7 +51,7 @@ pub async fn run(
             Err(error) if is_founded && error.failure().kind == FailureKind::NameTaken => {
                 Some(Problem::NameTaken(error.to_string()))
             }
-            ran => ran?.map(Problem::ResizeRefused),
+            ran => ran?,
         };
         problem = problem.or(found);
     }
@@ -63,7 +63,7 @@ pub async fn run(
     Ok(problem)
 }
 
-/// Brings the StatefulSet of a group to what is wanted. Gives the reason when volumes may not grow.
+/// Brings the StatefulSet of a group to what is wanted. Returns what the API server refused of it.
 async fn run_group(
     context: &Context,
     cluster: &PliantCluster,
@@ -72,21 +72,27 @@ async fn run_group(
     observed: &mut Observed,
     agenda: &mut Agenda,
     now: Timestamp,
-) -> Result<Option<String>, Error> {
+) -> Result<Option<Problem>, Error> {
     let set = observed.sets.entry(group.set.clone()).or_default();
     let account = steering::account(&observed.nodes);
     let replicas = steering::replicas(&group.set, group.nodes, set.replicas(), account);
     check_volumes(context, valid, &group.set, set.replicas()..replicas).await?;
-    let plan = volumes::plan(&valid.volume_size, set.stateful_set.as_ref(), &set.claims);
+    let is_broken = set.pods.iter().any(pods::is_failing) || observed.diagnosis.pods.contains_key(&group.set);
+    let (record, held, refusal) = choose_release(context, valid, group, set, is_broken, now).await?;
+
+    let plan = volumes::plan(&group.volume_size, set.stateful_set.as_ref(), &set.claims);
+    let (mut may_not_grow, mut may_not_lower) = (None, None);
     // Volumes of a StatefulSet that is not there yet may be somebody else's.
-    let may_not_grow = match set.stateful_set {
-        Some(_) => grow(context, cluster, valid, &plan, set).await?,
-        None => None,
-    };
+    if set.stateful_set.is_some() {
+        may_not_lower = claims::lower(context, cluster, &plan, set).await?;
+        may_not_grow = claims::grow(context, cluster, group, &plan, set).await?;
+    }
     if plan.remake_stateful_set && may_not_grow.is_none() {
         remove_stateful_set(context, cluster, set).await?;
+        // Only now, or the old StatefulSet would recreate them with the old size.
+        claims::discard(context, cluster, &plan).await?;
     }
-    let (record, held) = settle_release(context, valid, group, set, &observed.known, now).await?;
+    write_release(context, valid, group, &record, &observed.known).await?;
     let keep_claim_size = may_not_grow.is_some();
     run_nodes(context, valid, group, set, record, replicas, keep_claim_size).await?;
     match held {
@@ -95,7 +101,8 @@ async fn run_group(
         Held::UntilAsked => agenda.is_held = true,
         Held::Until(operation, permit) => agenda.waiting.push((operation, permit)),
     }
-    Ok(may_not_grow)
+    let resize = may_not_grow.or(may_not_lower).map(Problem::ResizeRefused);
+    Ok(refusal.map(Problem::Refused).or(resize))
 }
 
 /// Refuses new nodes that would get somebody else's volume: a StatefulSet mounts whichever claim has the name.
@@ -117,24 +124,45 @@ async fn check_volumes(
     Ok(())
 }
 
-/// Settles what the nodes of a group run, and writes that down. Tells whether something is held back.
-async fn settle_release(
+/// Chooses what the nodes of a group run, and whether something is held back. If the API server would refuse the new pods,
+/// returns the refusal and keeps the recorded release, so that a pod that is evicted meanwhile can still come back.
+async fn choose_release(
     context: &Context,
     valid: &ValidCluster,
     group: &Group,
-    set: &mut NodeSet,
-    known: &Known,
+    set: &NodeSet,
+    is_broken: bool,
     now: Timestamp,
-) -> Result<(Record, Held), Error> {
-    let is_broken = set.pods.iter().any(pods::is_failing);
+) -> Result<(Record, Held, Option<String>), Error> {
     let built = build::release(valid, group);
-    let (record, held) = release::choose(group, set.record.take(), built, &valid.schedule, is_broken, now);
+    let (chosen, held) = release::choose(group, set.record.clone(), built, &valid.schedule, is_broken, now);
+    if let Some(recorded) = set
+        .record
+        .as_ref()
+        .filter(|recorded| recorded.upgrades != chosen.upgrades)
+    {
+        let refusal =
+            dry_run::check_template(context, valid, &group.set, set, &chosen.release.template).await?;
+        if refusal.is_some() {
+            return Ok((recorded.clone(), Held::No, refusal));
+        }
+    }
+    Ok((chosen, held, None))
+}
+
+/// Writes the record of a release, and its configuration.
+async fn write_release(
+    context: &Context,
+    valid: &ValidCluster,
+    group: &Group,
+    record: &Record,
+    known: &Known,
+) -> Result<(), Error> {
     // The record comes first: should the operator stop here, the next one goes on with the same release.
-    let written = build::record(valid, &group.set, &record);
+    let written = build::record(valid, &group.set, record);
     apply(context, valid, known.of(&written), &written).await?;
     let config = build::config_map(valid, &record.release);
-    apply(context, valid, known.of(&config), &config).await?;
-    Ok((record, held))
+    apply(context, valid, known.of(&config), &config).await.map(drop)
 }
 
 /// Applies the nodes of a group, which run what was settled.
@@ -153,7 +181,9 @@ async fn run_nodes(
         set: &group.set,
         group: group.name.as_deref(),
         replicas,
-        claim_size: kept.as_ref().unwrap_or(&valid.volume_size),
+        claim_size: kept.as_ref().unwrap_or(&group.volume_size),
+        // The claim template is immutable, and a group can come back with another class while it is being retired.
+        storage_class_name: live.map_or(group.storage_class_name.as_deref(), volumes::template_class),
         template: record.release.template.clone(),
     };
     let desired = build::stateful_set(valid, nodes);
@@ -200,37 +230,6 @@ async fn retire(
         set.stateful_set = Some(scaled.map_err(Error::api(format!("scale the StatefulSet {name}")))?);
     }
     Ok(())
-}
-
-/// Lets the claims ask for more. Gives the reason when the API server does not allow it.
-async fn grow(
-    context: &Context,
-    cluster: &PliantCluster,
-    valid: &ValidCluster,
-    plan: &volumes::Plan,
-    set: &mut NodeSet,
-) -> Result<Option<String>, Error> {
-    let api = context.api::<PersistentVolumeClaim>(&valid.namespace);
-    let Quantity(size) = &valid.volume_size;
-    let patch = Patch::Merge(json!({"spec": {"resources": {"requests": {"storage": size}}}}));
-    for name in &plan.grow {
-        context.metrics.wrote(Verb::Patch, "PersistentVolumeClaim");
-        match api.patch(name, &PatchParams::default(), &patch).await {
-            Ok(grown) => {
-                volumes::replace(&mut set.claims, grown);
-                let note = format!("the volume {name} is asked to grow to {size}");
-                events::publish_action(context, cluster, "GrowingVolume", note).await;
-            }
-            Err(error) if is_refusal(&error) => {
-                return Ok(Some(format!(
-                    "the volume {name} cannot grow to {size}: {}; set spec.storage.size back, or remove what stands in the way",
-                    answer(&error)
-                )));
-            }
-            Err(error) => return Err(Error::api(format!("grow the volume {name}"))(error)),
-        }
-    }
-    Ok(None)
 }
 
 /// Removes the StatefulSet but not its pods, so that one with another claim template can take its place.

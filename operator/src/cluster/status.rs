@@ -14,7 +14,7 @@ use pliant_crds::{ConditionType, Mode, PendingOperation, PliantCluster, PliantCl
 use pliantdb_core::admin::{FailoverPolicy, NodeStatus};
 
 use super::build;
-use super::fetch::{Observed, wanted};
+use super::fetch::{Observed, own_volume_size, wanted};
 use super::schedule::Permit;
 use super::steering::{self, Reached};
 use super::verdict::{ClusterVerdict, Doing, Problem, Verdict};
@@ -86,7 +86,11 @@ pub fn status(
     let has_found = before.cluster.is_none() && members.cluster.is_some();
     let asked = cluster.spec.promotion.as_ref().filter(|_| has_found);
     let promotion = asked.and_then(steering::copied).or(promotion);
-    let claims: Vec<_> = observed.claims().cloned().collect();
+    let with_shared_size = observed
+        .sets
+        .iter()
+        .filter(|(name, set)| set.volume_size.is_some() && own_volume_size(cluster, name).is_none());
+    let claims = with_shared_size.flat_map(|(_, set)| &set.claims);
     PliantClusterStatus {
         observed_generation: generation,
         conditions: findings
@@ -113,7 +117,7 @@ pub fn status(
             .first()
             .and_then(|set| build::node_image(set))
             .map(str::to_string),
-        volume_size: volumes::asked_for(&cluster.spec.storage.size, &claims).or(before.volume_size),
+        volume_size: volumes::reached(&cluster.spec.storage.size, claims).or(before.volume_size),
         endpoint: Some(endpoint),
         selector: Some(names::cluster_selector(&cluster.name_any())),
     }
@@ -397,8 +401,7 @@ fn progressing(cluster: &PliantCluster, observed: &Observed, verdict: &Verdict) 
         Doing::Changing(message) => return going("ChangingCluster", message.clone()),
         Doing::Nothing | Doing::Holding => {}
     }
-    let claims: Vec<_> = observed.claims().cloned().collect();
-    if let Some(message) = volumes::growing(&claims) {
+    if let Some(message) = observed.growing_claim().and_then(volumes::growth) {
         return going("ResizingVolumes", message);
     }
     let pending = verdict.cluster.iter().flat_map(|found| &found.windows.pending);
@@ -418,6 +421,17 @@ fn progressing(cluster: &PliantCluster, observed: &Observed, verdict: &Verdict) 
     }
     if ready_wanted_nodes(cluster, observed) < cluster.spec.all_nodes() {
         return going("WaitingForNodes", "the nodes are not ready yet".into());
+    }
+    if let Some(service) = observed
+        .services
+        .iter()
+        .find(|service| build::awaits_address(service))
+    {
+        let message = format!(
+            "the load balancer of the Service {} has no address yet",
+            service.name_any()
+        );
+        return going("WaitingForLoadBalancer", message);
     }
     if !waiting.is_empty() {
         let message = "an upgrade waits for a maintenance window, or was cancelled; status.pendingOperations says which";
@@ -452,7 +466,17 @@ fn degraded(cluster: &PliantCluster, observed: &Observed, verdict: &Verdict) -> 
         Problem::DataLost(message) => ("DataLost", message.clone()),
         Problem::Failing(message) => ("Failing", message.clone()),
     });
-    let trouble = problem.or_else(|| troubles(observed).map(|message| ("NodesFailing", message)));
+    let diagnosis = &observed.diagnosis;
+    let expansion = diagnosis.expansions.first();
+    let trouble = problem
+        .or_else(|| Some(("NodesFailing", troubles(observed)?)))
+        .or_else(|| {
+            Some((
+                "ResizeFailed",
+                format!("{}; fix the cause, or set the size back", expansion?),
+            ))
+        })
+        .or_else(|| Some(("LoadBalancerFailed", diagnosis.load_balancers.first()?.clone())));
     match (silent_leader(cluster, observed), trouble) {
         // These say more of the same.
         (_, Some((reason @ ("LeaderLost" | "DataLost"), message))) => found(reason, message),
@@ -482,7 +506,8 @@ fn troubles(observed: &Observed) -> Option<String> {
         _ => None,
     });
     let pods = observed.pods().filter_map(pods::trouble);
-    let troubles: Vec<String> = pods.chain(halted).chain(strangers).collect();
+    let stuck = observed.diagnosis.pods.values().flatten().cloned();
+    let troubles: Vec<String> = pods.chain(stuck).chain(halted).chain(strangers).collect();
     (!troubles.is_empty()).then(|| troubles.join("; "))
 }
 

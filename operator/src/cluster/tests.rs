@@ -1,7 +1,10 @@
 //! Reconciliations on an API server in memory, without any pod.
 
+mod admission;
 mod converging;
 mod neighbours;
+mod storage;
+mod stuck;
 
 use std::sync::Arc;
 
@@ -44,6 +47,43 @@ fn api(cluster: &PliantCluster) -> Api {
 async fn turn(context: &Arc<Context>, cluster: &PliantCluster) -> Action {
     let turn = reconcile(Arc::new(cluster.clone()), Arc::clone(context));
     turn.await.expect("reconciled")
+}
+
+fn get(api: &Api, path: &str) -> Value {
+    api.objects().by_path.get(path).cloned().unwrap_or_default()
+}
+
+fn edit(api: &Api, path: &str, edit: impl FnOnce(&mut Value)) {
+    edit(api.objects().by_path.get_mut(path).expect("the object exists"));
+}
+
+/// Sets a field of the cluster's spec.
+fn set_spec(api: &Api, field: &str, value: Value) {
+    edit(api, &format!("{CLUSTERS}/shop"), |cluster| {
+        cluster["spec"][field] = value;
+    });
+}
+
+/// The reason and message of one of the cluster's conditions.
+fn condition(api: &Api, type_: &str) -> (String, String) {
+    let cluster = get(api, &format!("{CLUSTERS}/shop"));
+    let mut conditions = cluster["status"]["conditions"]
+        .as_array()
+        .expect("conditions")
+        .iter();
+    let found = conditions
+        .find(|found| found["type"] == type_)
+        .expect("the condition");
+    let text = |field: &str| found[field].as_str().expect("a string").to_owned();
+    (text("reason"), text("message"))
+}
+
+/// An operator that has created the objects of a one-node cluster. There are no pods yet.
+async fn reconciled() -> (Api, Arc<Context>) {
+    let api = api(&cluster(true));
+    let context = samples::context(&api);
+    turn(&context, &cluster(true)).await;
+    (api, context)
 }
 
 #[tokio::test]

@@ -8,15 +8,16 @@ use std::fmt;
 
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use kube::Resource;
+use kube::{Resource, ResourceExt};
 use pliant_crds::{
     ComputeResources, Failover, FailoverPolicy, Issuer, IssuerRef, MAX_NAME_LENGTH, Mode, NodeGroup,
     PliantCluster, PliantClusterSpec, PodTemplate, Promotion, Quantity, RESERVED_LABEL_PREFIXES,
-    RESERVED_VARIABLES, Retention, Services, Tls,
+    RESERVED_VARIABLES, Retention, ServiceAccountTemplate, Services, Tls,
 };
 
 use super::certificates::Names;
 use super::fingerprint::fingerprint;
+use super::pod_additions::{self, PodAdditions};
 use super::schedule::Schedule;
 use super::{names, rebalance};
 use crate::settings::Settings;
@@ -27,6 +28,8 @@ const DEFAULT_TERMINATION_GRACE_PERIOD_SECONDS: i64 = 30;
 const SMALLEST_MEMORY_LIMIT: u128 = 128 << 20;
 /// The smallest volume, in bytes.
 const SMALLEST_VOLUME: u128 = 256 << 20;
+/// The field with the size of all volumes whose node group sets none.
+const SIZE_FIELD: &str = "spec.storage.size";
 /// The fewest nodes of which one can be lost while the others still agree.
 const SMALLEST_MAJORITY: i32 = 3;
 /// How many characters the names of a cluster and of a node group have at most together.
@@ -67,10 +70,6 @@ pub struct ValidCluster {
     pub image: String,
     /// The version of the nodes; unknown when the spec names an image.
     pub version: Option<String>,
-    /// The size of each volume.
-    pub volume_size: Quantity,
-    /// The storage class of the volumes; none: the default class.
-    pub storage_class_name: Option<String>,
     /// What becomes of the volumes of a deleted cluster.
     pub retention: Retention,
     /// Who issues the certificates.
@@ -81,8 +80,16 @@ pub struct ValidCluster {
     pub names: Names,
     /// Additions to the pods.
     pub pod_template: PodTemplate,
-    /// Seconds that a node has to finish the requests it took.
+    /// The schemaless fields of `pod_template`, parsed.
+    pub pod_additions: PodAdditions,
+    /// Additions to the ServiceAccount.
+    pub service_account: ServiceAccountTemplate,
+    /// Seconds that a pod has to stop.
     pub termination_grace_period_seconds: i64,
+    /// Whether pods are replaced without a dry run.
+    pub skips_dry_run: bool,
+    /// Whether the pods run on OpenShift. The resource does not say, so the caller of [`validate`] sets it.
+    pub is_openshift: bool,
 }
 
 /// Nodes that are alike: one StatefulSet.
@@ -100,6 +107,12 @@ pub struct Group {
     pub node_selector: BTreeMap<String, String>,
     /// CPU and memory of each node.
     pub resources: ResourceRequirements,
+    /// The size of each volume.
+    pub volume_size: Quantity,
+    /// The path of the field that sets that size.
+    pub size_field: String,
+    /// The storage class of the volumes; `None` for the default class.
+    pub storage_class_name: Option<String>,
     /// A mark of what the owner asks the nodes to run: another one is asked for, and only then, when it differs.
     pub request: String,
     /// The mark that the same has with one node instead of several, or with several instead of one.
@@ -171,15 +184,7 @@ pub fn validate(cluster: &PliantCluster, settings: &Settings) -> Result<ValidClu
         spec.version.is_none() || spec.image.is_none(),
         || "set version or image, not both: an image already names its version".into(),
     );
-    match spec.storage.size.milli() {
-        Ok(milli) => errors.check("spec.storage.size", milli >= SMALLEST_VOLUME * 1_000, || {
-            format!(
-                "{} must be at least 256Mi: the node keeps 64Mi and more of it free",
-                spec.storage.size
-            )
-        }),
-        Err(error) => errors.add("spec.storage.size", error.to_string()),
-    }
+    check_volume_size(SIZE_FIELD, &spec.storage.size, &mut errors);
     let resources = resources("spec.resources", spec.resources.as_ref(), &mut errors);
     let (issuer, client_certificate) = certificates(spec.tls.as_ref(), &mut errors);
     let names = spec.tls.as_ref().map_or(&[][..], |tls| tls.names.as_slice());
@@ -188,6 +193,7 @@ pub fn validate(cluster: &PliantCluster, settings: &Settings) -> Result<ValidClu
         Names::default()
     });
     check_pod_template(&pod_template, &mut errors);
+    let pod_additions = pod_additions::parse(&pod_template, &mut errors);
     errors
         .0
         .extend(rebalance::settings::read(spec).err().unwrap_or_default());
@@ -247,8 +253,6 @@ pub fn validate(cluster: &PliantCluster, settings: &Settings) -> Result<ValidClu
         wrong_windows,
         image,
         version,
-        volume_size: spec.storage.size.clone(),
-        storage_class_name: spec.storage.storage_class_name.clone(),
         retention: spec.storage.retention,
         issuer,
         client_certificate,
@@ -257,7 +261,23 @@ pub fn validate(cluster: &PliantCluster, settings: &Settings) -> Result<ValidClu
             .termination_grace_period_seconds
             .unwrap_or(DEFAULT_TERMINATION_GRACE_PERIOD_SECONDS),
         pod_template,
+        pod_additions,
+        service_account: spec.service_account.clone().unwrap_or_default(),
+        skips_dry_run: cluster
+            .annotations()
+            .get(names::SKIP_DRY_RUN_ANNOTATION)
+            .is_some_and(|value| value == "true"),
+        is_openshift: false,
     })
+}
+
+fn check_volume_size(field: &str, size: &Quantity, errors: &mut Errors) {
+    match size.milli() {
+        Ok(milli) => errors.check(field, milli >= SMALLEST_VOLUME * 1_000, || {
+            format!("{size} must be at least 256Mi: the node keeps 64Mi and more of it free")
+        }),
+        Err(error) => errors.add(field, error.to_string()),
+    }
 }
 
 fn check_nodes(name: &str, spec: &PliantClusterSpec, errors: &mut Errors) {
@@ -366,28 +386,47 @@ fn groups(
             labels: BTreeMap::new(),
             node_selector: BTreeMap::new(),
             resources: shared.clone(),
+            volume_size: spec.storage.size.clone(),
+            size_field: SIZE_FIELD.into(),
+            storage_class_name: spec.storage.storage_class_name.clone(),
             request: request(uid, spec, None, is_cluster),
             resized: request(uid, spec, None, !is_cluster),
         }];
     }
     let groups = spec.node_groups.iter().enumerate();
     groups
-        .map(|(index, group)| Group {
-            name: Some(group.name.clone()),
-            set: names::group(cluster, &group.name),
-            nodes: group.nodes,
-            labels: group.labels.clone(),
-            node_selector: group.node_selector.clone(),
-            resources: match &group.resources {
-                None => shared.clone(),
-                own => resources(
-                    &format!("spec.nodeGroups[{index}].resources"),
-                    own.as_ref(),
-                    errors,
-                ),
-            },
-            request: request(uid, spec, Some(group), is_cluster),
-            resized: request(uid, spec, Some(group), !is_cluster),
+        .map(|(index, group)| {
+            let storage = group.storage.clone().unwrap_or_default();
+            let size_field = match &storage.size {
+                Some(size) => {
+                    let field = format!("spec.nodeGroups[{index}].storage.size");
+                    check_volume_size(&field, size, errors);
+                    field
+                }
+                None => SIZE_FIELD.into(),
+            };
+            Group {
+                name: Some(group.name.clone()),
+                set: names::group(cluster, &group.name),
+                nodes: group.nodes,
+                labels: group.labels.clone(),
+                node_selector: group.node_selector.clone(),
+                resources: match &group.resources {
+                    None => shared.clone(),
+                    own => resources(
+                        &format!("spec.nodeGroups[{index}].resources"),
+                        own.as_ref(),
+                        errors,
+                    ),
+                },
+                volume_size: storage.size.unwrap_or_else(|| spec.storage.size.clone()),
+                size_field,
+                storage_class_name: storage
+                    .storage_class_name
+                    .or_else(|| spec.storage.storage_class_name.clone()),
+                request: request(uid, spec, Some(group), is_cluster),
+                resized: request(uid, spec, Some(group), !is_cluster),
+            }
         })
         .collect()
 }
@@ -423,11 +462,13 @@ fn is_secret_name(name: &str) -> bool {
         && name.chars().all(|c| is_plain(c) || c == '-' || c == '.')
 }
 
+/// Collects validation errors.
 #[derive(Default)]
-struct Errors(Vec<FieldError>);
+pub struct Errors(Vec<FieldError>);
 
 impl Errors {
-    fn add(&mut self, field: &str, problem: String) {
+    /// Records a problem with the field at this path.
+    pub fn add(&mut self, field: &str, problem: String) {
         self.0.push(FieldError {
             field: field.into(),
             problem,

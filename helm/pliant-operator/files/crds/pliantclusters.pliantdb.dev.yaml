@@ -227,12 +227,10 @@ spec:
                           minLength: 1
                           type: string
                         start:
-                          description: >-
-                            When it opens, as five fields of cron (minute, hour, day of the month, month,
-                            day of the week), such as 0 2 * * SAT.
+                          description: "When it opens, as the schedule of a CronJob: five fields (minute, hour, day of the month, month, day of the week) such as 0 2 * * SAT, or one of @hourly, @daily, @midnight, @weekly, @monthly, @yearly and @annually. With both a day of the month and a day of the week, it opens on days that match either."
                           maxLength: 128
-                          minLength: 9
-                          pattern: ^\S+(\s+\S+){4}$
+                          minLength: 6
+                          pattern: ^(@[A-Za-z]+|\S+(\s+\S+){4})$
                           type: string
                         startCutoff:
                           description: For how long before it closes nothing begins any more, in whole minutes.
@@ -325,8 +323,9 @@ spec:
                         limits:
                           additionalProperties:
                             maxLength: 24
+                            minimum: 0.0
                             pattern: ^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
-                            type: string
+                            x-kubernetes-int-or-string: true
                           description: >-
                             What the node may use at most, by resource name. The memory limit also sizes
                             the node's block cache and write buffers; it must be at least 128Mi.
@@ -334,23 +333,49 @@ spec:
                           type: object
                           x-kubernetes-validations:
                           - message: "limits.memory must be at least 128Mi: below that a node cannot hold its write buffers and cache"
-                            rule: "!('memory' in self) || !quantity(self['memory']).isLessThan(quantity('128Mi'))"
+                            rule: "!('memory' in self) || (type(self['memory']) == int ? self['memory'] >= 134217728 : !quantity(self['memory']).isLessThan(quantity('128Mi')))"
                         requests:
                           additionalProperties:
                             maxLength: 24
+                            minimum: 0.0
                             pattern: ^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
-                            type: string
-                          description: "What the scheduler sets aside for the node, by resource name: cpu, memory, ephemeral-storage, hugepages-SIZE or a device's name."
+                            x-kubernetes-int-or-string: true
+                          description: "What the scheduler sets aside for the node, by resource name: cpu, memory, ephemeral-storage, hugepages-SIZE or a device's name. An amount is a whole number or a string, such as 2, 500m or \"0.5\"."
                           maxProperties: 16
                           type: object
                       type: object
-                      x-kubernetes-validations:
-                      - message: requests cannot be greater than limits
-                        rule: "!has(self.limits) || !has(self.requests) || self.requests.all(name, !(name in self.limits) || !quantity(self.requests[name]).isGreaterThan(quantity(self.limits[name])))"
+                    storage:
+                      description: >-
+                        The volume of each node of the group. Fields that are left out come from
+                        spec.storage.
+                      nullable: true
+                      properties:
+                        size:
+                          description: >-
+                            The size of each volume, such as 10Gi. A larger size expands the volumes; a
+                            smaller one applies only to new volumes.
+                          maxLength: 24
+                          nullable: true
+                          pattern: ^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
+                          type: string
+                          x-kubernetes-validations:
+                          - message: "size must be at least 256Mi: the node keeps 64Mi and more of it free"
+                            rule: "!quantity(self).isLessThan(quantity('256Mi'))"
+                        storageClassName:
+                          description: The storage class of the volumes. Immutable.
+                          maxLength: 253
+                          minLength: 1
+                          nullable: true
+                          type: string
+                      type: object
                   required:
                   - name
                   - nodes
                   type: object
+                  x-kubernetes-validations:
+                  - message: "storage.storageClassName of a node group cannot be changed: replace the group with one that has another name and the new class"
+                    reason: FieldValueForbidden
+                    rule: "has(self.storage) && has(self.storage.storageClassName) ? has(oldSelf.storage) && has(oldSelf.storage.storageClassName) && self.storage.storageClassName == oldSelf.storage.storageClassName : !(has(oldSelf.storage) && has(oldSelf.storage.storageClassName))"
                 maxItems: 16
                 minItems: 1
                 type: array
@@ -1374,6 +1399,13 @@ spec:
                       type: object
                     maxItems: 16
                     type: array
+                  initContainers:
+                    description: Containers to run before the node starts, as in a pod's initContainers.
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 16
+                    type: array
                   labels:
                     additionalProperties:
                       type: string
@@ -1401,10 +1433,24 @@ spec:
                     minLength: 1
                     nullable: true
                     type: string
+                  securityContext:
+                    description: "Fields of a pod's securityContext. Each replaces the operator's default: runAsNonRoot, the RuntimeDefault seccomp profile and, except on OpenShift, 65532 as user, group and fsGroup."
+                    nullable: true
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  sidecars:
+                    description: >-
+                      Containers to run beside the node, as in a pod's containers. The operator
+                      validates them, and reports errors in the condition Degraded.
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 16
+                    type: array
                   terminationGracePeriodSeconds:
                     description: >-
-                      Seconds that a node has to finish the requests it took when it is stopped. 30
-                      when left out.
+                      Seconds that a pod has to stop, including up to 5 in which it keeps serving
+                      while its endpoints are withdrawn. Defaults to 30.
                     format: int64
                     maximum: 3600.0
                     minimum: 5.0
@@ -1453,7 +1499,9 @@ spec:
                     maxItems: 32
                     type: array
                   topologySpreadConstraints:
-                    description: How the pods are spread over zones and Kubernetes nodes.
+                    description: >-
+                      How the pods are spread. Replaces the default, which prefers different
+                      Kubernetes nodes and zones.
                     items:
                       description: >-
                         TopologySpreadConstraint specifies how to spread matching pods among the given
@@ -1564,6 +1612,22 @@ spec:
                     - topologyKey
                     - whenUnsatisfiable
                     x-kubernetes-list-type: map
+                  volumeMounts:
+                    description: Mounts to add to the node's container, as in a container's volumeMounts.
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 32
+                    type: array
+                  volumes:
+                    description: >-
+                      Volumes to add, as in a pod's volumes. The names data, config, admin, nodes and
+                      tls are reserved.
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 32
+                    type: array
                 type: object
               promotion:
                 description: Asks for another leader, once. `kubectl pliant promote` writes it.
@@ -1656,8 +1720,9 @@ spec:
                   limits:
                     additionalProperties:
                       maxLength: 24
+                      minimum: 0.0
                       pattern: ^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
-                      type: string
+                      x-kubernetes-int-or-string: true
                     description: >-
                       What the node may use at most, by resource name. The memory limit also sizes
                       the node's block cache and write buffers; it must be at least 128Mi.
@@ -1665,19 +1730,33 @@ spec:
                     type: object
                     x-kubernetes-validations:
                     - message: "limits.memory must be at least 128Mi: below that a node cannot hold its write buffers and cache"
-                      rule: "!('memory' in self) || !quantity(self['memory']).isLessThan(quantity('128Mi'))"
+                      rule: "!('memory' in self) || (type(self['memory']) == int ? self['memory'] >= 134217728 : !quantity(self['memory']).isLessThan(quantity('128Mi')))"
                   requests:
                     additionalProperties:
                       maxLength: 24
+                      minimum: 0.0
                       pattern: ^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
-                      type: string
-                    description: "What the scheduler sets aside for the node, by resource name: cpu, memory, ephemeral-storage, hugepages-SIZE or a device's name."
+                      x-kubernetes-int-or-string: true
+                    description: "What the scheduler sets aside for the node, by resource name: cpu, memory, ephemeral-storage, hugepages-SIZE or a device's name. An amount is a whole number or a string, such as 2, 500m or \"0.5\"."
                     maxProperties: 16
                     type: object
                 type: object
                 x-kubernetes-validations:
                 - message: requests cannot be greater than limits
-                  rule: "!has(self.limits) || !has(self.requests) || self.requests.all(name, !(name in self.limits) || !quantity(self.requests[name]).isGreaterThan(quantity(self.limits[name])))"
+                  rule: "!has(self.limits) || !has(self.requests) || ['cpu', 'memory', 'ephemeral-storage'].all(name, !(name in self.requests) || !(name in self.limits) || !(type(self.requests[name]) == int ? quantity('0').add(int(self.requests[name])) : quantity(self.requests[name])).isGreaterThan(type(self.limits[name]) == int ? quantity('0').add(int(self.limits[name])) : quantity(self.limits[name])))"
+              serviceAccount:
+                description: Additions to the pods' ServiceAccount. A change restarts no node.
+                nullable: true
+                properties:
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    description: >-
+                      Annotations for the ServiceAccount, such as those of a cloud's workload
+                      identity.
+                    maxProperties: 32
+                    type: object
+                type: object
               services:
                 description: "How clients outside of the Kubernetes cluster reach the database. Left out: not at all."
                 nullable: true
@@ -1692,6 +1771,32 @@ spec:
                         description: Annotations for the Service, such as those that a load balancer asks for.
                         maxProperties: 32
                         type: object
+                      externalTrafficPolicy:
+                        description: How a Service routes external traffic.
+                        enum:
+                        - Cluster
+                        - Local
+                        nullable: true
+                        type: string
+                      loadBalancerClass:
+                        description: >-
+                          The load balancer implementation. Kubernetes refuses to change it while the
+                          type is LoadBalancer.
+                        maxLength: 317
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      protocols:
+                        description: "The protocols to expose: HTTP (TCP 6480, with WebSocket) and QUIC (UDP 6481). Defaults to both, but to HTTP for a LoadBalancer, because many load balancers refuse to mix TCP and UDP. A load balancer that already serves both keeps them."
+                        items:
+                          description: A client protocol.
+                          enum:
+                          - HTTP
+                          - QUIC
+                          type: string
+                        maxItems: 2
+                        minItems: 1
+                        type: array
                       type:
                         default: ClusterIP
                         description: "ClusterIP: from within the Kubernetes cluster only. NodePort: also by a port of every machine. LoadBalancer: also by a load balancer of whoever runs the Kubernetes cluster."
@@ -1701,6 +1806,11 @@ spec:
                         - LoadBalancer
                         type: string
                     type: object
+                    x-kubernetes-validations:
+                    - message: loadBalancerClass needs type LoadBalancer
+                      rule: "!has(self.loadBalancerClass) || self.type == 'LoadBalancer'"
+                    - message: externalTrafficPolicy needs type NodePort or LoadBalancer
+                      rule: "!has(self.externalTrafficPolicy) || self.type != 'ClusterIP'"
                   leader:
                     description: >-
                       The Service NAME-leader, which leads to the node that acknowledges writes; in
@@ -1713,6 +1823,32 @@ spec:
                         description: Annotations for the Service, such as those that a load balancer asks for.
                         maxProperties: 32
                         type: object
+                      externalTrafficPolicy:
+                        description: How a Service routes external traffic.
+                        enum:
+                        - Cluster
+                        - Local
+                        nullable: true
+                        type: string
+                      loadBalancerClass:
+                        description: >-
+                          The load balancer implementation. Kubernetes refuses to change it while the
+                          type is LoadBalancer.
+                        maxLength: 317
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      protocols:
+                        description: "The protocols to expose: HTTP (TCP 6480, with WebSocket) and QUIC (UDP 6481). Defaults to both, but to HTTP for a LoadBalancer, because many load balancers refuse to mix TCP and UDP. A load balancer that already serves both keeps them."
+                        items:
+                          description: A client protocol.
+                          enum:
+                          - HTTP
+                          - QUIC
+                          type: string
+                        maxItems: 2
+                        minItems: 1
+                        type: array
                       type:
                         default: ClusterIP
                         description: "ClusterIP: from within the Kubernetes cluster only. NodePort: also by a port of every machine. LoadBalancer: also by a load balancer of whoever runs the Kubernetes cluster."
@@ -1722,6 +1858,11 @@ spec:
                         - LoadBalancer
                         type: string
                     type: object
+                    x-kubernetes-validations:
+                    - message: loadBalancerClass needs type LoadBalancer
+                      rule: "!has(self.loadBalancerClass) || self.type == 'LoadBalancer'"
+                    - message: externalTrafficPolicy needs type NodePort or LoadBalancer
+                      rule: "!has(self.externalTrafficPolicy) || self.type != 'ClusterIP'"
                   replicas:
                     description: >-
                       The Service NAME-replicas, which leads to the nodes that follow; in the mode
@@ -1734,6 +1875,32 @@ spec:
                         description: Annotations for the Service, such as those that a load balancer asks for.
                         maxProperties: 32
                         type: object
+                      externalTrafficPolicy:
+                        description: How a Service routes external traffic.
+                        enum:
+                        - Cluster
+                        - Local
+                        nullable: true
+                        type: string
+                      loadBalancerClass:
+                        description: >-
+                          The load balancer implementation. Kubernetes refuses to change it while the
+                          type is LoadBalancer.
+                        maxLength: 317
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      protocols:
+                        description: "The protocols to expose: HTTP (TCP 6480, with WebSocket) and QUIC (UDP 6481). Defaults to both, but to HTTP for a LoadBalancer, because many load balancers refuse to mix TCP and UDP. A load balancer that already serves both keeps them."
+                        items:
+                          description: A client protocol.
+                          enum:
+                          - HTTP
+                          - QUIC
+                          type: string
+                        maxItems: 2
+                        minItems: 1
+                        type: array
                       type:
                         default: ClusterIP
                         description: "ClusterIP: from within the Kubernetes cluster only. NodePort: also by a port of every machine. LoadBalancer: also by a load balancer of whoever runs the Kubernetes cluster."
@@ -1743,6 +1910,11 @@ spec:
                         - LoadBalancer
                         type: string
                     type: object
+                    x-kubernetes-validations:
+                    - message: loadBalancerClass needs type LoadBalancer
+                      rule: "!has(self.loadBalancerClass) || self.type == 'LoadBalancer'"
+                    - message: externalTrafficPolicy needs type NodePort or LoadBalancer
+                      rule: "!has(self.externalTrafficPolicy) || self.type != 'ClusterIP'"
                 type: object
               storage:
                 description: The volume of each node.
@@ -2288,8 +2460,8 @@ spec:
                 type: string
               volumeSize:
                 description: >-
-                  The size that every volume has at least been asked for. The spec's size cannot
-                  go below it.
+                  The size that every volume has reached, not counting node groups with a size of
+                  their own. spec.storage.size cannot go below it.
                 maxLength: 24
                 nullable: true
                 pattern: ^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$

@@ -12,7 +12,7 @@ use super::super::release::{Record, Release};
 use super::super::validate::ClientCertificate;
 use super::pod::{
     CERTIFICATE_FILE, DATA_FOLDER, KEY_FILE, NODES_AUTHORITY_FILE, NODES_CERTIFICATE_FILE, NODES_KEY_FILE,
-    TOKEN_FILE,
+    TOKEN_FILE, pre_stop_seconds,
 };
 use super::{ADMIN_PORT, HTTP_PORT, NODES_PORT, QUIC_PORT, ValidCluster, metadata, names};
 
@@ -51,6 +51,8 @@ struct NodeConfig {
 /// The text of the configuration file.
 pub(super) fn text(cluster: &ValidCluster) -> String {
     let has_certificate = cluster.client_certificate != ClientCertificate::None;
+    // The preStop sleep counts against the grace period.
+    let after_sigterm = cluster.termination_grace_period_seconds - pre_stop_seconds(cluster);
     let config = NodeConfig {
         data: DATA_FOLDER.into(),
         listen: format!("0.0.0.0:{HTTP_PORT}"),
@@ -67,7 +69,7 @@ pub(super) fn text(cluster: &ValidCluster) -> String {
         await_formation: true,
         token_file: TOKEN_FILE.into(),
         log_format: "json",
-        shutdown_timeout: format!("{}s", cluster.termination_grace_period_seconds - CLOSING_SECONDS),
+        shutdown_timeout: format!("{}s", (after_sigterm - CLOSING_SECONDS).max(1)),
     };
     // Strings under fixed keys can always be written.
     serde_saphyr::to_string(&config).unwrap_or_default()
@@ -124,7 +126,7 @@ mod tests {
                 "awaitFormation": true,
                 "tokenFile": "/etc/pliantdb/admin/token",
                 "logFormat": "json",
-                "shutdownTimeout": "26s"
+                "shutdownTimeout": "21s"
             })
         );
     }

@@ -3,10 +3,14 @@
 mod config_map;
 mod pod;
 mod pod_disruption_budget;
+mod scheduling;
 mod secret;
+mod security;
 mod service_account;
 mod services;
 mod stateful_set;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 
@@ -16,9 +20,9 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
 pub use config_map::{RECORD_KEY, config_map, record};
-pub use pod::CONTAINER;
+pub use pod::{CONTAINER, RESERVED_FOLDERS, RESERVED_VOLUMES};
 pub use secret::{TOKEN_KEY, admin_secret};
-pub use services::endpoint;
+pub use services::{awaits_address, endpoint};
 pub use stateful_set::{Nodes, stateful_set};
 
 use super::names;
@@ -44,11 +48,11 @@ pub struct Surroundings {
     pub pod_disruption_budget: PodDisruptionBudget,
 }
 
-/// Builds what surrounds the nodes.
-pub fn surroundings(cluster: &ValidCluster) -> Surroundings {
+/// Builds what surrounds the nodes. `live` are the cluster's existing Services.
+pub fn surroundings(cluster: &ValidCluster, live: &[Service]) -> Surroundings {
     Surroundings {
         service_account: service_account::build(cluster),
-        services: services::build(cluster),
+        services: services::build(cluster, live),
         pod_disruption_budget: pod_disruption_budget::build(cluster),
     }
 }
@@ -86,34 +90,5 @@ fn selector(labels: BTreeMap<String, String>) -> LabelSelector {
     LabelSelector {
         match_labels: Some(labels),
         match_expressions: None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::cluster::samples;
-
-    #[test]
-    fn pods_meet_the_restricted_pod_security_level() {
-        let cluster = samples::valid_cluster();
-        let pod = release(&cluster, &cluster.groups[0])
-            .template
-            .spec
-            .expect("a pod");
-        let security = pod.security_context.expect("a pod security context");
-        assert_eq!(security.run_as_non_root, Some(true));
-        assert_eq!(
-            security.seccomp_profile.expect("a profile").type_,
-            "RuntimeDefault"
-        );
-        assert_eq!(pod.automount_service_account_token, Some(false));
-        for container in &pod.containers {
-            let security = container.security_context.as_ref().expect("a security context");
-            assert_eq!(security.allow_privilege_escalation, Some(false));
-            assert_eq!(security.read_only_root_filesystem, Some(true));
-            let dropped = security.capabilities.as_ref().and_then(|caps| caps.drop.clone());
-            assert_eq!(dropped, Some(vec!["ALL".to_string()]));
-        }
     }
 }

@@ -1,16 +1,18 @@
 //! What runs in a node's pod.
 
 use k8s_openapi::api::core::v1::{
-    Capabilities, ConfigMapVolumeSource, Container, ContainerPort, EnvVar, EnvVarSource, HTTPGetAction,
-    ObjectFieldSelector, PodSecurityContext, PodSpec, PodTemplateSpec, Probe, SeccompProfile,
-    SecretVolumeSource, SecurityContext, TopologySpreadConstraint, Volume, VolumeMount,
+    ConfigMapVolumeSource, Container, ContainerPort, EnvVar, EnvVarSource, HTTPGetAction, Lifecycle,
+    LifecycleHandler, ObjectFieldSelector, PodSpec, PodTemplateSpec, Probe, SecretVolumeSource, SleepAction,
+    Volume, VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::super::names::{REGION_LABEL, ZONE_LABEL};
 use super::super::validate::{ClientCertificate, Group};
-use super::{ADMIN_PORT, HTTP_PORT, NODES_PORT, QUIC_PORT, ValidCluster, config_map, names, selector};
+use super::{
+    ADMIN_PORT, HTTP_PORT, NODES_PORT, QUIC_PORT, ValidCluster, config_map, names, scheduling, security,
+};
 
 /// The node's container.
 pub const CONTAINER: &str = "node";
@@ -35,8 +37,31 @@ pub(super) const NODES_CERTIFICATE_FILE: &str = "/etc/pliantdb/nodes/tls.crt";
 pub(super) const NODES_KEY_FILE: &str = "/etc/pliantdb/nodes/tls.key";
 pub(super) const NODES_AUTHORITY_FILE: &str = "/etc/pliantdb/nodes/ca.crt";
 
-/// The user and group of the image.
-const USER: i64 = 65_532;
+/// The volumes that the operator adds, or may add later.
+pub const RESERVED_VOLUMES: [&str; 5] = [
+    names::DATA_VOLUME,
+    CONFIG_VOLUME,
+    ADMIN_VOLUME,
+    NODES_VOLUME,
+    TLS_VOLUME,
+];
+/// Where they are mounted.
+pub const RESERVED_FOLDERS: [&str; 5] = [
+    VOLUME_FOLDER,
+    CONFIG_FOLDER,
+    ADMIN_FOLDER,
+    NODES_FOLDER,
+    TLS_FOLDER,
+];
+
+/// Node settings that the spec may override. They are variables because older nodes ignore an unknown variable, but
+/// refuse an unknown configuration key.
+const ENABLED_BY_DEFAULT: [&str; 2] = ["PLIANT_DUAL_STACK", "PLIANT_TRANSFER_ON_SHUTDOWN"];
+
+/// How long a terminating pod keeps serving, so that proxies withdraw its endpoint before the listeners close.
+pub(super) fn pre_stop_seconds(cluster: &ValidCluster) -> i64 {
+    (cluster.termination_grace_period_seconds / 3).min(5)
+}
 
 /// The pods of a group, with the configuration in the ConfigMap `config`.
 pub(super) fn template(cluster: &ValidCluster, group: &Group, config: &str) -> PodTemplateSpec {
@@ -51,44 +76,38 @@ pub(super) fn template(cluster: &ValidCluster, group: &Group, config: &str) -> P
             .map(|version| (names::VERSION_LABEL.to_string(), version)),
     );
     labels.extend(additions.labels.clone());
+    // The pods have no owner while their StatefulSet is recreated.
+    let mut annotations = names::no_prune_annotations();
+    annotations.extend(additions.annotations.clone());
+    let sidecars = cluster.pod_additions.sidecars.iter().map(security::with_default);
+    let init_containers = cluster
+        .pod_additions
+        .init_containers
+        .iter()
+        .map(security::with_default);
     PodTemplateSpec {
         metadata: Some(ObjectMeta {
             labels: Some(labels),
-            annotations: some_unless_empty(&additions.annotations),
+            annotations: Some(annotations),
             ..ObjectMeta::default()
         }),
         spec: Some(PodSpec {
             service_account_name: Some(names::main(&cluster.name)),
             automount_service_account_token: Some(false),
             enable_service_links: Some(false),
-            security_context: Some(pod_security()),
+            security_context: Some(security::pod(cluster)),
             termination_grace_period_seconds: Some(cluster.termination_grace_period_seconds),
-            containers: vec![container(cluster, group)],
+            init_containers: some_unless_empty(&init_containers.collect()),
+            containers: [container(cluster, group)].into_iter().chain(sidecars).collect(),
             volumes: Some(volumes(cluster, config)),
             node_selector: some_unless_empty(&node_selector),
             tolerations: some_unless_empty(&additions.tolerations),
-            affinity: additions.affinity.clone(),
-            topology_spread_constraints: Some(match additions.topology_spread_constraints.as_slice() {
-                [] => ["kubernetes.io/hostname", ZONE_LABEL]
-                    .map(|key| apart(cluster, key))
-                    .into(),
-                given => given.into(),
-            }),
+            affinity: scheduling::affinity(cluster),
+            topology_spread_constraints: Some(scheduling::spread_constraints(cluster)),
             priority_class_name: additions.priority_class_name.clone(),
             image_pull_secrets: some_unless_empty(&additions.image_pull_secrets),
             ..PodSpec::default()
         }),
-    }
-}
-
-/// Nodes are better apart, so that a machine or a zone that fails takes as few of them with it as can be.
-fn apart(cluster: &ValidCluster, key: &str) -> TopologySpreadConstraint {
-    TopologySpreadConstraint {
-        max_skew: 1,
-        topology_key: key.into(),
-        when_unsatisfiable: "ScheduleAnyway".into(),
-        label_selector: Some(selector(names::labels(&cluster.name))),
-        ..TopologySpreadConstraint::default()
     }
 }
 
@@ -109,7 +128,16 @@ fn container(cluster: &ValidCluster, group: &Group) -> Container {
             port("admin", ADMIN_PORT.into(), "TCP"),
         ]),
         resources: Some(group.resources.clone()),
-        security_context: Some(container_security()),
+        security_context: Some(security::node()),
+        lifecycle: Some(Lifecycle {
+            pre_stop: Some(LifecycleHandler {
+                sleep: Some(SleepAction {
+                    seconds: pre_stop_seconds(cluster),
+                }),
+                ..LifecycleHandler::default()
+            }),
+            ..Lifecycle::default()
+        }),
         // Replaying a long log after a crash takes its time: up to ten minutes before the kubelet gives up.
         startup_probe: Some(probe("/healthz", 2, 300)),
         readiness_probe: Some(probe("/readyz", 2, 2)),
@@ -155,9 +183,14 @@ fn environment(cluster: &ValidCluster, group: &Group) -> Vec<EnvVar> {
     ];
     let certificate = (cluster.client_certificate != ClientCertificate::None)
         .then(|| variable("PLIANT_CERTIFICATE_FILE", CERTIFICATE_FILE.into()));
+    let added = &cluster.pod_template.env;
+    let defaults = ENABLED_BY_DEFAULT
+        .into_iter()
+        .filter(|name| added.iter().all(|added| added.name != *name));
     own.into_iter()
         .chain(certificate)
-        .chain(cluster.pod_template.env.iter().cloned())
+        .chain(defaults.map(|name| variable(name, "true".into())))
+        .chain(added.iter().cloned())
         .collect()
 }
 
@@ -192,7 +225,8 @@ fn mounts(cluster: &ValidCluster) -> Vec<VolumeMount> {
         mount(ADMIN_VOLUME, ADMIN_FOLDER, true),
         mount(NODES_VOLUME, NODES_FOLDER, true),
     ];
-    always.into_iter().chain(tls).collect()
+    let added = cluster.pod_additions.volume_mounts.iter().cloned();
+    always.into_iter().chain(tls).chain(added).collect()
 }
 
 fn volumes(cluster: &ValidCluster, config: &str) -> Vec<Volume> {
@@ -220,34 +254,8 @@ fn volumes(cluster: &ValidCluster, config: &str) -> Vec<Volume> {
     ];
     let tls = cluster.client_certificate.secret(&cluster.name);
     let tls = tls.map(|name| secret(TLS_VOLUME, name));
-    always.into_iter().chain(tls).collect()
-}
-
-fn pod_security() -> PodSecurityContext {
-    PodSecurityContext {
-        run_as_non_root: Some(true),
-        run_as_user: Some(USER),
-        run_as_group: Some(USER),
-        fs_group: Some(USER),
-        fs_group_change_policy: Some("OnRootMismatch".into()),
-        seccomp_profile: Some(SeccompProfile {
-            type_: "RuntimeDefault".into(),
-            localhost_profile: None,
-        }),
-        ..PodSecurityContext::default()
-    }
-}
-
-fn container_security() -> SecurityContext {
-    SecurityContext {
-        allow_privilege_escalation: Some(false),
-        read_only_root_filesystem: Some(true),
-        capabilities: Some(Capabilities {
-            drop: Some(vec!["ALL".into()]),
-            add: None,
-        }),
-        ..SecurityContext::default()
-    }
+    let added = cluster.pod_additions.volumes.iter().cloned();
+    always.into_iter().chain(tls).chain(added).collect()
 }
 
 fn probe(path: &str, period_seconds: i32, failure_threshold: i32) -> Probe {

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
-use pliant_crds::{PliantCluster, ServiceTemplate, ServiceType};
+use pliant_crds::{ExternalTrafficPolicy, PliantCluster, Protocol, ServiceTemplate, ServiceType};
 
+use super::super::validate::ClientCertificate;
 use super::{ADMIN_PORT, HTTP_PORT, NODES_PORT, QUIC_PORT, ValidCluster, metadata, names};
 
-pub(super) fn build(cluster: &ValidCluster) -> [Service; 4] {
+pub(super) fn build(cluster: &ValidCluster, live: &[Service]) -> [Service; 4] {
     let (name, services) = (&cluster.name, &cluster.services);
     let labelled = |label: &str| {
         let mut labels = names::labels(name);
@@ -19,18 +20,21 @@ pub(super) fn build(cluster: &ValidCluster) -> [Service; 4] {
     [
         for_clients(
             cluster,
+            live,
             names::main(name),
             names::labels(name),
             services.any.as_ref(),
         ),
         for_clients(
             cluster,
+            live,
             names::leader_service(name),
             labelled(names::LEADS_LABEL),
             services.leader.as_ref(),
         ),
         for_clients(
             cluster,
+            live,
             names::replicas_service(name),
             labelled(names::FOLLOWS_LABEL),
             services.replicas.as_ref(),
@@ -55,31 +59,85 @@ pub fn endpoint(cluster: &PliantCluster, domain: &str) -> String {
 /// Leads to those of the nodes that are ready and have these labels.
 fn for_clients(
     cluster: &ValidCluster,
+    live: &[Service],
     name: String,
     selector: BTreeMap<String, String>,
     template: Option<&ServiceTemplate>,
 ) -> Service {
-    let mut metadata = metadata(cluster, name);
-    metadata.annotations = template
-        .map(|template| template.annotations.clone())
-        .filter(|annotations| !annotations.is_empty());
-    let type_ = match template.map(|template| template.type_).unwrap_or_default() {
+    let template = template.cloned().unwrap_or_default();
+    let live = live.iter().find(|service| service.name_any() == name);
+    let protocols = protocols(&template, live);
+    let ports = [
+        (Protocol::Http, http_port(cluster)),
+        (Protocol::Quic, port("quic", QUIC_PORT, "UDP")),
+    ];
+    let ports = ports
+        .into_iter()
+        .filter(|(protocol, _)| protocols.contains(protocol));
+    let ports = ports.map(|(_, port)| port).collect();
+    let type_ = match template.type_ {
         ServiceType::ClusterIP => "ClusterIP",
         ServiceType::NodePort => "NodePort",
         ServiceType::LoadBalancer => "LoadBalancer",
     };
+    let external_traffic_policy = template.external_traffic_policy.map(|policy| match policy {
+        ExternalTrafficPolicy::Cluster => "Cluster".into(),
+        ExternalTrafficPolicy::Local => "Local".into(),
+    });
+    let mut metadata = metadata(cluster, name);
+    metadata.annotations = Some(template.annotations).filter(|annotations| !annotations.is_empty());
     Service {
         metadata,
         spec: Some(ServiceSpec {
             type_: Some(type_.into()),
             selector: Some(selector),
-            ports: Some(vec![
-                port("http", HTTP_PORT, "TCP"),
-                port("quic", QUIC_PORT, "UDP"),
-            ]),
+            ports: Some(ports),
+            load_balancer_class: template.load_balancer_class,
+            external_traffic_policy,
             ..ServiceSpec::default()
         }),
         status: None,
+    }
+}
+
+/// The AWS and GCE cloud controllers refuse a load balancer with both TCP and UDP, so QUIC is opt-in there. One that already
+/// serves both, as earlier operators created them, keeps its QUIC clients.
+fn protocols<'a>(template: &'a ServiceTemplate, live: Option<&Service>) -> &'a [Protocol] {
+    if !template.protocols.is_empty() {
+        return &template.protocols;
+    }
+    let serves_quic = live.is_some_and(|live| {
+        let mut ports = live.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
+        has_address(live) && ports.any(|port| port.port == QUIC_PORT)
+    });
+    match template.type_ == ServiceType::LoadBalancer && !serves_quic {
+        true => &[Protocol::Http],
+        false => &[Protocol::Http, Protocol::Quic],
+    }
+}
+
+/// Whether a Service is a load balancer that has no address yet.
+pub fn awaits_address(service: &Service) -> bool {
+    let type_ = service.spec.as_ref().and_then(|spec| spec.type_.as_deref());
+    type_ == Some("LoadBalancer") && !has_address(service)
+}
+
+fn has_address(service: &Service) -> bool {
+    let load_balancer = service
+        .status
+        .as_ref()
+        .and_then(|status| status.load_balancer.as_ref());
+    let mut ingress = load_balancer
+        .into_iter()
+        .flat_map(|status| status.ingress.iter().flatten());
+    ingress.any(|ingress| ingress.ip.is_some() || ingress.hostname.is_some())
+}
+
+/// Service meshes take a port named `http` for plain text, unless `appProtocol` says otherwise.
+fn http_port(cluster: &ValidCluster) -> ServicePort {
+    ServicePort {
+        app_protocol: (cluster.client_certificate != ClientCertificate::None).then(|| "https".into()),
+        ..port("http", HTTP_PORT, "TCP")
     }
 }
 
@@ -93,7 +151,7 @@ fn each_node(cluster: &ValidCluster) -> Service {
             publish_not_ready_addresses: Some(true),
             selector: Some(names::labels(&cluster.name)),
             ports: Some(vec![
-                port("http", HTTP_PORT, "TCP"),
+                http_port(cluster),
                 port("quic", QUIC_PORT, "UDP"),
                 port("nodes", NODES_PORT, "UDP"),
                 port("admin", ADMIN_PORT.into(), "TCP"),

@@ -20,8 +20,10 @@ pub struct Nodes<'a> {
     pub group: Option<&'a str>,
     /// How many nodes there are to be now.
     pub replicas: i32,
-    /// The size in the claim template, which is the cluster's unless the storage class refuses to grow to it.
+    /// The size in the claim template, which is the group's unless the storage class refuses to grow to it.
     pub claim_size: &'a Quantity,
+    /// The storage class in the claim template.
+    pub storage_class_name: Option<&'a str>,
     /// What they run.
     pub template: PodTemplateSpec,
 }
@@ -46,7 +48,11 @@ pub fn stateful_set(cluster: &ValidCluster, nodes: Nodes<'_>) -> StatefulSet {
                 rolling_update: None,
             }),
             template: nodes.template,
-            volume_claim_templates: Some(vec![claim_template(cluster, nodes.claim_size)]),
+            volume_claim_templates: Some(vec![claim_template(
+                cluster,
+                nodes.claim_size,
+                nodes.storage_class_name,
+            )]),
             persistent_volume_claim_retention_policy: Some(StatefulSetPersistentVolumeClaimRetentionPolicy {
                 when_deleted: Some(
                     match cluster.retention {
@@ -63,7 +69,7 @@ pub fn stateful_set(cluster: &ValidCluster, nodes: Nodes<'_>) -> StatefulSet {
     }
 }
 
-fn claim_template(cluster: &ValidCluster, size: &Quantity) -> PersistentVolumeClaim {
+fn claim_template(cluster: &ValidCluster, size: &Quantity, class: Option<&str>) -> PersistentVolumeClaim {
     PersistentVolumeClaim {
         metadata: ObjectMeta {
             name: Some(names::DATA_VOLUME.into()),
@@ -72,7 +78,7 @@ fn claim_template(cluster: &ValidCluster, size: &Quantity) -> PersistentVolumeCl
         },
         spec: Some(PersistentVolumeClaimSpec {
             access_modes: Some(vec!["ReadWriteOnce".into()]),
-            storage_class_name: cluster.storage_class_name.clone(),
+            storage_class_name: class.map(String::from),
             resources: Some(VolumeResourceRequirements {
                 requests: Some([("storage".to_string(), size.clone().into())].into()),
                 limits: None,

@@ -28,6 +28,8 @@ pub struct Objects {
     pub writes_left: Option<u64>,
     /// The beginnings of the paths of what is not installed.
     pub unknown: Option<&'static str>,
+    /// The message with which admission refuses dry runs.
+    pub refusal: Option<String>,
 }
 
 impl Api {
@@ -71,6 +73,9 @@ impl Objects {
             self.reads.push(path.to_owned());
             let found = self.by_path.get(path);
             return found.map_or_else(|| failure(404, "NotFound"), |object| (200, object.clone()));
+        }
+        if uri.query().is_some_and(|query| query.contains("dryRun=All")) {
+            return self.dry_run(path, body);
         }
         match &mut self.writes_left {
             Some(0) => return failure(500, "InternalError"),
@@ -116,6 +121,20 @@ impl Objects {
             object["metadata"]["generation"] = (generation + 1).into();
         }
         (200, object.clone())
+    }
+
+    /// As in Kubernetes, admission comes before the check of the name.
+    fn dry_run(&self, collection: &str, object: Value) -> (u16, Value) {
+        if let Some(message) = &self.refusal {
+            let (code, mut status) = failure(403, "Forbidden");
+            status["message"] = message.as_str().into();
+            return (code, status);
+        }
+        let name = object["metadata"]["name"].as_str().unwrap_or_default();
+        match self.by_path.contains_key(&format!("{collection}/{name}")) {
+            true => failure(409, "AlreadyExists"),
+            false => (201, object),
+        }
     }
 
     /// The objects of a collection that carry the labels that are asked for.

@@ -1,0 +1,132 @@
+//! Changes to the nodes' PVCs. [`volumes`] decides which are due.
+
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kube::ResourceExt;
+use kube::api::{Patch, PatchParams};
+use pliant_crds::{PliantCluster, Quantity};
+use serde_json::json;
+
+use super::apply::only_this;
+use super::context::Context;
+use super::error::{Error, answer, is_conflict, is_not_found, is_refusal};
+use super::fetch::{NodeSet, Observed};
+use super::validate::{Group, ValidCluster};
+use super::{events, names, volumes};
+use crate::metrics::Verb;
+
+/// Raises the requests of PVCs to the group's size. Returns the reason if the API server refuses.
+pub async fn grow(
+    context: &Context,
+    cluster: &PliantCluster,
+    group: &Group,
+    plan: &volumes::Plan,
+    set: &mut NodeSet,
+) -> Result<Option<String>, Error> {
+    let size = &group.volume_size;
+    for name in &plan.grow {
+        if let Some(refusal) = request(context, cluster, name, size, set).await? {
+            return Ok(Some(format!(
+                "the volume {name} cannot grow to {size}: {refusal}; set {} back, or remove what stands in the way",
+                group.size_field
+            )));
+        }
+        let note = format!("the volume {name} is asked to grow to {size}");
+        events::publish_action(context, cluster, "GrowingVolume", note).await;
+    }
+    Ok(None)
+}
+
+/// Lowers the requests of unfinished expansions. Returns the reason if the API server refuses, as it does before 1.32.
+pub async fn lower(
+    context: &Context,
+    cluster: &PliantCluster,
+    plan: &volumes::Plan,
+    set: &mut NodeSet,
+) -> Result<Option<String>, Error> {
+    for (name, size) in &plan.lower {
+        if let Some(refusal) = request(context, cluster, name, size, set).await? {
+            return Ok(Some(format!(
+                "the request of the PVC {name} cannot be lowered to {size}: {refusal}; this needs Kubernetes 1.32 or later"
+            )));
+        }
+        let note = format!("lowered the request of the PVC {name} to {size}");
+        events::publish_action(context, cluster, "RevertingVolumeSize", note).await;
+    }
+    Ok(None)
+}
+
+/// Sets the requested size of a PVC. Returns the API server's message if it refuses.
+async fn request(
+    context: &Context,
+    cluster: &PliantCluster,
+    name: &str,
+    size: &Quantity,
+    set: &mut NodeSet,
+) -> Result<Option<String>, Error> {
+    let api = context.api::<PersistentVolumeClaim>(&cluster.namespace().unwrap_or_default());
+    let patch = Patch::Merge(json!({
+        "metadata": {"annotations": {volumes::REQUESTED_SIZE: size}},
+        "spec": {"resources": {"requests": {"storage": size}}}
+    }));
+    context.metrics.wrote(Verb::Patch, "PersistentVolumeClaim");
+    match api.patch(name, &PatchParams::default(), &patch).await {
+        Ok(changed) => {
+            volumes::replace(&mut set.claims, changed);
+            Ok(None)
+        }
+        Err(error) if is_refusal(&error) => Ok(Some(answer(&error))),
+        Err(error) => Err(Error::api(format!("resize the volume {name}"))(error)),
+    }
+}
+
+/// Deletes PVCs that never got a volume of the old size. The StatefulSet controller recreates them for its pending pods.
+pub async fn discard(context: &Context, cluster: &PliantCluster, plan: &volumes::Plan) -> Result<(), Error> {
+    let api = context.api::<PersistentVolumeClaim>(&cluster.namespace().unwrap_or_default());
+    for name in &plan.discard {
+        // The fresh read and the version precondition spare a PVC that was bound in the meantime.
+        let claim = api
+            .get_opt(name)
+            .await
+            .map_err(Error::api(format!("read the PVC {name}")))?;
+        let Some(claim) = claim.filter(volumes::is_empty) else {
+            continue;
+        };
+        let unchanged = only_this(claim.uid(), claim.resource_version());
+        context.metrics.wrote(Verb::Delete, "PersistentVolumeClaim");
+        match api.delete(name, &unchanged).await {
+            Ok(_) => {
+                let note = format!("deleted the unbound PVC {name}, to recreate it with the new size");
+                events::publish_action(context, cluster, "RevertingVolumeSize", note).await;
+            }
+            Err(error) if is_not_found(&error) || is_conflict(&error) => {}
+            Err(error) => return Err(Error::api(format!("delete the unbound PVC {name}"))(error)),
+        }
+    }
+    Ok(())
+}
+
+/// Annotates the cluster's PVCs so that Argo CD does not prune them. The claim template cannot carry the annotations,
+/// because it is immutable in existing StatefulSets. A failure is retried by the next reconciliation.
+pub async fn protect(context: &Context, cluster: &ValidCluster, observed: &Observed) {
+    let api = context.api::<PersistentVolumeClaim>(&cluster.namespace);
+    let own = observed.claims().filter(|claim| {
+        names::is_of_cluster(claim.labels(), &cluster.name) && claim.metadata.deletion_timestamp.is_none()
+    });
+    for claim in own {
+        let mut missing = names::no_prune_annotations();
+        missing.retain(|key, _| !claim.annotations().contains_key(key));
+        if missing.is_empty() {
+            continue;
+        }
+        let name = claim.name_any();
+        let patch = Patch::Merge(json!({"metadata": {"uid": claim.uid(), "annotations": missing}}));
+        context.metrics.wrote(Verb::Patch, "PersistentVolumeClaim");
+        if let Err(error) = api.patch(&name, &PatchParams::default(), &patch).await {
+            tracing::warn!(
+                pvc = name,
+                error = answer(&error),
+                "Cannot annotate a PVC against pruning"
+            );
+        }
+    }
+}

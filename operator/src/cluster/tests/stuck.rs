@@ -1,0 +1,65 @@
+//! Failures that other controllers report only as Events.
+
+use super::*;
+
+const LONG_AGO: &str = "2020-01-01T00:00:00Z";
+
+/// Makes an object old, and adds a warning. The mock API server returns it for any object.
+fn warn(api: &Api, path: &str, message: &str) {
+    edit(api, path, |object| {
+        object["metadata"]["creationTimestamp"] = LONG_AGO.into();
+    });
+    let event =
+        json!({"type": "Warning", "reason": "Failed", "message": message, "firstTimestamp": LONG_AGO});
+    put(api, &format!("{CORE}/events/warning"), event);
+}
+
+#[tokio::test]
+async fn missing_pod_degrades_the_cluster_and_its_correction_needs_no_window() {
+    let (api, context) = reconciled().await;
+    let refusal = "create Pod shop-0 in StatefulSet shop failed error: must specify limits.cpu";
+    warn(&api, &format!("{SETS}/shop"), refusal);
+    turn(&context, &cluster(true)).await;
+    let expected = (
+        "NodesFailing".into(),
+        format!("shop-0 cannot be created: {refusal}"),
+    );
+    assert_eq!(condition(&api, "Degraded"), expected);
+    assert_eq!(condition(&api, "Ready"), expected);
+
+    // No window can hold a restart, whatever the time.
+    let window = json!({"name": "short", "start": "@yearly", "duration": "1m"});
+    set_spec(
+        &api,
+        "maintenance",
+        json!({"windows": [window], "apply": {"upgrade": "InWindow"}}),
+    );
+    set_spec(&api, "resources", json!({"limits": {"cpu": 1}}));
+    turn(&context, &cluster(true)).await;
+    let set = get(&api, &format!("{SETS}/shop"));
+    assert_eq!(
+        set["spec"]["template"]["spec"]["containers"][0]["resources"]["limits"]["cpu"],
+        "1"
+    );
+}
+
+#[tokio::test]
+async fn load_balancer_failure_is_reported_until_there_is_an_address() {
+    let (api, context) = reconciled().await;
+    set_spec(&api, "services", json!({"any": {"type": "LoadBalancer"}}));
+    turn(&context, &cluster(true)).await;
+    let service = format!("{CORE}/services/shop");
+    warn(&api, &service, "no subnet");
+    turn(&context, &cluster(true)).await;
+    let message = "the Service shop gets no load balancer: no subnet";
+    assert_eq!(
+        condition(&api, "Degraded"),
+        ("LoadBalancerFailed".into(), message.into())
+    );
+
+    edit(&api, &service, |service| {
+        service["status"] = json!({"loadBalancer": {"ingress": [{"hostname": "lb.example.test"}]}});
+    });
+    turn(&context, &cluster(true)).await;
+    assert_eq!(condition(&api, "Degraded").0, "AsExpected");
+}
