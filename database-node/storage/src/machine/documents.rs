@@ -18,6 +18,9 @@ impl<S: OrderedStore> Applying<'_, S> {
         changes: &[DocumentChange],
         time: Timestamp,
     ) -> Result<Vec<ChangeOutcome>, StorageError> {
+        // Growing by doubling would copy and rehash a bulk write several times.
+        let bytes = changes.iter().map(stored_size).sum();
+        self.pending.reserve(changes.len(), changes.len(), bytes);
         let change = |(number, change)| self.change(database, change, time, number);
         (0..).zip(changes).map(change).collect()
     }
@@ -108,6 +111,16 @@ impl<S: OrderedStore> Applying<'_, S> {
             }
         })
     }
+}
+
+/// An estimate of the bytes in a document's record and its change log entry, with their keys.
+fn stored_size(change: &DocumentChange) -> usize {
+    const OVERHEAD: usize = 48;
+    let body = match &change.action {
+        DocumentAction::Put { body, .. } | DocumentAction::Create { body, .. } => body.as_str().len(),
+        _ => 0,
+    };
+    body + 2 * (change.collection.as_str().len() + change.id.as_str().len()) + OVERHEAD
 }
 
 fn check(id: &DocumentId, wanted: Precondition, current: Option<Revision>) -> Result<(), Rejection> {

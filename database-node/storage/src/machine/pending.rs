@@ -35,6 +35,14 @@ impl<'a, S: Reads> Pending<'a, S> {
         }
     }
 
+    /// Allocates space for `read` keys that commands read and `unread` others, with `bytes` in total.
+    pub(crate) fn reserve(&mut self, read: usize, unread: usize, bytes: usize) {
+        self.batch.reserve(read + unread, bytes);
+        self.undo.reserve(read);
+        self.latest
+            .reserve(read, |at| self.hasher.hash_one(key_at(&self.batch, *at)));
+    }
+
     /// Hands the value of a key to `read`, as the batch leaves it so far.
     pub(crate) fn get<T>(
         &self,

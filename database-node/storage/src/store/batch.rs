@@ -101,6 +101,12 @@ impl Batch {
         });
     }
 
+    /// Allocates space for more changes, whose keys and values have `bytes` in total.
+    pub(crate) fn reserve(&mut self, changes: usize, bytes: usize) {
+        self.changes.reserve(changes);
+        self.bytes.reserve(bytes);
+    }
+
     /// Adds the changes of another batch behind its own.
     pub fn append(&mut self, other: &Self) {
         let offset = self.bytes.len();
@@ -142,6 +148,21 @@ impl Batch {
     /// The changes, in order.
     pub fn changes(&self) -> impl Iterator<Item = Change<'_>> {
         self.changes.iter().map(|place| self.at(*place))
+    }
+
+    /// The changes in key order, with the same effect as in their own order. `None` if the batch deletes a range,
+    /// whose effect depends on its position.
+    pub(crate) fn sorted(&self) -> Option<Vec<Change<'_>>> {
+        let mut changes: Vec<_> = self.changes().collect();
+        if changes
+            .iter()
+            .any(|change| matches!(change, Change::DeleteRange(..)))
+        {
+            return None;
+        }
+        // The sort must be stable: the last change of a key wins.
+        changes.sort_by_key(|change| change.key());
+        Some(changes)
     }
 
     /// The `number`-th change, from 0.
@@ -197,6 +218,20 @@ mod tests {
         ];
         assert_eq!(batch.changes().collect::<Vec<_>>(), left);
         assert_eq!(batch.change(2), Some(left[2]));
+    }
+
+    #[test]
+    fn sorting_keeps_the_order_of_each_key_and_refuses_range_deletions() {
+        let mut batch = Batch::default();
+        for round in 0..100u8 {
+            batch.put(b"b", [round]);
+            batch.delete(b"b");
+            batch.put(b"a", [round]);
+        }
+        let of = |key: &'static [u8]| batch.changes().filter(move |change| change.key() == key);
+        assert_eq!(batch.sorted(), Some(of(b"a").chain(of(b"b")).collect()));
+        batch.delete_range(KeyRange::prefixed(b"a"));
+        assert_eq!(batch.sorted(), None);
     }
 
     #[test]

@@ -22,6 +22,10 @@ use crate::memory::MemoryPlan;
 /// The number of level 0 files at which bulk writers back off. RocksDB delays all writes from 20 files on.
 const BACKOFF_LEVEL0_FILES: u64 = 12;
 
+/// Batches with this many changes are written in key order, so that each memtable insert starts its search near the
+/// previous one. Smaller batches are too sparse to gain from it.
+const MIN_SORTED_CHANGES: usize = 2048;
+
 /// An [`OrderedStore`] in a directory, on RocksDB.
 ///
 /// There are three kinds, which differ in what makes a batch safe, and in nothing that is read:
@@ -418,13 +422,17 @@ impl OrderedStore for RocksStore {
     }
 
     fn write(&self, batch: &Batch, durability: Durability) -> Result<BatchNumber, StoreError> {
+        let sorted = (batch.len() >= MIN_SORTED_CHANGES)
+            .then(|| batch.sorted())
+            .flatten();
+        let unsorted = sorted.is_none().then(|| batch.changes());
         let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
         // With the room it needs, for it would grow by doubling; 32 bytes are ample for the rest of a change.
         let mut rocks = WriteBatch::with_capacity_bytes(batch.size() + 32 * batch.len() + 64);
         if self.kind.has_wal() {
             rocks.put_log_data(wal::synced_note(self.synced.load(Ordering::Acquire)));
         }
-        for change in batch.changes() {
+        for change in sorted.into_iter().flatten().chain(unsorted.into_iter().flatten()) {
             match change {
                 Change::Put(key, value) => rocks.put(key, value),
                 Change::Delete(key) => rocks.delete(key),
