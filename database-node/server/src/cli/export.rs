@@ -1,25 +1,37 @@
 //! Exporting a collection as JSON lines or CSV.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::{BufWriter, Write, stdout};
 use std::path::PathBuf;
 
 use anyhow::Context;
+use clap::ValueEnum;
 use pliantdb_core::{
     CollectionName, Connection, DatabaseName, Document, DocumentId, Error, Listing, Request, Response,
     TakeSnapshot,
 };
+use pliantdb_import::{BODY_FIELD, ColumnType, Fields, Format, escaping};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::failure::{Failure, Kind};
-use super::import::{BODY_FIELD, ColumnType, Fields, FileFormat, progress};
+use super::import::counted;
 use super::output::Output;
 use super::target::{TargetArgs, execute};
 
 /// How many documents are read at once.
 const PAGE: usize = 1000;
+
+/// The formats that can be written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum FileFormat {
+    /// One JSON value per line
+    Jsonl,
+    /// Comma-separated values with a header (RFC 4180)
+    Csv,
+}
 
 /// What to export, and where to.
 #[derive(Debug, clap::Args)]
@@ -31,7 +43,7 @@ pub(crate) struct ExportArgs {
     #[arg(long, value_name = "FILE")]
     to: PathBuf,
 
-    /// Its form [default: by the name: .csv, .jsonl or .ndjson]
+    /// The file format [default: by the extension: .csv, .jsonl or .ndjson]
     #[arg(long, value_name = "FORMAT")]
     format: Option<FileFormat>,
 
@@ -46,6 +58,10 @@ pub(crate) struct ExportArgs {
     /// CSV: only these fields, in this order [default: all, in the order in which they are found]
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     columns: Option<Vec<String>>,
+
+    /// CSV: put an apostrophe before strings that a spreadsheet would run as formulas; import removes it
+    #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
+    escape_formulas: bool,
 
     /// Only documents whose ids begin with this
     #[arg(long, value_name = "TEXT", default_value = "")]
@@ -65,9 +81,16 @@ pub(crate) struct ExportArgs {
 /// Why it stopped.
 pub(crate) fn run(args: &ExportArgs, out: Output) -> Result<(), Failure> {
     let is_stdout = args.to.as_os_str() == "-";
-    let format = match args.format {
-        Some(format) => format,
-        None => FileFormat::of(Some(args.to.as_path()).filter(|_| !is_stdout))?,
+    let format = match (args.format, Format::of_name(&args.to.to_string_lossy())) {
+        (Some(format), _) => format,
+        (None, Some(Format::Csv)) => FileFormat::Csv,
+        (None, Some(Format::Jsonl)) => FileFormat::Jsonl,
+        _ => {
+            return Err(Failure::usage(format!(
+                "the name {:?} does not end in .csv, .jsonl or .ndjson; pass --format csv or --format jsonl",
+                args.to
+            )));
+        }
     };
     let target = args.target.open()?;
     let database = target.open_database(args.database.as_str())?;
@@ -88,7 +111,7 @@ pub(crate) fn run(args: &ExportArgs, out: Output) -> Result<(), Failure> {
         args,
         connection: snapshot.clone(),
     };
-    let progress = progress(out, None);
+    let progress = out.progress(None);
     let (mut exported, mut bytes) = (0u64, 0u64);
     let mut count = |document: &Document| {
         exported += 1;
@@ -106,20 +129,32 @@ pub(crate) fn run(args: &ExportArgs, out: Output) -> Result<(), Failure> {
             None
         }
         FileFormat::Csv => {
-            let columns = export.columns()?;
+            let Table { columns, escapes } = export.table()?;
+            let names = columns.iter().map(|(name, _)| name.as_str());
+            let names: Vec<&str> = std::iter::once(args.id_column.as_str()).chain(names).collect();
+            if escapes {
+                let header = escaping::marked_header(&names);
+                writeln!(to, "{header}").with_context(cannot)?;
+                let undo = match escaping::is_marked(&header) {
+                    true => "import removes it",
+                    false => "import with --unescape-formulas to remove it",
+                };
+                let note = format!(
+                    "strings that a spreadsheet would run as formulas start with an apostrophe; {undo}"
+                );
+                progress.suspend(|| out.note(&note));
+            }
             let mut csv = csv::Writer::from_writer(&mut to);
-            let header =
-                std::iter::once(args.id_column.as_str()).chain(columns.iter().map(|(name, _)| name.as_str()));
-            csv.write_record(header).map_err(anyhow::Error::from)?;
+            if !escapes {
+                csv.write_record(&names).with_context(cannot)?;
+            }
             export.each(|document| {
                 count(document);
-                let cells = cells(document, &columns)?;
-                let record = std::iter::once(document.id.as_str()).chain(cells.iter().map(String::as_str));
-                csv.write_record(record).map_err(anyhow::Error::from)?;
-                Ok(())
+                let cells = cells(document, &columns, escapes)?;
+                Ok(csv.write_record(cells).with_context(cannot)?)
             })?;
             csv.flush().with_context(cannot)?;
-            let typed = columns.iter().filter(|(_, is)| *is != ColumnType::Text);
+            let typed = columns.iter().filter(|(_, is)| *is != ColumnType::String);
             Some(
                 typed
                     .map(|(name, is)| format!("{name}:{}", is.name()))
@@ -136,7 +171,7 @@ pub(crate) fn run(args: &ExportArgs, out: Output) -> Result<(), Failure> {
     progress.finish_and_clear();
     drop((export, snapshot, database));
     target.close()?;
-    let mut text = format!("exported {exported} documents");
+    let mut text = format!("exported {}", counted(exported, "document"));
     if let Some(types) = types.as_ref().filter(|types| !types.is_empty()) {
         text.push_str(&format!("; to import them as they were: --types {types}"));
     }
@@ -145,6 +180,13 @@ pub(crate) fn run(args: &ExportArgs, out: Output) -> Result<(), Failure> {
         false => out.result(&text, &json!({"exported": exported, "types": types}))?,
     }
     Ok(())
+}
+
+/// The layout of a CSV export.
+struct Table {
+    columns: Vec<(String, ColumnType)>,
+    /// Whether the header is marked, which tells import to unescape cells and to take names and ids literally.
+    escapes: bool,
 }
 
 struct Export<'a, C> {
@@ -190,62 +232,77 @@ where
         }
     }
 
-    /// The columns that a table of all documents has, and what is in them.
-    fn columns(&self) -> Result<Vec<(String, ColumnType)>, Failure> {
-        let mut found: Vec<(String, Option<ColumnType>)> = Vec::new();
-        let mut places: HashMap<String, usize> = HashMap::new();
+    /// Reads all documents to find the columns and their types.
+    fn table(&self) -> Result<Table, Failure> {
+        // Per column: its name, its type so far, and whether one of its strings needs escaping.
+        let mut found: Vec<(String, Option<ColumnType>, bool)> = Vec::new();
+        let mut positions: HashMap<String, usize> = HashMap::new();
         for name in self.args.columns.iter().flatten() {
-            places.insert(name.clone(), found.len());
-            found.push((name.clone(), None));
+            positions.insert(name.clone(), found.len());
+            found.push((name.clone(), None, false));
         }
+        let needs_mark = |text: &str| escaping::needs_escape(text) || text.trim() != text;
+        let mut escapes = needs_mark(&self.args.id_column);
         self.each(|document| {
+            escapes |= needs_mark(document.id.as_str());
             for (name, value) in fields(document)? {
-                let place = match places.get(&name) {
-                    Some(place) => *place,
+                let position = match positions.get(&*name) {
+                    Some(position) => *position,
                     None if self.args.columns.is_some() => continue,
                     None => {
-                        places.insert(name.clone(), found.len());
-                        found.push((name, None));
+                        positions.insert(name.to_string(), found.len());
+                        found.push((name.into_owned(), None, false));
                         found.len() - 1
                     }
                 };
-                if let Some((_, before)) = found.get_mut(place) {
-                    let now = type_of(&value);
+                if let Some((_, before, has_formula)) = found.get_mut(position) {
+                    let now = type_of(value);
                     *before =
                         Some(before.map_or(now, |before| if before == now { now } else { ColumnType::Json }));
+                    *has_formula |= now == ColumnType::String && escaping::needs_escape(&string(value));
                 }
             }
             Ok(())
         })?;
+        // In a JSON column a string starts with its quote, so it is no formula.
+        escapes |= found.iter().any(|(name, is, has_formula)| {
+            needs_mark(name) || (*has_formula && *is == Some(ColumnType::String))
+        });
         let columns: Vec<_> = found
             .into_iter()
-            .map(|(name, is)| (name, is.unwrap_or(ColumnType::Text)))
+            .map(|(name, is, _)| (name, is.unwrap_or(ColumnType::String)))
             .collect();
         match columns.iter().any(|(name, _)| *name == self.args.id_column) {
             true => Err(Failure::usage(format!(
                 "documents have a field {:?} of their own: name another --id-column",
                 self.args.id_column
             ))),
-            false => Ok(columns),
+            false => Ok(Table {
+                columns,
+                escapes: escapes && self.args.escape_formulas,
+            }),
         }
     }
 }
 
 /// The type of a column that holds such values: the narrowest from which they can be read again.
 fn type_of(value: &RawValue) -> ColumnType {
-    match serde_json::from_str(value.get()) {
-        // Digits that a number of this machine would lose are in the text, which is what is written.
-        Ok(Value::Number(_)) => ColumnType::Number,
-        Ok(Value::Bool(_)) => ColumnType::Bool,
-        // An empty cell would be no field.
-        Ok(Value::String(text)) if !text.is_empty() => ColumnType::Text,
+    match value.get().as_bytes() {
+        [b'-' | b'0'..=b'9', ..] => ColumnType::Number,
+        b"true" | b"false" => ColumnType::Bool,
+        // An empty cell would be imported as a missing field.
+        [b'"', _, _, ..] => ColumnType::String,
         _ => ColumnType::Json,
     }
 }
 
-fn fields(document: &Document) -> Result<Vec<(String, Box<RawValue>)>, Failure> {
-    let fields = document.body.read::<Fields>();
-    fields.map(|fields| fields.0).map_err(|_| {
+fn string(value: &RawValue) -> String {
+    serde_json::from_str(value.get()).unwrap_or_default()
+}
+
+fn fields(document: &Document) -> Result<Vec<(Cow<'_, str>, &RawValue)>, Failure> {
+    let fields = Fields::of(document.body.as_str());
+    fields.map(|fields| fields.0).ok_or_else(|| {
         Failure::new(
             Kind::Failed,
             format!(
@@ -256,18 +313,29 @@ fn fields(document: &Document) -> Result<Vec<(String, Box<RawValue>)>, Failure> 
     })
 }
 
-fn cells(document: &Document, columns: &[(String, ColumnType)]) -> Result<Vec<String>, Failure> {
+/// A document as a row, starting with its id.
+fn cells(
+    document: &Document,
+    columns: &[(String, ColumnType)],
+    escapes: bool,
+) -> Result<Vec<String>, Failure> {
     let fields = fields(document)?;
+    let text = |text: String| match escapes && escaping::needs_escape(&text) {
+        true => escaping::escape(&text).into_owned(),
+        false => text,
+    };
     let cell = |(name, is): &(String, ColumnType)| {
         let Some((_, value)) = fields.iter().rev().find(|(field, _)| field == name) else {
             return String::new();
         };
         match is {
-            ColumnType::Text => serde_json::from_str(value.get()).unwrap_or_default(),
+            ColumnType::String => text(string(value)),
             _ => value.get().to_owned(),
         }
     };
-    Ok(columns.iter().map(cell).collect())
+    Ok(std::iter::once(text(document.id.to_string()))
+        .chain(columns.iter().map(cell))
+        .collect())
 }
 
 /// A document as a line of JSON, with its id as a field.

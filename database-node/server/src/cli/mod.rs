@@ -62,7 +62,7 @@ enum Command {
     /// Work with databases by hand: interactively, or by commands from the command line or standard input
     #[command(after_help = shell::COMMANDS_HELP)]
     Shell(shell::ShellArgs),
-    /// Import JSON lines or CSV into a collection
+    /// Import a CSV, TSV or JSON file into a collection
     Import(import::ImportArgs),
     /// Export a collection as JSON lines or CSV
     Export(export::ExportArgs),

@@ -5,6 +5,7 @@ use std::io::{IsTerminal, Write, stderr, stdout};
 use clap::ValueEnum;
 use comfy_table::presets::NOTHING;
 use comfy_table::{ContentArrangement, Table};
+use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
 use super::failure::Failure;
@@ -68,6 +69,27 @@ impl Output {
         self.format == Format::Text && stderr().is_terminal()
     }
 
+    /// A progress bar over `length` bytes, or a spinner. It is hidden unless standard error is a terminal.
+    pub(crate) fn progress(self, length: Option<u64>) -> ProgressBar {
+        if !self.shows_progress() {
+            return ProgressBar::hidden();
+        }
+        let (bar, template) = match length {
+            Some(length) => (
+                ProgressBar::new(length),
+                "{bar:30} {percent}% {decimal_bytes}/{decimal_total_bytes} {decimal_bytes_per_sec} {eta} {msg}",
+            ),
+            None => (
+                ProgressBar::new_spinner(),
+                "{spinner} {decimal_bytes} {decimal_bytes_per_sec} {msg}",
+            ),
+        };
+        match ProgressStyle::with_template(template) {
+            Ok(style) => bar.with_style(style),
+            Err(_) => bar,
+        }
+    }
+
     /// One result.
     ///
     /// # Errors
@@ -124,6 +146,11 @@ impl Output {
         };
         // Nothing can be done if standard error is gone.
         let _ = writeln!(stderr(), "{line}");
+    }
+
+    /// Reports on standard error that the result may not be what the user intended.
+    pub(crate) fn warning(self, text: &str) {
+        self.note(&format!("warning: {text}"));
     }
 
     /// What is worth knowing beside the result, to standard error.

@@ -1,510 +1,245 @@
-//! Importing JSON lines and CSV into a collection.
+//! `pliant-node import`. The crate `pliantdb-import` reads the file; this module writes, resumes and reports.
 
-mod documents;
-mod records;
+mod args;
+mod batches;
 mod state;
+mod summary;
+mod writer;
 
-use std::collections::HashSet;
 use std::fs::File;
-use std::io::{BufRead, BufReader, stdin};
-use std::path::{Path, PathBuf};
+use std::io::{Read, stdin};
 
 use anyhow::Context;
-use aws_lc_rs::digest;
-use clap::ValueEnum;
-use indicatif::{ProgressBar, ProgressStyle};
-use pliantdb_core::{
-    Change, ChangeAction, CollectionName, DatabaseName, DocumentId, Error, Precondition, Rejection, Request,
-    Response,
-};
+use indicatif::ProgressBar;
+use pliantdb_import::{Document, Reader};
 use serde_json::json;
+use serde_json::value::RawValue;
 
 use super::failure::{Failure, Kind};
 use super::output::Output;
-use super::target::{TargetArgs, TargetDatabase, execute};
-pub(crate) use documents::{BODY_FIELD, ColumnType, Fields};
-use documents::{Incoming, Reader, Typed, derived_id};
-use records::{Ends, Record, Records};
-use state::{Reject, Rejects, State, StateFile};
-
-/// About how many bytes of documents a transaction has at most: well below what servers take in one message.
-const MAX_BATCH_BYTES: usize = 2 << 20;
-
-/// The form of a file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum FileFormat {
-    /// One JSON value a line
-    Jsonl,
-    /// Comma-separated values with a header (RFC 4180)
-    Csv,
-}
-
-impl FileFormat {
-    /// That of a file, by its name.
-    ///
-    /// # Errors
-    /// When the name does not tell.
-    pub(crate) fn of(file: Option<&Path>) -> Result<Self, Failure> {
-        let extension = file
-            .and_then(Path::extension)
-            .and_then(|extension| extension.to_str());
-        match extension {
-            Some("csv") => Ok(Self::Csv),
-            Some("jsonl" | "ndjson") => Ok(Self::Jsonl),
-            _ => Err(Failure::usage(
-                "say which form the file has, for its name does not: --format jsonl or --format csv",
-            )),
-        }
-    }
-}
-
-/// What to do with a document whose id is there already.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum OnConflict {
-    /// Write the new one in its place
-    Overwrite,
-    /// Leave it as it is, and count it
-    Skip,
-    /// Reject the record, unless it is the same document
-    Reject,
-}
-
-/// What to import, and where to.
-#[derive(Debug, clap::Args)]
-pub(crate) struct ImportArgs {
-    /// The collection
-    collection: CollectionName,
-
-    /// The file; - for standard input
-    #[arg(long, value_name = "FILE")]
-    from: PathBuf,
-
-    /// Its form [default: by the name: .csv, .jsonl or .ndjson]
-    #[arg(long, value_name = "FORMAT")]
-    format: Option<FileFormat>,
-
-    /// The database
-    #[arg(long, env = "PLIANT_DATABASE", value_name = "NAME", default_value = "default")]
-    database: DatabaseName,
-
-    /// The field or column with the id, which is not part of the document; every record must have it. [default: _id,
-    /// where it is there; a record without gets an id made of the file's name and where and what the record is]
-    #[arg(long, value_name = "NAME")]
-    id_column: Option<String>,
-
-    /// CSV: the types of columns that are not texts: number, bool or json. An empty cell is no field
-    #[arg(long, value_name = "COLUMN:TYPE,…", value_delimiter = ',')]
-    types: Vec<Typed>,
-
-    /// CSV: what stands between fields
-    #[arg(long, value_name = "CHARACTER", default_value = ",")]
-    delimiter: char,
-
-    /// What to do with a document whose id is there already
-    #[arg(long, value_name = "WHAT", default_value = "overwrite")]
-    on_conflict: OnConflict,
-
-    /// How many documents are written in one transaction
-    #[arg(long, value_name = "N", default_value_t = 500, value_parser = clap::value_parser!(u16).range(1..))]
-    batch: u16,
-
-    /// Keep how far the import has come in this file, and go on from there if it is there already
-    #[arg(long, value_name = "FILE")]
-    resume: Option<PathBuf>,
-
-    /// Write records that are rejected to this file, with line and reason, as JSON lines [default: to standard error]
-    #[arg(long, value_name = "FILE")]
-    rejects: Option<PathBuf>,
-
-    /// Stop when more records than this are rejected [default: go on]
-    #[arg(long, value_name = "N")]
-    max_rejects: Option<u64>,
-
-    #[command(flatten)]
-    target: TargetArgs,
-}
+pub(crate) use args::ImportArgs;
+use batches::{Batch, Origin, Stop};
+use state::{Rejects, State, StateFile};
+pub(crate) use summary::counted;
+use summary::{Counts, Summary};
+use writer::{Outcome, Writer};
 
 /// Imports a file.
 ///
 /// # Errors
-/// Why it stopped; [`Kind::Partly`] when all was done and records were rejected.
+/// Why the import stopped; [`Kind::Partly`] if it finished but rejected records.
 pub(crate) fn run(args: &ImportArgs, out: Output) -> Result<(), Failure> {
-    let is_stdin = args.from == Path::new("-");
-    let format = match args.format {
-        Some(format) => format,
-        None => FileFormat::of(Some(&args.from).filter(|_| !is_stdin).map(PathBuf::as_path))?,
-    };
-    let separator = separator(args.delimiter)?;
+    let writes = args.dry_run.is_none();
     let mut state = State {
-        source: match is_stdin {
-            true => "-".to_owned(),
-            false => args.from.display().to_string(),
-        },
+        source: args.from.display().to_string(),
         database: args.database.to_string(),
         collection: args.collection.to_string(),
-        offset: 0,
-        digest: String::new(),
-        imported: 0,
-        skipped: 0,
-        rejected: 0,
-        rejects_length: 0,
+        ..State::default()
     };
-    let state_file = StateFile::open(args.resume.clone(), &mut state)?;
-    let (from, length): (Box<dyn BufRead>, _) = match is_stdin {
-        true => (Box::new(BufReader::with_capacity(1 << 20, stdin())), None),
-        false => {
-            let cannot = |error: std::io::Error| {
-                Failure::usage(format!("cannot read {}: {error}", args.from.display()))
-            };
-            let file = File::open(&args.from).map_err(cannot)?;
-            let length = file.metadata().map_err(cannot)?.len();
-            (Box::new(BufReader::with_capacity(1 << 20, file)), Some(length))
-        }
-    };
-    let rejects = Rejects::open(args.rejects.as_deref(), state.rejects_length)?;
-    let target = args.target.open()?;
-    let database = target.open_database(args.database.as_str())?;
-    let import = Import {
+    let state_file = StateFile::open(args.resume.clone().filter(|_| writes), &mut state)?;
+    let (mut reader, progress) = open(args, out)?;
+    for warning in reader.take_warnings() {
+        progress.suspend(|| out.warning(&warning));
+    }
+    let rejects = Rejects::open(args.rejects.as_deref().filter(|_| writes), state.rejects_length)?;
+    let mut import = Import {
         args,
         out,
-        database,
         state,
         state_file,
         rejects,
-        // Not the path, so that it may be moved.
-        source: args
-            .from
-            .file_name()
-            .unwrap_or_default()
-            .to_string_lossy()
-            .into_owned(),
-        read: Digest::new(),
-        batch: Vec::new(),
-        batch_ids: HashSet::new(),
-        batch_bytes: 0,
-        progress: progress(out, length),
+        counts: Counts::default(),
+        progress,
     };
-    let ended = import.run(from, format, separator);
-    let closed = target.close();
-    ended?;
-    closed
+    if !writes {
+        return import.run(reader, None);
+    }
+    let target = args.target.open()?;
+    let writer = Writer {
+        database: target.open_database(args.database.as_str())?,
+        collection: args.collection.clone(),
+        on_conflict: args.on_conflict,
+    };
+    let result = import.run(reader, Some(&writer));
+    drop(writer);
+    result.and(target.close())
 }
 
-fn separator(delimiter: char) -> Result<u8, Failure> {
-    match u8::try_from(delimiter) {
-        Ok(byte) if byte.is_ascii() && !matches!(byte, b'"' | b'\n' | b'\r') => Ok(byte),
-        _ => Err(Failure::usage(format!(
-            "--delimiter {delimiter:?} cannot stand between fields; use one ASCII character"
-        ))),
-    }
-}
-
-/// A bar on a terminal; nowhere else anything.
-pub(crate) fn progress(out: Output, length: Option<u64>) -> ProgressBar {
-    if !out.shows_progress() {
-        return ProgressBar::hidden();
-    }
-    let template = match length {
-        Some(_) => {
-            "{bar:30} {percent}% {decimal_bytes}/{decimal_total_bytes} {decimal_bytes_per_sec} {eta} {msg}"
+/// Opens the input. The progress bar follows the bytes read from it, before decompression.
+fn open(args: &ImportArgs, out: Output) -> Result<(Reader, ProgressBar), Failure> {
+    let unreadable =
+        |error: pliantdb_import::Error| Failure::usage(format!("cannot read {}: {error}", args.source()));
+    let open_file = || File::open(&args.from).map_err(|error| unreadable(error.into()));
+    // Generated ids depend on the name but not the directory, so that the file can be moved.
+    let name = args.from.file_name().unwrap_or_default().to_string_lossy();
+    let options = args.options();
+    let (input, length): (Box<dyn Read + Send>, _) = match args.is_stdin() {
+        true => (Box::new(stdin()), None),
+        false => {
+            let file = open_file()?;
+            let metadata = file.metadata().map_err(|error| unreadable(error.into()))?;
+            (Box::new(file), metadata.is_file().then_some(metadata.len()))
         }
-        None => "{spinner} {decimal_bytes} {decimal_bytes_per_sec} {msg}",
     };
-    let bar = match length {
-        Some(length) => ProgressBar::new(length),
-        None => ProgressBar::new_spinner(),
-    };
-    match ProgressStyle::with_template(template) {
-        Ok(style) => bar.with_style(style),
-        Err(_) => bar,
+    let progress = out.progress(length);
+    let mut reader = Reader::open(progress.wrap_read(input), &name, &options).map_err(unreadable)?;
+    // A pipe cannot be read twice.
+    if args.infer_types && length.is_some() {
+        reader.infer_from(Reader::open(open_file()?, &name, &options).map_err(unreadable)?);
     }
-}
-
-/// The SHA-256 of records, and where the last one ends.
-struct Digest {
-    hash: digest::Context,
-    end: u64,
-}
-
-impl Digest {
-    fn new() -> Self {
-        Self {
-            hash: digest::Context::new(&digest::SHA256),
-            end: 0,
-        }
-    }
-
-    fn add(&mut self, record: &Record) {
-        self.hash.update(&record.bytes);
-        // Also where it ends, for its bytes are without the end of its line.
-        self.hash.update(&record.end.to_be_bytes());
-        self.end = record.end;
-    }
-
-    fn hex(&self) -> String {
-        let digest = self.hash.clone().finish();
-        digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
-    }
-}
-
-/// A record that is to be written with the next batch.
-struct Pending {
-    record: Record,
-    id: DocumentId,
-    incoming: Incoming,
+    Ok((reader, progress))
 }
 
 struct Import<'a> {
     args: &'a ImportArgs,
     out: Output,
-    database: TargetDatabase,
     state: State,
     state_file: StateFile,
     rejects: Rejects,
-    source: String,
-    /// Of everything that was read.
-    read: Digest,
-    batch: Vec<Pending>,
-    batch_ids: HashSet<DocumentId>,
-    batch_bytes: usize,
+    counts: Counts,
     progress: ProgressBar,
 }
 
 impl Import<'_> {
-    fn run(mut self, from: impl BufRead, format: FileFormat, separator: u8) -> Result<(), Failure> {
-        let cannot = || format!("cannot read {}", self.args.from.display());
-        let ends = match format {
-            FileFormat::Jsonl => Ends::Line,
-            FileFormat::Csv => Ends::UnquotedLine(separator),
-        };
-        let mut records = Records::new(from, ends);
-        let needs_id = self.args.id_column.is_some();
-        let id_column = self.args.id_column.clone().unwrap_or_else(|| "_id".to_owned());
-        let reader = match format {
-            FileFormat::Jsonl => Reader::Lines { id_column, needs_id },
-            FileFormat::Csv => {
-                let header = records.next().with_context(cannot)?;
-                let header = header
-                    .ok_or_else(|| Failure::usage("the CSV file is empty: not even a header is there"))?;
-                Reader::csv(separator, &header, &self.args.types, &id_column, needs_id)?
-            }
-        };
-        let done_before = self.state.offset;
-        let mut end = self.read.end;
-        while let Some(record) = records.next().with_context(cannot)? {
-            end = record.end;
-            if record.end <= done_before {
-                self.read.add(&record);
-                continue;
-            }
-            self.check_is_same(done_before)?;
-            match reader.read(&record) {
-                Ok(Some(incoming)) => self.take(&record, incoming)?,
-                Ok(None) => {}
-                Err(reason) => self.reject(&record, &reason)?,
-            }
-            self.read.add(&record);
-            if self.batch.len() >= usize::from(self.args.batch) || self.batch_bytes >= MAX_BATCH_BYTES {
-                self.commit(end)?;
-            }
-        }
-        self.check_is_same(done_before)?;
-        self.commit(end)?;
+    /// `writer` is `None` in a dry run.
+    fn run(&mut self, reader: Reader, writer: Option<&Writer>) -> Result<(), Failure> {
+        let resumed = self.args.resume.as_ref().map(|_| self.state.clone());
+        let (batches, thread) = batches::start(reader, usize::from(self.args.batch), resumed)
+            .context("cannot start the reader thread")?;
+        let committed = batches.iter().try_for_each(|batch| self.commit(batch, writer));
         self.progress.finish_and_clear();
-        self.sum_up()
-    }
-
-    /// That what an earlier attempt has read of the file is what is in it now.
-    fn check_is_same(&self, done_before: u64) -> Result<(), Failure> {
-        let is_known = self.read.end > done_before
-            || done_before == 0
-            || (self.read.end == done_before && self.read.hex() == self.state.digest);
-        match is_known {
-            true => Ok(()),
-            false => Err(Failure::usage(format!(
-                "{} is not what it was when it was imported up to byte {done_before}: import it without --resume, or with \
-                 another file there",
-                self.args.from.display()
+        // On failure the thread is not joined: it may be blocked on standard input.
+        committed?;
+        let source = self.args.source();
+        match thread.join() {
+            Ok(Ok(reader)) => self.report(reader),
+            Ok(Err(Stop::Changed)) => Err(Failure::usage(format!(
+                "{source} is not what it was when it was imported up to byte {}: restore it, or import it without \
+                 --resume",
+                self.state.offset
             ))),
+            Ok(Err(Stop::Unreadable(error))) => Err(self.stopped(Failure::new(
+                Kind::Failed,
+                format!("cannot read {source}: {error}"),
+            ))),
+            Err(_) => Err(self.stopped(Failure::new(Kind::Failed, "the reader thread panicked"))),
         }
     }
 
-    fn take(&mut self, record: &Record, mut incoming: Incoming) -> Result<(), Failure> {
-        let id = incoming.id.take();
-        let id = id.unwrap_or_else(|| derived_id(&self.source, record));
-        // A transaction changes a document once: what comes later in the file is to be later here too.
-        if self.batch_ids.contains(&id) {
-            self.commit(record.offset)?;
+    /// Writes a batch, then records that the file is imported up to its end.
+    fn commit(&mut self, batch: Batch, writer: Option<&Writer>) -> Result<(), Failure> {
+        for (origin, reason) in &batch.rejected {
+            self.reject(&batch, origin, reason)?;
         }
-        self.batch_bytes += incoming.body.as_str().len() + id.as_str().len();
-        self.batch_ids.insert(id.clone());
-        self.batch.push(Pending {
-            record: record.clone(),
-            id,
-            incoming,
-        });
-        Ok(())
-    }
-
-    /// Writes what is pending. Then everything before `offset` is done, and kept so.
-    fn commit(&mut self, offset: u64) -> Result<(), Failure> {
-        let batch = std::mem::take(&mut self.batch);
-        self.batch_ids.clear();
-        self.batch_bytes = 0;
-        self.write(&batch)?;
-        self.state.offset = offset;
-        self.state.digest = self.read.hex();
+        match writer {
+            Some(writer) => self.write(&batch, writer)?,
+            None => batch
+                .documents
+                .iter()
+                .try_for_each(|(_, document)| self.preview(document))?,
+        }
+        (self.state.offset, self.state.digest) = (batch.end, batch.digest);
         self.state.rejects_length = self.rejects.sync()?;
         self.state_file.save(&self.state)?;
-        self.progress.set_position(offset);
-        self.progress
-            .set_message(format!("{} documents", self.state.imported));
+        self.progress.set_message(counted(self.state.imported, "record"));
         Ok(())
     }
 
-    /// Writes records. Where the whole cannot be written, its halves are, until those are found that cannot.
-    fn write(&mut self, batch: &[Pending]) -> Result<(), Failure> {
-        if batch.is_empty() {
-            return Ok(());
-        }
-        let precondition = match self.args.on_conflict {
-            OnConflict::Overwrite => Precondition::None,
-            OnConflict::Skip | OnConflict::Reject => Precondition::Absent,
-        };
-        let changes = batch.iter().map(|pending| Change {
-            collection: self.args.collection.clone(),
-            action: ChangeAction::Put {
-                id: pending.id.clone(),
-                body: pending.incoming.body.clone(),
-                precondition,
-            },
-        });
-        match (
-            execute(&self.database, Request::Transact(changes.collect())),
-            batch,
-        ) {
-            (Ok(_), _) => self.state.imported += batch.len() as u64,
-            (Err(error), [one]) if is_of_the_data(&error) => self.cannot_write(one, &error)?,
-            (Err(error), _) if is_of_the_data(&error) => {
-                let (first, second) = batch.split_at(batch.len() / 2);
-                self.write(first)?;
-                self.write(second)?;
-            }
-            (Err(error), _) => {
-                let hint = match &self.args.resume {
-                    Some(path) => format!("; the same command goes on from there, by {}", path.display()),
-                    None => String::new(),
-                };
-                let Failure { kind, message } = Failure::from(error);
-                let done = self.state.offset;
-                return Err(Failure::new(
-                    kind,
-                    format!("{message}; everything before byte {done} is imported{hint}"),
-                ));
+    fn write(&mut self, batch: &Batch, writer: &Writer) -> Result<(), Failure> {
+        let mut outcomes = Vec::with_capacity(batch.documents.len());
+        let written = writer.write(&batch.documents, &mut outcomes);
+        written.map_err(|error| self.stopped(error.into()))?;
+        for ((origin, _), outcome) in batch.documents.iter().zip(outcomes) {
+            self.state.imported += u64::from(!matches!(outcome, Outcome::Skipped | Outcome::Rejected(_)));
+            match outcome {
+                Outcome::Created => self.counts.created += 1,
+                Outcome::Replaced => self.counts.replaced += 1,
+                Outcome::Unchanged => self.counts.unchanged += 1,
+                Outcome::Skipped => self.state.skipped += 1,
+                Outcome::Rejected(reason) => self.reject(batch, origin, &reason)?,
             }
         }
         Ok(())
     }
 
-    fn cannot_write(&mut self, pending: &Pending, error: &Error) -> Result<(), Failure> {
-        let is_conflict = matches!(
-            error,
-            Error::Rejected(Rejection::PreconditionFailed {
-                wanted: Precondition::Absent,
-                ..
-            })
-        );
-        if is_conflict && self.args.on_conflict == OnConflict::Skip {
-            self.state.skipped += 1;
+    fn preview(&mut self, Document { id, body }: &Document) -> Result<(), Failure> {
+        self.state.imported += 1;
+        if Some(self.state.imported) > self.args.dry_run {
             return Ok(());
         }
-        // A batch that was written just before an attempt was ended is written again by the next.
-        if is_conflict && self.is_there(pending)? {
-            self.state.imported += 1;
-            return Ok(());
-        }
-        self.reject(&pending.record, &error.to_string())
+        let line = format!("{{\"id\":{},\"body\":{}}}", json!(id.as_str()), body.as_str());
+        let json = RawValue::from_string(line.replace(['\n', '\r'], " ")).context("cannot write JSON")?;
+        self.progress.suspend(|| self.out.result(json.get(), &json))
     }
 
-    fn is_there(&self, pending: &Pending) -> Result<bool, Failure> {
-        let request = Request::Get {
-            collection: self.args.collection.clone(),
-            ids: vec![pending.id.clone()],
-        };
-        match execute(&self.database, request)? {
-            Response::Documents(found) => Ok(found
-                .first()
-                .is_some_and(|found| found.body == pending.incoming.body)),
-            _ => Err(Error::unexpected_answer().into()),
-        }
-    }
-
-    fn reject(&mut self, record: &Record, reason: &str) -> Result<(), Failure> {
+    fn reject(&mut self, batch: &Batch, origin: &Origin, reason: &str) -> Result<(), Failure> {
         self.state.rejected += 1;
-        let reject = Reject {
-            line: record.line,
-            offset: record.offset,
-            reason,
-            text: &String::from_utf8_lossy(&record.bytes),
-        };
+        let reject = batch.reject(origin, reason);
         if !self.rejects.add(&reject)? {
-            let note = format!("line {} was rejected: {reason}", record.line);
+            let note = format!("line {} was rejected: {reason}", reject.line);
             self.progress.suspend(|| self.out.note(&note));
         }
         match self.args.max_rejects {
-            Some(most) if self.state.rejected > most => Err(Failure::new(
+            Some(limit) if self.state.rejected > limit => Err(self.stopped(Failure::new(
                 Kind::Failed,
                 format!(
-                    "more than {most} lines were rejected, the last was line {}: {reason}; everything before byte {} is \
-                     imported",
-                    record.line, self.state.offset
+                    "rejected more records than --max-rejects {limit} allows, last on line {}: {reason}",
+                    reject.line
                 ),
-            )),
+            ))),
             _ => Ok(()),
         }
     }
 
-    fn sum_up(self) -> Result<(), Failure> {
-        let State {
-            imported,
-            skipped,
-            rejected,
-            offset,
-            ..
-        } = self.state;
-        let mut text = format!("imported {imported} documents");
-        if skipped > 0 {
-            text.push_str(&format!(", skipped {skipped} that were there"));
+    /// Adds to a failure how far the import got.
+    fn stopped(&self, Failure { kind, mut message }: Failure) -> Failure {
+        if self.args.dry_run.is_none() {
+            message.push_str(&match self.state.offset {
+                0 => "; the import stopped in its first batch".to_owned(),
+                offset => format!("; everything before byte {offset} is imported"),
+            });
+            if let Some(path) = &self.args.resume {
+                message.push_str(&format!(
+                    "; run the same command to resume from {}",
+                    path.display()
+                ));
+            }
         }
-        self.out.result(
-            &text,
-            &json!({"imported": imported, "skipped": skipped, "rejected": rejected, "bytes": offset}),
-        )?;
-        match (rejected, &self.args.rejects) {
-            (0, _) => Ok(()),
-            (rejected, Some(path)) => Err(Failure::new(
-                Kind::Partly,
-                format!("{rejected} lines were rejected: {} says why", path.display()),
-            )),
-            (rejected, None) => Err(Failure::new(
-                Kind::Partly,
-                format!("{rejected} lines were rejected"),
-            )),
-        }
+        Failure::new(kind, message)
     }
-}
 
-/// Whether an error is about what was to be written, so that other documents may be written nonetheless.
-fn is_of_the_data(error: &Error) -> bool {
-    matches!(
-        error,
-        Error::Rejected(
-            Rejection::PreconditionFailed { .. }
-                | Rejection::NotUnique { .. }
-                | Rejection::UnknownDocument { .. }
-        ) | Error::Invalid(_)
-            | Error::OtherType { .. }
-            | Error::OtherNaturalId { .. }
-            | Error::View { .. }
-    )
+    fn report(&self, reader: Reader) -> Result<(), Failure> {
+        let summary = Summary {
+            imported: self.state.imported,
+            counts: self.counts,
+            skipped: self.state.skipped,
+            rejected: self.state.rejected,
+            bytes: self.state.offset,
+            dry_run: self.args.dry_run.is_some(),
+            detected: reader.detected(),
+        };
+        let mut warnings = reader.finish();
+        if summary.imported + summary.skipped + summary.rejected == 0 {
+            warnings.push(format!("{} has no records", self.args.source()));
+        }
+        if self.counts.created > 0 && self.counts.replaced > 0 && !self.args.id_column.is_empty() {
+            warnings.push(format!(
+                "{} replaced a document with the same id; if --id-column is not unique in the file, name several \
+                 columns, as in --id-column a,b",
+                counted(self.counts.replaced, "record")
+            ));
+        }
+        for warning in warnings {
+            self.out.warning(&warning);
+        }
+        self.out.result(&summary.to_string(), &summary)?;
+        if summary.rejected == 0 {
+            return Ok(());
+        }
+        let mut message = format!("rejected {}", counted(summary.rejected, "record"));
+        if let Some(path) = self.args.rejects.as_ref().filter(|_| !summary.dry_run) {
+            message.push_str(&format!(": see {}", path.display()));
+        }
+        Err(Failure::new(Kind::Partly, message))
+    }
 }

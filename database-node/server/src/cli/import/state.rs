@@ -1,5 +1,6 @@
-//! How far an import has come, kept from one attempt to the next, and the file of rejected records.
+//! The resume file and the rejects file.
 
+use std::borrow::Cow;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
@@ -9,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::cli::failure::Failure;
 
-/// What an import is about, and how far it has come.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// The content of the resume file. Older versions refuse unknown fields, so none can be added.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct State {
     pub(super) source: String,
@@ -94,7 +95,7 @@ pub(super) struct Reject<'r> {
     pub(super) line: u64,
     pub(super) offset: u64,
     pub(super) reason: &'r str,
-    pub(super) text: &'r str,
+    pub(super) text: Cow<'r, str>,
 }
 
 impl Rejects {

@@ -116,7 +116,7 @@ fn settings_and_versions_are_json_too() {
     assert_eq!(done(&run(&["version"]))[0]["version"], env!("CARGO_PKG_VERSION"));
     assert_eq!(done(&run(&["check"]))[0]["valid"], true);
     assert!(message(&run(&["check", "--listen", "localhost"]), 3).contains("listen is localhost"));
-    assert!(message(&run(&["import", "users", "--from", "x"]), 3).contains("--format"));
+    assert!(message(&run(&["import", "users", "--from", "x"]), 3).contains("cannot read x"));
     assert!(json(&run(&["--help"]).stderr).is_empty());
     let help = String::from_utf8(run(&["--help"]).stdout).unwrap();
     assert!(help.contains("4 the server cannot be reached"), "{help}");

@@ -3,6 +3,7 @@
 mod accounts;
 mod administration;
 mod failures;
+mod import;
 mod shell;
 mod transfer;
 

@@ -22,23 +22,24 @@ fn json_lines_there_and_back() {
     let content = "{\"_id\":\"a\",\"n\":1.50,\"big\":12345678901234567890123}\n{\"_id\":\"b\"}\n{\"_id\":\"c\",\"_body\":[1]}\n";
     fs::write(&from, content).unwrap();
     let import = ["import", "users", "--from", text(&from)];
-    let summary = [json!({"imported": 3, "skipped": 0, "rejected": 0, "bytes": content.len()})];
-    assert_eq!(done(&at(&node, &import)), summary);
+    let counts = || {
+        let summary = &done(&at(&node, &import))[0];
+        assert_eq!(summary["bytes"], content.len());
+        ["imported", "created", "replaced", "skipped", "rejected"].map(|name| summary[name].clone())
+    };
+    assert_eq!(counts(), [3, 3, 0, 0, 0]);
     let exported = done(&at(&node, &["export", "users", "--to", text(&to)]));
     assert_eq!(exported, [json!({"exported": 3, "types": null})]);
     assert_eq!(fs::read_to_string(&to).unwrap(), content);
     // Again: the same documents. Those that are there can be left, or be a reason to reject.
-    assert_eq!(done(&at(&node, &import)), summary);
+    assert_eq!(counts(), [3, 0, 3, 0, 0]);
     let skipped = done(&at(&node, &[&import[..], &["--on-conflict", "skip"]].concat()));
     assert_eq!([&skipped[0]["imported"], &skipped[0]["skipped"]], [0, 3]);
     fs::write(&from, "{\"_id\":\"a\"}\n{\"_id\":\"d\"}\n{\"_id\":\"b\"}\n").unwrap();
     let output = at(&node, &[&import[..], &["--on-conflict", "reject"]].concat());
     let error = failed(&output, 2);
     assert!(
-        error["message"]
-            .as_str()
-            .unwrap()
-            .contains("1 lines were rejected"),
+        error["message"].as_str().unwrap().contains("rejected 1 record"),
         "{error}"
     );
     assert_eq!(

@@ -1,0 +1,170 @@
+//! Detects the delimiter and padding of a table by parsing the sample with each candidate.
+
+use std::cmp::Reverse;
+
+use crate::cells::Dialect;
+use crate::decoding::Text;
+use crate::records::{Framing, Records};
+use crate::{Error, Options};
+
+/// The delimiters that are detected, most common first.
+const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b'|'];
+/// The number of records that decide the dialect and the header.
+const ROWS: usize = 200;
+
+/// A record of the sample.
+pub(crate) struct Row {
+    pub(crate) line: u64,
+    /// Trimmed. Empty if the quoting is malformed.
+    pub(crate) cells: Vec<String>,
+    /// Whether a space follows every delimiter.
+    is_padded: bool,
+}
+
+impl Row {
+    pub(crate) fn is_blank(&self) -> bool {
+        !self.cells.is_empty() && self.cells.iter().all(String::is_empty)
+    }
+}
+
+/// The sample, parsed with one dialect.
+pub(crate) struct Candidate {
+    pub(crate) dialect: Dialect,
+    pub(crate) rows: Vec<Row>,
+    /// The usual number of cells in a row; 1 if the delimiter does not split the sample into a table.
+    pub(crate) width: usize,
+    /// Whether the first two rows have the usual width, and the percentage of rows that do.
+    score: (bool, usize),
+}
+
+impl Candidate {
+    fn new(text: &Text, dialect: Dialect) -> Self {
+        let mut records = Records::new(text.whole_lines(), Framing::Table(dialect), 0, text.line);
+        let mut rows = Vec::new();
+        while rows.len() < ROWS && records.advance().unwrap_or(false) {
+            let record = String::from_utf8_lossy(&records.record.bytes);
+            let cells = dialect.split(&record).unwrap_or_default();
+            rows.push(Row {
+                line: records.record.line,
+                cells: cells.iter().map(|cell| cell.text.trim().to_owned()).collect(),
+                is_padded: cells.iter().skip(1).all(|cell| cell.is_padded || cell.is_blank()),
+            });
+        }
+        let filled = rows.iter().filter(|row| !row.is_blank());
+        let widths: Vec<usize> = filled.map(|row| row.cells.len()).collect();
+        let count = |width: usize| widths.iter().filter(|found| **found == width).count();
+        let split = || widths.iter().copied().filter(|width| *width > 1);
+        let usual = split().min_by_key(|width| Reverse(count(*width)));
+        let is_table = |width: &usize| {
+            let below_titles = widths.iter().skip_while(|found| *found != width).count();
+            (widths[0] > 1 && split().count() * 2 >= widths.len())
+                || (count(*width) > 1 && count(*width) * 10 >= below_titles * 9)
+        };
+        let (width, score) = match usual.filter(is_table) {
+            Some(width) => {
+                let starts_at_top = widths.iter().take(2).all(|found| *found == width);
+                (width, (starts_at_top, count(width) * 100 / widths.len()))
+            }
+            None => (1, (false, 0)),
+        };
+        Self {
+            dialect,
+            rows,
+            width,
+            score,
+        }
+    }
+
+    /// Parses the sample with a delimiter, and detects whether cells are padded.
+    fn with_delimiter(text: &Text, delimiter: u8, options: &Options) -> Self {
+        let dialect = |trim| Dialect {
+            delimiter,
+            quotes: !options.no_quotes,
+            trim,
+        };
+        if let Some(trim) = options.trim {
+            return Self::new(text, dialect(trim));
+        }
+        let trimmed = Self::new(text, dialect(true));
+        let table = || trimmed.rows.iter().filter(|row| row.cells.len() == trimmed.width);
+        let has_second_column = table().any(|row| row.cells.iter().skip(1).any(|cell| !cell.is_empty()));
+        match has_second_column && table().all(|row| row.is_padded) {
+            true => trimmed,
+            false => Self::new(text, dialect(false)),
+        }
+    }
+}
+
+/// Consumes Excel's `sep=;` line, if there is one, and returns its delimiter.
+pub(crate) fn take_sep_line(text: &mut Text) -> Result<Option<u8>, Error> {
+    let line = text.sample.split(|byte| matches!(byte, b'\n' | b'\r')).next();
+    let line = line.unwrap_or_default();
+    let line = line.strip_prefix(b"\"").unwrap_or(line);
+    let Some((prefix, [delimiter, rest @ ..])) = line.split_at_checked(4) else {
+        return Ok(None);
+    };
+    let delimiter = *delimiter;
+    let is_sep_line = prefix.eq_ignore_ascii_case(b"sep=")
+        && delimiter.is_ascii()
+        && delimiter != b'"'
+        && rest.iter().all(|byte| [delimiter, b'"', b' '].contains(byte));
+    if is_sep_line {
+        text.skip_lines(1)?;
+    }
+    Ok(is_sep_line.then_some(delimiter))
+}
+
+/// Chooses the dialect. `known` is a delimiter that needs no detection, and `preferred` the one the file name suggests.
+pub(crate) fn detect(
+    text: &Text,
+    known: Option<u8>,
+    preferred: u8,
+    options: &Options,
+    warnings: &mut Vec<String>,
+) -> Result<Candidate, Error> {
+    let parse = |delimiter| Candidate::with_delimiter(text, delimiter, options);
+    let mut best = parse(known.unwrap_or(preferred));
+    let others = DELIMITERS
+        .into_iter()
+        .filter(|other| *other != best.dialect.delimiter);
+    let others: Vec<Candidate> = match known {
+        Some(_) if best.width > 1 => return Ok(best),
+        _ => others.map(parse).collect(),
+    };
+    let shown = |candidate: &Candidate| char::from(candidate.dialect.delimiter);
+    if known.is_some() {
+        if let Some(other) = others.iter().find(|other| other.score.0) {
+            warnings.push(format!(
+                "the file has one column with the delimiter {:?}, but {} with {:?}; check --delimiter",
+                shown(&best),
+                other.width,
+                shown(other)
+            ));
+        }
+        return Ok(best);
+    }
+    let mut tied = None;
+    for other in others {
+        if other.score > best.score {
+            (best, tied) = (other, None);
+        } else if other.score == best.score && other.width > 1 {
+            tied = Some(other);
+        }
+    }
+    if let Some(other) = tied {
+        let message = format!(
+            "the delimiter may be {:?} ({} columns) or {:?} ({} columns)",
+            shown(&best),
+            best.width,
+            shown(&other),
+            other.width
+        );
+        if !best.score.0 || other.width > best.width {
+            return Err(Error::Content(format!("{message}; choose one with --delimiter")));
+        }
+        warnings.push(format!(
+            "{message}; using the first, unless --delimiter says otherwise"
+        ));
+    }
+    Ok(best)
+}

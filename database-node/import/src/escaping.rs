@@ -1,0 +1,106 @@
+//! Keeps spreadsheets from evaluating exported strings as formulas, reversibly.
+//!
+//! Export puts an apostrophe before such strings. Import must not remove apostrophes from other programs' files, so
+//! export marks its header by quoting the first name, and no other, without need. CSV parsers ignore that difference.
+
+use std::borrow::Cow;
+
+use crate::cells::Dialect;
+
+/// Whether a spreadsheet might evaluate `text`, or it is such a text after apostrophes.
+#[must_use]
+pub fn needs_escape(text: &str) -> bool {
+    let text = text.trim_start_matches('\'');
+    text.starts_with(['\t', '\r'])
+        || text
+            .trim_start()
+            .starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
+}
+
+/// Returns the cell for a string.
+#[must_use]
+pub fn escape(text: &str) -> Cow<'_, str> {
+    match needs_escape(text) {
+        true => Cow::Owned(format!("'{text}")),
+        false => Cow::Borrowed(text),
+    }
+}
+
+/// The inverse of [`escape`].
+#[must_use]
+pub fn unescape(cell: &str) -> &str {
+    cell.strip_prefix('\'')
+        .filter(|text| needs_escape(text))
+        .unwrap_or(cell)
+}
+
+fn needs_quotes(name: &str) -> bool {
+    name.contains([',', '"', '\r', '\n'])
+}
+
+/// The header of a file with escaped cells, without a line end. It cannot be marked if the first name needs quotes, or
+/// all others do: check with [`is_marked`].
+#[must_use]
+pub fn marked_header(names: &[&str]) -> String {
+    let cell = |(at, name): (usize, &&str)| match at == 0 || needs_quotes(name) {
+        true => format!("\"{}\"", escape(name).replace('"', "\"\"")),
+        false => escape(name).into_owned(),
+    };
+    names.iter().enumerate().map(cell).collect::<Vec<_>>().join(",")
+}
+
+/// Whether a header was written by [`marked_header`], and differs from one that quotes all names or as few as possible.
+#[must_use]
+pub fn is_marked(header: &str) -> bool {
+    let dialect = Dialect {
+        delimiter: b',',
+        quotes: true,
+        trim: false,
+    };
+    let cells = dialect.split(header).unwrap_or_default();
+    let names: Vec<&str> = cells.iter().map(|cell| unescape(&cell.text)).collect();
+    let Some((first, others)) = names.split_first() else {
+        return false;
+    };
+    // Other programs quote names with spaces or punctuation, so such a first name proves nothing.
+    let is_plain = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || c == '_');
+    is_plain(first)
+        && others
+            .iter()
+            .any(|name| !name.is_empty() && !needs_quotes(name) && !crate::numbers::is_number(name))
+        && marked_header(&names) == header
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn formulas_are_escaped_reversibly() {
+        for text in [
+            "=1+1", "+49 30", "-x", "@a", "\tx", "\rx", " =1", "\n=1", "'=1", "''-",
+        ] {
+            assert_eq!(escape(text), format!("'{text}"));
+            assert_eq!(unescape(&escape(text)), text);
+        }
+        for text in ["", "a=1", "'", "'quoted'"] {
+            assert_eq!((&*escape(text), unescape(text)), (text, text));
+        }
+    }
+
+    #[test]
+    fn only_exported_headers_are_marked() {
+        assert!(is_marked(&marked_header(&["_id", "a,b", "=c", " d"])));
+        for header in [
+            "_id,a",
+            "\"_id\",\"a\"",
+            "\"_id\"",
+            "\"a b\",c",
+            "\"_id\";a",
+            "\"_id\",2024",
+            "\"_id\",",
+        ] {
+            assert!(!is_marked(header), "{header}");
+        }
+    }
+}

@@ -1,0 +1,320 @@
+//! Turns the rows of a table into documents.
+
+use std::collections::HashSet;
+
+use pliantdb_core::{Body, DocumentId, shorten};
+
+use crate::cells::{Cell, Dialect};
+use crate::column::Column;
+use crate::dialect::Candidate;
+use crate::options::{find_id_names, find_name};
+use crate::{ColumnType, Error, Options, escaping, header, ids};
+
+/// First cells that suggest a summary row, in lower case.
+const TOTALS: [&str; 6] = ["total", "totals", "total:", "grand total", "sum", "summe"];
+
+pub(crate) struct Table {
+    pub(crate) dialect: Dialect,
+    pub(crate) columns: Vec<Column>,
+    options: Options,
+    /// The text of the header, to recognise concatenated files.
+    header: String,
+    id_columns: Vec<usize>,
+    /// The unnamed column whose values become the field `""`. Other unnamed columns must be empty.
+    unnamed_column: Option<usize>,
+    /// A width besides the header's that rows may have, because they differ from it by trailing delimiters.
+    other_width: Option<usize>,
+    pub(crate) unescapes: bool,
+    /// Lines that were imported as data although they look like something else.
+    escaped_line: Option<u64>,
+    repeated_header_line: Option<u64>,
+    total_line: Option<u64>,
+}
+
+impl Table {
+    /// `header` is `None` if [`Options::columns`] names the columns. `sample` supplies the rows below `line`.
+    pub(crate) fn new(
+        header: Option<&str>,
+        line: u64,
+        sample: &Candidate,
+        options: &Options,
+        warnings: &mut Vec<String>,
+    ) -> Result<Self, Error> {
+        let invalid = |reason: String| match header {
+            Some(_) => Error::Content(format!("the header on line {line}: {reason}")),
+            None => Error::Content(format!("--columns: {reason}")),
+        };
+        let unescapes = options.unescape_formulas;
+        let unescapes = unescapes.unwrap_or_else(|| header.is_some_and(escaping::is_marked));
+        let name = |cell: &Cell<'_>| match unescapes {
+            true => escaping::unescape(&cell.text).to_owned(),
+            false => cell.text.trim().to_owned(),
+        };
+        let names: Vec<String> = match header {
+            Some(header) => sample
+                .dialect
+                .split(header)
+                .map_err(invalid)?
+                .iter()
+                .map(name)
+                .collect(),
+            None => options.columns.clone(),
+        };
+        let mut distinct = HashSet::new();
+        if let Some(name) = names
+            .iter()
+            .find(|name| !name.is_empty() && !distinct.insert(*name))
+        {
+            return Err(invalid(format!(
+                "the column {:?} appears twice; rename one, or pass --skip-rows if this line is not the header",
+                shorten(name)
+            )));
+        }
+        if header.is_some() && options.skip_rows.is_none() && header::has_data_values(&names) {
+            warnings.push(format!(
+                "line {line} is used as the header, but contains numbers or dates; if the file has no header, name \
+                 the columns with --columns"
+            ));
+        }
+
+        let listed = || names.iter().map(String::as_str);
+        let missing = |name: &str, flag: &str| {
+            let known = listed().take(20).map(|name| format!("{:?}", shorten(name)));
+            invalid(format!(
+                "there is no column {:?}, which {flag} names; the columns are {}",
+                shorten(name),
+                known.collect::<Vec<_>>().join(", ")
+            ))
+        };
+        let mut declared = vec![None; names.len()];
+        for (name, kind) in &options.types {
+            declared[find_name(listed(), name).ok_or_else(|| missing(name, "--types"))?] = Some(*kind);
+        }
+        let id_columns = match options.id_columns.as_slice() {
+            [] => Vec::from_iter(listed().position(|name| name == ids::DEFAULT_COLUMN)),
+            wanted => find_id_names(listed(), wanted).map_err(|name| missing(name, "--id-column"))?,
+        };
+
+        let data = || {
+            sample
+                .rows
+                .iter()
+                .filter(|row| row.line > line && !row.is_blank())
+        };
+        let has_values =
+            |at: &usize| data().any(|row| row.cells.get(*at).is_some_and(|cell| !cell.is_empty()));
+        let unnamed = || (0..names.len()).filter(|at| names[*at].is_empty());
+        let unnamed_column = unnamed().find(has_values);
+        if let Some(at) = unnamed_column.filter(|at| id_columns != [*at] && !unescapes) {
+            warnings.push(format!(
+                "column {} has values but no name, so they are imported as the field \"\"; if line {line} is a title, \
+                 pass --skip-rows {line}",
+                at + 1
+            ));
+        }
+        // A single row with a surplus cell has an unquoted delimiter, which shifts its values.
+        let named_width = names
+            .iter()
+            .rposition(|name| !name.is_empty())
+            .map_or(0, |at| at + 1);
+        let is_uniform = data().all(|row| row.cells.len() == sample.width);
+        let other_width = match is_uniform && sample.width > names.len() {
+            true => Some(sample.width),
+            false => Some(named_width).filter(|width| unnamed_column.is_none_or(|at| at < *width)),
+        };
+        let unnamed_column = unnamed_column.or_else(|| unnamed().next());
+
+        let column =
+            |(at, (name, declared))| Column::new(name, declared, options.infer_types && id_columns != [at]);
+        Ok(Self {
+            dialect: sample.dialect,
+            columns: names.into_iter().zip(declared).enumerate().map(column).collect(),
+            options: options.clone(),
+            header: header.unwrap_or_default().to_owned(),
+            id_columns,
+            unnamed_column,
+            other_width,
+            unescapes,
+            escaped_line: None,
+            repeated_header_line: None,
+            total_line: None,
+        })
+    }
+
+    /// Whether any column's interpretation depends on its values.
+    pub(crate) fn needs_observations(&self) -> bool {
+        self.options.infer_types || !self.options.types.is_empty()
+    }
+
+    /// Records what a row shows about types, decimal marks and date orders. [`Table::settle`] applies it.
+    pub(crate) fn observe(&mut self, record: &str) {
+        let Ok(Some(cells)) = self.cells(record) else {
+            return;
+        };
+        for (column, cell) in self.columns.iter_mut().zip(&cells) {
+            if !cell.is_blank() && !is_null(&cell.text, &self.options) {
+                column.observe(cell.text.trim(), &self.options);
+            }
+        }
+    }
+
+    pub(crate) fn settle(&mut self) {
+        let has_comma = |column: &Column| column.holds_numbers() && column.marks.has_decimal_comma();
+        let file_has_comma = self.columns.iter().any(has_comma);
+        for column in &mut self.columns {
+            column.marks.file_has_comma = file_has_comma;
+            column.infer(&self.options);
+        }
+    }
+
+    /// The cells of a row of the right width; `None` for a blank row.
+    fn cells<'r>(&self, record: &'r str) -> Result<Option<Vec<Cell<'r>>>, String> {
+        let cells = self.dialect.split(record)?;
+        let is_blank = |cell: &Cell<'_>| cell.text.is_empty() || (!self.unescapes && cell.is_blank());
+        if cells.iter().all(is_blank) {
+            return Ok(None);
+        }
+        let (found, expected) = (cells.len(), self.columns.len());
+        if found == expected || (Some(found) == self.other_width && cells.iter().skip(expected).all(is_blank))
+        {
+            return Ok(Some(cells));
+        }
+        let hint = match found > expected {
+            true => format!(
+                "; quote cells that contain {:?}",
+                char::from(self.dialect.delimiter)
+            ),
+            false => String::new(),
+        };
+        Err(format!(
+            "it has {found} fields, and the header has {expected}{hint}"
+        ))
+    }
+
+    /// Reads a row; `None` for a blank one.
+    pub(crate) fn read(
+        &mut self,
+        record: &str,
+        line: u64,
+    ) -> Result<Option<(Option<DocumentId>, Body)>, String> {
+        let Some(cells) = self.cells(record)? else {
+            return Ok(None);
+        };
+        let id = self.id(&cells)?;
+        let mut object = String::with_capacity(record.len() + 16 * cells.len());
+        object.push('{');
+        for (at, (column, cell)) in self.columns.iter_mut().zip(&cells).enumerate() {
+            if self.id_columns == [at] || is_null(&cell.text, &self.options) {
+                continue;
+            }
+            if column.name.is_empty() && self.unnamed_column != Some(at) {
+                if cell.is_blank() {
+                    continue;
+                }
+                return Err(format!(
+                    "column {} has the value {:?} but no name; name it in the header",
+                    at + 1,
+                    shorten(&cell.text)
+                ));
+            }
+            let text = match self.unescapes {
+                true => escaping::unescape(&cell.text),
+                false => &cell.text,
+            };
+            column.write(text, &self.options, &mut object)?;
+        }
+        object.push('}');
+        // Only embedded JSON can make the object invalid, by its depth or its escapes.
+        let body = match self.columns.iter().any(|column| column.kind == ColumnType::Json) {
+            true => Body::try_from(object).map_err(|error| error.to_string())?,
+            false => Body::from_checked(object),
+        };
+        self.note_suspicious(record, &cells, line);
+        Ok(Some((id, body)))
+    }
+
+    fn id(&self, cells: &[Cell<'_>]) -> Result<Option<DocumentId>, String> {
+        let part = |at: &usize| match cells.get(*at).map(|cell| &*cell.text) {
+            Some(text) if !text.is_empty() && !is_null(text, &self.options) => Ok(match self.unescapes {
+                true => escaping::unescape(text),
+                false => text,
+            }),
+            _ => Err(format!(
+                "the id column {:?} is empty",
+                shorten(&self.columns[*at].name)
+            )),
+        };
+        match self.id_columns.as_slice() {
+            [] => Ok(None),
+            [at] => ids::parse(part(at)?).map(Some),
+            several => ids::join(&several.iter().map(part).collect::<Result<Vec<_>, _>>()?).map(Some),
+        }
+    }
+
+    fn note_suspicious(&mut self, record: &str, cells: &[Cell<'_>], line: u64) {
+        let is_escaped = |cell: &Cell<'_>| escaping::unescape(&cell.text).len() < cell.text.len();
+        if !self.unescapes && self.options.unescape_formulas.is_none() && cells.iter().any(is_escaped) {
+            self.escaped_line.get_or_insert(line);
+        }
+        if record.trim_start_matches('\u{feff}') == self.header {
+            self.repeated_header_line.get_or_insert(line);
+        }
+        let is_total = |cell: &Cell<'_>| {
+            TOTALS
+                .iter()
+                .any(|word| word.eq_ignore_ascii_case(cell.text.trim()))
+        };
+        self.total_line = cells.first().is_some_and(is_total).then_some(line);
+    }
+
+    /// Warnings about the rows read so far.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let lines = [
+            (
+                self.escaped_line,
+                "has an apostrophe before a formula character, which was kept; pass --unescape-formulas to remove it",
+            ),
+            (
+                self.repeated_header_line,
+                "repeats the header, and was read as a document",
+            ),
+            (
+                self.total_line,
+                "looks like a row of totals, and was read as a document",
+            ),
+        ];
+        let lines = lines
+            .into_iter()
+            .filter_map(|(line, text)| Some(format!("line {} {text}", line?)));
+        let mut warnings: Vec<String> = lines.collect();
+        for column in &self.columns {
+            let findings = [
+                (
+                    column.holds_numbers() && column.kind == ColumnType::String,
+                    "has ambiguous numbers, and was left as strings; pass --decimal point or --decimal comma",
+                ),
+                (
+                    // Semicolons are the delimiter of locales that write 1.234 for a thousand and more.
+                    column.marks.assumed_point && self.dialect.delimiter == b';',
+                    "has values such as 1.234, which were read with a decimal point; pass --decimal to confirm or \
+                     change that",
+                ),
+                (
+                    column.dates.assumed_utc,
+                    "has times without an offset, which were read as UTC; pass --time-zone to confirm or change that",
+                ),
+                (
+                    column.dates.assumed_century,
+                    "has two-digit years, which were read as 1969 to 2068",
+                ),
+            ];
+            let found = findings.into_iter().filter(|(applies, _)| *applies);
+            warnings.extend(found.map(|(_, text)| format!("the column {:?} {text}", shorten(&column.name))));
+        }
+        warnings
+    }
+}
+
+fn is_null(cell: &str, options: &Options) -> bool {
+    options.nulls.iter().any(|marker| marker == cell.trim())
+}

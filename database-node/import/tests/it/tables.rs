@@ -1,0 +1,195 @@
+//! CSV and TSV: detection, ambiguity and the flags that settle it.
+
+use std::io::Cursor;
+
+use pliantdb_import::{Options, Reader};
+
+use crate::{Read, assert_mentions, gzip, read, typed, utf16, with};
+
+const PARTS: [&str; 2] = [
+    r#"p1 {"part":"Nut","bin":"4"}"#,
+    r#"p2 {"part":"Öse, big","bin":"12"}"#,
+];
+
+fn csv(content: &str) -> Read {
+    read("parts.csv", content, &Options::default()).unwrap()
+}
+
+#[track_caller]
+fn assert_refused(content: impl AsRef<[u8]>, parts: &[&str]) {
+    assert_mentions(
+        &[read("parts.csv", content, &Options::default()).unwrap_err()],
+        parts,
+    );
+}
+
+#[test]
+fn ordinary_layouts_give_the_same_documents() {
+    for content in [
+        "_id, part, bin\np1, Nut, 4\np2, \"Öse, big\", 12\n",
+        "_id;part;bin\np1;Nut;4;\np2;Öse, big;12;\n",
+        "_id;part;bin;\np1;Nut;4\n  \np2;Öse, big;12\n",
+        "\n;;;\n;_id;part;bin\n;p1;Nut;4\n;p2;Öse, big;12\n",
+        "Parts, by bin\nAccount;17\n\n_id;part;bin\np1;Nut;4\np2;Öse, big;12\n",
+        "\"sep=:\"\r\n_id:part:bin\np1:Nut:4\rp2:Öse, big:12\r\r\n",
+    ] {
+        assert_eq!(csv(content).clean(), PARTS, "{content}");
+    }
+}
+
+#[test]
+fn valid_comma_files_are_not_reinterpreted() {
+    assert_eq!(
+        csv("_id,tags\n1,a;b;c\n2,d;e;f\n").clean()[1],
+        r#"2 {"tags":"d;e;f"}"#
+    );
+    assert_eq!(csv("_id,a\n1, x \n").clean(), [r#"1 {"a":" x "}"#]);
+    assert_eq!(csv("_id\nx y\na;b\nz\n").clean(), ["x y {}", "a;b {}", "z {}"]);
+    assert_eq!(csv("[1],_id\nx,1\n").clean(), [r#"1 {"[1]":"x"}"#]);
+    assert_eq!(csv(",_id\n0,1\n").documents, [r#"1 {"":"0"}"#]);
+}
+
+#[test]
+fn ambiguous_delimiter_is_refused_until_declared() {
+    let content = "_id;part, name;bin\np1;Öse, big;4\n";
+    assert_refused(content, &["','", "';'", "--delimiter"]);
+    let semicolon = with(|options| options.delimiter = ";".parse().ok());
+    assert_eq!(read("t.csv", content, &semicolon).unwrap().clean().len(), 1);
+    // The flag wins over the content, with a warning.
+    let comma = with(|options| options.delimiter = ",".parse().ok());
+    let found = read("t.csv", "a;b\n1;2\n", &comma).unwrap();
+    assert!(found.documents[0].ends_with(r#"{"a;b":"1;2"}"#));
+    assert_mentions(&found.warnings, &["2 with ';'", "--delimiter"]);
+}
+
+#[test]
+fn title_without_a_blank_row_names_the_flag() {
+    for title in ["Parts", "Parts;;", "Group;;\nOf parts"] {
+        let content = format!("{title}\n_id;part;bin\np1;Nut;4\np2;Öse, big;12\n");
+        let rows = title.lines().count() as u64;
+        assert_refused(&content, &["line 1", &format!("--skip-rows {rows}")]);
+        let options = with(|options| options.skip_rows = Some(rows));
+        assert_eq!(read("t.csv", content, &options).unwrap().clean(), PARTS);
+    }
+}
+
+#[test]
+fn missing_header_is_reported_and_can_be_supplied() {
+    let content = "p1;Nut;4\np2;Öse, big;12\n";
+    assert_mentions(&csv(content).warnings, &["line 1", "--columns"]);
+    let options = with(|options| options.columns = ["_id", "part", "bin"].map(String::from).to_vec());
+    assert_eq!(read("t.csv", content, &options).unwrap().clean(), PARTS);
+}
+
+#[test]
+fn rows_that_are_not_data_are_reported() {
+    assert_mentions(&csv("a,b\nx,1\nTotal,1\n").warnings, &["line 3", "totals"]);
+    assert_mentions(
+        &csv("a,b\nx,1\na,b\ny,2\n").warnings,
+        &["line 3", "repeats the header"],
+    );
+}
+
+#[test]
+fn shifted_and_misquoted_rows_are_rejected() {
+    let found = csv("_id,part,bin\np1,Nut,4\np2,Öse, big,\n");
+    assert_mentions(&found.rejected, &["3: it has 4 fields", "quote"]);
+    let content = "_id\tpart\np1\t\"Big\" nut\np2\tBolt\n";
+    assert_mentions(&csv(content).rejected, &["2: field 2", "--no-quotes"]);
+    let literal = read("t.tsv", content, &with(|options| options.no_quotes = true));
+    assert_eq!(literal.unwrap().clean()[0], r#"p1 {"part":"\"Big\" nut"}"#);
+    assert_refused("_id,part\np1,\"Nut\np2,Bolt\n", &["quote", "line 2"]);
+}
+
+#[test]
+fn other_encodings_are_named_and_never_replaced() {
+    let latin = b"_id;part;bin\np1;Nut;4\np2;\xd6se, big;12\n";
+    assert_refused(latin, &["line 3", "0xd6", "--encoding"]);
+    let declared = |name: &str| with(|options| options.encoding = name.parse().ok());
+    assert_eq!(read("t.csv", latin, &declared("latin-1")).unwrap().clean(), PARTS);
+    assert_mentions(
+        &read("t.csv", latin, &declared("utf-8")).unwrap().rejected,
+        &["3: ", "--encoding"],
+    );
+    assert_mentions(
+        &read("t.csv", "a\nÖ\n", &declared("cp1252")).unwrap().warnings,
+        &["looks like UTF-8"],
+    );
+    let mut lone_surrogate = utf16("a,b\n1,2\n3,", u16::to_le_bytes);
+    lone_surrogate.extend([0, 0xd8, b'x', 0]);
+    let found = read("t.csv", lone_surrogate, &Options::default()).unwrap();
+    assert_mentions(&found.rejected, &["3: it is not valid UTF-16LE"]);
+    assert_refused(b"PK\x03\x04", &["workbook", "CSV"]);
+}
+
+#[test]
+fn compression_keeps_generated_ids_and_truncation_is_an_error() {
+    let content = "part\nNut\n";
+    let compressed = gzip(content.as_bytes());
+    let found = read("parts.csv.GZ", &compressed, &Options::default()).unwrap();
+    assert_eq!(found.clean(), csv(content).clean());
+    assert!(
+        read(
+            "parts.csv.gz",
+            &compressed[..compressed.len() - 4],
+            &Options::default()
+        )
+        .is_err()
+    );
+}
+
+#[test]
+fn null_markers_are_empty_cells() {
+    let content = "_id,n,s\n1, n/a ,NULL\n";
+    let mut options = typed("n:number");
+    assert_mentions(
+        &read("t.csv", content, &options).unwrap().rejected,
+        &["--null 'n/a'"],
+    );
+    options.nulls = vec!["NULL".to_owned(), "n/a".to_owned()];
+    assert_eq!(read("t.csv", content, &options).unwrap().clean(), ["1 {}"]);
+}
+
+#[test]
+fn decimal_comma_in_one_column_makes_points_in_another_ambiguous() {
+    let found = read("t.csv", "_id;a;b\n1;3,5;1.234\n", &typed("a:number,b:number")).unwrap();
+    assert_mentions(&found.rejected, &["\"b\" is \"1.234\"", "--decimal"]);
+    let found = read("t.csv", "_id;b\n1;1.234\n", &typed("b:number")).unwrap();
+    assert_mentions(&found.warnings, &["\"b\"", "--decimal"]);
+}
+
+#[test]
+fn inference_leaves_codes_and_ambiguous_numbers_as_strings() {
+    let content = "_id;zip;n;ok;ip;mixed\n1;12209;3,5;TRUE;192.168.100.200;1\n2;01067;4;false;;true\n";
+    let found = read("t.csv", content, &with(|options| options.infer_types = true)).unwrap();
+    let expected = r#"1 {"zip":"12209","n":3.5,"ok":true,"ip":"192.168.100.200","mixed":"1"}"#;
+    assert_eq!(found.documents[0], expected);
+    assert_eq!(found.detected.columns["n"], "number with decimal comma");
+    assert_mentions(&found.warnings, &["\"ip\"", "--decimal"]);
+}
+
+#[test]
+fn inference_covers_rows_beyond_the_sample() {
+    let padding = "x".repeat(3000);
+    let content = format!("zip,text\n{}01067,x\n", format!("12209,{padding}\n").repeat(100));
+    let options = with(|options| options.infer_types = true);
+    let one_pass = read("t.csv", &content, &options).unwrap();
+    assert_mentions(&one_pass.rejected, &["102: ", "--types 'zip:string'"]);
+    let open = || Reader::open(Cursor::new(content.clone()), "t.csv", &options).unwrap();
+    let mut reader = open();
+    reader.infer_from(open());
+    reader.advance().unwrap();
+    let body = reader.document().unwrap().unwrap().body;
+    assert!(body.as_str().starts_with(r#"{"zip":"12209""#));
+}
+
+#[test]
+fn several_id_columns_are_joined_and_kept() {
+    let mut options = typed("line:number");
+    options.id_columns = vec!["ORDER,line".to_owned()];
+    let found = read("t.csv", "order,Line\nA,1\nA,\n", &options).unwrap();
+    assert_eq!(found.documents, [r#"A:1 {"order":"A","Line":1}"#]);
+    assert_mentions(&found.rejected, &["3: the id column \"Line\" is empty"]);
+    let error = read("t.csv", "order,row\nA,1\n", &options).unwrap_err();
+    assert_mentions(&[error], &["no column \"line\"", "\"order\", \"row\""]);
+}
