@@ -28,6 +28,9 @@ pub(crate) use records::{LogRecord, Removed};
 
 /// How many applied entries of a group stay in memory, for replicas that are a little behind.
 const CACHED_ENTRIES: usize = 256;
+/// The most entries that Raft gets at once from the store. The consensus thread reads them, so a replica that is far behind
+/// must not keep it from sending heartbeats.
+const MAX_STORED_ENTRIES: u64 = 512;
 /// How many bytes of applied entries of a group stay in memory.
 const CACHED_BYTES: usize = 1 << 20;
 /// How many bytes of entries that are safe and not applied stay in memory, unless it is said otherwise.
@@ -379,17 +382,23 @@ impl<L: OrderedStore> GroupLog<L> {
     /// Reads entries from one index up to, not including, another, at most about `limit` bytes and at least one.
     pub(crate) fn read(&self, low: u64, high: u64, limit: u64) -> Result<Vec<Entry>, StoreError> {
         let (mut found, mut bytes) = (Vec::new(), 0);
-        let first_cached = self
-            .cache
-            .front()
-            .map_or(self.last.index + 1, |entry| entry.index);
+        let first_cached = self.first_cached();
+        // A scan is several times faster than a lookup per entry, and slower than a single lookup.
+        let stored_end = high.min(first_cached);
+        let snapshot = (stored_end > low + 1).then(|| self.store.snapshot());
+        let range = keys::entries(self.group, low, stored_end);
+        let cursor = snapshot
+            .as_ref()
+            .map(|snapshot| snapshot.scan(range, Order::Ascending));
+        let mut cursor = cursor.transpose()?;
         for index in low..high {
-            let entry = match index.checked_sub(first_cached) {
-                Some(place) => self
+            let entry = match (index.checked_sub(first_cached), &mut cursor) {
+                (Some(offset), _) => self
                     .cache
-                    .get(usize::try_from(place).unwrap_or(usize::MAX))
+                    .get(usize::try_from(offset).unwrap_or(usize::MAX))
                     .cloned(),
-                None => self.read_stored(index)?,
+                (None, Some(cursor)) => self.read_next(cursor, index)?,
+                (None, None) => self.read_stored(index)?,
             };
             let entry = entry.ok_or_else(|| {
                 StoreError::Corrupt(format!(
@@ -420,13 +429,26 @@ impl<L: OrderedStore> GroupLog<L> {
         (low..high).map(kind).collect()
     }
 
+    fn first_cached(&self) -> u64 {
+        let first = self.cache.front();
+        first.map_or(self.last.index + 1, |entry| entry.index)
+    }
+
     fn read_stored(&self, index: u64) -> Result<Option<Entry>, StoreError> {
-        let read = |bytes: &[u8]| records::decode::<WireEntry>("an entry of the log", bytes);
-        let entry = self
-            .store
-            .get(&keys::entry(self.group, index), read)?
-            .transpose()?;
-        Ok(entry.map(|entry| entry.into_raft(index)))
+        let key = keys::entry(self.group, index);
+        self.store
+            .get(&key, |bytes| decode_entry(bytes, index))?
+            .transpose()
+    }
+
+    /// Reads the entry under the cursor if it has this index, and advances the cursor.
+    fn read_next(&self, cursor: &mut impl Cursor, index: u64) -> Result<Option<Entry>, StoreError> {
+        let stored = cursor
+            .entry()
+            .filter(|(key, _)| *key == keys::entry(self.group, index));
+        let entry = stored.map(|(_, bytes)| decode_entry(bytes, index)).transpose()?;
+        cursor.advance()?;
+        Ok(entry)
     }
 
     /// The term of an entry; `None` when it is not in the log.
@@ -445,6 +467,10 @@ fn size(entry: &Entry) -> usize {
 
 /// As the consensus library reads it. It ends the process at most errors, so a log that cannot be read answers
 /// something harmless, and says that it failed: the caller looks before anything leaves the replica.
+fn decode_entry(bytes: &[u8], index: u64) -> Result<Entry, StoreError> {
+    Ok(records::decode::<WireEntry>("an entry of the log", bytes)?.into_raft(index))
+}
+
 impl<L: OrderedStore> Storage for GroupLog<L> {
     fn initial_state(&self) -> raft::Result<RaftState> {
         let hard_state = HardState {
@@ -473,6 +499,9 @@ impl<L: OrderedStore> Storage for GroupLog<L> {
         }
         let high = high.min(self.last.index + 1);
         let read = match max_size.into() {
+            Some(limit) if low + MAX_STORED_ENTRIES < self.first_cached() => {
+                self.read(low, high.min(low + MAX_STORED_ENTRIES), limit)
+            }
             Some(limit) => self.read(low, high, limit),
             None => self.read_kinds(low, high),
         };

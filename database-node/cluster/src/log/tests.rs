@@ -314,6 +314,24 @@ fn a_log_whose_last_entry_is_damaged_cannot_be_opened() {
 }
 
 #[test]
+fn long_backlog_is_read_in_bounded_steps() {
+    let mut pair = Pair::new();
+    pair.append(0, &[4; 2_000]);
+    pair.sync();
+    pair.apply(2_000);
+    let (mut read, end) = (Vec::new(), pair.model.last().index + 1);
+    while read.len() < pair.model.entries.len() {
+        let step = pair
+            .log
+            .entries(2 + read.len() as u64, end, 1 << 20, context())
+            .unwrap();
+        assert!((1..=MAX_STORED_ENTRIES as usize + CACHED_ENTRIES).contains(&step.len()));
+        read.extend(step);
+    }
+    assert_eq!(read, pair.model.entries);
+}
+
+#[test]
 fn a_gap_in_the_store_is_a_failure() {
     let mut pair = Pair::new();
     pair.append(0, &[5, 6, 8]);
