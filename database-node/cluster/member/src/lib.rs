@@ -32,6 +32,7 @@ mod questions;
 mod renewing;
 mod room;
 mod services;
+mod size_estimate;
 mod start;
 mod status;
 mod usage;

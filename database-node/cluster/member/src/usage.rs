@@ -15,6 +15,7 @@ use tokio::time::sleep;
 
 use crate::changes::look;
 use crate::room::DiskRoom;
+use crate::size_estimate::SizeEstimate;
 
 /// How often the measurements are passed to the node.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -22,31 +23,31 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const STEP_BYTES: usize = 256 << 10;
 /// Scans pause this many times as long as they work, so they use at most a fifth of one core.
 const PAUSE_FACTOR: u32 = 4;
-/// A database is measured again when the writes since the last scan reach this fraction of its size.
-const CHANGE_DIVISOR: u64 = 16;
-/// After fewer writes, it is measured again when this many times the last scan's work has passed. Deletes are small
+/// After few writes, a database is measured again when this many times the last scan's work has passed. Deletes are small
 /// commands that can free a lot.
 const RESCAN_FACTOR: u32 = 200;
 
 /// The size of one group.
 #[derive(Default)]
 struct Gauge {
-    bytes: Option<u64>,
+    size: Option<SizeEstimate>,
     scan: Option<SizeScan>,
-    /// The group's counter of applied bytes when the last scan started.
+    /// The group's counter of applied bytes, and its value when the last scan started.
     applied_bytes: u64,
+    applied_at_start: u64,
     started: Option<Instant>,
     /// The time that the last scan spent working.
     work: Duration,
 }
 
 impl Gauge {
-    fn is_due(&self, applied_bytes: u64) -> bool {
-        let (Some(bytes), Some(started)) = (self.bytes, self.started) else {
+    fn is_due(&self) -> bool {
+        let (Some(size), Some(started)) = (self.size, self.started) else {
             return true;
         };
-        let written = applied_bytes.abs_diff(self.applied_bytes);
-        written > bytes / CHANGE_DIVISOR || (written > 0 && started.elapsed() > RESCAN_FACTOR * self.work)
+        let is_written = self.applied_bytes != self.applied_at_start;
+        size.significant_writes(self.applied_bytes).is_some()
+            || (is_written && started.elapsed() > RESCAN_FACTOR * self.work)
     }
 
     fn step(&mut self, store: &StateStore) {
@@ -54,7 +55,11 @@ impl Gauge {
         let began = Instant::now();
         match scan.step(store, STEP_BYTES) {
             Ok(None) => {}
-            Ok(bytes) => (self.bytes, self.scan) = (bytes, None),
+            Ok(Some(bytes)) => {
+                let size =
+                    SizeEstimate::measured(self.size, bytes, self.applied_at_start, self.applied_bytes);
+                (self.size, self.scan) = (Some(size), None);
+            }
             Err(error) => {
                 tracing::debug!(%error, "Measuring a database failed");
                 self.scan = None;
@@ -71,12 +76,14 @@ fn schedule(gauges: &mut Gauges, meta: &Meta, led: &BTreeMap<GroupId, u64>) {
     gauges.retain(|group, _| led.contains_key(group));
     for (group, applied_bytes) in led {
         let gauge = gauges.entry(*group).or_default();
-        if gauge.scan.is_none() && gauge.is_due(*applied_bytes) {
+        gauge.applied_bytes = *applied_bytes;
+        if gauge.scan.is_none() && gauge.is_due() {
             let shard = meta.group(*group).and_then(|record| record.shard.as_ref());
             *gauge = Gauge {
-                bytes: gauge.bytes,
+                size: gauge.size,
                 scan: shard.and_then(|shard| SizeScan::new(shard).ok()),
                 applied_bytes: *applied_bytes,
+                applied_at_start: *applied_bytes,
                 started: Some(Instant::now()),
                 work: Duration::ZERO,
             };
@@ -126,7 +133,7 @@ pub(crate) async fn measure_usage(handle: Handle<StateStore>, room: DiskRoom, st
         let space = spawn_blocking(move || room.measure().ok()).await.ok().flatten();
         let sizes = gauges
             .iter()
-            .filter_map(|(group, gauge)| Some((*group, gauge.bytes?)));
+            .filter_map(|(group, gauge)| Some((*group, gauge.size?.at(gauge.applied_bytes))));
         let usage = Usage {
             free_bytes: space.map(|(free, reserve)| free.saturating_sub(reserve)),
             sizes: sizes.collect(),
