@@ -65,6 +65,30 @@ impl Throttle {
     }
 }
 
+/// Paces the installation of a staged snapshot, chunk by chunk.
+pub(super) struct InstallPace {
+    bucket: Throttle,
+    chunk_bytes: usize,
+    /// Whether the next chunk waits for credit.
+    pub(super) is_waiting: bool,
+}
+
+impl InstallPace {
+    pub(super) fn new(chunk_bytes: usize) -> Self {
+        Self {
+            bucket: Throttle::default(),
+            chunk_bytes,
+            is_waiting: false,
+        }
+    }
+
+    /// Whether the next chunk may be written now. Without a rate it always may.
+    pub(super) fn admit(&mut self, now: Instant, rate: Option<u64>) -> bool {
+        self.is_waiting = rate.is_some_and(|rate| !self.bucket.reserve(now, rate, self.chunk_bytes));
+        !self.is_waiting
+    }
+}
+
 /// The size of the next chunk: small enough for a smooth rate, and large enough to reach the rate with one chunk per
 /// round trip.
 pub(super) fn chunk_size(rate: u64, round_trip: Duration, standard: usize) -> usize {
@@ -86,6 +110,15 @@ impl<L: OrderedStore> Node<L> {
         let elsewhere = copies.filter(|running| running.change.to != self.id()).count() as u64;
         let here = self.snapshots.transfer_count().max(1) as u64;
         Some(rebalancing.limits.bandwidth / (here + elsewhere) * here)
+    }
+
+    /// The pace of installing a group's snapshot. Only the target of a move has one: any other replica already counts towards
+    /// the replication factor, and is out of service until it has finished.
+    pub(super) fn install_rate(&self, id: GroupId) -> Option<u64> {
+        let rebalancing = self.meta()?.rebalancing();
+        let running = rebalancing.moves.get(&id)?;
+        let is_target = running.is_copying() && running.change.to == self.id();
+        is_target.then(|| rebalancing.limits.install_rate())
     }
 
     /// Whether the node may fetch a group's snapshot now. This holds without a meta leader, too.
@@ -148,6 +181,20 @@ mod tests {
             }
         }
         assert!((990_000..=1_010_000).contains(&received), "{received}");
+    }
+
+    #[test]
+    fn installation_keeps_its_pace_until_the_limit_is_lifted() {
+        let (mut pace, mut chunks) = (InstallPace::new(1_000), 0);
+        let at = |tick: u32| Instant::default().after(tick * Duration::from_millis(100));
+        for tick in 0..100 {
+            while pace.admit(at(tick), Some(50_000)) {
+                chunks += 1;
+            }
+            assert!(pace.is_waiting);
+        }
+        assert!((490..=510).contains(&chunks), "{chunks}");
+        assert!(pace.admit(at(99), None) && !pace.is_waiting);
     }
 
     #[test]

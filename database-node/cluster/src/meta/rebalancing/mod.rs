@@ -33,8 +33,10 @@ pub const REBALANCING_VERSION: u16 = 2;
 /// The attribute of nodes that an operator manages. Their plans need a permit by default.
 pub const MANAGED: &str = "pliantdb.dev/managed";
 
-/// How fast a node is assumed to install a staged snapshot, in bytes per second.
-const INSTALL_RATE: f64 = (128 << 20) as f64;
+/// The slowest pace of an installation, in bytes per second, so that small databases finish quickly at any bandwidth.
+const MIN_INSTALL_RATE: u64 = 8 << 20;
+/// The fastest that a node is assumed to install a staged snapshot, in bytes per second.
+const MAX_EXPECTED_INSTALL_RATE: u64 = 128 << 20;
 /// The time that the membership changes of one move are assumed to take.
 const MOVE_OVERHEAD: Duration = Duration::from_secs(1);
 
@@ -80,6 +82,12 @@ impl Default for MoveLimits {
 }
 
 impl MoveLimits {
+    /// The bytes per second at which a move's target installs its staged snapshot. The installation writes all data a
+    /// second time, so without a limit it would disturb clients more than the transfer does.
+    pub(crate) fn install_rate(&self) -> u64 {
+        self.bandwidth.saturating_mul(2).max(MIN_INSTALL_RATE)
+    }
+
     /// The expected running time of moves that copy these numbers of bytes.
     #[must_use]
     pub fn duration(&self, moves: impl IntoIterator<Item = u64>) -> Duration {
@@ -89,7 +97,8 @@ impl MoveLimits {
         });
         // Copies share the bandwidth; installs and membership changes run in parallel.
         let parallel = f64::from(count.min(self.max_concurrent_moves).max(1));
-        let finishing = bytes / INSTALL_RATE + f64::from(count) * MOVE_OVERHEAD.as_secs_f64();
+        let install_rate = self.install_rate().min(MAX_EXPECTED_INSTALL_RATE) as f64;
+        let finishing = bytes / install_rate + f64::from(count) * MOVE_OVERHEAD.as_secs_f64();
         let seconds = bytes / self.bandwidth as f64 + finishing / parallel;
         Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)
     }

@@ -13,7 +13,7 @@ use pliantdb_storage::store::OrderedStore;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::replicas::Unmatched;
-use super::throttle::chunk_size;
+use super::throttle::{InstallPace, chunk_size};
 use super::{Checkpoint, Event, Node};
 use crate::applier::Task;
 use crate::group::{Group, Halt};
@@ -63,6 +63,8 @@ struct Fetching {
     /// The average time from a request until its chunk is staged. Slow chunks halve it, so that the next ones are smaller.
     round_trip: Duration,
     received: u64,
+    /// Set once the installation has begun.
+    install_pace: Option<InstallPace>,
 }
 
 impl Snapshots {
@@ -146,6 +148,7 @@ impl<L: OrderedStore> Node<L> {
             requested: 0,
             round_trip: Duration::ZERO,
             received: 0,
+            install_pace: None,
         };
         self.snapshots.fetching.insert(id, fetching);
         self.ask_for_chunk(now, id);
@@ -370,11 +373,23 @@ impl<L: OrderedStore> Node<L> {
 
     /// The next step. One that is not wanted any more ended when its replica was destroyed.
     pub(super) fn installing(&mut self, group: GroupId, is_written: bool) {
-        if self.groups.get(&group).is_some_and(Group::is_installing) {
-            self.run(match is_written {
-                true => Task::CompleteInstall { group },
-                false => Task::InstallChunk { group },
-            });
+        if !self.groups.get(&group).is_some_and(Group::is_installing) {
+            return;
+        }
+        if is_written {
+            return self.run(Task::CompleteInstall { group });
+        }
+        let (now, rate) = (self.last_tick, self.install_rate(group));
+        // An installation that resumes after a restart has no transfer, and runs at full speed.
+        let is_admitted = self.snapshots.fetching.get_mut(&group).is_none_or(|fetching| {
+            let chunk_bytes = (fetching.received / u64::from(fetching.number + 1)) as usize;
+            let pace = fetching
+                .install_pace
+                .get_or_insert_with(|| InstallPace::new(chunk_bytes));
+            pace.admit(now, rate)
+        });
+        if is_admitted {
+            self.run(Task::InstallChunk { group });
         }
     }
 
@@ -414,6 +429,10 @@ impl<L: OrderedStore> Node<L> {
             let fetching = self.snapshots.fetching.get(&id);
             let has_timed_out = fetching
                 .is_some_and(|fetching| fetching.queued.is_none() && is_late(fetching.heard, FETCH_PATIENCE));
+            let pace = fetching.and_then(|fetching| fetching.install_pace.as_ref());
+            if pace.is_some_and(|pace| pace.is_waiting) {
+                self.installing(id, false);
+            }
             let is_installing = self.groups.get(&id).is_some_and(Group::is_installing);
             if !is_installing && (has_timed_out || !self.may_fetch(now, id)) {
                 self.give_up(id);
