@@ -13,6 +13,7 @@ mod load;
 mod namespace;
 mod process;
 mod rebalancing;
+mod strict_writer;
 mod switch_log;
 
 pub use admin_api::{AdminApi, SwitchHold};
@@ -23,4 +24,5 @@ pub use listener::Listener;
 pub use load::{Came, Load};
 pub use namespace::Namespace;
 pub use rebalancing::SampleData;
+pub use strict_writer::StrictWriter;
 pub use switch_log::SwitchLog;

@@ -97,7 +97,7 @@ fn additions_to_the_pod_arrive() {
         },
     );
     let config = namespace.get("configmap", config)["data"]["config.yaml"].to_string();
-    assert!(config.contains("shutdownTimeout: 8s"), "{config}");
+    assert!(config.contains("shutdownTimeout: 4s"), "{config}");
 }
 
 #[test]

@@ -57,7 +57,14 @@ fn a_lost_leader_is_explained_and_replaced_by_its_owner() {
         .expect("a leader")
         .to_string();
     database.await_replica("db-1", "ada");
-    lose_volume(&namespace, &pod);
+    // A leader that can still run would transfer leadership, and nothing would be lost.
+    database.signal(&pod, "STOP");
+    namespace
+        .kubectl(&["delete", "pvc", &format!("data-{pod}"), "--wait=false"])
+        .ok();
+    namespace
+        .kubectl(&["delete", "pod", &pod, "--now", "--wait=false"])
+        .ok();
     let message = namespace.await_condition("db", "Degraded", "True", "LeaderLost");
     assert!(message.contains("kubectl pliant promote db"), "{message}");
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 fn every_rule_refuses_with_its_message() {
     let _calm = CALM.read();
     let namespace = Namespace::new("refusals");
-    let cases: [(&str, Value, &str); 27] = [
+    let cases: [(&str, Value, &str); 31] = [
         ("no nodes", json!({"nodes": 0}), "spec.nodes"),
         (
             "a quorum of two",
@@ -105,6 +105,26 @@ fn every_rule_refuses_with_its_message() {
             "requests above limits",
             json!({"resources": {"requests": {"cpu": "2"}, "limits": {"cpu": "1500m"}}}),
             "requests cannot be greater than limits",
+        ),
+        (
+            "integer requests above limits",
+            json!({"resources": {"requests": {"cpu": 2}, "limits": {"cpu": "1500m"}}}),
+            "requests cannot be greater than limits",
+        ),
+        (
+            "too little memory as an integer",
+            json!({"resources": {"limits": {"memory": 512}}}),
+            "limits.memory must be at least 128Mi",
+        ),
+        (
+            "a class without a load balancer",
+            json!({"services": {"any": {"loadBalancerClass": "example.test/lb"}}}),
+            "loadBalancerClass needs type LoadBalancer",
+        ),
+        (
+            "a traffic policy without external traffic",
+            json!({"services": {"any": {"externalTrafficPolicy": "Local"}}}),
+            "externalTrafficPolicy needs type NodePort or LoadBalancer",
         ),
         (
             "a reserved label",

@@ -106,3 +106,83 @@ fn the_storage_class_stays() {
         "{refused}"
     );
 }
+
+#[test]
+fn mistyped_size_is_reported_and_can_be_reverted() {
+    let _calm = CALM.read();
+    let namespace = Namespace::new("mistyped");
+    let storage = json!({"storage": {"size": "256Mi", "storageClassName": "expandable"}});
+    let database = Database::create(&namespace, "db", &storage);
+    let before = database.pod_uid();
+    let claim = || namespace.get("pvc", "data-db-0");
+    let await_size = |pointer: &str, size: &str| {
+        let read = || claim().pointer(pointer).cloned().unwrap_or_default();
+        wait_for(pointer, Duration::from_secs(90), read, |found| *found == size);
+    };
+    let request = "/spec/resources/requests/storage";
+    // The testbed resizes only volumes with this annotation.
+    let provisioned_by = "pv.kubernetes.io/provisioned-by";
+    let volume = claim()["spec"]["volumeName"]
+        .as_str()
+        .expect("a volume")
+        .to_owned();
+    namespace
+        .kubectl(&["annotate", "pv", &volume, &format!("{provisioned_by}-")])
+        .ok();
+
+    namespace.patch("db", &size("100Ti")).ok();
+    await_size(request, "100Ti");
+    let error = json!({"type": "ControllerResizeError", "status": "True", "message": "the maximum is 16Ti"});
+    let status = json!({"status": {"conditions": [error]}}).to_string();
+    namespace
+        .kubectl(&[
+            "patch",
+            "pvc",
+            "data-db-0",
+            "--subresource=status",
+            "--type=merge",
+            "-p",
+            &status,
+        ])
+        .ok();
+    let message = namespace.await_condition("db", "Degraded", "True", "ResizeFailed");
+    assert!(message.contains("the maximum is 16Ti"), "{message}");
+
+    namespace.patch("db", &size("256Mi")).ok();
+    // Kubernetes lowers a request only to more than the capacity.
+    await_size(request, "257Mi");
+    namespace.await_condition("db", "Degraded", "False", "AsExpected");
+    database.await_ready();
+    let template = &namespace.get("statefulset", "db")["spec"]["volumeClaimTemplates"][0];
+    assert_eq!(template.pointer(request), Some(&json!("256Mi")));
+    assert_eq!(database.pod_uid(), before);
+    let annotation = format!("{provisioned_by}=testbed.pliantdb.dev/local");
+    namespace.kubectl(&["annotate", "pv", &volume, &annotation]).ok();
+    await_size("/status/capacity/storage", "257Mi");
+}
+
+#[test]
+fn node_group_has_its_own_size_and_keeps_its_class() {
+    let _calm = CALM.read();
+    let namespace = Namespace::new("group-storage");
+    let groups = |storage: Value| json!({"nodeGroups": [{"name": "big", "nodes": 1, "storage": storage}]});
+    let own = json!({"size": "300Mi", "storageClassName": "expandable"});
+    namespace.apply(&Database::manifest("db", &groups(own))).ok();
+    let claim = wait_for(
+        "an annotated PVC",
+        Duration::from_secs(60),
+        || namespace.get("pvc", "data-db-big-0"),
+        |claim| {
+            claim["metadata"]["annotations"]["argocd.argoproj.io/sync-options"] == "Prune=false,Delete=false"
+        },
+    );
+    assert_eq!(claim["spec"]["resources"]["requests"]["storage"], "300Mi");
+    assert_eq!(claim["spec"]["storageClassName"], "expandable");
+    let refused = namespace
+        .patch("db", &json!({"spec": groups(json!({"size": "300Mi"}))}))
+        .refused();
+    assert!(
+        refused.contains("storageClassName of a node group cannot be changed"),
+        "{refused}"
+    );
+}

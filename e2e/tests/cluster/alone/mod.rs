@@ -6,7 +6,9 @@
 
 mod absence;
 mod cutting;
+mod drain;
 mod leadership;
 mod pace;
 mod rebalancing;
+mod spreading;
 mod upgrade;
