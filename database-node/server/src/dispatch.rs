@@ -1,5 +1,8 @@
 //! The one dispatcher behind every door: who asks is checked, what is asked is carried out.
 
+mod collections;
+mod writes;
+
 use std::sync::Arc;
 
 use futures::future::Either;
@@ -17,8 +20,11 @@ use crate::audit::Change;
 use crate::backup_place;
 use crate::databases::{Databases, HeldSnapshot, Messages};
 use crate::goes_on::GoesOn;
+use crate::idempotency;
 use crate::request_memory::Reserved;
 use crate::schemas::{self, Schemas};
+pub(crate) use collections::COLLECTIONS_API;
+pub(crate) use writes::Write;
 
 /// Carries out what is asked.
 pub(crate) struct Dispatcher {
@@ -75,6 +81,12 @@ impl Dispatcher {
                 caller.check_need(&Need::Any(name))?;
                 return self.carry_out_all(caller, ask, terms).await;
             }
+            Ask::Request {
+                database,
+                request: Request::Call { api, .. },
+            } if api.as_str() == COLLECTIONS_API => {
+                return self.call_collections(caller, database, terms.consistency).await;
+            }
             ask => caller.check(ask)?,
         }
         let change = Change::of(&ask);
@@ -128,6 +140,7 @@ impl Dispatcher {
             }
             Ask::DeleteDatabase { name } => self.databases.delete(name).await.map(|()| Reply::Done),
             Ask::Request { database, request } => {
+                idempotency::check_namespace(&request)?;
                 let waits = matches!(request, Request::Changes { .. });
                 let (response, position) = self.databases.request(&database, request, terms).await?;
                 if waits {
@@ -256,6 +269,7 @@ impl Dispatcher {
         snapshot: &HeldSnapshot,
         request: Request,
     ) -> Result<Response, Error> {
+        idempotency::check_namespace(&request)?;
         let ask = Ask::Request { database, request };
         caller.check(&ask)?;
         match ask {

@@ -9,6 +9,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use crate::metrics::Metrics;
+use crate::patch::{Patch, Patcher};
 
 /// The most bytes of documents in one answer; a client that asks for more is told where to go on.
 pub(crate) const MAX_PAGE_BYTES: usize = 16 << 20;
@@ -20,6 +21,7 @@ pub(crate) struct Executor {
     writes: Arc<Semaphore>,
     /// Cancelled when the server stops: then nobody waits for changes any more.
     stopping: CancellationToken,
+    pub(crate) patcher: Patcher,
 }
 
 impl Executor {
@@ -28,6 +30,7 @@ impl Executor {
             metrics,
             writes: Arc::new(Semaphore::new(pliantdb_storage::QUEUE_CAPACITY)),
             stopping,
+            patcher: Patcher::new(),
         }
     }
 
@@ -64,6 +67,24 @@ impl Executor {
             Some(id) => database.execute_once(id, request).await,
             None => database.execute(request).await,
         }
+    }
+
+    /// Applies a patch, at most once if it has an id.
+    ///
+    /// # Errors
+    /// As [`Patcher::apply`].
+    pub(crate) async fn patch(
+        &self,
+        database: &AsyncDatabase,
+        patch: Patch,
+        id: Option<RequestId>,
+    ) -> Result<Response, Error> {
+        let (collection, document) = (patch.collection.clone(), patch.id.clone());
+        let read = |within| database.get_within(&collection, &document, within);
+        let write = |request| self.carry_out(database, request, id);
+        self.patcher
+            .apply(database.blocking().name(), patch, read, write)
+            .await
     }
 
     /// Reads a feed. Who waits for changes is told that there are none when the server stops, and where to go on.

@@ -11,9 +11,11 @@
 //! - `cluster`: the node as a member of a cluster
 //! - [`Server`]: listeners, start and shutdown; below it the state that requests share, the metrics, the memory that
 //!   requests may take; `admin`: the listener that answers before the others, while the server is `starting`
+//! - `file_limit`: divides the file descriptors between storage and connections
 //! - `databases`: those that are served, wherever they are; `executor`: carrying out a request by one that is here
 //! - `dispatch`: the one place that carries out what is asked (`goes_on`: also when nobody waits for it any more); `access`: who may ask it; `accounts`: users,
 //!   roles and API keys; `audit`: what is remembered of all that; `schemas`: the views' code
+//! - `patch`: atomic partial updates; `idempotency`: binding idempotency keys to request ids
 //! - `quic`, `websocket`: two doors, and `conversation`, what goes on behind both; `certificate`: what they are known by
 //! - [`Local`]: the databases for the program that the server is part of
 //! - `connections`, `http`: the third, with its routes, one file for each concern
@@ -35,11 +37,14 @@ mod databases;
 mod dispatch;
 pub mod encryption;
 mod executor;
+mod file_limit;
 mod goes_on;
 mod http;
+mod idempotency;
 mod local;
 pub mod logging;
 mod metrics;
+mod patch;
 mod quic;
 mod request_memory;
 mod schemas;

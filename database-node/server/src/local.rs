@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use pliantdb_core::protocol::{DatabaseHandle, SchemaOffer};
 use pliantdb_core::{
-    Connection, Consistency, DatabaseName, Error, LatestPosition, Message, Position, Request, Response,
-    Schema, Schematic, Step, StorageConnection, Subscriber, TakeSnapshot, TopicPattern, converse_async,
+    CollectionName, Connection, Consistency, DatabaseName, Error, LatestPosition, Message, Position, Request,
+    Response, Schema, Schematic, Step, StorageConnection, Subscriber, TakeSnapshot, TopicPattern,
+    converse_async,
 };
 
 use crate::databases::{Databases, HeldSnapshot, Messages};
@@ -92,6 +93,16 @@ impl LocalDatabase {
     #[must_use]
     pub fn position(&self) -> Option<Position> {
         self.told.get()
+    }
+
+    /// The names of the collections that hold at least one document, in order.
+    ///
+    /// # Errors
+    /// [`Error::UnknownDatabase`], and in a cluster [`Error::Unavailable`].
+    pub async fn collections(&self) -> Result<Vec<CollectionName>, Error> {
+        let (names, position) = self.databases.collections(&self.handle, self.consistency).await?;
+        self.told.note(position);
+        Ok(names)
     }
 }
 

@@ -59,14 +59,15 @@ impl Pool {
     }
 }
 
+/// Releases the part of a reservation that exceeds `bytes`.
+pub(crate) fn shrink(mut reserved: Reserved, bytes: usize) -> Reserved {
+    reserved.split(bytes.div_ceil(UNIT)).unwrap_or(reserved)
+}
+
 /// An answer that gives its memory back when the last of it is sent. What was reserved beyond its size, while it was made,
 /// is given back at once: a client that reads slowly must not hold the room of many.
-pub(crate) fn held(bytes: Vec<u8>, mut reserved: Reserved) -> Bytes {
-    let needed = bytes.capacity().div_ceil(UNIT);
-    let reserved = match reserved.split(needed) {
-        Some(of_answer) => of_answer,
-        None => reserved,
-    };
+pub(crate) fn held(bytes: Vec<u8>, reserved: Reserved) -> Bytes {
+    let reserved = shrink(reserved, bytes.capacity());
     Bytes::from_owner(Held {
         bytes,
         _reserved: reserved,

@@ -247,6 +247,18 @@ impl Database {
         reading::list(&snapshot, entry, collection, listing)
     }
 
+    /// The names of the collections that hold at least one document, in order.
+    ///
+    /// # Errors
+    /// As [`Database::get`].
+    pub fn collections(&self) -> Result<Vec<CollectionName>, StorageError> {
+        let entry = self.entry()?;
+        let snapshot = self
+            .engine
+            .read(|| Ok::<_, StorageError>(self.engine.store.snapshot()))?;
+        Ok(reading::collections(&snapshot, entry)?.into_iter().collect())
+    }
+
     /// Writes a document if `precondition` holds; returns its revision, and whether it is new.
     ///
     /// # Errors

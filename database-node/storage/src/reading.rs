@@ -1,6 +1,8 @@
 //! Reading documents: by id, and in order over all slots.
 
-use pliantdb_core::{CollectionName, Document, DocumentId, Listing, Page};
+use std::collections::BTreeSet;
+
+use pliantdb_core::{CollectionName, Document, DocumentId, Listing, Order, Page};
 
 use crate::catalog::DatabaseEntry;
 use crate::error::StorageError;
@@ -188,6 +190,29 @@ pub(crate) fn count(
         }
     }
     Ok(count)
+}
+
+/// The collections that hold at least one document. It costs one seek per slot and collection, whatever their size.
+pub(crate) fn collections(
+    snapshot: &impl Snapshot,
+    database: DatabaseEntry,
+) -> Result<BTreeSet<CollectionName>, StoreError> {
+    let mut names = BTreeSet::new();
+    for slot in database.slots.slots() {
+        let base = keys::space(database.id, slot, keys::Space::Documents, 0);
+        let mut remaining = KeyRange::prefixed(&base);
+        loop {
+            let cursor = snapshot.scan(remaining.clone(), Order::Ascending)?;
+            let Some((key, _)) = cursor.entry() else { break };
+            let rest = key.get(base.len()..).unwrap_or_default();
+            let name = rest.split(|byte| *byte == 0).next().unwrap_or_default();
+            // A zero byte terminates the name, so this key sorts after all documents of the collection.
+            remaining.start = [base.as_slice(), name, &[1]].concat();
+            let name = String::from_utf8_lossy(name).parse::<CollectionName>();
+            names.insert(name.map_err(|error| corrupt("document", error))?);
+        }
+    }
+    Ok(names)
 }
 
 /// The part of a listing that lies in the slot and collection whose keys begin with `base`.

@@ -86,6 +86,24 @@ impl Caller {
         }
     }
 
+    /// Like [`Caller::check_need`], but for filtering: a missing permission is not audited.
+    pub(crate) fn may(&self, need: &Need<'_>) -> bool {
+        self.permissions()
+            .is_ok_and(|permissions| permissions.allow(need))
+    }
+
+    /// Identifies the caller across sessions and nodes. Unlike [`Caller::name`], it never collides between kinds of
+    /// credentials.
+    pub(crate) fn principal(&self) -> String {
+        match &self.0.proof {
+            Proof::Open | Proof::Anonymous => "anonymous".to_owned(),
+            Proof::Token(_) => "token".to_owned(),
+            Proof::User { user, .. } => format!("user:{user}"),
+            Proof::ApiKey { name, .. } => format!("key:{name}"),
+            Proof::Jwt { claims } => format!("jwt:{}", claims.sub),
+        }
+    }
+
     /// Whether their credentials count still.
     ///
     /// # Errors

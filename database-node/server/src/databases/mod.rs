@@ -13,9 +13,11 @@ use pliantdb_core::access::AccountsChange;
 use pliantdb_core::protocol::{BackupSummary, DatabaseHandle, Nodes, SchemaOffer};
 use pliantdb_core::{
     CollectionName, Connection, Consistency, DatabaseName, Document, DocumentId, Error, Inbox, Message,
-    Position, Request, Response, Subscriber, TakeSnapshot, TopicPattern,
+    Position, Request, RequestId, Response, Subscriber, TakeSnapshot, TopicPattern,
 };
-use pliantdb_storage::{AsyncDatabaseSnapshot, AsyncSubscription, Found, SharedAccounts, StorageError};
+use pliantdb_storage::{
+    AsyncDatabase, AsyncDatabaseSnapshot, AsyncSubscription, Found, SharedAccounts, StorageError,
+};
 
 pub(crate) use alone::Alone;
 use clustered::Borrowed;
@@ -25,6 +27,7 @@ use crate::access::SharedSession;
 use crate::cluster::Cluster;
 use crate::dispatch::Terms;
 use crate::executor::{MAX_PAGE_BYTES, bounded, too_large};
+use crate::patch::Patch;
 
 /// The databases that are served. Clones are the same.
 #[derive(Clone)]
@@ -121,6 +124,40 @@ impl Databases {
                 Ok((response, None))
             }
             Self::Clustered(cluster) => cluster.request(database, request, terms).await,
+        }
+    }
+
+    /// Applies a patch, at most once if it has an id.
+    ///
+    /// # Errors
+    /// As [`Databases::request`].
+    pub(crate) async fn patch(
+        &self,
+        database: &DatabaseHandle,
+        patch: Patch,
+        id: Option<RequestId>,
+    ) -> Result<(Response, Option<Position>), Error> {
+        match self {
+            Self::Alone(alone) => {
+                let database = alone.find(database)?;
+                Ok((alone.executor.patch(&database, patch, id).await?, None))
+            }
+            Self::Clustered(cluster) => cluster.patch(database, patch, id).await,
+        }
+    }
+
+    /// The collections that hold documents, in order.
+    ///
+    /// # Errors
+    /// As [`Databases::request`], and [`outdated_node`] if the request had to be forwarded to a node that predates it.
+    pub(crate) async fn collections(
+        &self,
+        database: &DatabaseHandle,
+        consistency: Consistency,
+    ) -> Result<(Vec<CollectionName>, Option<Position>), Error> {
+        match self {
+            Self::Alone(alone) => Ok((read_collections(&alone.find(database)?).await?, None)),
+            Self::Clustered(cluster) => cluster.collections(database, consistency).await,
         }
     }
 
@@ -391,6 +428,19 @@ impl HeldSnapshot {
             Self::Elsewhere(borrowed) => borrowed.read(request).await,
         }
     }
+}
+
+/// The error for a forwarded request that the receiving node does not know.
+pub(crate) fn outdated_node() -> Error {
+    Error::Unavailable(
+        "the node that holds the database runs an older version, which does not support this request; finish the \
+         upgrade and retry"
+            .to_owned(),
+    )
+}
+
+async fn read_collections(database: &AsyncDatabase) -> Result<Vec<CollectionName>, Error> {
+    database.run(|database| Ok(database.collections()?)).await
 }
 
 async fn read_snapshot(snapshot: &AsyncDatabaseSnapshot, request: Request) -> Result<Response, Error> {

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use axum::body::{Body as HttpBody, HttpBody as _};
 use axum::extract::Request;
-use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE};
+use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
 use http_body_util::BodyExt;
 use pliantdb_core::{Body, InvalidBody, shorten};
 
-use super::Problem;
+use super::{Problem, gzip};
 use crate::app::App;
-use crate::request_memory::{Reserved, SMALL};
+use crate::request_memory::{Reserved, SMALL, shrink};
 
 /// How often a body is in memory while it is committed: as received, as a value, in the engine's batch and
 /// in its memtable.
@@ -34,8 +34,12 @@ pub(super) async fn document(app: &App, request: Request) -> Result<(Body, Reser
 /// The same for a small body, where there is nothing yet by which memory is reserved. It is to come within this time.
 pub(super) async fn small_document(request: Request, within: Duration) -> Result<Body, Problem> {
     check_type(request.headers())?;
+    let is_compressed = gzip::is_compressed(request.headers())?;
     let receiving = tokio::time::timeout(within, receive(request.into_body(), 0, SMALL));
-    let bytes = receiving.await.map_err(|_| Problem::slow_body(within))??;
+    let mut bytes = receiving.await.map_err(|_| Problem::slow_body(within))??;
+    if is_compressed {
+        bytes = gzip::decompress(&bytes, SMALL)?;
+    }
     Body::parse(bytes).map_err(no_json)
 }
 
@@ -59,6 +63,7 @@ pub(super) async fn text(app: &App, request: Request) -> Result<(String, Reserve
 
 async fn bytes(app: &App, request: Request) -> Result<(Vec<u8>, Reserved), Problem> {
     check_type(request.headers())?;
+    let is_compressed = gzip::is_compressed(request.headers())?;
     let limit = app.max_body_size;
     let announced = announced_length(request.headers());
     if announced.is_some_and(|length| length > limit as u64) {
@@ -69,12 +74,27 @@ async fn bytes(app: &App, request: Request) -> Result<(Vec<u8>, Reserved), Probl
     let length = announced
         .and_then(|length| usize::try_from(length).ok())
         .unwrap_or(limit);
-    let reserved = app.reserve(length, COPIES).await?;
+    // Reserve for the worst case at once: requests that hold memory while waiting for more could deadlock.
+    let max_length = match is_compressed {
+        true => gzip::max_output(length, limit),
+        false => length,
+    };
+    let reserved = app.reserve(max_length, COPIES).await?;
     let receiving = tokio::time::timeout(app.request_timeout, receive(request.into_body(), length, limit));
     let bytes = receiving
         .await
         .map_err(|_| Problem::slow_body(app.request_timeout))??;
-    Ok((bytes, reserved))
+    if !is_compressed {
+        return Ok((bytes, reserved));
+    }
+    let decompress = move || {
+        let bytes = gzip::decompress(&bytes, limit)?;
+        let reserved = shrink(reserved, bytes.len() * COPIES);
+        Ok((bytes, reserved))
+    };
+    tokio::task::spawn_blocking(decompress)
+        .await
+        .map_err(|_| Problem::from(pliantdb_storage::StorageError::Closed))?
 }
 
 async fn receive(mut body: HttpBody, length: usize, limit: usize) -> Result<Vec<u8>, Problem> {
@@ -106,38 +126,23 @@ fn announced_length(headers: &HeaderMap) -> Option<u64> {
     headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
-/// JSON, or not said. Nothing is decompressed.
+/// The `Content-Type` in lower case and without parameters.
+pub(super) fn media_type(headers: &HeaderMap) -> Option<String> {
+    let value = String::from_utf8_lossy(headers.get(CONTENT_TYPE)?.as_bytes());
+    Some(value.split(';').next()?.trim().to_ascii_lowercase())
+}
+
+/// Accepts a JSON media type, or none.
 fn check_type(headers: &HeaderMap) -> Result<(), Problem> {
-    let unsupported = |field: &'static str, value: &str, detail: &str| {
-        let (name, title) = ("unsupported-media-type", "The body is not JSON by its headers");
-        Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, name, title, detail)
-            .with("field", field)
-            .with("value", shorten(value))
+    let is_json = |name: String| {
+        name == "application/json" || (name.starts_with("application/") && name.ends_with("+json"))
     };
-    if let Some(value) = headers.get(CONTENT_TYPE) {
-        let value = String::from_utf8_lossy(value.as_bytes());
-        let essence = value
-            .split(';')
-            .next()
-            .unwrap_or_default()
-            .trim()
-            .to_ascii_lowercase();
-        let is_json = essence == "application/json"
-            || (essence.starts_with("application/") && essence.ends_with("+json"));
-        if !is_json {
+    match headers.get(CONTENT_TYPE) {
+        Some(value) if !media_type(headers).is_some_and(is_json) => {
+            let value = String::from_utf8_lossy(value.as_bytes());
             let detail = "a document is JSON: send Content-Type: application/json, or leave it out";
-            return Err(unsupported("Content-Type", &value, detail));
+            Err(Problem::unsupported_media_type("Content-Type", &value, detail))
         }
+        _ => Ok(()),
     }
-    if let Some(value) = headers.get(CONTENT_ENCODING)
-        && !value.as_bytes().eq_ignore_ascii_case(b"identity")
-    {
-        let value = String::from_utf8_lossy(value.as_bytes());
-        return Err(unsupported(
-            "Content-Encoding",
-            &value,
-            "send the body without compression",
-        ));
-    }
-    Ok(())
 }

@@ -6,6 +6,7 @@ use axum::Json;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use pliantdb_core::access::{Action, Need, Resource};
 use pliantdb_core::protocol::{Ask, DatabaseHandle, Reply, SchemaOffer};
 use pliantdb_core::{
     CollectionName, Request as DatabaseRequest, Response as DatabaseResponse, SchemaName, ViewDefinition,
@@ -63,8 +64,16 @@ pub(super) async fn describe(exchange: Exchange) -> Result<Response, Problem> {
         return Err(unexpected());
     };
     let schema = exchange.app.dispatcher().schema_of(&database.name).await?;
-    let mut collections: BTreeMap<CollectionName, Vec<Value>> = BTreeMap::new();
+    let names = exchange.collections(&database).await?;
+    let is_partial = names.is_none();
+    let names = names.into_iter().flatten();
+    let mut collections: BTreeMap<CollectionName, Vec<Value>> =
+        names.map(|name| (name, Vec::new())).collect();
     for view in schema.iter().flat_map(|schema| &schema.views) {
+        let resource = Resource::View(&database.name, &view.collection, &view.name);
+        if !exchange.caller.may(&Need::Action(Action::Read, resource)) {
+            continue;
+        }
         let described = describe_view(&exchange, &database, view).await?;
         collections
             .entry(view.collection.clone())
@@ -75,12 +84,15 @@ pub(super) async fn describe(exchange: Exchange) -> Result<Response, Problem> {
         .into_iter()
         .map(|(name, views)| json!({ "name": name, "views": views }))
         .collect();
-    let answer = json!({
+    let mut answer = json!({
         "name": database.name,
         "number": database.number,
         "schema": schema.map(|schema| schema.name),
         "collections": collections,
     });
+    if is_partial {
+        answer["partial"] = Value::Bool(true);
+    }
     Ok(Json(answer).into_response())
 }
 

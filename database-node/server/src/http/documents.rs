@@ -99,7 +99,7 @@ const MAX_IDS: usize = 1000;
 /// `POST /v1/{db}/{collection}/_get`: several documents, from one moment.
 pub(super) async fn read_many(exchange: Exchange, request: Request) -> Result<Response, Problem> {
     let (database, collection) = (exchange.database()?, exchange.collection()?);
-    let (text, _memory) = super::body::text(&exchange.app, request).await?;
+    let (text, memory) = super::body::text(&exchange.app, request).await?;
     let mut ids = Vec::new();
     for (at, id) in json::array("", &text)?.into_iter().enumerate() {
         let place = format!("[{at}]");
@@ -111,6 +111,8 @@ pub(super) async fn read_many(exchange: Exchange, request: Request) -> Result<Re
         let detail = format!("{MAX_IDS} ids are the most");
         return Err(Problem::invalid("body", &format!("{} ids", ids.len()), detail));
     }
+    // The response may need the whole pool, including the part that the body holds.
+    drop((text, memory));
     let reserved = exchange.app.reserve(MAX_PAGE_BYTES, READ_COPIES).await?;
     let Some(documents) = exchange.read_many(database, collection, ids).await? else {
         let detail = format!(
@@ -176,8 +178,14 @@ async fn put(
     memory: Reserved,
 ) -> Result<(StatusCode, DocumentId, impl IntoResponse), Problem> {
     let request = DatabaseRequest::Transact(vec![change]);
-    let DatabaseResponse::Transacted(mut outcomes) = exchange.write(database, request, Some(memory)).await?
-    else {
+    written(exchange.write(database, request, Some(memory)).await?)
+}
+
+/// The status, the document's id and the response for a transaction that wrote one document.
+pub(super) fn written(
+    response: DatabaseResponse,
+) -> Result<(StatusCode, DocumentId, impl IntoResponse), Problem> {
+    let DatabaseResponse::Transacted(mut outcomes) = response else {
         return Err(unexpected());
     };
     let Some(ChangeOutcome::Written {

@@ -6,12 +6,12 @@ use std::time::Duration;
 use axum::Extension;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{FromRequestParts, Path};
-use axum::http::Method;
 use axum::http::request::Parts;
+use axum::http::{Method, StatusCode};
 use pliantdb_core::protocol::{Ask, DatabaseHandle, Reply};
 use pliantdb_core::{
     ApiName, CollectionName, Consistency, DatabaseName, Document, DocumentId, Error, KeyName, NamespaceName,
-    Request, RequestId, Response, Topic, ViewName,
+    Rejection, Request, Response, Topic, ViewName,
 };
 use pliantdb_storage::Found;
 
@@ -19,8 +19,11 @@ use super::parameters::parse;
 use super::{Problem, conditions, consistency};
 use crate::access::Caller;
 use crate::app::App;
-use crate::dispatch::{Answered, Terms};
+use crate::databases::outdated_node;
+use crate::dispatch::{Answered, Terms, Write};
+use crate::idempotency::{IdempotencyKey, key_reused};
 use crate::metrics::{self, Asked, Door};
+use crate::patch::Patch;
 use crate::request_memory::Reserved;
 
 /// The header by which a write is made once.
@@ -35,7 +38,7 @@ pub(super) struct Exchange {
     /// What stands for each parameter of the route.
     segments: Vec<(String, String)>,
     number: Option<u32>,
-    request_id: Option<RequestId>,
+    key: Option<IdempotencyKey>,
     consistency: Consistency,
     told: consistency::Told,
 }
@@ -60,10 +63,10 @@ impl FromRequestParts<Arc<App>> for Exchange {
                 DATABASE_NUMBER,
                 "a whole number, as GET /v1/{database} answers it",
             )?,
-            request_id: header(
+            key: header(
                 parts,
                 IDEMPOTENCY_KEY,
-                "a UUID of version 7, such as 0190f2a4-c1d3-7a5e-9c41-5be2f0a6d3c8, made anew for each write",
+                "1 to 255 printable ASCII characters, such as a new UUID for each write",
             )?,
             consistency: consistency::asked(parts)?,
             told: parts.extensions.get().cloned().unwrap_or_default(),
@@ -156,7 +159,7 @@ impl Exchange {
 
     /// Asks the server, for as long as a request may take.
     pub(super) async fn ask(&self, ask: Ask) -> Result<Reply, Problem> {
-        self.refuse_request_id()?;
+        self.refuse_key()?;
         let asked = self.asked(metrics::operation(&ask));
         let asking = asked.when(self.app.dispatcher().ask(&self.caller, ask, self.terms()));
         match tokio::time::timeout(self.app.request_timeout, asking).await {
@@ -167,7 +170,7 @@ impl Exchange {
 
     /// Asks a database for something that changes nothing.
     pub(super) async fn read(&self, database: DatabaseHandle, request: Request) -> Result<Response, Problem> {
-        self.refuse_request_id()?;
+        self.refuse_key()?;
         self.read_within(self.app.request_timeout, database, request)
             .await
     }
@@ -195,7 +198,7 @@ impl Exchange {
         collection: CollectionName,
         ids: Vec<DocumentId>,
     ) -> Result<Option<Vec<Document>>, Problem> {
-        self.refuse_request_id()?;
+        self.refuse_key()?;
         let asked = self.asked("get");
         let dispatcher = self.app.dispatcher();
         let reading = dispatcher.read_many(&self.caller, database, collection, ids, self.consistency);
@@ -218,15 +221,76 @@ impl Exchange {
         memory: Option<Reserved>,
     ) -> Result<Response, Problem> {
         if !request.is_write() {
-            self.refuse_request_id()?;
+            self.refuse_key()?;
         }
         let ask = Ask::Request { database, request };
         let asked = self.asked(metrics::operation(&ask));
+        let ask = match ask {
+            Ask::Request { database, request } if self.key.is_some() => {
+                return self
+                    .commit(asked, database, Write::Request(request), memory)
+                    .await;
+            }
+            ask => ask,
+        };
         let dispatcher = self.app.dispatcher();
         let asking = asked.when(dispatcher.ask_holding(&self.caller, ask, self.terms(), memory));
         match tokio::time::timeout(self.app.request_timeout, asking).await {
             Ok(answered) => response(self.told(answered?)),
             Err(_) => Err(Problem::unknown_outcome()),
+        }
+    }
+
+    /// Applies a patch. Like [`Exchange::write`], it continues after a timeout.
+    pub(super) async fn patch(
+        &self,
+        database: DatabaseHandle,
+        patch: Patch,
+        memory: Reserved,
+    ) -> Result<Response, Problem> {
+        self.commit(self.asked("patch"), database, Write::Patch(patch), Some(memory))
+            .await
+    }
+
+    async fn commit(
+        &self,
+        asked: Asked<'_>,
+        database: DatabaseHandle,
+        write: Write,
+        memory: Option<Reserved>,
+    ) -> Result<Response, Problem> {
+        let writing = self
+            .app
+            .dispatcher()
+            .write(&self.caller, database, write, self.key.clone(), memory);
+        match tokio::time::timeout(self.app.request_timeout, asked.when(writing)).await {
+            Ok(Ok(answered)) => response(self.told(answered)),
+            Ok(Err(error)) => Err(match &self.key {
+                Some(IdempotencyKey::Opaque(key)) => key_problem(key, error),
+                _ => error.into(),
+            }),
+            Err(_) => Err(Problem::unknown_outcome()),
+        }
+    }
+
+    /// The collections with documents that the caller may see. `None` if only an outdated node could list them.
+    pub(super) async fn collections(
+        &self,
+        database: &DatabaseHandle,
+    ) -> Result<Option<Vec<CollectionName>>, Problem> {
+        let asked = self.asked("collections");
+        let listing = self
+            .app
+            .dispatcher()
+            .collections(&self.caller, database, self.consistency);
+        match tokio::time::timeout(self.app.request_timeout, asked.when(listing)).await {
+            Ok(Ok((names, position))) => {
+                self.told.note(position);
+                Ok(Some(names))
+            }
+            Ok(Err(error)) if error == outdated_node() => Ok(None),
+            Ok(Err(error)) => Err(error.into()),
+            Err(_) => Err(Problem::timed_out(self.app.request_timeout)),
         }
     }
 
@@ -253,7 +317,7 @@ impl Exchange {
 
     fn terms(&self) -> Terms {
         Terms {
-            id: self.request_id,
+            id: None,
             consistency: self.consistency,
         }
     }
@@ -265,16 +329,38 @@ impl Exchange {
     }
 
     /// Refuses a promise that cannot be kept.
-    fn refuse_request_id(&self) -> Result<(), Problem> {
-        match self.request_id {
+    fn refuse_key(&self) -> Result<(), Problem> {
+        match &self.key {
             None => Ok(()),
-            Some(id) => Err(Problem::invalid(
+            Some(key) => Err(Problem::invalid(
                 IDEMPOTENCY_KEY,
-                &id.to_string(),
+                &key.to_string(),
                 "only writes of documents and keys can be made once: leave the header out",
             )),
         }
     }
+}
+
+/// Reports errors about an opaque key in terms of that key, because the client never sees its request id.
+fn key_problem(key: &str, error: Error) -> Problem {
+    let problem = match error {
+        Error::Rejected(Rejection::RequestExpired { .. }) => Problem::new(
+            StatusCode::CONFLICT,
+            "request-expired",
+            "The request is too old or ahead of its time",
+            "this Idempotency-Key was first used more than five minutes ago (or the nodes' clocks differ by that much), \
+             so its result is no longer known; nothing was written now. Read the current state, then use a new key",
+        ),
+        error if error == key_reused() => Problem::unfit(
+            "idempotency-key-reused",
+            "The idempotency key belongs to a different request",
+            error.to_string(),
+        ),
+        error => return error.into(),
+    };
+    problem
+        .with("field", IDEMPOTENCY_KEY)
+        .with("value", pliantdb_core::shorten(key))
 }
 
 fn response(reply: Reply) -> Result<Response, Problem> {

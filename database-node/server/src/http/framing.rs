@@ -60,7 +60,7 @@ fn check_framing(request: &Request) -> Result<(), Problem> {
             .with("value", pliantdb_core::shorten(&encodings)));
     }
     // RFC 9110, section 14.5: a part must not be taken for the whole.
-    if request.method() == Method::PUT && headers.contains_key(CONTENT_RANGE) {
+    if matches!(*request.method(), Method::PUT | Method::PATCH) && headers.contains_key(CONTENT_RANGE) {
         let detail = "a document is written whole: leave out Content-Range";
         return Err(Problem::invalid(
             "Content-Range",
@@ -97,7 +97,7 @@ fn check_browser(request: &Request, Unprotected(unprotected): Unprotected) -> Re
         }
     }
     // Such a type cannot be sent by a page of another origin without asking first, and that is never granted.
-    let writes = matches!(*request.method(), Method::POST | Method::PUT);
+    let writes = matches!(*request.method(), Method::POST | Method::PUT | Method::PATCH);
     if writes && headers.contains_key(ORIGIN) && !headers.contains_key(CONTENT_TYPE) {
         let detail = "a web page must say what it sends: add Content-Type: application/json";
         let (name, title) = ("unsupported-media-type", "The body is not JSON by its headers");

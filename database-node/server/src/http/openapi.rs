@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 use super::accounts::LOGIN;
 use super::events::EVENT_STREAM;
 use super::openapi_schemas as schemas;
+use super::patch::MERGE_PATCH;
 use super::routes::{Answer, Content, Operation, Parameter, operations};
 use crate::VERSION;
 
@@ -28,7 +29,7 @@ const SPECIAL_PROBLEMS: [(u16, &str); 11] = [
     (410, "The changes are no longer kept."),
     (412, "The precondition does not hold."),
     (413, "The body is too large."),
-    (415, "The body is not JSON by its headers."),
+    (415, "The Content-Type or Content-Encoding is not supported."),
     (422, "It cannot be carried out."),
     (429, "Too many attempts."),
     (501, "The transfer encoding is not supported."),
@@ -58,7 +59,7 @@ fn build() -> Value {
         "info": {
             "title": "PliantDB",
             "version": VERSION,
-            "description": "Documents, views, keys, messages and custom APIs of a PliantDB server. HEAD works where GET does.",
+            "description": "Documents, views, keys, messages and custom APIs of a PliantDB server. HEAD works where GET does. Request bodies may be sent with `Content-Encoding: gzip`.",
         },
         "servers": [{ "url": "/" }],
         "security": [{ "token": [] }, { "password": [] }, {}],
@@ -103,7 +104,10 @@ fn describe(operation: &Operation) -> Value {
         "responses": responses(operation),
     });
     if let (Value::Object(described), Some((schema, is_required))) = (&mut described, operation.body) {
-        let content = json!({ "application/json": { "schema": reference(schema) } });
+        let mut content = json!({ "application/json": { "schema": reference(schema) } });
+        if operation.method == "patch" {
+            content[MERGE_PATCH] = content["application/json"].clone();
+        }
         let body = json!({ "required": is_required, "content": content });
         described.insert("requestBody".to_owned(), body);
     }
@@ -157,7 +161,10 @@ fn answer_json(operation: &Operation, answer: &Answer) -> Value {
     if let Some(content) = content {
         described["content"] = content;
     }
-    let has_tag = matches!(operation.id, "getDocument" | "putDocument" | "insertDocument");
+    let has_tag = matches!(
+        operation.id,
+        "getDocument" | "putDocument" | "patchDocument" | "insertDocument"
+    );
     if has_tag {
         let tag = json!({ "schema": { "type": "string" }, "description": "The revision, in double quotes." });
         described["headers"] = json!({ "ETag": tag });

@@ -134,7 +134,12 @@ fn databases() -> Value {
                 "schema": { "anyOf": [reference("Name"), { "type": "null" }] },
                 "collections": list(collection),
             }),
-            json!({}),
+            json!({
+                "partial": {
+                    "type": "boolean",
+                    "description": "Set during an upgrade if only the collections with views could be listed.",
+                },
+            }),
         ),
         "SchemaChoice": object(json!({}), json!({ "schema": schema, "views": views })),
         "SchemaChange": object(json!({ "schema": schema }), json!({ "views": views })),

@@ -160,6 +160,25 @@ impl Problem {
         .with("limit", limit)
     }
 
+    /// A compressed body that expands beyond the limit.
+    pub(crate) fn too_large_decompressed(limit: usize) -> Self {
+        let detail = format!(
+            "the request's body exceeds the limit of {limit} bytes (maxBodySize) after decompression; send less per request"
+        );
+        Self {
+            detail,
+            ..Self::too_large(limit)
+        }
+    }
+
+    /// A body in a format that the route does not accept, according to the header `field`.
+    pub(crate) fn unsupported_media_type(field: &'static str, value: &str, detail: &str) -> Self {
+        let (name, title) = ("unsupported-media-type", "The body is not JSON by its headers");
+        Self::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, name, title, detail)
+            .with("field", field)
+            .with("value", shorten(value))
+    }
+
     /// No token, or a wrong one.
     pub(crate) fn unauthorized(detail: &str, challenge: &'static str) -> Self {
         Self::new(

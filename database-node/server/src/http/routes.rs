@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::routing::{MethodRouter, delete, get, post, put};
+use axum::routing::{MethodRouter, delete, get, patch, post, put};
 
 use super::{
     accounts, apis, databases, documents, feed, key_values, listing, messages, openapi, transactions, views,
@@ -155,8 +155,9 @@ const AFTER_KEY: Parameter = query(
 );
 const IDEMPOTENCY_KEY: Parameter = header(
     "Idempotency-Key",
-    r#"{"type": "string", "format": "uuid", "pattern": "^[0-9a-fA-F]{8}-[0-9a-fA-F]{4}-7[0-9a-fA-F]{3}-[89abAB][0-9a-fA-F]{3}-[0-9a-fA-F]{12}$"}"#,
-    "A UUID of version 7, made anew for each write: sent again with the same one, the write is made once.",
+    r#"{"type": "string", "pattern": "^[!-~]([ -~]{0,253}[!-~])?$"}"#,
+    "A unique string for each write, such as a UUID. A retry with the same key within five minutes returns the first \
+     result and does not write again.",
 );
 const REVISION_TAG: &str = r#"{"type": "string", "pattern": "^(\\*|\"[0-9a-f]{16}\")$"}"#;
 const IF_MATCH: Parameter = header(
@@ -212,7 +213,7 @@ const OPERATIONS: &[Operation] = &[
         path: "/v1/{db}",
         id: "describeDatabase",
         tag: "databases",
-        summary: "What a database is: its schema, and the collections with views and how these are doing.",
+        summary: "The database's schema, and the collections and views that the caller has a permission on.",
         handler: || get(databases::describe),
         parameters: &[],
         body: None,
@@ -398,7 +399,7 @@ const OPERATIONS: &[Operation] = &[
         ],
         body: None,
         answers: &[ok(Content::Json("KeyChanged"))],
-        problems: &[404, 409, 422],
+        problems: &[404, 409, 422, 507],
     },
     Operation {
         method: "post",
@@ -507,6 +508,18 @@ const OPERATIONS: &[Operation] = &[
         problems: &[404, 409, 412, 422, 507],
     },
     Operation {
+        method: "patch",
+        path: "/v1/{db}/{collection}/{id}",
+        id: "patchDocument",
+        tag: "documents",
+        summary: "Atomically applies a JSON Merge Patch (RFC 7396) to an existing document.",
+        handler: || patch(super::patch::patch),
+        parameters: &[IF_MATCH, IDEMPOTENCY_KEY],
+        body: Some(("AnyJson", true)),
+        answers: &[ok(Content::Json("Written"))],
+        problems: &[404, 409, 412, 422, 507],
+    },
+    Operation {
         method: "delete",
         path: "/v1/{db}/{collection}/{id}",
         id: "deleteDocument",
@@ -516,7 +529,7 @@ const OPERATIONS: &[Operation] = &[
         parameters: &[IF_MATCH, IF_NONE_MATCH, IDEMPOTENCY_KEY],
         body: None,
         answers: &[GONE],
-        problems: &[404, 409, 412, 422],
+        problems: &[404, 409, 412, 422, 507],
     },
     Operation {
         method: "get",

@@ -37,12 +37,21 @@ fn session(node: &Node, user: &str) -> String {
 }
 
 /// A node with the administrator "root", and the header of a session of hers.
-fn start(data: &Path) -> (Node, String) {
+pub(crate) fn start(data: &Path) -> (Node, String) {
     let node = Node::start(data);
     let root = json!({ "password": PASSWORD, "roles": ["administrator"] });
     assert_eq!(send(&node, "", "PUT", "/v1/_users/root", &root).status, 204);
     let root = session(&node, "root");
     (node, root)
+}
+
+/// Creates an API key with exactly these permissions, and returns its `Authorization` header.
+pub(crate) fn api_key_with(node: &Node, root: &str, name: &str, permissions: &[&str]) -> String {
+    let role = json!({ "permissions": permissions });
+    ok(send(node, root, "PUT", &format!("/v1/_roles/{name}"), &role));
+    let key = json!({ "name": name, "roles": [name] });
+    let created = ok(send(node, root, "POST", "/v1/_keys", &key));
+    format!("Bearer {}", created.json()["key"].as_str().unwrap())
 }
 
 fn ok(answer: Answer) -> Answer {
@@ -360,9 +369,12 @@ fn guessing_is_slowed_down() {
         start.elapsed()
     };
     assert!(time("root") >= Duration::from_millis(250));
+    for user in ["ada", "alan", "grace", "edsger"] {
+        time(user);
+    }
     assert!(
-        time("nobody") >= Duration::from_millis(500),
-        "the address is the same"
+        time("nobody") >= Duration::from_millis(250),
+        "five user names have failed from this address"
     );
 }
 

@@ -68,7 +68,7 @@ fn refuses_bodies_that_are_not_json() {
         ("Content-Type", "text/plain"),
         ("Content-Type", "application/x-www-form-urlencoded"),
         ("Content-Type", "nonsense"),
-        ("Content-Encoding", "gzip"),
+        ("Content-Encoding", "br"),
     ] {
         let answer = node.send("PUT", "/v1/default/c/a", &[(header, value)], "1");
         let problem = answer.problem(415, "unsupported-media-type");
@@ -91,8 +91,8 @@ fn refuses_methods_and_says_which_there_are() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
     for (method, path, allow) in [
-        ("PATCH", "/v1/default/c/a", "GET,HEAD,PUT,DELETE"),
-        ("POST", "/v1/default/c/a", "GET,HEAD,PUT,DELETE"),
+        ("PATCH", "/v1/default/c", "GET,HEAD,POST"),
+        ("POST", "/v1/default/c/a", "GET,HEAD,PUT,PATCH,DELETE"),
         ("DELETE", "/v1/default/c", "GET,HEAD,POST"),
         ("POST", "/healthz", "GET,HEAD"),
     ] {

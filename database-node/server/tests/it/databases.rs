@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use crate::accounts::{api_key_with, start};
 use crate::node::Node;
 use crate::served::Served;
 
@@ -87,4 +88,46 @@ fn tell_of_their_views() {
         &json!({"name": "by-place", "version": 0, "policy": "lazy", "reduces": true, "status": {"state": "ready"}})
     );
     assert_eq!(named("by-email")["policy"], "unique");
+}
+
+#[test]
+fn lists_the_collections_with_documents_that_the_caller_has_a_permission_on() {
+    let data = tempfile::tempdir().unwrap();
+    let (node, root) = start(data.path());
+    let send = |credentials: &str, method, path: &str, body| {
+        node.send(method, path, &[("Authorization", credentials)], body)
+    };
+    let listed = |credentials: &str| {
+        let described = send(credentials, "GET", "/v1/default", "").json();
+        let collections = described["collections"].as_array().unwrap().iter();
+        let names = collections.map(|collection| collection["name"].as_str().unwrap());
+        names.collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(send(&root, "PUT", "/v1/other", "").status, 201);
+    // Names that are prefixes of each other, in one slot and in several.
+    for path in ["b/1", "b/2", "b/3", "a/1", "a-/1", "aa/2", "gone/1", "_kv/n/k"] {
+        assert_eq!(
+            send(&root, "PUT", &format!("/v1/default/{path}"), "1").status,
+            201
+        );
+    }
+    assert_eq!(send(&root, "PUT", "/v1/other/elsewhere/1", "1").status, 201);
+    assert_eq!(listed(&root), "a a- aa b gone");
+    assert_eq!(send(&root, "DELETE", "/v1/default/gone/1", "").status, 204);
+    assert_eq!(listed(&root), "a a- aa b");
+
+    let permissions = ["read on collection default/a", "write on collection default/b"];
+    let limited = api_key_with(&node, &root, "limited", &permissions);
+    assert_eq!(listed(&limited), "a b");
+    let call = |database| {
+        send(
+            &limited,
+            "GET",
+            &format!("/api/{database}/pliantdb.collections"),
+            "",
+        )
+    };
+    assert_eq!(call("default").json(), json!(["a", "b"]));
+    call("other").problem(403, "denied");
+    send(&limited, "GET", "/v1/other", "").problem(403, "denied");
 }

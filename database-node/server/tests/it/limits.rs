@@ -88,6 +88,7 @@ fn many_documents_are_read_up_to_a_size() {
 
 /// A server in this process whose large messages may take 8 MiB together, which is as much as the largest of them has.
 struct Small {
+    http: SocketAddr,
     quic: SocketAddr,
     quic_url: String,
     websocket_url: String,
@@ -117,6 +118,7 @@ impl Small {
             let _ = stopped.await;
         };
         Self {
+            http: addresses.http,
             quic: addresses.quic,
             quic_url: format!("pliant://{}?fingerprint={fingerprint}", addresses.quic),
             websocket_url: format!("ws://{}", addresses.http),
@@ -178,6 +180,32 @@ fn no_room_for_a_question_is_its_answer_and_not_the_end_of_the_connection() {
         // It would have gone with its connection.
         assert_eq!(snapshot.collection::<Note>().list().count().await, Ok(0));
         drop((begun, slow, slow_too, snapshot, database));
+        server.end().await;
+    });
+}
+
+/// The response to `_get` reserves this server's whole pool, of which a compressed or chunked body holds a part.
+#[test]
+fn a_request_does_not_wait_for_its_own_memory() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use crate::gzip::{gzip, request};
+
+    runtime().block_on(async {
+        let server = Small::start("2s").await;
+        let line = "POST /v1/default/notes/_get";
+        let ids = serde_json::to_vec(&(0..100).map(|id| id.to_string()).collect::<Vec<_>>()).unwrap();
+        let chunked = format!(
+            "{line} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n\
+             2\r\n[]\r\n0\r\n\r\n"
+        );
+        for request in [request(line, "gzip", &gzip(&ids)), chunked.into_bytes()] {
+            let mut stream = tokio::net::TcpStream::connect(server.http).await.unwrap();
+            stream.write_all(&request).await.unwrap();
+            let mut response = String::new();
+            stream.read_to_string(&mut response).await.unwrap();
+            assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
+        }
         server.end().await;
     });
 }

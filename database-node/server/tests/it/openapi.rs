@@ -28,14 +28,14 @@ fn tells_of_what_there_is() {
             .replace("{key}", "k")
             .replace("{topic}", "t")
             .replace("{name}", "nothing");
-        let refused = node.send("PATCH", &path, &[], "");
+        let refused = node.send("OPTIONS", &path, &[], "");
         refused.problem(405, "method-not-allowed");
         let allowed = refused.header("allow").to_lowercase();
         let mut allowed: BTreeSet<_> = allowed.split(',').collect();
         assert_eq!(allowed.remove("head"), allowed.contains("get"), "{path}");
         allowed.insert("parameters");
         assert_eq!(told, allowed, "{path}");
-        for method in ["GET", "PUT", "POST", "DELETE"] {
+        for method in ["GET", "PUT", "POST", "PATCH", "DELETE"] {
             let is_told = told.contains(method.to_lowercase().as_str());
             // Creating it is the one thing that can be done with a database that is nowhere.
             if path == "/v1/nowhere" && method == "PUT" {

@@ -32,7 +32,7 @@ fn metrics_count_what_happened() {
         }
     });
     node.get("/nothing/here");
-    node.send("PATCH", "/v1/default/c/x", &[], "");
+    node.send("OPTIONS", "/v1/default/c/x", &[], "");
     let answer = node.admin_get("/metrics", &[]);
     assert!(
         answer

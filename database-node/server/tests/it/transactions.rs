@@ -157,7 +157,7 @@ fn a_write_with_a_key_is_made_once() {
         let counted = node.send("POST", "/v1/default/_kv/n/k/_increment", &once, "{\"by\": 2}");
         assert_eq!(counted.json(), json!({ "value": 2 }));
     }
-    for wrong in ["", "1", "018bcfe5-6800-4000-9234-56789abcdef0"] {
+    for wrong in ["", "a\tb"] {
         node.send("PUT", "/v1/default/c/a", &[("Idempotency-Key", wrong)], "1")
             .wrong("Idempotency-Key", wrong);
     }

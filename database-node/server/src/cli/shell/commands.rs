@@ -129,6 +129,14 @@ pub(super) const COMMANDS: &[Command] = &[
         first: First::Database,
     },
     Command {
+        name: "collections",
+        arguments: "",
+        about: "list the collections that hold documents",
+        options: &[],
+        example: "collections",
+        first: First::Other,
+    },
+    Command {
         name: "get",
         arguments: "COLLECTION ID…",
         about: "read documents",

@@ -20,6 +20,7 @@ const LIMIT: usize = 100;
 pub(super) enum Line {
     Use(DatabaseName),
     Databases,
+    Collections,
     Create(DatabaseName),
     Drop {
         name: DatabaseName,
@@ -84,6 +85,7 @@ fn parse(name: &str, words: &mut Words<'_>) -> Result<Line, Failure> {
     Ok(match name {
         "use" => Line::Use(words.parsed("DATABASE")?),
         "databases" => Line::Databases,
+        "collections" => Line::Collections,
         "create" => Line::Create(words.parsed("DATABASE")?),
         "drop" => {
             let name = words.parsed("DATABASE")?;

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use pliantdb_core::{
-    Connection, DatabaseName, Error, FeedStart, KeyListing, Listing, Query, Request, Response,
-    StorageConnection, Subscriber, TopicPattern,
+    Body, CollectionName, Connection, DatabaseName, Error, FeedStart, KeyListing, Listing, Query, Request,
+    Response, StorageConnection, Subscriber, TopicPattern,
 };
 use serde_json::json;
 
@@ -18,6 +18,7 @@ use super::line::Line;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Output, Row};
 use crate::cli::target::{Target, TargetDatabase, execute};
+use crate::dispatch::COLLECTIONS_API;
 
 /// How often is looked whether somebody wants it to end.
 const LOOK: Duration = Duration::from_millis(20);
@@ -98,6 +99,7 @@ impl Session {
                 name.as_str().clone_into(&mut self.name);
             }
             Line::Databases => self.databases()?,
+            Line::Collections => self.collections()?,
             Line::Create(name) => {
                 self.target.create_database::<()>(name.as_str())?;
                 let text = format!("created the database {name}");
@@ -120,6 +122,18 @@ impl Session {
             .iter()
             .map(|name| Row::new([name.as_str().to_owned()], &json!({"database": name.as_str()})));
         self.out.rows(["DATABASE"], rows.collect::<Result<Vec<_>, _>>()?)
+    }
+
+    fn collections(&mut self) -> Result<(), Failure> {
+        let names = collections(&self.database()?)?;
+        self.known
+            .collections
+            .extend(names.iter().map(|name| name.as_str().to_owned()));
+        let rows = names
+            .iter()
+            .map(|name| Row::new([name.as_str().to_owned()], &json!({"collection": name.as_str()})));
+        self.out
+            .rows(["COLLECTION"], rows.collect::<Result<Vec<_>, _>>()?)
     }
 
     fn delete_database(&mut self, name: &DatabaseName, is_sure: bool) -> Result<(), Failure> {
@@ -287,6 +301,24 @@ impl Session {
             }
             from = FeedStart::After(page.next);
         }
+    }
+}
+
+fn collections(database: &TargetDatabase) -> Result<Vec<CollectionName>, Error> {
+    if let TargetDatabase::Embedded(database) = database {
+        return Ok(database.collections()?);
+    }
+    let request = Request::Call {
+        api: COLLECTIONS_API.parse()?,
+        body: Body::of(&()).map_err(Error::invalid)?,
+    };
+    match execute(database, request) {
+        Ok(Response::Called(Ok(names))) => names.read().map_err(|_| Error::unexpected_answer()),
+        Ok(_) => Err(Error::unexpected_answer()),
+        Err(Error::UnknownApi(_)) => Err(Error::Unavailable(
+            "the server runs an older version, which cannot list collections; upgrade it".to_owned(),
+        )),
+        Err(error) => Err(error),
     }
 }
 

@@ -9,13 +9,14 @@ use pliantdb_cluster::wire::SentChunk;
 use pliantdb_cluster_transport::MAX_ANSWER;
 use pliantdb_core::protocol::SchemaOffer;
 use pliantdb_core::{
-    Consistency, Error, GroupId, Message, Operation, Outcome, Position, Rejection, Request, RequestId,
-    Response,
+    CollectionName, Consistency, Error, GroupId, Message, Operation, Outcome, Position, Rejection, Request,
+    RequestId, Response,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::access::SharedSession;
+use crate::patch::Patch;
 
 /// The version of what is asked and answered.
 const VERSION: u8 = 1;
@@ -179,6 +180,10 @@ pub(super) enum Work {
     Schema,
     /// To take a snapshot, and hold it for whoever asks.
     Snapshot,
+    /// To list the collections that hold documents.
+    Collections,
+    /// To patch a document.
+    Patch(Patch),
 }
 
 impl Work {
@@ -188,14 +193,14 @@ impl Work {
             Self::Request(request) => {
                 request.is_write() || matches!(request, Request::DeleteMatching(_) | Request::Call { .. })
             }
-            Self::Define(_) => true,
-            Self::Schema | Self::Snapshot => false,
+            Self::Define(_) | Self::Patch(_) => true,
+            Self::Schema | Self::Snapshot | Self::Collections => false,
         }
     }
 
     /// Whether the proposal itself tells that this node leads.
     pub(super) fn is_one_write(&self) -> bool {
-        matches!(self, Self::Request(request) if request.is_write())
+        matches!(self, Self::Request(request) if request.is_write()) || matches!(self, Self::Patch(_))
     }
 
     /// Whether it goes on until something has changed.
@@ -216,7 +221,8 @@ impl Work {
         match self {
             Self::Request(request) if request.is_write() => id.is_some(),
             Self::Request(request) => request.can_be_repeated(),
-            Self::Define(_) | Self::Schema | Self::Snapshot => true,
+            Self::Patch(_) => id.is_some(),
+            Self::Define(_) | Self::Schema | Self::Snapshot | Self::Collections => true,
         }
     }
 }
@@ -230,6 +236,7 @@ pub(super) enum Product {
     Schema(Option<SchemaOffer>),
     /// Which node holds it, and under which number.
     Snapshot(NodeId, u64),
+    Collections(Vec<CollectionName>),
 }
 
 /// What is answered. New kinds are added at the end.
@@ -355,6 +362,14 @@ mod tests {
                 after: vec![1, 2],
             },
             Question::CloseBackupSnapshot { number: 300 },
+            Question::Do(errand(Work::Collections)),
+            Question::Do(errand(Work::Patch(Patch {
+                collection: "users".parse().unwrap(),
+                id: "ada".parse().unwrap(),
+                body: pliantdb_core::Body::parse(b"{}".to_vec()).unwrap(),
+                precondition: pliantdb_core::Precondition::Exists,
+                max_size: 300,
+            }))),
         ]
     }
 
@@ -401,6 +416,7 @@ mod tests {
                 bytes: vec![3, 4, 5],
                 next: Some(vec![1, 2]),
             }),
+            Told::Done(Ok(Product::Collections(vec!["users".parse().unwrap()])), None),
         ]
     }
 

@@ -16,12 +16,13 @@ use pliantdb_core::{
 use pliantdb_storage::{AsyncDatabase, Found};
 use tokio::time::{sleep, timeout};
 
+use super::answering::UNKNOWN_REQUEST;
 use super::attempts::{Attempt, Given, Patience};
 use super::between::{Errand, Pace, Product, Question, Told, Work, answer_too_large, decode, encode};
 use super::groups::Group;
 use super::lending::Borrowed;
 use super::{Clustered, NotDone};
-use crate::databases::HeldSnapshot;
+use crate::databases::{HeldSnapshot, outdated_node, read_collections};
 use crate::dispatch::Terms;
 use crate::executor::{MAX_PAGE_BYTES, too_large};
 
@@ -90,6 +91,26 @@ impl Clustered {
             .await?
         {
             (Product::Schema(schema), _) => Ok(schema),
+            _ => Err(Error::unexpected_answer()),
+        }
+    }
+
+    /// The collections that hold documents.
+    ///
+    /// # Errors
+    /// Any [`Error`].
+    pub(crate) async fn collections(
+        self: &Arc<Self>,
+        database: &DatabaseHandle,
+        consistency: Consistency,
+    ) -> Result<(Vec<CollectionName>, Option<Position>), Error> {
+        let group = self.group(database).await?;
+        let terms = Terms {
+            id: None,
+            consistency,
+        };
+        match self.have_done(database, &group, Work::Collections, terms).await? {
+            (Product::Collections(names), position) => Ok((names, position)),
             _ => Err(Error::unexpected_answer()),
         }
     }
@@ -226,7 +247,7 @@ impl Clustered {
     }
 
     /// Has work done by a node that can, which is this one if possible.
-    async fn have_done(
+    pub(super) async fn have_done(
         self: &Arc<Self>,
         database: &DatabaseHandle,
         group: &Arc<Group>,
@@ -365,6 +386,12 @@ impl Clustered {
                 .run(pliantdb_storage::Database::schema)
                 .await
                 .map(Product::Schema),
+            Work::Collections => read_collections(database).await.map(Product::Collections),
+            Work::Patch(patch) => self
+                .executor
+                .patch(database, patch, id)
+                .await
+                .map(Product::Response),
             Work::Snapshot => {
                 let taken = database.snapshot().await;
                 let lent = taken.and_then(|snapshot| self.lent.insert(snapshot));
@@ -404,18 +431,23 @@ impl Clustered {
         id: Option<RequestId>,
         consistency: Consistency,
     ) -> Result<(Product, Option<Position>), NotDone> {
+        let has_fallback = matches!(work, Work::Collections | Work::Patch(_));
         let question = Question::Do(Errand {
             group: group.id,
             work: work.waiting_at_most(FEEDS_WAIT),
             id,
             consistency,
         });
-        match self.ask_in(node, group, &question).await? {
-            Told::Done(Ok(product), position) => {
+        match self.ask_in(node, group, &question).await {
+            Ok(Told::Done(Ok(product), position)) => {
                 group.heard.set_leader(Some(node));
                 Ok((product, position))
             }
-            _ => Err(NotDone::Error(Error::unexpected_answer())),
+            Ok(_) => Err(NotDone::Error(Error::unexpected_answer())),
+            Err(NotDone::Later(reason)) if has_fallback && reason.starts_with(UNKNOWN_REQUEST) => {
+                Err(NotDone::Error(outdated_node()))
+            }
+            Err(not_done) => Err(not_done),
         }
     }
 

@@ -24,6 +24,7 @@ mod changing;
 mod errands;
 mod groups;
 mod lending;
+mod patches;
 mod proposing;
 mod publishing;
 mod sessions;

@@ -21,6 +21,18 @@ fn shell(node: &Node, commands: &[&str]) -> std::process::Output {
 }
 
 #[test]
+fn lists_collections_on_a_server_and_in_a_directory() {
+    let data = tempfile::tempdir().unwrap();
+    let mut node = Node::start(data.path());
+    assert!(done(&shell(&node, &["collections"])).is_empty());
+    done(&shell(&node, &["put users 1 {}", "put orders 1 {}"]));
+    let expected = [json!({"collection": "orders"}), json!({"collection": "users"})];
+    assert_eq!(done(&shell(&node, &["collections"])), expected);
+    node.stop();
+    assert_eq!(done(&on(data.path(), &["shell", "-c", "collections"])), expected);
+}
+
+#[test]
 fn everything_by_hand_at_a_server() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());

@@ -1,0 +1,67 @@
+//! Routing patches to the leader.
+
+use std::sync::Arc;
+
+use pliantdb_core::protocol::DatabaseHandle;
+use pliantdb_core::{Consistency, Error, LatestPosition, Position, RequestId, Response};
+
+use super::Clustered;
+use super::between::{Product, Work};
+use crate::databases::outdated_node;
+use crate::dispatch::Terms;
+use crate::patch::Patch;
+
+impl Clustered {
+    /// Applies a patch on the database's leader.
+    ///
+    /// # Errors
+    /// Any [`Error`].
+    pub(crate) async fn patch(
+        self: &Arc<Self>,
+        database: &DatabaseHandle,
+        patch: Patch,
+        id: Option<RequestId>,
+    ) -> Result<(Response, Option<Position>), Error> {
+        let group = self.group(database).await?;
+        let terms = Terms {
+            id,
+            ..Terms::default()
+        };
+        match self
+            .have_done(database, &group, Work::Patch(patch.clone()), terms)
+            .await
+        {
+            Ok((Product::Response(response), position)) => Ok((response, position)),
+            Ok(_) => Err(Error::unexpected_answer()),
+            Err(error) if error == outdated_node() => self.patch_remotely(database, patch, terms).await,
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Runs the compare-and-swap loop on this node, for a leader that predates patches. This is equally atomic, but
+    /// patches from different nodes conflict with each other.
+    async fn patch_remotely(
+        self: &Arc<Self>,
+        database: &DatabaseHandle,
+        patch: Patch,
+        terms: Terms,
+    ) -> Result<(Response, Option<Position>), Error> {
+        let document = &(patch.collection.clone(), patch.id.clone());
+        let latest = &LatestPosition::default();
+        let read = |within| async move {
+            let found = self.look_up(database, document.clone(), within, Consistency::default());
+            Ok(found.await?.0)
+        };
+        let write = |request| async move {
+            let (response, position) = self.request(database, request, terms).await?;
+            latest.note(position);
+            Ok(response)
+        };
+        let response = self
+            .executor
+            .patcher
+            .apply(&database.name, patch, read, write)
+            .await?;
+        Ok((response, latest.get()))
+    }
+}

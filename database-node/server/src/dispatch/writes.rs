@@ -1,0 +1,109 @@
+//! Writes that only HTTP offers: patches, and writes with an opaque idempotency key.
+
+use std::sync::Arc;
+
+use pliantdb_core::access::{Action, Need, Resource};
+use pliantdb_core::protocol::{Ask, DatabaseHandle, Reply};
+use pliantdb_core::{Error, RequestId};
+
+use super::{Answered, Dispatcher, Terms};
+use crate::access::Caller;
+use crate::goes_on::GoesOn;
+use crate::idempotency::{self, Claim, IdempotencyKey};
+use crate::patch::Patch;
+use crate::request_memory::Reserved;
+
+/// A write to one database.
+pub(crate) enum Write {
+    /// A transaction or a change of a key.
+    Request(pliantdb_core::Request),
+    Patch(Patch),
+}
+
+impl Write {
+    fn claim(&self, principal: &str, key: &str) -> Result<Claim, Error> {
+        match self {
+            Self::Request(request) => Claim::new(principal, key, &("request", request)),
+            // The size limit is the node's setting, and not part of what the client sent.
+            Self::Patch(Patch {
+                collection,
+                id,
+                body,
+                precondition,
+                max_size: _,
+            }) => Claim::new(principal, key, &("patch", collection, id, body, precondition)),
+        }
+    }
+}
+
+impl Dispatcher {
+    /// Executes a write, at most once per key. Like [`Dispatcher::ask_holding`], it continues if the future is dropped,
+    /// and releases `memory` only when it has finished.
+    pub(crate) fn write(
+        self: &Arc<Self>,
+        caller: &Caller,
+        database: DatabaseHandle,
+        write: Write,
+        key: Option<IdempotencyKey>,
+        memory: Option<Reserved>,
+    ) -> impl Future<Output = Result<Answered, Error>> + Send + 'static {
+        let (dispatcher, caller) = (Arc::clone(self), caller.clone());
+        GoesOn::new(async move {
+            let _memory = memory;
+            // Before the key is bound, which is a write too.
+            let write = authorize(&caller, &database, write)?;
+            let (write, id) = dispatcher.request_id(&caller, &database, write, key).await?;
+            let terms = Terms {
+                id,
+                ..Terms::default()
+            };
+            let (response, position) = match write {
+                Write::Request(request) => dispatcher.databases.request(&database, request, terms).await?,
+                Write::Patch(patch) => dispatcher.databases.patch(&database, patch, id).await?,
+            };
+            let reply = Reply::Response(response);
+            Ok(Answered { reply, position })
+        })
+    }
+
+    async fn request_id(
+        &self,
+        caller: &Caller,
+        database: &DatabaseHandle,
+        write: Write,
+        key: Option<IdempotencyKey>,
+    ) -> Result<(Write, Option<RequestId>), Error> {
+        let key = match key {
+            None => return Ok((write, None)),
+            Some(IdempotencyKey::RequestId(id)) => return Ok((write, Some(id))),
+            Some(IdempotencyKey::Opaque(key)) => key,
+        };
+        let principal = caller.principal();
+        // Hashing a large body would block a thread that serves connections.
+        let hashing = tokio::task::spawn_blocking(move || (write.claim(&principal, &key), write));
+        let (claim, write) = hashing.await.map_err(|_| Error::Closed)?;
+        Ok((write, Some(claim?.bind(&self.databases, database).await?)))
+    }
+}
+
+fn authorize(caller: &Caller, database: &DatabaseHandle, write: Write) -> Result<Write, Error> {
+    match write {
+        Write::Request(request) => {
+            idempotency::check_namespace(&request)?;
+            let database = database.clone();
+            let ask = Ask::Request { database, request };
+            caller.check(&ask)?;
+            match ask {
+                Ask::Request { request, .. } => Ok(Write::Request(request)),
+                _ => Err(Error::unexpected_answer()),
+            }
+        }
+        // The result and its errors depend on the stored content, so a patch needs both permissions.
+        Write::Patch(patch) => {
+            let collection = Resource::Collection(&database.name, &patch.collection);
+            caller.check_need(&Need::Action(Action::Write, collection))?;
+            caller.check_need(&Need::Action(Action::Read, collection))?;
+            Ok(Write::Patch(patch))
+        }
+    }
+}
