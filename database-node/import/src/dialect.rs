@@ -17,7 +17,7 @@ pub(crate) struct Row {
     pub(crate) line: u64,
     /// Trimmed. Empty if the quoting is malformed.
     pub(crate) cells: Vec<String>,
-    /// Whether a space follows every delimiter.
+    /// Whether a space follows most delimiters.
     is_padded: bool,
 }
 
@@ -44,10 +44,12 @@ impl Candidate {
         while rows.len() < ROWS && records.advance().unwrap_or(false) {
             let record = String::from_utf8_lossy(&records.record.bytes);
             let cells = dialect.split(&record).unwrap_or_default();
+            let filled = || cells.iter().skip(1).filter(|cell| !cell.is_blank());
+            let padded = filled().filter(|cell| cell.is_padded).count();
             rows.push(Row {
                 line: records.record.line,
                 cells: cells.iter().map(|cell| cell.text.trim().to_owned()).collect(),
-                is_padded: cells.iter().skip(1).all(|cell| cell.is_padded || cell.is_blank()),
+                is_padded: padded * 2 > filled().count(),
             });
         }
         let filled = rows.iter().filter(|row| !row.is_blank());
@@ -58,7 +60,7 @@ impl Candidate {
         let is_table = |width: &usize| {
             let below_titles = widths.iter().skip_while(|found| *found != width).count();
             (widths[0] > 1 && split().count() * 2 >= widths.len())
-                || (count(*width) > 1 && count(*width) * 10 >= below_titles * 9)
+                || (count(*width) > 1 && count(*width) * 4 >= below_titles * 3)
         };
         let (width, score) = match usual.filter(is_table) {
             Some(width) => {
@@ -86,9 +88,17 @@ impl Candidate {
             return Self::new(text, dialect(trim));
         }
         let trimmed = Self::new(text, dialect(true));
-        let table = || trimmed.rows.iter().filter(|row| row.cells.len() == trimmed.width);
-        let has_second_column = table().any(|row| row.cells.iter().skip(1).any(|cell| !cell.is_empty()));
-        match has_second_column && table().all(|row| row.is_padded) {
+        let has_values = |row: &&Row| row.cells.iter().skip(1).any(|cell| !cell.is_empty());
+        let table = || {
+            trimmed
+                .rows
+                .iter()
+                .filter(|row| row.cells.len() == trimmed.width)
+                .filter(has_values)
+        };
+        // Without a padded header, the spaces belong to the values.
+        let has_padded_header = table().next().is_some_and(|row| row.is_padded);
+        match has_padded_header && table().filter(|row| row.is_padded).count() * 2 > table().count() {
             true => trimmed,
             false => Self::new(text, dialect(false)),
         }
@@ -143,6 +153,10 @@ pub(crate) fn detect(
         }
         return Ok(best);
     }
+    let splits_many = |other: &&Candidate| {
+        other.rows.iter().filter(|row| row.cells.len() > 1).count() * 2 >= other.rows.len().max(1)
+    };
+    let suspected = others.iter().find(splits_many).map(shown);
     let mut tied = None;
     for other in others {
         if other.score > best.score {
@@ -150,6 +164,11 @@ pub(crate) fn detect(
         } else if other.score == best.score && other.width > 1 {
             tied = Some(other);
         }
+    }
+    if let Some(suspected) = suspected.filter(|_| best.width == 1) {
+        warnings.push(format!(
+            "the file is read as one column, but many rows contain {suspected:?}; check --delimiter and --skip-rows"
+        ));
     }
     if let Some(other) = tied {
         let message = format!(

@@ -38,8 +38,8 @@ fn needs_quotes(name: &str) -> bool {
     name.contains([',', '"', '\r', '\n'])
 }
 
-/// The header of a file with escaped cells, without a line end. It cannot be marked if the first name needs quotes, or
-/// all others do: check with [`is_marked`].
+/// The header of a file with escaped cells, without a line end. With some names the mark is not recognisable: check
+/// with [`is_marked`].
 #[must_use]
 pub fn marked_header(names: &[&str]) -> String {
     let cell = |(at, name): (usize, &&str)| match at == 0 || needs_quotes(name) {
@@ -62,7 +62,7 @@ pub fn is_marked(header: &str) -> bool {
     let Some((first, others)) = names.split_first() else {
         return false;
     };
-    // Other programs quote names with spaces or punctuation, so such a first name proves nothing.
+    // Other programs quote names with spaces or punctuation, or everything but numbers. Such headers prove nothing.
     let is_plain = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || c == '_');
     is_plain(first)
         && others

@@ -2,9 +2,9 @@
 
 use serde::de::IgnoredAny;
 
-use crate::Format;
 use crate::decoding::Text;
 use crate::records::Framing;
+use crate::{Error, Format};
 
 /// The name of a file without a `.gz` suffix.
 pub(crate) fn without_gz(name: &str) -> &str {
@@ -61,8 +61,13 @@ pub(crate) fn json_framing(
     declared: Option<Format>,
     by_name: Option<Format>,
     warnings: &mut Vec<String>,
-) -> Option<Framing> {
+) -> Result<Option<Framing>, Error> {
     let sample = text.sample.trim_ascii_start();
+    if sample.starts_with(b"```") {
+        return Err(Error::Content(
+            "the file starts with a Markdown code fence; remove the ``` lines".to_owned(),
+        ));
+    }
     let after_bracket = sample.strip_prefix(b"[").map(<[u8]>::trim_ascii_start);
     let is_array = after_bracket.is_some();
     let has_objects = after_bracket.is_some_and(|rest| rest.starts_with(b"{"));
@@ -80,20 +85,30 @@ pub(crate) fn json_framing(
         _ => true,
     };
     if !is_json {
-        return None;
+        return Ok(None);
     }
     let uses_cr = !sample.contains(&b'\n') && sample.contains(&b'\r');
     let lines = Framing::Lines(if uses_cr { b'\r' } else { b'\n' });
     let whole = if is_array { Framing::Array } else { Framing::Values };
     let expects_lines = declared.or(by_name) == Some(Format::Jsonl);
-    let first_line = sample.split(|byte| matches!(byte, b'\n' | b'\r')).next();
-    let is_indented = matches!(first_line.map(<[u8]>::trim_ascii), Some(b"[" | b"{"));
+    let mut opens_value = sample
+        .split(|byte| matches!(byte, b'\n' | b'\r'))
+        .map(|line| matches!(line.trim_ascii(), b"[" | b"{"));
+    let is_indented = opens_value.next() == Some(true);
     let framing = match first {
         _ if declared == Some(Format::Jsonl) => lines,
         _ if declared == Some(Format::Json) => whole,
         FirstValue::Multiline => whole,
         FirstValue::Invalid if is_indented => whole,
         FirstValue::OnlyLine | FirstValue::Invalid if is_array && !expects_lines => whole,
+        // Read line by line, fragments of indented JSON would become documents.
+        FirstValue::Invalid if opens_value.any(|opens| opens) => {
+            return Err(Error::Content(
+                "the file does not start with valid JSON; skip any title or comment lines with --skip-rows N, or pass \
+                 --format jsonl if it has one document per line"
+                    .to_owned(),
+            ));
+        }
         _ => lines,
     };
     if framing == lines && is_array && first != FirstValue::OneOfMany {
@@ -103,5 +118,5 @@ pub(crate) fn json_framing(
                 .to_owned(),
         );
     }
-    Some(framing)
+    Ok(Some(framing))
 }

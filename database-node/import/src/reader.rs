@@ -62,7 +62,8 @@ impl Reader {
             ..Detected::default()
         };
         text.skip_lines(options.skip_rows.unwrap_or(0))?;
-        let (records, converter) = match format::json_framing(&text, options.format, by_name, &mut warnings) {
+        let (records, converter) = match format::json_framing(&text, options.format, by_name, &mut warnings)?
+        {
             Some(framing) => {
                 let is_lines = matches!(framing, Framing::Lines(_));
                 detected.format = if is_lines { Format::Jsonl } else { Format::Json }.name();
@@ -156,7 +157,7 @@ impl Reader {
         let mut detected = self.detected.clone();
         match &self.converter {
             Converter::Json(documents) if documents.has_converted => {
-                detected.format = Format::Mongoexport.name()
+                detected.format = Format::Mongoexport.name();
             }
             Converter::Json(_) => {}
             Converter::Table(table) => {

@@ -40,6 +40,15 @@ fn declared_json_lines_keep_an_array_whole_and_warn() {
 }
 
 #[test]
+fn indented_json_below_a_comment_is_not_read_line_by_line() {
+    let content = "// exported today\n[\n {\"_id\": \"a\", \"tags\": [\n  \"x\"\n ]}\n]\n";
+    let error = read("t.json", content, &Options::default()).unwrap_err();
+    assert_mentions(&[error], &["--skip-rows"]);
+    let skipped = read("t.json", content, &with(|options| options.skip_rows = Some(1)));
+    assert_eq!(skipped.unwrap().clean(), [r#"a {"tags":["x"]}"#]);
+}
+
+#[test]
 fn array_is_streamed() {
     // The array never ends, so it cannot be read into memory first.
     let input = b"[{\"_id\":\"a\"},".chain(io::repeat(b' '));

@@ -27,6 +27,7 @@ fn assert_refused(content: impl AsRef<[u8]>, parts: &[&str]) {
 fn ordinary_layouts_give_the_same_documents() {
     for content in [
         "_id, part, bin\np1, Nut, 4\np2, \"Öse, big\", 12\n",
+        "_id, part, bin\np1, Nut, 4\np2,\"Öse, big\", 12\n",
         "_id;part;bin\np1;Nut;4;\np2;Öse, big;12;\n",
         "_id;part;bin;\np1;Nut;4\n  \np2;Öse, big;12\n",
         "\n;;;\n;_id;part;bin\n;p1;Nut;4\n;p2;Öse, big;12\n",
@@ -71,6 +72,13 @@ fn title_without_a_blank_row_names_the_flag() {
         let options = with(|options| options.skip_rows = Some(rows));
         assert_eq!(read("t.csv", content, &options).unwrap().clean(), PARTS);
     }
+}
+
+#[test]
+fn irregular_table_is_not_silently_one_column() {
+    let found = csv("Parts\n_id;part\np1;Nut\nEnd\n");
+    assert_mentions(&found.warnings, &["one column", "';'", "--delimiter"]);
+    assert_refused("```csv\n_id,part\np1,Nut\n```\n", &["code fence"]);
 }
 
 #[test]
