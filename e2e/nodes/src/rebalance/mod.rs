@@ -47,7 +47,7 @@ impl Config {
             bytes: positive("REBALANCE_MIB", 1024)? * MIB,
             document_bytes: positive("REBALANCE_DOCUMENT_BYTES", 1024)?,
             writes_per_second: positive("REBALANCE_WRITES", 1000)?,
-            bandwidth: positive("REBALANCE_BANDWIDTH_MIB", 32)? * MIB,
+            bandwidth: positive("REBALANCE_BANDWIDTH_MIB", 6)? * MIB,
             rest: Duration::from_secs(positive("REBALANCE_REST_SECONDS", 30)?),
         };
         match config.bytes / config.bandwidth {
