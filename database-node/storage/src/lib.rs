@@ -33,6 +33,7 @@
 //! - `engine`: every request, on any store; `proposer`: where its operations go; `schemas`: the code of views
 //! - `housekeeping`: what a storage does by itself; `broker`: messages
 //! - `directory`, `disk_space`, `memory`: the data directory, the room on its disk, the memory to use
+//! - module [`open_files`]: the stores' share of the process's file descriptors
 //! - module [`node`]: the data directory of a node of a cluster, and how that of a storage becomes one
 //! - module [`backup`]: online backup to a directory or an object store, and restore
 //! - module [`dump`]: everything as JSON lines, and back
@@ -76,6 +77,7 @@ pub mod memory;
 mod merge;
 mod moment;
 pub mod node;
+pub mod open_files;
 mod progress;
 mod proposer;
 mod reading;

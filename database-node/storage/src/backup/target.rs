@@ -71,24 +71,36 @@ impl BackupTarget {
             location: location.to_owned(),
             reason,
         };
-        let (store, prefix): (Arc<dyn ObjectStore>, _) = if location.contains("://") {
-            let url = Url::parse(location).map_err(|error| invalid(error.to_string()))?;
-            if !url.username().is_empty() || url.password().is_some() {
-                return Err(BackupError::InvalidTarget {
-                    location: format!("{}://…", url.scheme()),
-                    reason: "credentials do not belong in it, but into variables".to_owned(),
-                });
-            }
-            let (store, prefix) =
-                object_store::parse_url_opts(&url, settings).map_err(|error| invalid(error.to_string()))?;
-            (Arc::from(store), prefix)
-        } else {
-            let path = Path::new(location);
+        let directory = |path: &Path| {
             std::fs::create_dir_all(path).map_err(|error| invalid(error.to_string()))?;
             let local = LocalFileSystem::new_with_prefix(path).map_err(|error| invalid(error.to_string()))?;
-            (Arc::new(local.with_fsync(true)), ObjectPath::default())
+            let store = Arc::new(local.with_fsync(true));
+            Self::new(location.to_owned(), store, ObjectPath::default())
         };
-        Self::new(location.to_owned(), store, prefix)
+        if !location.contains("://") {
+            return directory(Path::new(location));
+        }
+        let url = Url::parse(location).map_err(|error| invalid(error.to_string()))?;
+        if !url.username().is_empty() || url.password().is_some() {
+            return Err(BackupError::InvalidTarget {
+                location: format!("{}://…", url.scheme()),
+                reason: "credentials do not belong in it, but into variables".to_owned(),
+            });
+        }
+        match url.scheme() {
+            // The store that `object_store` picks for these URLs does not sync.
+            "file" => directory(&url.to_file_path().map_err(|()| {
+                invalid("a file URL cannot name a host; write file:///path with three slashes".to_owned())
+            })?),
+            "memory" => Err(invalid(
+                "a backup in memory is lost at once; use a directory or s3://bucket/path".to_owned(),
+            )),
+            _ => {
+                let parsed = object_store::parse_url_opts(&url, settings);
+                let (store, prefix) = parsed.map_err(|error| invalid(error.to_string()))?;
+                Self::new(location.to_owned(), Arc::from(store), prefix)
+            }
+        }
     }
 
     /// The objects of `store` below `prefix`; `location` is what errors call it.
@@ -299,4 +311,31 @@ fn reason(error: &dyn Error) -> String {
         cause = error.source();
     }
     text.replace(['\r', '\n'], " ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_url_is_the_same_synced_directory_as_its_path() {
+        let root = tempfile::tempdir().unwrap();
+        let path = root.path().join("my backups");
+        let url = Url::from_file_path(&path).unwrap();
+        let [by_url, by_path] = [url.as_str(), path.to_str().unwrap()]
+            .map(|location| format!("{:?}", BackupTarget::open(location, []).unwrap().store));
+        assert!(by_url.contains("fsync: true"), "{by_url}");
+        assert_eq!(by_url, by_path);
+    }
+
+    #[test]
+    fn rejects_urls_that_would_lose_the_backup() {
+        for (location, fix) in [
+            ("memory:///", "use a directory"),
+            ("file://backups/db", "three slashes"),
+        ] {
+            let error = BackupTarget::open(location, []).unwrap_err().to_string();
+            assert!(error.contains(location) && error.contains(fix), "{error}");
+        }
+    }
 }

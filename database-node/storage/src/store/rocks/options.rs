@@ -5,6 +5,7 @@ use rocksdb::{
 };
 
 use crate::memory::MemoryPlan;
+use crate::open_files;
 
 /// The most bytes that a memtable of logs has.
 pub(super) const LOG_BUFFER: usize = 8 << 20;
@@ -69,7 +70,10 @@ pub(super) fn options(cache: &Cache, memory: MemoryPlan, kind: Kind) -> Result<O
     options.set_bottommost_compression_type(DBCompressionType::Zstd);
     options.set_level_compaction_dynamic_level_bytes(true);
     options.set_max_background_jobs(2);
-    options.set_max_open_files(512);
+    options.set_max_open_files(i32::from(match kind {
+        Kind::Database | Kind::State => open_files::for_data(open_files::limit()),
+        Kind::Log => open_files::for_log(open_files::limit()),
+    }));
     options.set_bytes_per_sync(1 << 20);
 
     // Large bodies lie in files of their own: compaction moves only where they are, and a block, which a cursor
