@@ -113,7 +113,7 @@ pub(crate) async fn start(opening: Opening) -> Result<Member, StartError> {
     let directory = Directory::open(&path).map_err(unusable)?;
     let joining = directory.joining().map_err(unusable)?;
     let Certified { credentials, giving } = certify(&directory, &certificates, &formation).await?;
-    let network = Network::bind(listen, credentials.clone(), NetworkOptions::default())?;
+    let network = Network::bind_named(&name, listen, credentials.clone(), NetworkOptions::default())?;
     let address = advertise.unwrap_or_else(|| network.local_address().to_string());
     attributes.insert(ADDRESS.to_owned(), address);
     attributes.insert(UNDERSTANDS.to_owned(), UNDERSTOOD.to_string());

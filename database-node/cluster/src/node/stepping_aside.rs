@@ -112,6 +112,18 @@ impl Own {
 }
 
 impl<L: OrderedStore> Node<L> {
+    /// Whether a node has recently announced that it is shutting down.
+    #[must_use]
+    pub fn is_shutting_down(&self, node: NodeId) -> bool {
+        self.stepping_aside.has(node, self.id())
+    }
+
+    /// Whether a node's clock has been shown to be accurate enough for the lease that automatic failover needs.
+    #[must_use]
+    pub fn can_hold_lease(&self, node: NodeId) -> bool {
+        self.clocks.trusts(node, self.last_tick)
+    }
+
     pub(super) fn step_aside_asked(&mut self, now: Now, token: u64, within: Duration) {
         if let Some(own) = &mut self.stepping_aside.own {
             own.tokens.push(token);

@@ -215,7 +215,7 @@ fn expected(node: NodeId, us: Identity, welcome: &Welcome) -> Result<Identity, S
     Ok(them)
 }
 
-/// Makes a connection to an address, of whose places the one of this attempt is taken, and greets who is there.
+/// Connects to `host:port` and greets the peer. Each `attempt` prefers another of the host's IP addresses.
 pub(crate) async fn connect(
     shared: &Shared,
     us: Identity,
@@ -225,16 +225,20 @@ pub(crate) async fn connect(
     let connecting = async {
         let mut found = address::resolve(address).await?;
         found.retain(|found| address::is_reachable(shared.local, *found));
-        let count = found.len().max(1);
-        let to = found
-            .get(attempt % count)
-            .ok_or_else(|| format!("{address:?} has no address that this node's socket can reach"))?;
+        let first = attempt % found.len().max(1);
+        found.rotate_left(first);
         // With the certificate as it is now.
         let config = tls::client(&shared.credentials).map_err(|error| error.to_string())?;
         let endpoint = shared.endpoint().ok_or_else(|| "this node stops".to_owned())?;
-        let connecting = endpoint.connect_with(config, *to, tls::SERVER_NAME);
-        let connection = connecting.map_err(|error| error.to_string())?.await;
-        let connection = connection.map_err(|error| explain(&error))?;
+        let connecting = address::connect_any(found, move |to| {
+            let (endpoint, config) = (endpoint.clone(), config.clone());
+            async move {
+                let connecting = endpoint.connect_with(config, to, tls::SERVER_NAME);
+                let connection = connecting.map_err(|error| error.to_string())?.await;
+                connection.map_err(|error| explain(&error))
+            }
+        });
+        let connection = connecting.await?;
         match greet(shared, us, &connection).await {
             Ok(welcome) => Ok((connection, welcome)),
             Err(reason) => Err(why(&connection, reason)),

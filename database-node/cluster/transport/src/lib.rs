@@ -22,6 +22,7 @@
 //! - module `requests`: questions beside the envelopes
 //! - module `seeds`: how a node that is to join finds others
 //! - module `claims`: whether two processes are the same node
+//! - module [`socket`]: dual-stack sockets and canonical peer addresses
 //! - modules `shared`, `remote`, `address`, `tls`, `explain`, `counters`
 
 #![cfg_attr(not(test), warn(clippy::indexing_slicing, clippy::string_slice))]
@@ -45,6 +46,7 @@ mod remote;
 mod requests;
 mod seeds;
 mod shared;
+pub mod socket;
 mod tls;
 mod writing;
 

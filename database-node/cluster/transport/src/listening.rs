@@ -17,6 +17,7 @@ use crate::joining::{self, Places};
 use crate::outbox::{Class, Outbox};
 use crate::receiving::{self, Fault};
 use crate::shared::Shared;
+use crate::socket::canonical;
 use crate::tls::{ASKED_AT_ONCE, ENVELOPE_STREAMS, JOIN_ALPN, NODE_ALPN};
 use crate::{framing, requests, writing};
 
@@ -69,7 +70,7 @@ async fn take(
     places: Arc<Places>,
     said: Arc<Said>,
 ) {
-    let remote = incoming.remote_address();
+    let remote = canonical(incoming.remote_address());
     let refused = |reason: &str| {
         shared.counting.refused();
         if said.is_news(remote.ip(), reason, Instant::now()) {
@@ -179,7 +180,7 @@ fn accepted(us: Identity, process: u64, hello: &Hello) -> Result<(), String> {
 /// Takes what it sends, until there is no more; then why.
 async fn hear(shared: &Arc<Shared>, connection: &Connection, hello: &Hello) -> Fault {
     let from = hello.from;
-    let remote = connection.remote_address();
+    let remote = canonical(connection.remote_address());
     let _claim = from
         .node()
         .map(|node| Claim::note(shared, node, hello.process, remote));

@@ -1,6 +1,6 @@
 //! A node's place on the network between the nodes.
 
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::joining::Giver;
 use crate::outbox::Bounds;
 use crate::requests::{self, RequestError};
 use crate::shared::{Parts, Shared};
-use crate::{listening, seeds, tls};
+use crate::{listening, seeds, socket, tls};
 
 /// The bytes of a connection's id, all of them random.
 const CONNECTION_ID: usize = 12;
@@ -113,13 +113,28 @@ impl Network {
     /// # Errors
     /// [`BindError`].
     pub fn bind(address: SocketAddr, credentials: Credentials, options: Options) -> Result<Self, BindError> {
+        Self::bind_named("", address, credentials, options)
+    }
+
+    /// Like [`Network::bind`], for nodes that may share one certificate. The node's `name` goes into its stateless reset
+    /// key: with a shared key, each node would hand out tokens that end the others' connections (RFC 9000, section 21.11).
+    ///
+    /// # Errors
+    /// [`BindError`].
+    pub fn bind_named(
+        name: &str,
+        address: SocketAddr,
+        credentials: Credentials,
+        options: Options,
+    ) -> Result<Self, BindError> {
         let failed = |reason| BindError::Socket { address, reason };
-        let socket = UdpSocket::bind(address).map_err(failed)?;
+        let socket = socket::bind_udp(address).map_err(failed)?;
         let local = socket.local_addr().map_err(failed)?;
         let server = tls::server(&credentials)?;
         // The same after a restart, so that other nodes learn at once that their connections are gone (RFC 9000, section
         // 10.3); for that, any id is answered.
-        let reset = hmac::Key::new(hmac::HMAC_SHA256, &credentials.current().secret);
+        let secret = [credentials.current().secret.as_slice(), name.as_bytes()].concat();
+        let reset = hmac::Key::new(hmac::HMAC_SHA256, &secret);
         let mut config = EndpointConfig::new(Arc::new(reset));
         config.cid_generator(|| Box::new(RandomConnectionIdGenerator::new(CONNECTION_ID)));
         let endpoint = Endpoint::new(config, Some(server), socket, Arc::new(TokioRuntime)).map_err(failed)?;
@@ -269,13 +284,20 @@ impl Network {
                 node: remote.node,
                 address: remote.address(),
                 round_trip: open.as_ref().map(quinn::Connection::rtt),
-                connected_to: open.as_ref().map(quinn::Connection::remote_address),
+                connected_to: open.as_ref().map(|open| socket::canonical(open.remote_address())),
                 failures: link.failures,
                 reason: link.reason,
                 waiting: remote.outbox.bytes(),
             }
         };
         self.shared.remotes().into_iter().map(status).collect()
+    }
+
+    /// Refuses new requests from other nodes, and waits until those in flight have their responses. A refused request was
+    /// not executed, so its sender can retry it elsewhere. Replication and outgoing requests continue.
+    pub async fn drain(&self) {
+        self.shared.requests.close();
+        self.shared.requests.wait().await;
     }
 
     /// Closes all connections, and waits a moment for others to hear of it. The socket is closed soon after, when the tasks

@@ -213,6 +213,12 @@ pub(crate) async fn answer(
     let Some(answer) = shared.hooks.get().and_then(|hooks| hooks.answer.clone()) else {
         return refuse(&mut send, "it answers no such requests").await;
     };
+    // Counted before the check, so that a drain either waits for the request or makes it fail the check.
+    let in_flight = shared.requests.token();
+    if shared.requests.is_closed() {
+        drop(in_flight);
+        return refuse(&mut send, "it is shutting down").await;
+    }
     // There is memory for it before it is read. While there is none, nothing but requests waits.
     let kib = if length > SMALL { (length >> 10) + 1 } else { 0 };
     let kib = u32::try_from(kib.min(shared.options.max_request_memory >> 10)).unwrap_or(u32::MAX);

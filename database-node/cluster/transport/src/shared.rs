@@ -10,6 +10,7 @@ use quinn::Endpoint;
 use tokio::runtime;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use crate::address::MAX_LENGTH;
 use crate::certificates::Credentials;
@@ -38,6 +39,8 @@ pub(crate) struct Shared {
     pub(crate) hooks: OnceLock<Hooks>,
     /// Bytes that requests of others may still take, in KiB.
     pub(crate) request_memory: Semaphore,
+    /// Incoming requests in flight. Closed when the node drains.
+    pub(crate) requests: TaskTracker,
     pub(crate) runtime: runtime::Handle,
     pub(crate) stop: CancellationToken,
     /// Until the network is closed: the socket goes with it, though somebody may still hold this.
@@ -69,6 +72,7 @@ impl Shared {
             claims: Claims::default(),
             hooks: OnceLock::new(),
             request_memory: Semaphore::new(parts.options.max_request_memory >> 10),
+            requests: TaskTracker::new(),
             runtime: parts.runtime,
             stop: CancellationToken::new(),
             endpoint: Mutex::new(Some(parts.endpoint)),

@@ -15,6 +15,7 @@ use super::tokens::{JoinTokens, TokenError};
 use crate::certificates::{Authority, Fingerprint};
 use crate::codes::Code;
 use crate::framing;
+use crate::socket::canonical;
 
 /// So many may ask at once.
 const AT_ONCE: usize = 32;
@@ -136,7 +137,7 @@ impl Drop for Place {
 
 /// Serves a connection of somebody who wants to join.
 pub(crate) async fn serve(places: Arc<Places>, giver: Option<Arc<Giver>>, connection: Connection) {
-    let remote = connection.remote_address();
+    let remote = canonical(connection.remote_address());
     let Some(_place) = Place::take(&places, remote.ip()) else {
         return connection.close(Code::Busy.into(), b"too many ask to join at once");
     };
@@ -151,7 +152,7 @@ pub(crate) async fn serve(places: Arc<Places>, giver: Option<Arc<Giver>>, connec
 }
 
 async fn answer(giver: Option<Arc<Giver>>, connection: &Connection) -> Result<(), String> {
-    let remote = connection.remote_address();
+    let remote = canonical(connection.remote_address());
     let (mut send, mut receive) = connection.accept_bi().await.map_err(|error| error.to_string())?;
     let question: Question = framing::read_one(&mut receive, MAX_BYTES).await?;
     let answer = match giver {

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use quinn::{ClientConfig, Endpoint};
+use quinn::{ClientConfig, Connection, Endpoint};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
@@ -76,26 +76,7 @@ pub async fn obtain(
 
 async fn ask(address: &str, token: &JoinToken, request: &[u8], tls: &ClientConfig) -> Result<Answer, String> {
     let found = address::resolve(address).await?;
-    let mut last = "its name has no address".to_owned();
-    for to in found {
-        match ask_at(to, token, request, tls).await {
-            Ok(answer) => return Ok(answer),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
-}
-
-async fn ask_at(
-    to: SocketAddr,
-    token: &JoinToken,
-    request: &[u8],
-    tls: &ClientConfig,
-) -> Result<Answer, String> {
-    let endpoint = Endpoint::client(address::any_like(to)).map_err(|error| error.to_string())?;
-    let connecting = endpoint.connect_with(tls.clone(), to, tls::SERVER_NAME);
-    let connection = connecting.map_err(|error| error.to_string())?.await;
-    let connection = connection.map_err(|error| error.to_string())?;
+    let (endpoint, connection) = address::connect_any(found, |to| connect(to, tls.clone())).await?;
     let (mut send, mut receive) = connection.open_bi().await.map_err(|error| error.to_string())?;
     let question = Question {
         secret: token.secret,
@@ -106,6 +87,13 @@ async fn ask_at(
     connection.close(Code::Done.into(), b"");
     endpoint.wait_idle().await;
     Ok(answer)
+}
+
+async fn connect(to: SocketAddr, tls: ClientConfig) -> Result<(Endpoint, Connection), String> {
+    let endpoint = Endpoint::client(address::any_like(to)).map_err(|error| error.to_string())?;
+    let connecting = endpoint.connect_with(tls, to, tls::SERVER_NAME);
+    let connection = connecting.map_err(|error| error.to_string())?.await;
+    Ok((endpoint, connection.map_err(|error| error.to_string())?))
 }
 
 async fn keep(

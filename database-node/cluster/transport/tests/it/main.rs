@@ -9,4 +9,5 @@ mod machines;
 mod plain;
 mod relay;
 mod requests;
+mod sockets;
 mod three_nodes;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use load::alone::report_latency;
 use pliantdb_cluster_driver::Transport;
 use pliantdb_cluster_transport::{Hooks, MAX_ANSWER, MAX_REQUEST, Network, RequestError};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use crate::machines::{Machines, beat, beats, envelope, id, network_at, peer, receive, tell, until};
@@ -233,4 +234,38 @@ async fn a_node_that_goes_away_is_told_from_one_that_was_never_there() {
         }
     }
     assert_eq!(asked, Ok(Bytes::from_static(b"again")));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn drain_finishes_requests_in_flight_and_refuses_new_ones() {
+    let machines = Machines::new();
+    let (one, two) = (machines.network(1), machines.network(2));
+    let (started, release) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+    let signals = (Arc::clone(&started), Arc::clone(&release));
+    two.start(Hooks::new(|_, _| {}).answering(move |_, request: Bytes| {
+        let (started, release) = signals.clone();
+        async move {
+            started.notify_one();
+            release.notified().await;
+            request
+        }
+    }));
+    tell(&one, 2, &two);
+    let request = || one.request(id(2), Bytes::from_static(b"write"), SOON);
+    let shutdown = async {
+        started.notified().await;
+        let drain = async {
+            two.drain().await;
+            two.close().await;
+        };
+        let late = async {
+            let response = request().await;
+            release.notify_one();
+            response
+        };
+        tokio::join!(biased; drain, late).1
+    };
+    let (in_flight, late) = tokio::join!(request(), shutdown);
+    assert_eq!(in_flight, Ok(Bytes::from_static(b"write")));
+    assert!(matches!(late, Err(RequestError::Refused { .. })), "{late:?}");
 }
