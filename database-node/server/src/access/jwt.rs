@@ -1,58 +1,27 @@
 //! JSON Web Tokens (RFC 7519) that somebody else has signed, with the public keys in a file (RFC 7517).
 
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use jsonwebtoken::jwk::{JwkSet, PublicKeyUse};
-use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
+use jsonwebtoken::{Validation, decode, decode_header};
 use pliantdb_core::RoleName;
 use pliantdb_core::protocol::Secret;
 use serde::Deserialize;
 
+use super::jwks::{JwksError, KeySet};
+
 /// How often the file is looked at.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// The largest file of keys, in bytes.
-const MAX_FILE: u64 = 1 << 20;
 /// How far clocks may differ, in seconds.
 const LEEWAY_S: u64 = 60;
-/// What keys may be for: only algorithms that need a private key to sign.
-const ALGORITHMS: [Algorithm; 9] = [
-    Algorithm::RS256,
-    Algorithm::RS384,
-    Algorithm::RS512,
-    Algorithm::PS256,
-    Algorithm::PS384,
-    Algorithm::PS512,
-    Algorithm::ES256,
-    Algorithm::ES384,
-    Algorithm::EdDSA,
-];
-
-/// Why a file of keys cannot be used.
-#[derive(Debug, thiserror::Error)]
-#[error("the JWKS file {} cannot be used: {reason}", .path.display())]
-pub struct JwksError {
-    /// The file.
-    pub path: PathBuf,
-    /// Why.
-    pub reason: String,
-}
 
 /// Which tokens are taken.
 pub(crate) struct Jwt {
     path: PathBuf,
     audience: String,
     issuer: Option<String>,
-    keys: RwLock<Arc<Vec<Key>>>,
-}
-
-/// A public key.
-struct Key {
-    id: Option<String>,
-    algorithm: Algorithm,
-    key: DecodingKey,
+    keys: RwLock<Arc<KeySet>>,
 }
 
 /// What a token says.
@@ -61,8 +30,8 @@ pub(super) struct Claims {
     /// Who has it.
     #[serde(default)]
     pub(super) sub: String,
-    /// Until when it counts, in seconds since the Unix epoch.
-    pub(super) exp: u64,
+    /// The expiry, in seconds since the Unix epoch. It may have a fraction (RFC 7519, section 2).
+    exp: f64,
     #[serde(default)]
     roles: Vec<String>,
 }
@@ -75,7 +44,7 @@ impl Claims {
 
     /// Whether it counts at a time, in seconds since the Unix epoch.
     pub(super) fn counts_at(&self, now_s: u64) -> bool {
-        now_s < self.exp.saturating_add(LEEWAY_S)
+        (now_s.saturating_sub(LEEWAY_S) as f64) < self.exp
     }
 }
 
@@ -87,11 +56,14 @@ impl Jwt {
     pub(crate) fn open(path: &Path, audience: &str, issuer: Option<&str>) -> Result<Self, JwksError> {
         // A program that embeds the server may have built the library with others too. One that chose keeps its choice.
         let _ = jsonwebtoken::crypto::aws_lc::DEFAULT_PROVIDER.install_default();
+        let keys = KeySet::read(path)?;
+        keys.require_usable_key(path)?;
+        keys.log_problems(path, None);
         Ok(Self {
             path: path.to_owned(),
             audience: audience.to_owned(),
             issuer: issuer.map(str::to_owned),
-            keys: RwLock::new(Arc::new(read(path)?)),
+            keys: RwLock::new(Arc::new(keys)),
         })
     }
 
@@ -103,15 +75,9 @@ impl Jwt {
         let token = token.expose();
         let header = decode_header(token).map_err(|error| error.to_string())?;
         let keys = Arc::clone(&self.keys.read().unwrap_or_else(PoisonError::into_inner));
-        let key = match &header.kid {
-            Some(id) => keys.iter().find(|key| key.id.as_ref() == Some(id)),
-            None => Some(keys.as_slice())
-                .filter(|keys| keys.len() == 1)
-                .and_then(|keys| keys.first()),
-        };
-        let key = key.ok_or("it is signed with none of the keys")?;
-        // Of the key's algorithm, whatever the token says.
-        let mut validation = Validation::new(key.algorithm);
+        let key = keys.find(header.kid.as_deref(), header.alg)?;
+        // The key was selected only if it allows this algorithm.
+        let mut validation = Validation::new(header.alg);
         validation.leeway = LEEWAY_S;
         validation.validate_nbf = true;
         validation.set_audience(&[&self.audience]);
@@ -120,7 +86,7 @@ impl Jwt {
             validation.set_issuer(&[issuer]);
             validation.set_required_spec_claims(&["exp", "aud", "iss"]);
         }
-        let claims = decode::<Claims>(token, &key.key, &validation).map_err(|error| error.to_string())?;
+        let claims = decode::<Claims>(token, key, &validation).map_err(|error| error.to_string())?;
         Ok(claims.claims)
     }
 
@@ -130,10 +96,10 @@ impl Jwt {
         loop {
             tokio::time::sleep(INTERVAL).await;
             let path = self.path.clone();
-            match tokio::task::spawn_blocking(move || read(&path)).await {
+            match tokio::task::spawn_blocking(move || KeySet::read(&path)).await {
                 Ok(Ok(keys)) => {
                     was_wrong = false;
-                    *self.keys.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(keys);
+                    self.replace_keys(keys);
                 }
                 Ok(Err(error)) if !was_wrong => {
                     was_wrong = true;
@@ -143,67 +109,14 @@ impl Jwt {
             }
         }
     }
-}
 
-fn read(path: &Path) -> Result<Vec<Key>, JwksError> {
-    let failed = |reason: String| JwksError {
-        path: path.to_owned(),
-        reason,
-    };
-    let mut text = String::new();
-    let file = std::fs::File::open(path).map_err(|error| failed(error.to_string()))?;
-    file.take(MAX_FILE + 1)
-        .read_to_string(&mut text)
-        .map_err(|error| failed(error.to_string()))?;
-    if text.len() as u64 > MAX_FILE {
-        return Err(failed(format!("it is larger than {MAX_FILE} bytes")));
-    }
-    let set: JwkSet =
-        serde_json::from_str(&text).map_err(|error| failed(format!("it is not a set of keys: {error}")))?;
-    let mut keys = Vec::new();
-    for (at, jwk) in set.keys.iter().enumerate() {
-        if matches!(jwk.common.public_key_use, Some(PublicKeyUse::Encryption)) {
-            continue;
-        }
-        let algorithm = jwk.common.key_algorithm;
-        let known = algorithm.and_then(|algorithm| Algorithm::try_from(algorithm).ok());
-        let Some(known) = known.filter(|known| ALGORITHMS.contains(known)) else {
-            let names: Vec<_> = ALGORITHMS
-                .iter()
-                .map(|algorithm| format!("{algorithm:?}"))
-                .collect();
-            return Err(failed(format!(
-                "key {at} (from 0) has {}, and must have an \"alg\" of {}",
-                algorithm.map_or("no \"alg\"".to_owned(), |name| format!("the \"alg\" {name:?}")),
-                names.join(", ")
-            )));
-        };
-        let key =
-            DecodingKey::from_jwk(jwk).map_err(|error| failed(format!("key {at} (from 0): {error}")))?;
-        if key.family() != family(known) {
-            return Err(failed(format!(
-                "key {at} (from 0) is not one for its \"alg\", {known:?}"
-            )));
-        }
-        keys.push(Key {
-            id: jwk.common.key_id.clone(),
-            algorithm: known,
-            key,
-        });
-    }
-    match keys.is_empty() {
-        true => Err(failed("it has no key that signs".to_owned())),
-        false => Ok(keys),
-    }
-}
-
-fn family(algorithm: Algorithm) -> jsonwebtoken::AlgorithmFamily {
-    use jsonwebtoken::AlgorithmFamily as Family;
-    match algorithm {
-        Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512 => Family::Hmac,
-        Algorithm::ES256 | Algorithm::ES384 => Family::Ec,
-        Algorithm::EdDSA => Family::Ed,
-        _ => Family::Rsa,
+    /// Takes over a well-formed set even if it has no usable key, so that withdrawn keys stop working.
+    fn replace_keys(&self, keys: KeySet) {
+        let keys = Arc::new(keys);
+        let mut current = self.keys.write().unwrap_or_else(PoisonError::into_inner);
+        let previous = std::mem::replace(&mut *current, Arc::clone(&keys));
+        drop(current);
+        keys.log_problems(&self.path, Some(&previous));
     }
 }
 
@@ -212,7 +125,7 @@ mod tests {
     use aws_lc_rs::rand::SystemRandom;
     use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
     use jsonwebtoken::jwk::Jwk;
-    use jsonwebtoken::{EncodingKey, Header, encode};
+    use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
     use serde_json::{Value, json};
 
     use super::*;
@@ -347,10 +260,91 @@ mod tests {
         }
     }
 
+    fn valid_claims() -> Value {
+        json!({ "aud": "pliantdb", "exp": now() + 300 })
+    }
+
+    fn without_alg(mut key: Value) -> Value {
+        key.as_object_mut().unwrap().remove("alg");
+        key
+    }
+
+    fn es512() -> Value {
+        json!({ "kty": "EC", "crv": "P-521", "alg": "ES512", "kid": "p521", "x": "AA", "y": "AA" })
+    }
+
     #[test]
-    fn keys_must_say_what_they_are_for() {
+    fn a_key_without_alg_allows_only_the_algorithms_of_its_type() {
+        use aws_lc_rs::encoding::AsDer;
+        use aws_lc_rs::rsa::{KeyPair, KeySize};
+        let (ec, ec_public) = key("ec");
+        let pkcs8 = KeyPair::generate(KeySize::Rsa2048).unwrap().as_der().unwrap();
+        // The PKCS #1 key follows a header of 26 bytes.
+        let rsa = EncodingKey::from_rsa_der(&pkcs8.as_ref()[26..]);
+        let mut pinned = json!(Jwk::from_encoding_key(&rsa, Algorithm::RS256).unwrap());
+        let mut rsa_public = without_alg(pinned.clone());
+        (pinned["kid"], rsa_public["kid"]) = ("pinned".into(), "rsa".into());
+        let hmac = EncodingKey::from_secret(rsa_public["n"].as_str().unwrap().as_bytes());
         let file = tempfile::NamedTempFile::new().unwrap();
-        let (_, good) = key("a");
+        write(file.path(), &[&without_alg(ec_public), &rsa_public, &pinned]);
+        let jwt = Jwt::open(file.path(), "pliantdb", None).unwrap();
+        for (key, algorithm, id, is_accepted) in [
+            (&ec, Algorithm::ES256, "ec", true),
+            (&rsa, Algorithm::RS256, "rsa", true),
+            (&rsa, Algorithm::PS384, "rsa", true),
+            (&rsa, Algorithm::RS256, "pinned", true),
+            (&rsa, Algorithm::PS384, "pinned", false),
+            (&rsa, Algorithm::RS256, "ec", false),
+            (&ec, Algorithm::ES256, "rsa", false),
+            (&hmac, Algorithm::HS256, "rsa", false),
+        ] {
+            let verified = jwt.verify(&sign(key, algorithm, Some(id), &valid_claims()));
+            assert_eq!(verified.is_ok(), is_accepted, "{algorithm:?} {id}: {verified:?}");
+        }
+    }
+
+    #[test]
+    fn a_rotation_with_unsupported_keys_takes_effect() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let ((old, old_public), (new, new_public)) = (key("old"), key("new"));
+        write(file.path(), &[&old_public]);
+        let jwt = Jwt::open(file.path(), "pliantdb", None).unwrap();
+        let accepted = || {
+            [(&old, "old"), (&new, "new")].map(|(key, id)| {
+                jwt.verify(&sign(key, Algorithm::ES256, Some(id), &valid_claims()))
+                    .is_ok()
+            })
+        };
+        let rotate = |keys: &[&Value]| {
+            write(file.path(), keys);
+            jwt.replace_keys(KeySet::read(file.path()).unwrap());
+        };
+        assert_eq!(accepted(), [true, false]);
+        rotate(&[&es512(), &json!({ "kty": "AKP" }), &json!(7), &new_public]);
+        assert_eq!(accepted(), [false, true]);
+        rotate(&[&es512()]);
+        assert_eq!(accepted(), [false, false]);
+    }
+
+    #[test]
+    fn dates_may_have_fractions() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let (signing, public) = key("a");
+        write(file.path(), &[&public]);
+        let jwt = Jwt::open(file.path(), "pliantdb", None).unwrap();
+        let verify = |nbf: f64, exp: f64| {
+            let claims = json!({ "aud": "pliantdb", "nbf": now() as f64 + nbf, "exp": now() as f64 + exp });
+            jwt.verify(&sign(&signing, Algorithm::ES256, None, &claims))
+        };
+        let claims = verify(-0.5, 300.25).unwrap();
+        assert!(claims.counts_at(now()) && !claims.counts_at(now() + 1000));
+        assert!(verify(-300.5, -120.5).is_err());
+        assert!(verify(120.5, 300.5).is_err());
+    }
+
+    #[test]
+    fn startup_needs_one_usable_key() {
+        let file = tempfile::NamedTempFile::new().unwrap();
         let refused = |text: String| {
             std::fs::write(file.path(), text).unwrap();
             Jwt::open(file.path(), "pliantdb", None)
@@ -358,16 +352,20 @@ mod tests {
                 .unwrap()
                 .to_string()
         };
-        let mut unnamed = good.clone();
-        drop(unnamed.as_object_mut().unwrap().remove("alg"));
-        let mut other = good.clone();
-        other["alg"] = "RS256".into();
+        let changed = |field: &str, value: Value| {
+            let (_, mut key) = key("a");
+            key[field] = value;
+            json!([key])
+        };
         let symmetric = json!({ "kty": "oct", "k": "c2VjcmV0", "alg": "HS256", "kid": "s" });
         for (keys, part) in [
-            (json!([unnamed]), "no \"alg\""),
-            (json!([other]), "not one for its \"alg\""),
-            (json!([good, symmetric]), "key 1"),
-            (json!([]), "no key"),
+            (changed("alg", "RS256".into()), "does not match"),
+            (changed("alg", "ES384".into()), "does not match"),
+            (changed("x", "!".into()), "malformed"),
+            (changed("use", "enc".into()), "no usable signing key"),
+            (changed("key_ops", json!(["deriveKey"])), "no usable signing key"),
+            (json!([es512(), without_alg(symmetric)]), "keys[1] (kid \"s\")"),
+            (json!([]), "no usable signing key"),
         ] {
             let error = refused(json!({ "keys": keys }).to_string());
             assert!(error.contains(part) && !error.contains("c2VjcmV0"), "{error}");

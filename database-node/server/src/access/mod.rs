@@ -1,13 +1,14 @@
 //! Who asks, and what they may do: the one place that decides it, for every door.
 
 mod caller;
+mod jwks;
 mod jwt;
 mod passwords;
 mod secrets;
 mod sessions;
 mod throttle;
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -29,7 +30,7 @@ pub(crate) use sessions::{Sessions, SharedSession};
 use throttle::Throttle;
 
 pub(crate) use caller::Caller;
-pub use jwt::JwksError;
+pub use jwks::JwksError;
 
 /// What an API key begins with.
 const API_KEY_PREFIX: &str = "pliant_";
@@ -295,7 +296,7 @@ impl Access {
         });
         let mut asked = None;
         if let Some(databases) = elsewhere {
-            let (attempt, _place) = throttle.question(canonical(peer)).await?;
+            let (attempt, _place) = throttle.question(hash, peer.ip()).await?;
             if let Some(found) = databases.session(hash).await {
                 sessions.adopt(hash, found);
             }
@@ -306,7 +307,7 @@ impl Access {
                 match asked {
                     // It has waited before the others were asked.
                     Some(attempt) => attempt.failed(),
-                    None => throttle.wrong_token(canonical(peer)).await?,
+                    None => throttle.wrong_token(hash, peer.ip()).await?,
                 }
                 Err(wrong)
             }
@@ -381,7 +382,8 @@ impl Access {
         {
             return Ok((name, hash.clone()));
         }
-        let attempt = self.0.throttle.attempt(&name, canonical(peer)).await;
+        let credential = self.0.passwords.fingerprint(&name, password, hash.as_ref());
+        let attempt = self.0.throttle.attempt(&name, credential, peer.ip()).await;
         let attempt =
             attempt.inspect_err(|_| self.login(name.as_str(), peer, Some("too many failed before")))?;
         // It may have been changed while this waited.
@@ -518,11 +520,6 @@ impl Access {
         };
         (version, permissions.map(Arc::new))
     }
-}
-
-/// The peer as those see it whom it must not surprise that an address of IPv4 can be written as one of IPv6.
-fn canonical(peer: SocketAddr) -> IpAddr {
-    peer.ip().to_canonical()
 }
 
 fn now_s() -> u64 {

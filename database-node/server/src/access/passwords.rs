@@ -7,8 +7,8 @@ use std::time::Duration;
 use argon2::password_hash::phc::PasswordHash;
 use argon2::password_hash::{PasswordHasher, PasswordVerifier};
 use argon2::{Algorithm, Argon2, Params, Version};
-use pliantdb_core::Error;
 use pliantdb_core::protocol::Secret;
+use pliantdb_core::{Error, UserName};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -116,6 +116,21 @@ impl Passwords {
             right.clear();
         }
         right.insert(remembered_as, Instant::now());
+    }
+
+    /// Identifies a login attempt without revealing its password. `stored` is the user's current password hash.
+    pub(super) fn fingerprint(
+        &self,
+        user: &UserName,
+        password: &Secret,
+        stored: Option<&Secret>,
+    ) -> TokenHash {
+        let parts = [
+            user.as_str(),
+            password.expose(),
+            stored.map_or("", Secret::expose),
+        ];
+        hash(&[&self.key, parts.map(|part| hash(part.as_bytes())).as_flattened()].concat())
     }
 
     fn remembered_as(&self, password: &Secret, of: &Secret) -> TokenHash {

@@ -1,4 +1,13 @@
-//! Slows down whoever guesses passwords or tokens.
+//! Slows down the guessing of passwords and tokens.
+//!
+//! Many clients can share one address behind a proxy or NAT, so a failure counts against as few of them as possible:
+//!
+//! | Failure | Counts against |
+//! |---|---|
+//! | the same wrong password or token again | only further repeats of it |
+//! | another password for the same user | the user |
+//! | a password for another user | that user and the address |
+//! | another token | the tokens from the address |
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -8,6 +17,8 @@ use std::time::Duration;
 use pliantdb_core::{Error, UserName};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
+
+use super::secrets::TokenHash;
 
 /// So many failures are free.
 const FREE: u32 = 5;
@@ -25,23 +36,29 @@ const IN_LINE: Duration = Duration::from_secs(5);
 const MAX_WAITING: u32 = 4;
 /// Failures are forgotten when none has come for so long.
 const MEMORY: Duration = Duration::from_secs(15 * 60);
-/// So many user names and peers are remembered.
-const MAX_REMEMBERED: usize = 10_000;
+/// How many subjects are remembered. A failed login adds up to four.
+const MAX_REMEMBERED: usize = 20_000;
 
-/// Who guesses, or whose password is guessed.
+/// What failures are counted against.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Subject {
+    /// One exact credential from one address. The address keeps others from probing for recently mistyped passwords.
+    Credential(TokenHash, IpAddr),
     User(UserName),
+    /// Records that the address has failed as this user. It never delays.
+    UserAt(UserName, IpAddr),
+    /// Counts the user names that have failed from an address.
     Peer(IpAddr),
-    /// Whoever sends tokens from there. Not the same as those who send passwords: a token that has expired is no guess.
+    /// Counts the distinct wrong tokens from an address.
     Tokens(IpAddr),
 }
 
 impl Subject {
     fn free(&self) -> u32 {
         match self {
-            Self::User(_) | Self::Peer(_) => FREE,
+            Self::Credential(..) | Self::User(_) | Self::Peer(_) => FREE,
             Self::Tokens(_) => FREE_TOKENS,
+            Self::UserAt(..) => u32::MAX,
         }
     }
 }
@@ -55,20 +72,62 @@ struct Failures {
 }
 
 impl Failures {
+    fn recent(&self) -> u32 {
+        if self.last.elapsed() < MEMORY {
+            self.count
+        } else {
+            0
+        }
+    }
+
     fn delay(&self, free: u32) -> Duration {
-        let beyond = match self.last.elapsed() < MEMORY {
-            true => self.count.checked_sub(free),
-            false => None,
-        };
         let doubled = |beyond: u32| FIRST_DELAY.saturating_mul(1 << beyond.min(16));
+        let beyond = self.recent().checked_sub(free);
         beyond.map_or(Duration::ZERO, |beyond| doubled(beyond).min(MAX_DELAY))
     }
+}
+
+type Table = HashMap<Subject, Failures>;
+
+/// Whether the first subject of a kind has failed recently.
+fn has_failed(table: &Table, subjects: &[Subject], is_kind: fn(&Subject) -> bool) -> bool {
+    let subject = subjects.iter().find(|subject| is_kind(subject));
+    subject
+        .and_then(|subject| table.get(subject))
+        .is_some_and(|failures| failures.recent() > 0)
+}
+
+/// The subjects that an attempt affects. Repeating a credential that is known to be wrong is not a guess.
+fn affected(table: &Table, subjects: &[Subject]) -> Vec<Subject> {
+    let is_credential = |subject: &Subject| matches!(subject, Subject::Credential(..));
+    let is_repeat = has_failed(table, subjects, is_credential);
+    subjects
+        .iter()
+        .filter(|subject| !is_repeat || is_credential(subject))
+        .cloned()
+        .collect()
+}
+
+/// The delay and the number of waiting attempts of each subject that delays.
+fn delays<'a>(table: &'a Table, subjects: &'a [Subject]) -> impl Iterator<Item = (Duration, u32)> + 'a {
+    subjects.iter().filter_map(|subject| {
+        let failures = table.get(subject)?;
+        let delay = failures.delay(subject.free());
+        (!delay.is_zero()).then_some((delay, failures.waiting))
+    })
+}
+
+fn token_subjects(token: TokenHash, peer: IpAddr) -> [Subject; 2] {
+    [
+        Subject::Credential(token, network(peer)),
+        Subject::Tokens(network(peer)),
+    ]
 }
 
 /// Remembers who failed lately.
 #[derive(Debug)]
 pub(super) struct Throttle {
-    failures: Mutex<HashMap<Subject, Failures>>,
+    failures: Mutex<Table>,
     /// Who may ask other nodes.
     places: Semaphore,
 }
@@ -89,13 +148,24 @@ pub(super) struct Attempt<'t> {
 }
 
 impl Throttle {
-    /// Waits until an attempt to prove to be `user` may be made.
+    /// Waits until a password of `user` may be checked. `credential` is a keyed hash of the user and the password.
     ///
     /// # Errors
     /// [`Error::Unauthenticated`] when too many wait already.
-    pub(super) async fn attempt(&self, user: &UserName, peer: IpAddr) -> Result<Attempt<'_>, Error> {
-        let subjects = vec![Subject::User(user.clone()), Subject::Peer(network(peer))];
-        self.attempt_of(subjects, || format!("failed logins as {user:?} or"))
+    pub(super) async fn attempt(
+        &self,
+        user: &UserName,
+        credential: TokenHash,
+        peer: IpAddr,
+    ) -> Result<Attempt<'_>, Error> {
+        let peer = network(peer);
+        let subjects = [
+            Subject::Credential(credential, peer),
+            Subject::User(user.clone()),
+            Subject::UserAt(user.clone(), peer),
+            Subject::Peer(peer),
+        ];
+        self.attempt_of(&subjects, || format!("failed logins as {user:?} or"))
             .await
     }
 
@@ -103,57 +173,55 @@ impl Throttle {
     ///
     /// # Errors
     /// [`Error::Unauthenticated`] when too many wait already.
-    pub(super) async fn wrong_token(&self, peer: IpAddr) -> Result<(), Error> {
-        self.token(peer).await?.failed();
+    pub(super) async fn wrong_token(&self, token: TokenHash, peer: IpAddr) -> Result<(), Error> {
+        self.token(&token_subjects(token, peer)).await?.failed();
         Ok(())
     }
 
-    /// Waits until other nodes may be asked of a token that is not known here: after wrong ones from there as long as after a
-    /// wrong one, for each is a question to all nodes.
+    /// Waits until an unknown session may be looked up on the other nodes. It waits as long as a wrong token would, because
+    /// each lookup is a request to every node.
     ///
     /// # Errors
     /// [`Error::Unauthenticated`] when too many wait already; [`Error::Closed`].
-    pub(super) async fn question(&self, peer: IpAddr) -> Result<(Attempt<'_>, SemaphorePermit<'_>), Error> {
+    pub(super) async fn question(
+        &self,
+        token: TokenHash,
+        peer: IpAddr,
+    ) -> Result<(Attempt<'_>, SemaphorePermit<'_>), Error> {
+        let subjects = token_subjects(token, peer);
         loop {
-            let was_free = self.delay_of_tokens(peer).is_zero();
-            let attempt = self.token(peer).await?;
+            let was_delayed = self.is_delayed(&subjects);
+            let attempt = self.token(&subjects).await?;
             let place = timeout(IN_LINE, self.places.acquire())
                 .await
                 .map_err(|_| Error::Busy)?;
             let place = place.map_err(|_| Error::Closed)?;
             // While it stood in line others from there can have turned out to be wrong.
-            if !was_free || self.delay_of_tokens(peer).is_zero() {
+            if was_delayed || !self.is_delayed(&subjects) {
                 return Ok((attempt, place));
             }
         }
     }
 
-    async fn token(&self, peer: IpAddr) -> Result<Attempt<'_>, Error> {
-        let subjects = vec![Subject::Tokens(network(peer))];
+    async fn token(&self, subjects: &[Subject]) -> Result<Attempt<'_>, Error> {
         self.attempt_of(subjects, || "wrong tokens".to_owned()).await
     }
 
-    fn delay_of_tokens(&self, peer: IpAddr) -> Duration {
-        let failures = self.failures();
-        let known = failures.get(&Subject::Tokens(network(peer)));
-        known.map_or(Duration::ZERO, |known| known.delay(FREE_TOKENS))
+    fn is_delayed(&self, subjects: &[Subject]) -> bool {
+        let table = self.failures();
+        delays(&table, &affected(&table, subjects)).next().is_some()
     }
 
     async fn attempt_of(
         &self,
-        subjects: Vec<Subject>,
+        subjects: &[Subject],
         failed: impl FnOnce() -> String,
     ) -> Result<Attempt<'_>, Error> {
-        let delay = {
+        let (subjects, delay) = {
             let mut failures = self.failures();
-            let known = || {
-                subjects
-                    .iter()
-                    .filter_map(|subject| Some((subject, failures.get(subject)?)))
-            };
-            let delays = known().map(|(subject, failures)| failures.delay(subject.free()));
-            let delay = delays.max().unwrap_or_default();
-            if !delay.is_zero() && known().any(|(_, failures)| failures.waiting >= MAX_WAITING) {
+            let subjects = affected(&failures, subjects);
+            let (delay, _) = delays(&failures, &subjects).max().unwrap_or_default();
+            if delays(&failures, &subjects).any(|(_, waiting)| waiting >= MAX_WAITING) {
                 return Err(Error::Unauthenticated(format!(
                     "there were too many {} from your address: try again in {} s",
                     failed(),
@@ -169,7 +237,7 @@ impl Throttle {
                 });
                 of_subject.waiting += 1;
             }
-            delay
+            (subjects, delay)
         };
         // Dropped while it waits, it waits no longer.
         let attempt = Attempt {
@@ -180,35 +248,40 @@ impl Throttle {
         Ok(attempt)
     }
 
-    fn failures(&self) -> MutexGuard<'_, HashMap<Subject, Failures>> {
+    fn failures(&self) -> MutexGuard<'_, Table> {
         self.failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Attempt<'_> {
-    /// The password was wrong.
+    /// The credential was wrong.
     pub(super) fn failed(self) {
-        let mut failures = self.throttle.failures();
-        for subject in &self.subjects {
+        let mut table = self.throttle.failures();
+        let is_same_user = has_failed(&table, &self.subjects, |subject| {
+            matches!(subject, Subject::UserAt(..))
+        });
+        // Checked again, because a connection pool sends the same credential many times at once.
+        for subject in affected(&table, &self.subjects) {
             // It can have been forgotten to make room.
-            let Some(of_subject) = failures.get_mut(subject) else {
+            let Some(failures) = table.get_mut(&subject) else {
                 continue;
             };
-            if of_subject.last.elapsed() >= MEMORY {
-                of_subject.count = 0;
-            }
-            of_subject.count = of_subject.count.saturating_add(1);
-            of_subject.last = Instant::now();
+            // An address stays throttled while it guesses, even if it tries no new user name.
+            let counts = !(is_same_user && matches!(subject, Subject::Peer(_)));
+            failures.count = failures.recent().saturating_add(counts.into());
+            failures.last = Instant::now();
         }
     }
 
-    /// It was right: the failures of the user are forgotten. Those of the peer are not, who may know one password and
-    /// guess others.
+    /// The password was right. The address is not forgiven: an attacker may know one password and guess others.
     pub(super) fn succeeded(self) {
-        if let Some(user @ Subject::User(_)) = self.subjects.first()
-            && let Some(failures) = self.throttle.failures().get_mut(user)
-        {
-            failures.count = 0;
+        let mut table = self.throttle.failures();
+        for subject in &self.subjects {
+            if matches!(subject, Subject::Credential(..) | Subject::User(_))
+                && let Some(failures) = table.get_mut(subject)
+            {
+                failures.count = 0;
+            }
         }
     }
 }
@@ -239,7 +312,7 @@ fn network(peer: IpAddr) -> IpAddr {
 }
 
 /// Forgets old failures, and if that is not enough the oldest of those that are remembered.
-fn make_room(failures: &mut HashMap<Subject, Failures>) {
+fn make_room(failures: &mut Table) {
     if failures.len() < MAX_REMEMBERED {
         return;
     }
@@ -254,182 +327,4 @@ fn make_room(failures: &mut HashMap<Subject, Failures>) {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const PEER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
-
-    async fn fails(throttle: &Throttle, user: &str, peer: IpAddr) -> Duration {
-        let start = Instant::now();
-        throttle
-            .attempt(&user.parse().unwrap(), peer)
-            .await
-            .unwrap()
-            .failed();
-        start.elapsed()
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn guesses_take_longer_and_longer() {
-        let throttle = Throttle::default();
-        for _ in 0..FREE {
-            assert_eq!(fails(&throttle, "ada", PEER).await, Duration::ZERO);
-        }
-        let mut expected = FIRST_DELAY;
-        for _ in 0..12 {
-            let took = fails(&throttle, "ada", PEER).await;
-            assert!(
-                took >= expected && took < expected + Duration::from_millis(5),
-                "{took:?}"
-            );
-            expected = (2 * expected).min(MAX_DELAY);
-        }
-        // Neither another name nor another address helps.
-        assert!(fails(&throttle, "alan", PEER).await >= MAX_DELAY);
-        assert!(fails(&throttle, "ada", [10, 0, 0, 1].into()).await >= MAX_DELAY);
-        assert_eq!(
-            fails(&throttle, "grace", [10, 0, 0, 2].into()).await,
-            Duration::ZERO
-        );
-        tokio::time::advance(MEMORY).await;
-        assert_eq!(fails(&throttle, "ada", PEER).await, Duration::ZERO);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn who_knows_the_password_is_forgiven() {
-        let throttle = Throttle::default();
-        for n in 0..FREE {
-            fails(&throttle, "ada", [10, 0, 0, n as u8].into()).await;
-        }
-        let start = Instant::now();
-        throttle
-            .attempt(&"ada".parse().unwrap(), [10, 0, 1, 1].into())
-            .await
-            .unwrap()
-            .succeeded();
-        assert!(start.elapsed() >= FIRST_DELAY);
-        assert_eq!(
-            fails(&throttle, "ada", [10, 0, 1, 1].into()).await,
-            Duration::ZERO
-        );
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn wrong_tokens_take_longer_and_longer_too() {
-        let throttle = Throttle::default();
-        let start = Instant::now();
-        for _ in 0..FREE_TOKENS {
-            throttle.wrong_token(PEER).await.unwrap();
-        }
-        assert_eq!(start.elapsed(), Duration::ZERO);
-        throttle.wrong_token(PEER).await.unwrap();
-        throttle.wrong_token(PEER).await.unwrap();
-        assert!(start.elapsed() >= 3 * FIRST_DELAY);
-        // Neither are passwords slower from there, nor tokens from elsewhere.
-        assert_eq!(fails(&throttle, "ada", PEER).await, Duration::ZERO);
-        let start = Instant::now();
-        throttle.wrong_token([10, 0, 0, 1].into()).await.unwrap();
-        assert_eq!(start.elapsed(), Duration::ZERO);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn other_nodes_are_not_asked_of_any_number_of_wrong_tokens() {
-        let throttle = std::sync::Arc::new(Throttle::default());
-        let guess = |peer: IpAddr| {
-            let throttle = std::sync::Arc::clone(&throttle);
-            async move {
-                let (attempt, _place) = throttle.question(peer).await?;
-                // All nodes are asked.
-                tokio::time::sleep(Duration::from_millis(10)).await;
-                attempt.failed();
-                Ok::<_, Error>(())
-            }
-        };
-        let start = Instant::now();
-        let guesses: Vec<_> = (0..500).map(|_| tokio::spawn(guess(PEER))).collect();
-        let (mut asked, mut refused) = (0, 0);
-        for guess in guesses {
-            match guess.await.unwrap() {
-                Ok(()) => asked += 1,
-                Err(error) => {
-                    assert!(error.to_string().contains("too many wrong tokens"), "{error}");
-                    refused += 1;
-                }
-            }
-        }
-        let most = FREE_TOKENS as usize + ASKED_AT_ONCE + MAX_WAITING as usize;
-        assert!(asked <= most && asked + refused == 500, "{asked} {refused}");
-        assert!(start.elapsed() >= FIRST_DELAY);
-        // Who comes from elsewhere is not held up.
-        let start = Instant::now();
-        guess([10, 0, 0, 1].into()).await.unwrap();
-        assert!(start.elapsed() < FIRST_DELAY);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn many_sessions_that_others_know_wait_for_each_other_only() {
-        let throttle = std::sync::Arc::new(Throttle::default());
-        let ask = || {
-            let throttle = std::sync::Arc::clone(&throttle);
-            async move {
-                let _question = throttle.question(PEER).await.unwrap();
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        };
-        let start = Instant::now();
-        futures::future::join_all((0..160).map(|_| ask())).await;
-        assert!(
-            start.elapsed() <= Duration::from_millis(120),
-            "{:?}",
-            start.elapsed()
-        );
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn not_many_wait_at_once() {
-        let throttle = std::sync::Arc::new(Throttle::default());
-        for _ in 0..20 {
-            fails(&throttle, "ada", PEER).await;
-        }
-        let mut waiting = Vec::new();
-        for _ in 0..MAX_WAITING {
-            let throttle = std::sync::Arc::clone(&throttle);
-            waiting.push(tokio::spawn(async move { fails(&throttle, "ada", PEER).await }));
-        }
-        tokio::task::yield_now().await;
-        let Err(Error::Unauthenticated(refused)) = throttle.attempt(&"ada".parse().unwrap(), PEER).await
-        else {
-            panic!("it is let through");
-        };
-        assert!(refused.contains("try again in 30 s"), "{refused}");
-        // Who goes away waits no longer.
-        waiting.pop().unwrap().abort();
-        tokio::task::yield_now().await;
-        let another = tokio::spawn({
-            let throttle = std::sync::Arc::clone(&throttle);
-            async move { fails(&throttle, "ada", PEER).await }
-        });
-        for one in waiting {
-            one.await.unwrap();
-        }
-        another.await.unwrap();
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn memory_is_bounded() {
-        let throttle = Throttle::default();
-        for n in 0..2 * MAX_REMEMBERED {
-            let peer = IpAddr::from(((n as u128) << 64).to_be_bytes());
-            throttle
-                .attempt(&format!("user{n}").parse().unwrap(), peer)
-                .await
-                .unwrap()
-                .failed();
-        }
-        assert!(throttle.failures().len() <= MAX_REMEMBERED);
-        assert_eq!(
-            network("fe80::1:2".parse().unwrap()),
-            network("fe80::9".parse().unwrap())
-        );
-    }
-}
+mod tests;
