@@ -16,7 +16,7 @@ use crate::config::Settings;
 use crate::connections::{self, Limits};
 
 /// How many connections it serves at once.
-const CONNECTIONS: usize = 64;
+pub(crate) const CONNECTIONS: usize = 64;
 
 /// How long they may take to finish once everything else has.
 const GRACE: Duration = Duration::from_secs(1);
@@ -50,6 +50,7 @@ impl Admin {
             connections: CONNECTIONS,
             header_timeout: settings.header_timeout,
             send_timeout: settings.request_timeout,
+            linger: Duration::ZERO,
         };
         let (routes, stop) = (Arc::new(RwLock::new(routes)), CancellationToken::new());
         let current = current(Arc::clone(&routes));

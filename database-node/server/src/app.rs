@@ -44,6 +44,15 @@ pub(crate) struct App {
     memory: RequestMemory,
 }
 
+/// What the process's resource limits allow.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Capacity {
+    /// In bytes.
+    pub(crate) memory: u64,
+    /// HTTP connections, and as many WebSockets.
+    pub(crate) connections: usize,
+}
+
 /// The WebSocket connections, which HTTP no longer knows of.
 pub(crate) struct WebSockets {
     open: TaskTracker,
@@ -94,7 +103,7 @@ impl App {
         schemas: Arc<Schemas>,
         metrics: Arc<Metrics>,
         access: Access,
-        memory_limit: u64,
+        capacity: Capacity,
         stopping: CancellationToken,
         settings: &Settings,
     ) -> Self {
@@ -114,10 +123,10 @@ impl App {
             snapshot_lifetime: settings.snapshot_lifetime,
             header_timeout: settings.header_timeout,
             protect_admin: !settings.admin_listen.ip().is_loopback(),
-            websockets: WebSockets::new(settings.max_connections),
+            websockets: WebSockets::new(capacity.connections),
             is_leaving: AtomicBool::new(false),
             stopping,
-            memory: RequestMemory::new(memory_limit),
+            memory: RequestMemory::new(capacity.memory),
         }
     }
 

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
+use axum::http::header::CONNECTION;
+use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use hyper::Request;
 use hyper::body::Incoming;
@@ -16,6 +18,7 @@ use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use pliantdb_cluster_transport::socket::canonical;
 use rustix::net::sockopt::set_tcp_user_timeout;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
@@ -45,6 +48,9 @@ pub(crate) struct Limits {
     pub(crate) header_timeout: Duration,
     /// How long an answer may wait for a client that does not read it, or is gone.
     pub(crate) send_timeout: Duration,
+    /// How long a connection may send one more request after the stop. Closing an idle connection at once fails the request
+    /// that its client is just sending.
+    pub(crate) linger: Duration,
 }
 
 /// Serves connections until `stop` is cancelled; then accepts no more, lets each connection finish the
@@ -76,7 +82,7 @@ pub(crate) async fn serve(
             () = stop.cancelled() => break,
         };
         let (stream, peer) = match accepted {
-            Ok(accepted) => accepted,
+            Ok((stream, peer)) => (stream, canonical(peer)),
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -92,18 +98,32 @@ pub(crate) async fn serve(
         let allowance = Allowance::default();
         let stream = Allowed::new(stream, allowance.clone());
         let routes = TowerToHyperService::new(router.clone());
+        let stopping = stop.clone();
         // Not by layers, of which every route would get its own with each connection.
         let service = service_fn(move |request: Request<Incoming>| {
             let mut request = request.map(Body::new);
             request.extensions_mut().insert(Peer(peer));
             request.extensions_mut().insert(allowance.clone());
-            routes.call(request)
+            let (response, stopping) = (routes.call(request), stopping.clone());
+            async move {
+                let mut response = response.await?;
+                if stopping.is_cancelled() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+                    response
+                        .headers_mut()
+                        .insert(CONNECTION, HeaderValue::from_static("close"));
+                }
+                Ok::<_, Infallible>(response)
+            }
         });
         let open = metrics
             .as_ref()
             .map(|metrics| metrics.connection_opens(Door::Http));
         let (http, tls, stop) = (http.clone(), tls.clone(), stop.clone());
         connections.spawn(async move {
+            let stop = async {
+                stop.cancelled().await;
+                tokio::time::sleep(limits.linger).await;
+            };
             match tls {
                 None => converse(&http, TokioIo::new(stream), service, stop).await,
                 Some(tls) => match tokio::time::timeout(limits.header_timeout, tls.accept(stream)).await {
@@ -120,8 +140,8 @@ pub(crate) async fn serve(
     connections.wait().await;
 }
 
-/// Serves one connection to its end, or to the end of the request that it is at when `stop` is cancelled.
-async fn converse<I, S>(http: &http1::Builder, io: I, service: S, stop: CancellationToken)
+/// Serves one connection to its end, or to the end of the request that it is at when `stop` resolves.
+async fn converse<I, S>(http: &http1::Builder, io: I, service: S, stop: impl Future<Output = ()>)
 where
     I: Read + Write + Unpin + Send + 'static,
     S: Service<Request<Incoming>, Response = Response, Error = Infallible>,
@@ -129,7 +149,7 @@ where
     let mut connection = pin!(http.serve_connection(io, service).with_upgrades());
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
-        () = stop.cancelled() => {
+        () = stop => {
             connection.as_mut().graceful_shutdown();
             connection.await
         }

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pliantdb_cluster_transport::socket;
 use pliantdb_core::protocol::{
     ALPN, LANE_MESSAGE, LENGTH, Lane, MAX_HELLO, encode, framed, length_of, prefix,
 };
@@ -65,19 +66,24 @@ pub(crate) struct Limits {
     pub(crate) send_timeout: Duration,
 }
 
-/// Opens the socket.
+/// Opens the socket. `instance` goes into the stateless reset key, which nodes must not share even if they share the
+/// certificate (RFC 9000, section 21.11).
 ///
 /// # Errors
 /// Why it cannot be opened.
-pub(crate) fn bind(address: SocketAddr, certificate: &Certificate) -> Result<Endpoint, std::io::Error> {
-    let socket = std::net::UdpSocket::bind(address)?;
+pub(crate) fn bind(
+    address: SocketAddr,
+    certificate: &Certificate,
+    instance: &str,
+) -> Result<Endpoint, std::io::Error> {
+    let socket = socket::bind_udp(address)?;
     let tls = certificate::tls(certificate, &[ALPN], false).map_err(other)?;
     let tls = QuicServerConfig::try_from(tls).map_err(other)?;
     let mut config = ServerConfig::with_crypto(Arc::new(tls));
     config.transport_config(Arc::new(transport()));
     // The same after a restart, so that clients of the server before learn at once that their connections are gone
     // (RFC 9000, section 10.3).
-    let reset = certificate.secret("stateless reset");
+    let reset = certificate.secret(&format!("stateless reset{instance}"));
     let reset = aws_lc_rs::hmac::Key::new(aws_lc_rs::hmac::HMAC_SHA256, &reset);
     let mut endpoint = EndpointConfig::new(Arc::new(reset));
     // Any id is answered with a reset, for ids of a server before are not to be told from nonsense. They are long enough
@@ -148,7 +154,7 @@ fn connection(
     limits: Limits,
     stop: CancellationToken,
 ) -> impl Future<Output = ()> + Send {
-    let peer = incoming.remote_address();
+    let peer = socket::canonical(incoming.remote_address());
     let greeting = greet(incoming, peer, Arc::clone(&app));
     let greeting = Box::pin(tokio::time::timeout(limits.hello_timeout, greeting));
     async move {
@@ -395,5 +401,33 @@ async fn write_alone(connection: Connection, message: Box<Outgoing>, send_timeou
     });
     if sent.await.is_err() {
         connection.close(VarInt::from_u32(code::SLOW), b"the client does not read");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn nodes_that_share_a_certificate_have_different_reset_tokens() {
+        let data = tempfile::tempdir().unwrap();
+        let certificate = Certificate::own(data.path()).unwrap();
+        let any = SocketAddr::from(([127, 0, 0, 1], 0));
+        let token = async |instance: &str| {
+            let endpoint = bind(any, &certificate, instance).unwrap();
+            let client = tokio::net::UdpSocket::bind(any).await.unwrap();
+            // A short-header packet of an unknown connection. The response ends with the token.
+            client
+                .send_to(&[0x40; 100], endpoint.local_addr().unwrap())
+                .await
+                .unwrap();
+            let mut reset = [0; 100];
+            let received = tokio::time::timeout(IDLE, client.recv(&mut reset)).await;
+            let length = received.unwrap().unwrap();
+            *reset.get(..length).unwrap().last_chunk::<16>().unwrap()
+        };
+        let first = token("a").await;
+        assert_eq!(token("a").await, first, "a restart keeps the key");
+        assert_ne!(token("b").await, first);
     }
 }

@@ -1,6 +1,7 @@
 //! Start, run and stop.
 
 mod opening;
+mod shutdown;
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,6 +10,7 @@ use std::time::Instant;
 
 use axum::Router;
 use pliantdb_cluster_member::Member;
+use pliantdb_cluster_transport::socket;
 use pliantdb_core::{Api, InvalidSchema, Schema};
 use pliantdb_storage::{Apis, Database, Options, StorageError};
 use tokio::net::TcpListener;
@@ -39,7 +41,7 @@ pub enum StartError {
     /// The token file, the file of keys or the audit log cannot be used.
     #[error(transparent)]
     Access(#[from] AccessError),
-    /// Other machines could reach it, and nobody would be asked who they are.
+    /// It would serve other machines without authentication, or the limit of open files is too low.
     #[error(transparent)]
     Unprotected(#[from] ConfigError),
     /// The master key cannot be used.
@@ -72,12 +74,14 @@ pub enum StartError {
     },
 }
 
-/// What a server is to serve.
+/// What a server is to serve. Starting it raises the process's soft limit of open files to the hard limit.
 pub struct Builder {
     settings: Settings,
     schemas: Result<Schemas, InvalidSchema>,
     options: Options,
     member_options: MemberOptions,
+    dual_stack: bool,
+    transfer_on_shutdown: bool,
 }
 
 impl Builder {
@@ -132,6 +136,21 @@ impl Builder {
         self
     }
 
+    /// Makes every listener that is configured as `0.0.0.0` serve IPv6 too, if the host supports it.
+    #[must_use]
+    pub fn dual_stack(mut self, enabled: bool) -> Self {
+        self.dual_stack = enabled;
+        self
+    }
+
+    /// Makes a shutdown invisible to clients: the leader of one-leader mode transfers leadership even with manual failover,
+    /// and the node drains keep-alive connections and forwarded requests. It never forces a failover.
+    #[must_use]
+    pub fn transfer_on_shutdown(mut self, enabled: bool) -> Self {
+        self.transfer_on_shutdown = enabled;
+        self
+    }
+
     /// Whether the schemas and APIs can be served; starting finds the same.
     ///
     /// # Errors
@@ -150,7 +169,7 @@ impl Builder {
     pub async fn embed(self) -> Result<Embedded, StartError> {
         let prepared = Prepared::new(self)?;
         let admin = match prepared.settings.clustering {
-            Some(_) => Some(prepared.serve_admin().await?),
+            Some(_) => Some(prepared.serve_admin()?),
             None => None,
         };
         let opened = prepared.open(None).await?;
@@ -171,9 +190,9 @@ impl Builder {
     /// # Errors
     /// [`StartError`], which names the setting or the file.
     pub async fn start(self) -> Result<Server, StartError> {
-        let (listener, http) = bind("listen", self.settings.listen).await?;
         let prepared = Prepared::new(self)?;
-        let (admin, admin_address) = prepared.serve_admin().await?;
+        let (listener, http) = bind("listen", prepared.settings.listen)?;
+        let (admin, admin_address) = prepared.serve_admin()?;
         tracing::info!(%admin_address, version = VERSION, "starting");
         let opened = prepared.open(Some(http)).await?;
         let tls = match &opened.settings.certificate {
@@ -198,8 +217,8 @@ impl Builder {
 
 impl Prepared {
     /// Serves the admin listener, where the start can be followed from now on.
-    async fn serve_admin(&self) -> Result<(Admin, SocketAddr), StartError> {
-        let (listener, address) = bind("adminListen", self.settings.admin_listen).await?;
+    fn serve_admin(&self) -> Result<(Admin, SocketAddr), StartError> {
+        let (listener, address) = bind("adminListen", self.settings.admin_listen)?;
         let routes = http::starting(
             Arc::clone(&self.starting),
             self.access.clone(),
@@ -236,6 +255,7 @@ impl Opened {
             certificate: self.certificate,
             address: self.address,
             settings: self.settings,
+            transfer_on_shutdown: self.transfer_on_shutdown,
             failed: self.failed,
             stop,
             quic,
@@ -250,37 +270,11 @@ struct Running {
     certificate: Certificate,
     address: SocketAddr,
     settings: Settings,
+    transfer_on_shutdown: bool,
     failed: oneshot::Receiver<StorageError>,
     stop: CancellationToken,
     quic: JoinHandle<()>,
     following: Vec<Following>,
-}
-
-impl Running {
-    /// Lets other nodes lead while everybody is still answered, answers what was asked, with the help of `others` who do
-    /// too, and closes the storage.
-    async fn end(mut self, others: impl Future<Output = ()>) {
-        let until = tokio::time::Instant::now() + self.settings.shutdown_timeout;
-        self.app.leave();
-        // The other half is for what is in flight then.
-        self.app
-            .databases
-            .hand_over(self.settings.shutdown_timeout / 2)
-            .await;
-        self.app.stop();
-        self.stop.cancel();
-        let finished = async {
-            tokio::join!(others, self.app.websockets.end(), async {
-                let _ = (&mut self.quic).await;
-            });
-        };
-        if tokio::time::timeout_at(until, finished).await.is_err() {
-            tracing::warn!("requests were still in flight after the shutdown timeout; they are cut off");
-            self.quic.abort();
-        }
-        self.following.clear();
-        self.app.databases.close().await;
-    }
 }
 
 /// Where a server can be reached.
@@ -311,6 +305,8 @@ impl Server {
             settings,
             schemas: Ok(Schemas::default()),
             member_options: MemberOptions::default(),
+            dual_stack: false,
+            transfer_on_shutdown: false,
             options: Options {
                 apis: Apis::default(),
                 ..Options::default()
@@ -360,12 +356,14 @@ impl Server {
             tls,
             addresses,
         } = self;
+        let connections = opened.capacity.connections;
         let mut running = opened.run_quic();
         let (app, settings) = (Arc::clone(&running.app), &running.settings);
         let limits = Limits {
-            connections: settings.max_connections,
+            connections,
             header_timeout: settings.header_timeout,
             send_timeout: settings.request_timeout,
+            linger: running.linger(),
         };
         let mut api = tokio::spawn(connections::serve(
             listener,
@@ -468,13 +466,14 @@ impl Embedded {
     }
 }
 
-async fn bind(setting: &'static str, address: SocketAddr) -> Result<(TcpListener, SocketAddr), StartError> {
+fn bind(setting: &'static str, address: SocketAddr) -> Result<(TcpListener, SocketAddr), StartError> {
     let failed = |reason| StartError::Listen {
         setting,
         address,
         reason,
     };
-    let listener = TcpListener::bind(address).await.map_err(failed)?;
+    let listener = socket::bind_tcp(address).and_then(TcpListener::from_std);
+    let listener = listener.map_err(failed)?;
     let bound = listener.local_addr().map_err(failed)?;
     Ok((listener, bound))
 }

@@ -16,6 +16,7 @@ use opentelemetry_otlp::{WithExportConfig, WithHttpConfig};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::propagation::TraceContextPropagator;
+use opentelemetry_sdk::resource::{EnvResourceDetector, ResourceDetector};
 use opentelemetry_sdk::trace::{SdkTracer, SdkTracerProvider, SpanData, SpanExporter};
 use tracing::{Level, Metadata, Span};
 use tracing_opentelemetry::OpenTelemetrySpanExt;
@@ -55,7 +56,7 @@ impl Traces {
             .with_endpoint(endpoint)
             .build()?;
         let resource = Resource::builder()
-            .with_service_name("pliantdb")
+            .with_service_name(service_name())
             .with_attribute(opentelemetry::KeyValue::new("service.version", VERSION))
             .build();
         let provider = SdkTracerProvider::builder()
@@ -76,6 +77,18 @@ impl Drop for Traces {
             tracing::debug!(%error, "the last spans were not sent");
         }
     }
+}
+
+/// `OTEL_SERVICE_NAME`, else `service.name` in `OTEL_RESOURCE_ATTRIBUTES`, else the product's name.
+fn service_name() -> String {
+    let variable = std::env::var("OTEL_SERVICE_NAME")
+        .ok()
+        .filter(|name| !name.is_empty());
+    let attribute = EnvResourceDetector::new()
+        .detect()
+        .get(&Key::from_static_str("service.name"));
+    let name = variable.or(attribute.map(|name| name.to_string()));
+    name.unwrap_or_else(|| "pliantdb".to_owned())
 }
 
 /// What is of interest to a collector: our spans, and in them what went wrong.

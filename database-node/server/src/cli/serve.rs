@@ -27,6 +27,29 @@ pub(crate) struct ServeArgs {
     #[arg(long, env = "PLIANT_MAX_APPLY_VERSION", value_name = "VERSION", value_parser = clap::value_parser!(u16).range(1..))]
     max_apply_version: Option<u16>,
 
+    /// On SIGTERM, transfer leadership without loss even with manual failover, and drain keep-alive connections and
+    /// forwarded requests [default: false]
+    #[arg(
+        long,
+        env = "PLIANT_TRANSFER_ON_SHUTDOWN",
+        value_name = "BOOL",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    transfer_on_shutdown: Option<bool>,
+
+    /// Also serve IPv6 on every listener that is configured as 0.0.0.0, if the host supports it [default: false]
+    #[arg(
+        long,
+        env = "PLIANT_DUAL_STACK",
+        value_name = "BOOL",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    dual_stack: Option<bool>,
+
     /// The settings given as flags and variables.
     #[command(flatten)]
     inputs: Inputs,
@@ -82,7 +105,9 @@ pub(crate) fn serve(args: ServeArgs, configure: impl FnOnce(Builder) -> Builder)
     let server = {
         // What it makes may need the runtime, or may block: it is not within a task.
         let _entered = runtime.enter();
-        let builder = Server::builder(settings);
+        let builder = Server::builder(settings)
+            .dual_stack(args.dual_stack.unwrap_or_default())
+            .transfer_on_shutdown(args.transfer_on_shutdown.unwrap_or_default());
         configure(builder.max_apply_version(args.max_apply_version.unwrap_or(u16::MAX)))
     };
     let done = runtime.block_on(run(server, may_wait));

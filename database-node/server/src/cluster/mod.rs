@@ -2,6 +2,7 @@
 
 mod changes;
 mod joining;
+mod leader_transfer;
 mod lost;
 mod placement;
 mod rebalance;

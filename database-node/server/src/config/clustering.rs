@@ -6,6 +6,8 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::str::FromStr;
 
+use pliantdb_cluster_transport::socket::canonical;
+
 use super::{ConfigError, Inputs, impossible};
 
 /// The port of nodes when none is said.
@@ -223,6 +225,7 @@ fn listening(value: &str) -> Result<SocketAddr, ConfigError> {
     let right = "write an IP address and a port, as in 10.0.0.1:6482 or [::]:6482; without a port it is 6482";
     with_port
         .or_else(alone)
+        .map(canonical)
         .ok_or_else(|| impossible("nodesListen", value, right))
 }
 
@@ -248,7 +251,7 @@ fn advertised(value: Option<&str>, listen: SocketAddr) -> Result<Host, ConfigErr
             let host = value
                 .parse::<Host>()
                 .map_err(|InvalidHost| impossible("advertise", value, right))?;
-            let is_unspecified = value.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
+            let is_unspecified = ip(value).is_some_and(|ip| ip.to_canonical().is_unspecified());
             match is_unspecified {
                 true => Err(impossible(
                     "advertise",

@@ -13,6 +13,7 @@ use std::time::Duration;
 use axum::http::Uri;
 use axum::http::uri::PathAndQuery;
 use jiff::SignedDuration;
+use pliantdb_cluster_transport::socket::canonical;
 use pliantdb_core::shorten;
 
 pub use clustering::{Attribute, Clustering, Forming, Host, InvalidAttribute, InvalidHost, NodeCertificate};
@@ -312,7 +313,10 @@ fn address(setting: &'static str, value: Option<String>, default: u16) -> Result
         return Ok(SocketAddr::from((Ipv4Addr::LOCALHOST, default)));
     };
     let right = "write an IP address and a port, as in 127.0.0.1:6480 or [::]:6480";
-    value.parse().map_err(|_| impossible(setting, &value, right))
+    value
+        .parse()
+        .map(canonical)
+        .map_err(|_| impossible(setting, &value, right))
 }
 
 /// The URL that spans are posted to.
@@ -397,6 +401,12 @@ mod tests {
         let memory = usize::try_from(pliantdb_storage::memory::limit()).unwrap();
         assert_eq!(settings.max_body_size, (memory / 32).min(16 << 20));
         assert_eq!(settings.shutdown_timeout, Duration::from_secs(20));
+    }
+
+    #[test]
+    fn an_ipv4_mapped_loopback_address_needs_no_token() {
+        let settings = load("listen: '[::ffff:127.0.0.1]:1'").unwrap();
+        assert_eq!(settings.listen.to_string(), "127.0.0.1:1");
     }
 
     #[test]

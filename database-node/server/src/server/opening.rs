@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use pliantdb_cluster_transport::socket;
 use pliantdb_storage::memory::MemoryPlan;
 use pliantdb_storage::{Options, Storage, StorageError};
 use quinn::Endpoint;
@@ -12,13 +13,14 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{Builder, StartError};
 use crate::access::{Access, AccessFiles, Sessions};
-use crate::app::App;
+use crate::app::{App, Capacity};
 use crate::certificate::Certificate;
 use crate::cluster::{self, Doors, MemberOptions, Serving};
 use crate::config::{Clustering, Settings};
 use crate::databases::{Alone, Databases};
 use crate::encryption;
 use crate::executor::Executor;
+use crate::file_limit;
 use crate::metrics::Metrics;
 use crate::quic;
 use crate::schemas::Schemas;
@@ -38,6 +40,8 @@ pub(super) struct Prepared {
     schemas: Arc<Schemas>,
     options: Options,
     member_options: MemberOptions,
+    capacity: Capacity,
+    transfer_on_shutdown: bool,
     /// That of the settings, if they name one.
     certificate: Option<Certificate>,
     pub(super) metrics: Arc<Metrics>,
@@ -54,11 +58,22 @@ impl Prepared {
     /// [`StartError`], which names the file.
     pub(super) fn new(builder: Builder) -> Result<Self, StartError> {
         let Builder {
-            settings,
+            mut settings,
             schemas,
             options,
             member_options,
+            dual_stack,
+            transfer_on_shutdown,
         } = builder;
+        if dual_stack {
+            listen_dual_stack(&mut settings);
+        }
+        let capacity = Capacity {
+            memory: options
+                .memory_limit
+                .unwrap_or_else(pliantdb_storage::memory::limit),
+            connections: file_limit::reserve(settings.max_connections)?,
+        };
         let schemas = Arc::new(schemas?);
         let (metrics, sessions) = (Arc::new(Metrics::default()), Arc::<Sessions>::default());
         let files = AccessFiles::open(&settings)?;
@@ -71,6 +86,8 @@ impl Prepared {
             schemas,
             options,
             member_options,
+            capacity,
+            transfer_on_shutdown,
             metrics,
             sessions,
             access,
@@ -87,6 +104,8 @@ impl Prepared {
             schemas,
             options,
             member_options,
+            capacity,
+            transfer_on_shutdown,
             certificate: own,
             metrics,
             sessions,
@@ -94,9 +113,6 @@ impl Prepared {
             starting,
             following,
         } = self;
-        let memory_limit = options
-            .memory_limit
-            .unwrap_or_else(pliantdb_storage::memory::limit);
         let (failure, failed) = oneshot::channel();
         let stopping = CancellationToken::new();
         let executor = Arc::new(Executor::new(Arc::clone(&metrics), stopping.clone()));
@@ -113,7 +129,8 @@ impl Prepared {
             address: settings.quic_listen,
             reason,
         };
-        let endpoint = quic::bind(settings.quic_listen, &certificate).map_err(listen_failed)?;
+        let endpoint = quic::bind(settings.quic_listen, &certificate, &instance_name(&settings))
+            .map_err(listen_failed)?;
         let address = endpoint.local_addr().map_err(listen_failed)?;
         let databases = match opening {
             Opening::Storage(storage) => {
@@ -137,7 +154,7 @@ impl Prepared {
                     schemas: Arc::clone(&schemas),
                     executor,
                     sessions,
-                    memory: MemoryPlan::for_limit(memory_limit),
+                    memory: MemoryPlan::for_limit(capacity.memory),
                     failure,
                     starting,
                 };
@@ -151,13 +168,7 @@ impl Prepared {
             settings.check_loopback()?;
         }
         let app = Arc::new(App::new(
-            databases,
-            schemas,
-            metrics,
-            access,
-            memory_limit,
-            stopping,
-            &settings,
+            databases, schemas, metrics, access, capacity, stopping, &settings,
         ));
         Ok(Opened {
             app,
@@ -165,9 +176,36 @@ impl Prepared {
             address,
             certificate,
             settings,
+            capacity,
+            transfer_on_shutdown,
             failed,
             following,
         })
+    }
+}
+
+fn listen_dual_stack(settings: &mut Settings) {
+    let nodes = settings
+        .clustering
+        .as_mut()
+        .map(|clustering| &mut clustering.listen);
+    let listeners = [
+        &mut settings.listen,
+        &mut settings.quic_listen,
+        &mut settings.admin_listen,
+    ];
+    for address in listeners.into_iter().chain(nodes) {
+        *address = socket::dual_stack(*address);
+    }
+}
+
+/// Distinguishes this node from others that may share its certificate, and stays the same across restarts.
+fn instance_name(settings: &Settings) -> String {
+    match (&settings.clustering, &settings.certificate) {
+        (Some(clustering), _) => clustering.name.clone(),
+        (None, Some(_)) => rustix::system::uname().nodename().to_string_lossy().into_owned(),
+        // A self-signed certificate is unique, and a container's host name may change.
+        (None, None) => String::new(),
     }
 }
 
@@ -187,6 +225,8 @@ pub(super) struct Opened {
     pub(super) address: SocketAddr,
     pub(super) certificate: Certificate,
     pub(super) settings: Settings,
+    pub(super) capacity: Capacity,
+    pub(super) transfer_on_shutdown: bool,
     /// Resolves when the storage fails for good.
     pub(super) failed: oneshot::Receiver<StorageError>,
     pub(super) following: Vec<Following>,

@@ -23,6 +23,21 @@ pub(crate) fn command() -> Command {
     command
 }
 
+/// The command that serves `data`, on free loopback ports unless `arguments` name others.
+pub(crate) fn serve(data: &Path, arguments: &[&str]) -> Command {
+    let mut command = command();
+    command
+        .args(["serve", "--log-format", "json", "--data"])
+        .arg(data);
+    for flag in ["--listen", "--quic-listen", "--admin-listen"] {
+        if !arguments.contains(&flag) {
+            command.args([flag, &lasting_address().to_string()]);
+        }
+    }
+    command.args(arguments);
+    command
+}
+
 /// Runs a command that is expected to end by itself.
 pub(crate) fn run(arguments: &[&str]) -> Output {
     command().args(arguments).output().unwrap()
@@ -65,17 +80,7 @@ impl Node {
 
     /// The same, with more arguments.
     pub(crate) fn start_with(data: &Path, arguments: &[&str]) -> Self {
-        let mut command = command();
-        command
-            .args(["serve", "--log-format", "json", "--data"])
-            .arg(data);
-        for flag in ["--listen", "--quic-listen", "--admin-listen"] {
-            if !arguments.contains(&flag) {
-                command.args([flag, &lasting_address().to_string()]);
-            }
-        }
-        command.args(arguments);
-        Self::spawn(command)
+        Self::spawn(serve(data, arguments))
     }
 
     /// Waits until a prepared command, which must log JSON, listens.
@@ -139,6 +144,10 @@ impl Node {
             );
             std::thread::sleep(Duration::from_millis(5));
         }
+    }
+
+    pub(crate) fn pid(&self) -> u32 {
+        self.child.id()
     }
 
     /// The log so far.

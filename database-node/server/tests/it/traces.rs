@@ -5,6 +5,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
+use flate2::read::GzDecoder;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::trace::v1::Span;
@@ -14,12 +15,19 @@ use pliantdb_conformance::ports::lasting_address;
 use prost::Message;
 use tempfile::TempDir;
 
-use crate::node::{Node, command};
+use crate::node::{Node, command, serve};
 
 /// Takes requests until the test ends, and hands on what was posted to /v1/traces.
 struct Collector {
     address: SocketAddr,
-    spans: Receiver<Vec<Span>>,
+    spans: Receiver<Batch>,
+}
+
+/// One export request.
+struct Batch {
+    spans: Vec<Span>,
+    service: Option<Value>,
+    is_gzip: bool,
 }
 
 impl Collector {
@@ -50,7 +58,7 @@ impl Collector {
         let mut seen = Vec::new();
         while start.elapsed() < Duration::from_secs(20) {
             match self.spans.recv_timeout(Duration::from_millis(100)) {
-                Ok(spans) => seen.extend(spans),
+                Ok(batch) => seen.extend(batch.spans),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
             }
@@ -63,8 +71,8 @@ impl Collector {
 }
 
 /// One request of a connection; `None` at its end.
-fn take(stream: &mut BufReader<TcpStream>) -> Option<Vec<Span>> {
-    let mut length = 0;
+fn take(stream: &mut BufReader<TcpStream>) -> Option<Batch> {
+    let (mut length, mut is_gzip) = (0, false);
     let mut first = String::new();
     stream.read_line(&mut first).ok().filter(|read| *read > 0)?;
     assert!(first.starts_with("POST /v1/traces "), "{first}");
@@ -74,6 +82,7 @@ fn take(stream: &mut BufReader<TcpStream>) -> Option<Vec<Span>> {
         match line.trim().to_lowercase().split_once(": ") {
             Some(("content-length", value)) => length = value.parse().unwrap(),
             Some(("content-type", value)) => assert_eq!(value, "application/x-protobuf"),
+            Some(("content-encoding", value)) => is_gzip = value == "gzip",
             Some(_) => {}
             None => break,
         }
@@ -82,12 +91,25 @@ fn take(stream: &mut BufReader<TcpStream>) -> Option<Vec<Span>> {
     stream.read_exact(&mut body).ok()?;
     let answer = b"HTTP/1.1 200 OK\r\ncontent-type: application/x-protobuf\r\ncontent-length: 0\r\n\r\n";
     stream.get_mut().write_all(answer).ok()?;
-    let request = ExportTraceServiceRequest::decode(body.as_slice()).unwrap();
-    let scopes = request
-        .resource_spans
-        .into_iter()
-        .flat_map(|resource| resource.scope_spans);
-    Some(scopes.flat_map(|scope| scope.spans).collect())
+    if is_gzip {
+        let compressed = std::mem::take(&mut body);
+        GzDecoder::new(compressed.as_slice())
+            .read_to_end(&mut body)
+            .unwrap();
+    }
+    let mut request = ExportTraceServiceRequest::decode(body.as_slice()).unwrap();
+    let exported = request.resource_spans.remove(0);
+    let mut attributes = exported.resource.unwrap().attributes.into_iter();
+    let service = attributes.find(|attribute| attribute.key == "service.name");
+    Some(Batch {
+        spans: exported
+            .scope_spans
+            .into_iter()
+            .flat_map(|scope| scope.spans)
+            .collect(),
+        service: service.and_then(|service| service.value?.value),
+        is_gzip,
+    })
 }
 
 /// A field of a span, as text.
@@ -147,8 +169,8 @@ fn spans_are_sent_to_the_collector() {
     assert!(start.elapsed() < Duration::from_secs(10));
 
     let mut seen = Vec::new();
-    while let Ok(spans) = collector.spans.recv_timeout(Duration::from_millis(500)) {
-        seen.extend(spans);
+    while let Ok(batch) = collector.spans.recv_timeout(Duration::from_millis(500)) {
+        seen.extend(batch.spans);
     }
     let find = |name: &str, is_it: &dyn Fn(&Span) -> bool| {
         let found = seen.iter().find(|span| span.name == name && is_it(span));
@@ -210,4 +232,35 @@ fn a_collector_that_comes_back_gets_spans_again() {
     let span = collector.wait(|span| span.name == "GET /v1/{db}/{collection}/{id}");
     assert_eq!(field(&span, "http.response.status_code"), "404");
     node.wait_for_log("takes spans again");
+}
+
+#[test]
+fn honors_the_standard_service_name_and_compression_variables() {
+    let attributes = ("OTEL_RESOURCE_ATTRIBUTES", "service.name=attribute");
+    let named = [
+        attributes,
+        ("OTEL_SERVICE_NAME", "orders"),
+        ("OTEL_EXPORTER_OTLP_COMPRESSION", "gzip"),
+    ];
+    for (env, service, is_gzip) in [
+        (&named[..], "orders", true),
+        (&[attributes], "attribute", false),
+        (&[], "pliantdb", false),
+    ] {
+        let (collector, data) = (Collector::start(), tempfile::tempdir().unwrap());
+        let mut command = serve(
+            data.path(),
+            &["--otlp-endpoint", &format!("http://{}", collector.address)],
+        );
+        command
+            .env("OTEL_BSP_SCHEDULE_DELAY", "20")
+            .envs(env.iter().copied());
+        let node = Node::spawn(command);
+        node.get("/v1/default/c/a");
+        let batch = collector.spans.recv_timeout(Duration::from_secs(20)).unwrap();
+        assert_eq!(
+            (batch.service, batch.is_gzip),
+            (Some(Value::StringValue(service.to_owned())), is_gzip)
+        );
+    }
 }

@@ -93,6 +93,10 @@ fn names_what_is_wrong() {
             &["advertise is db-1:6482", "without a port"],
         ),
         ("{nodesListen: 0.0.0.0, advertise: '::'}", &["advertise is ::"]),
+        (
+            "{nodesListen: 0.0.0.0, advertise: '[::]'}",
+            &["advertise is [::]"],
+        ),
         ("{nodesListen: 0.0.0.0, advertise: 10.0.0.300}", &["10.0.0.300"]),
         (
             "{nodesListen: 10.0.0.1, nodeName: a b}",

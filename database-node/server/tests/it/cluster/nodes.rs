@@ -7,7 +7,7 @@ use pliantdb_conformance::ports::lasting_address;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::node::{Answer, Node};
+use crate::node::{Answer, Node, serve};
 
 /// How long anything may take before a test fails.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -16,28 +16,39 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub(super) const ADMIN: &str = "/admin/v1/cluster";
 
 /// Directories for nodes.
-pub(super) struct Places(TempDir);
+pub(super) struct Places {
+    root: TempDir,
+    env: &'static [(&'static str, &'static str)],
+}
 
 impl Places {
     pub(super) fn new() -> Self {
-        Self(tempfile::tempdir().unwrap())
+        Self::with_env(&[])
+    }
+
+    /// Every node gets these environment variables.
+    pub(super) fn with_env(env: &'static [(&'static str, &'static str)]) -> Self {
+        let root = tempfile::tempdir().unwrap();
+        Self { root, env }
     }
 
     /// The data directory of a node.
     pub(super) fn of(&self, name: &str) -> PathBuf {
-        self.0.path().join(name)
+        self.root.path().join(name)
     }
 
     /// Starts a node that founds a cluster, or goes on.
     pub(super) fn found(&self, name: &str, more: &[&str]) -> Node {
         let address = lasting_address().to_string();
         let nodes = ["--nodes-listen", &address, "--node-name", name];
-        Node::start_with(&self.of(name), &[&nodes[..], more].concat())
+        let mut command = serve(&self.of(name), &[&nodes[..], more].concat());
+        command.envs(self.env.iter().copied());
+        Node::spawn(command)
     }
 
     /// Starts a node that joins one, with what a node has given for it.
     pub(super) fn join(&self, name: &str, given: &Value, more: &[&str]) -> Node {
-        let token = self.0.path().join(format!("{name}.token"));
+        let token = self.root.path().join(format!("{name}.token"));
         std::fs::write(&token, given["token"].as_str().unwrap()).unwrap();
         let seeds: Vec<_> = given["seeds"]
             .as_array()
