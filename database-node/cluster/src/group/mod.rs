@@ -459,6 +459,7 @@ impl<L: OrderedStore> Group<L> {
         // Refused only when its sender is no member, or by a candidate of an old term.
         let _ = self.raft.step(message.into_raft());
         self.tell_commit(committed);
+        self.drop_heartbeat_responses_while_installing();
         if let Some(stamp) = stamp {
             let follows = self.raft.raft.term == term && self.leader() == Some(from);
             if is_from_leader && follows && self.raft.raft.state == StateRole::Follower {

@@ -1,6 +1,7 @@
 //! How a replica that is too far behind gets a snapshot, as consensus sees it.
 
 use pliantdb_storage::store::OrderedStore;
+use raft::eraftpb::MessageType;
 use raft::{ProgressState, SnapshotStatus};
 
 use super::config::{GroupConfig, Members};
@@ -41,6 +42,15 @@ impl<L: OrderedStore> Group<L> {
     /// Whether a snapshot is being put in place, or the log does not begin behind it yet.
     pub(crate) fn is_installing(&self) -> bool {
         self.installing.is_some() || self.installed.is_some()
+    }
+
+    /// Nothing is sent during an installation, so these would pile up and reach the leader at once. It answers each with
+    /// log entries from its store, which would block it for longer than the election timeout.
+    pub(super) fn drop_heartbeat_responses_while_installing(&mut self) {
+        if self.installing.is_some() {
+            let queued = &mut self.raft.raft.msgs;
+            queued.retain(|message| message.get_msg_type() != MessageType::MsgHeartbeatResponse);
+        }
     }
 
     /// The accepted snapshot is in place, and brought this configuration. What consensus has ready is to be taken at

@@ -360,6 +360,27 @@ fn a_late_refusal_costs_a_message_and_nothing_else() {
 
 /// The same, when the leader no longer has what it would send.
 #[test]
+fn heartbeat_responses_do_not_pile_up_during_an_installation() {
+    let mut net = Net::led_by(1, &[1, 2, 3]);
+    net.group(2).accept(FOUNDATION);
+    for _ in 0..50 {
+        net.group(1).raft.ping();
+        net.settle();
+    }
+    net.group(2).installing = None;
+    net.collect(2);
+    assert_eq!(net.sent.len(), 0);
+
+    net.group(1).raft.ping();
+    net.collect(1);
+    let heartbeat = net.sent.iter().find(|message| message.to == replica(2));
+    net.receive(heartbeat.cloned().unwrap());
+    net.sent.clear();
+    net.collect(2);
+    assert_eq!(net.sent.len(), 1);
+}
+
+#[test]
 fn a_late_refusal_behind_the_log_asks_for_a_snapshot_that_is_not_needed() {
     let mut net = Net::led_by(1, &[1, 2, 3]);
     for number in 0..5 {
