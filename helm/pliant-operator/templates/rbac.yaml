@@ -60,9 +60,9 @@ rules:
   - apiGroups: [cert-manager.io]
     resources: [certificates]
     verbs: [get, create, patch, delete]
-  # To report why a pod, volume or load balancer is stuck.
+  # To report why a pod, volume or load balancer is stuck, and to check that a replacement pod fits.
   - apiGroups: [""]
-    resources: [events]
+    resources: [events, resourcequotas]
     verbs: [list]
   - apiGroups: [events.k8s.io]
     resources: [events]

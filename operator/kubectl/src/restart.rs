@@ -74,7 +74,8 @@ fn progress(cluster: &PliantCluster, generation: Option<i64>) -> Result<ControlF
     let degraded = condition(ConditionType::Degraded).filter(|degraded| degraded.status == "True");
     let message = &degraded.unwrap_or(progressing).message;
     match progressing.reason.as_str() {
-        "UpToDate" => Ok(ControlFlow::Break(())),
+        // The operator reports a pending load balancer only when no rollout is left.
+        "UpToDate" | "WaitingForLoadBalancer" => Ok(ControlFlow::Break(())),
         "Blocked" | "Paused" => Err(Failure::failed(format!(
             "the restart of {} is on hold, and continues when this is resolved: {message}",
             cluster.name_any()

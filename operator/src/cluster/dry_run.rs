@@ -1,8 +1,10 @@
 //! Server-side dry runs of pods, so that no running pod gives way to one that admission would refuse.
 
-use k8s_openapi::api::core::v1::{PersistentVolumeClaimVolumeSource, Pod, PodTemplateSpec, Volume};
+use k8s_openapi::api::core::v1::{
+    PersistentVolumeClaimVolumeSource, Pod, PodTemplateSpec, ResourceQuota, Volume,
+};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::api::PostParams;
+use kube::api::{ListParams, PostParams};
 use kube::{Resource, ResourceExt};
 
 use super::context::Context;
@@ -71,12 +73,14 @@ async fn check(
     let Err(error) = context.api::<Pod>(&cluster.namespace).create(&params, new).await else {
         return Ok(None);
     };
+    if let (kube::Error::Api(status), Some(old)) = (&error, old)
+        && quota::fits_without(&status.message, old)
+    {
+        return check_quotas(context, cluster, old, new).await;
+    }
     match &error {
         // The name is checked last, after validation and admission have passed.
         kube::Error::Api(status) if status.reason == "AlreadyExists" => Ok(None),
-        kube::Error::Api(status) if old.is_some_and(|old| quota::fits_without(&status.message, old)) => {
-            Ok(None)
-        }
         // A webhook chooses its own status code, and one that is down causes a 500.
         kube::Error::Api(status) if is_refusal(&error) || status.message.contains("webhook") => {
             Ok(Some(format!(
@@ -86,6 +90,26 @@ async fn check(
         }
         _ => Err(Error::api(format!("dry-run the pod {name}"))(error)),
     }
+}
+
+/// Names a quota that has no room for `new` even after `old` is gone.
+async fn check_quotas(
+    context: &Context,
+    cluster: &ValidCluster,
+    old: &Pod,
+    new: &Pod,
+) -> Result<Option<String>, Error> {
+    let api = context.api::<ResourceQuota>(&cluster.namespace);
+    let quotas = api.list(&ListParams::default()).await;
+    let quotas = quotas.map_err(Error::api("list the resource quotas".to_owned()))?;
+    let full = quotas.iter().find(|quota| !quota::has_room(quota, old, new));
+    Ok(full.map(|quota| {
+        format!(
+            "the new pod {} would exceed the quota {}, so the running pods are kept; raise the quota or lower the resources",
+            new.name_any(),
+            quota.name_any()
+        )
+    }))
 }
 
 /// The pod as the StatefulSet controller would create it.

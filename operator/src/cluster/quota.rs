@@ -2,12 +2,33 @@
 //!
 //! During a dry run the old pod still counts against the quota, so a full quota refuses a replacement that will fit.
 
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::{Container, Pod, ResourceQuota};
 use pliant_crds::Quantity;
 
 /// Whether `refusal` reports an exceeded quota that admits the new pod once `old` is gone.
 pub fn fits_without(refusal: &str, old: &Pod) -> bool {
     check(refusal, old).unwrap_or(false)
+}
+
+/// Whether `quota` has room for what `new` needs beyond `old`. The API server reports only the first exceeded quota, which can
+/// hide this one. Scopes are not evaluated: every quota is assumed to apply.
+pub fn has_room(quota: &ResourceQuota, old: &Pod, new: &Pod) -> bool {
+    let class = |pod: &Pod| pod.spec.as_ref()?.priority_class_name.clone();
+    let selects_class = quota
+        .spec
+        .as_ref()
+        .is_some_and(|spec| spec.scope_selector.is_some());
+    let counts_old = !selects_class || class(new).is_none() || class(new) == class(old);
+    let Some(status) = &quota.status else { return true };
+    status.hard.iter().flatten().all(|(resource, hard)| {
+        let freed = if counts_old { usage(old, resource) } else { 0 };
+        let extra = usage(new, resource).saturating_sub(freed);
+        let used = status
+            .used
+            .as_ref()
+            .and_then(|used| milli(&used.get(resource)?.0));
+        extra == 0 || milli(&hard.0).is_none_or(|hard| used.unwrap_or(0).saturating_add(extra) <= hard)
+    })
 }
 
 /// The format is `exceeded quota: NAME, requested: A=1,B=2, used: A=1,B=2, limited: A=1,B=2`.
@@ -97,5 +118,24 @@ mod tests {
             "failed quota: q: must specify limits.cpu for: node",
             &old
         ));
+    }
+
+    #[test]
+    fn full_quota_does_not_hide_another_one() {
+        let pod = |memory: &str, class: Option<&str>| -> Pod {
+            let node = json!({"name": "node", "resources": {"requests": {"memory": memory}}});
+            serde_json::from_value(json!({"spec": {"containers": [node], "priorityClassName": class}}))
+                .expect("a Pod")
+        };
+        let quota = |spec| -> ResourceQuota {
+            let status = json!({"hard": {"requests.memory": "3Gi"}, "used": {"requests.memory": "2560Mi"}});
+            serde_json::from_value(json!({"spec": spec, "status": status})).expect("a quota")
+        };
+        let (old, plain) = (pod("1Gi", None), quota(json!({})));
+        assert!(has_room(&plain, &old, &pod("1536Mi", Some("high"))));
+        assert!(!has_room(&plain, &old, &pod("1537Mi", None)));
+        let scoped = quota(json!({"scopeSelector": {}}));
+        assert!(has_room(&scoped, &old, &old));
+        assert!(!has_room(&scoped, &old, &pod("1Gi", Some("high"))));
     }
 }

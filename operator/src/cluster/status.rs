@@ -422,17 +422,6 @@ fn progressing(cluster: &PliantCluster, observed: &Observed, verdict: &Verdict) 
     if ready_wanted_nodes(cluster, observed) < cluster.spec.all_nodes() {
         return going("WaitingForNodes", "the nodes are not ready yet".into());
     }
-    if let Some(service) = observed
-        .services
-        .iter()
-        .find(|service| build::awaits_address(service))
-    {
-        let message = format!(
-            "the load balancer of the Service {} has no address yet",
-            service.name_any()
-        );
-        return going("WaitingForLoadBalancer", message);
-    }
     if !waiting.is_empty() {
         let message = "an upgrade waits for a maintenance window, or was cancelled; status.pendingOperations says which";
         return resting("WaitingForWindow", message);
@@ -440,6 +429,17 @@ fn progressing(cluster: &PliantCluster, observed: &Observed, verdict: &Verdict) 
     if verdict.doing == Doing::Holding {
         let message = "this version of the operator would run the nodes differently; it does so when spec.version, image, resources or podTemplate next change";
         return resting("UpdateHeld", message);
+    }
+    if let Some(service) = observed
+        .services
+        .iter()
+        .find(|service| build::awaits_address(service))
+    {
+        let message = format!(
+            "the load balancer of the Service {} has no address yet; if its controller refuses to mix TCP and UDP, set its protocols in spec.services to [HTTP]",
+            service.name_any()
+        );
+        return going("WaitingForLoadBalancer", message);
     }
     resting("UpToDate", "the cluster is as the spec says")
 }

@@ -101,14 +101,14 @@ fn for_clients(
 }
 
 /// The AWS and GCE cloud controllers refuse a load balancer with both TCP and UDP, so QUIC is opt-in there. One that already
-/// serves both, as earlier operators created them, keeps its QUIC clients.
+/// has both, as earlier operators created them, keeps its QUIC clients: they may use its cluster IP or node port.
 fn protocols<'a>(template: &'a ServiceTemplate, live: Option<&Service>) -> &'a [Protocol] {
     if !template.protocols.is_empty() {
         return &template.protocols;
     }
     let serves_quic = live.is_some_and(|live| {
         let mut ports = live.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
-        has_address(live) && ports.any(|port| port.port == QUIC_PORT)
+        is_load_balancer(live) && ports.any(|port| port.port == QUIC_PORT)
     });
     match template.type_ == ServiceType::LoadBalancer && !serves_quic {
         true => &[Protocol::Http],
@@ -118,8 +118,11 @@ fn protocols<'a>(template: &'a ServiceTemplate, live: Option<&Service>) -> &'a [
 
 /// Whether a Service is a load balancer that has no address yet.
 pub fn awaits_address(service: &Service) -> bool {
-    let type_ = service.spec.as_ref().and_then(|spec| spec.type_.as_deref());
-    type_ == Some("LoadBalancer") && !has_address(service)
+    is_load_balancer(service) && !has_address(service)
+}
+
+fn is_load_balancer(service: &Service) -> bool {
+    service.spec.as_ref().and_then(|spec| spec.type_.as_deref()) == Some("LoadBalancer")
 }
 
 fn has_address(service: &Service) -> bool {

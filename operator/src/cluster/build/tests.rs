@@ -142,7 +142,7 @@ fn additions_reach_the_pod() {
 }
 
 #[test]
-fn load_balancer_mixes_tcp_and_udp_only_on_request_or_if_that_already_works() {
+fn load_balancer_mixes_tcp_and_udp_only_on_request_or_if_it_already_does() {
     let build = |template: Value, live: &[Service]| {
         let [any, ..] = surroundings(&valid(json!({"services": {"any": template}})), live).services;
         any
@@ -155,14 +155,8 @@ fn load_balancer_mixes_tcp_and_udp_only_on_request_or_if_that_already_works() {
     assert_eq!(protocols(load_balancer(), &[]), ["TCP"]);
     assert_eq!(protocols(mixed(), &[]), ["TCP", "UDP"]);
 
-    let mut live = [build(mixed(), &[])];
-    assert_eq!(
-        protocols(load_balancer(), &live),
-        ["TCP"],
-        "it never got an address"
-    );
-    let status = json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}});
-    live[0].status = serde_json::from_value(status).expect("a status");
+    assert_eq!(protocols(load_balancer(), &[build(json!({}), &[])]), ["TCP"]);
+    let live = [build(mixed(), &[])];
     assert_eq!(protocols(load_balancer(), &live), ["TCP", "UDP"]);
     assert_eq!(
         protocols(json!({"type": "LoadBalancer", "protocols": ["QUIC"]}), &live),
