@@ -5,7 +5,7 @@
 //! | Failure | Counts against |
 //! |---|---|
 //! | the same wrong password or token again | only further repeats of it |
-//! | another password for the same user | the user |
+//! | another password for the same user | the user, and the user at that address |
 //! | a password for another user | that user and the address |
 //! | another token | the tokens from the address |
 
@@ -24,6 +24,8 @@ use super::secrets::TokenHash;
 const FREE: u32 = 5;
 /// So many wrong tokens are: a program whose token has expired sends it with every request until it has another.
 const FREE_TOKENS: u32 = 20;
+/// The wrong passwords for one user that an address may try, however often that user logs in meanwhile.
+const FREE_GUESSES: u32 = 20;
 /// How long the attempt after them waits; each further one twice as long.
 const FIRST_DELAY: Duration = Duration::from_millis(250);
 /// The longest that an attempt waits.
@@ -45,7 +47,7 @@ enum Subject {
     /// One exact credential from one address. The address keeps others from probing for recently mistyped passwords.
     Credential(TokenHash, IpAddr),
     User(UserName),
-    /// Records that the address has failed as this user. It never delays.
+    /// Counts the passwords that an address has tried for a user. The real user's logins do not reset it.
     UserAt(UserName, IpAddr),
     /// Counts the user names that have failed from an address.
     Peer(IpAddr),
@@ -58,7 +60,7 @@ impl Subject {
         match self {
             Self::Credential(..) | Self::User(_) | Self::Peer(_) => FREE,
             Self::Tokens(_) => FREE_TOKENS,
-            Self::UserAt(..) => u32::MAX,
+            Self::UserAt(..) => FREE_GUESSES,
         }
     }
 }

@@ -44,6 +44,18 @@ async fn guesses_take_longer_and_longer() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn login_of_the_real_user_does_not_release_a_guessing_address() {
+    let throttle = Throttle::default();
+    for _ in 0..FREE_GUESSES {
+        fails(&throttle, "ada", PEER).await;
+    }
+    let user = "ada".parse().unwrap();
+    let login = throttle.attempt(&user, unique(), [10, 0, 0, 1].into()).await;
+    login.unwrap().succeeded();
+    assert!(fails(&throttle, "ada", PEER).await >= FIRST_DELAY);
+}
+
+#[tokio::test(start_paused = true)]
 async fn who_knows_the_password_is_forgiven() {
     let throttle = Throttle::default();
     for n in 0..FREE {
