@@ -13,6 +13,8 @@ pub(crate) struct Dialect {
     pub(crate) quotes: bool,
     /// Whether whitespace around cells is padding.
     pub(crate) trim: bool,
+    /// Whether a CR without an LF ends a row. Otherwise it is part of a cell.
+    pub(crate) cr_ends_rows: bool,
 }
 
 pub(crate) struct Cell<'r> {

@@ -115,6 +115,17 @@ impl Dates {
     }
 }
 
+/// Whether a value is a date in any order, with an optional time.
+pub(crate) fn is_date(text: &str) -> bool {
+    split(text).is_some_and(|(parts, rest)| {
+        let fits = |order| Dates::default().date(parts, Some(order)).is_ok();
+        [DateOrder::Dmy, DateOrder::Mdy, DateOrder::Ymd]
+            .into_iter()
+            .any(fits)
+            && (rest.is_empty() || time(rest).is_some())
+    })
+}
+
 /// Splits a value into the three parts of its date, and the rest.
 fn split(text: &str) -> Option<([&str; 3], &str)> {
     let (mut parts, mut rest) = ([""; 3], text);

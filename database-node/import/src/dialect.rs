@@ -5,10 +5,10 @@ use std::cmp::Reverse;
 use crate::cells::Dialect;
 use crate::decoding::Text;
 use crate::records::{Framing, Records};
-use crate::{Error, Options};
+use crate::{Error, Options, ids, numbers, one_column};
 
 /// The delimiters that are detected, most common first.
-const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b'|'];
+pub(crate) const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b'|'];
 /// The number of records that decide the dialect and the header.
 const ROWS: usize = 200;
 
@@ -18,12 +18,18 @@ pub(crate) struct Row {
     /// Trimmed. Empty if the quoting is malformed.
     pub(crate) cells: Vec<String>,
     /// Whether a space follows most delimiters.
-    is_padded: bool,
+    pub(crate) is_padded: bool,
+    /// Whether a cell is `_id` or a column name from a flag, which suggests that the row is the header.
+    pub(crate) has_known_name: bool,
 }
 
 impl Row {
     pub(crate) fn is_blank(&self) -> bool {
         !self.cells.is_empty() && self.cells.iter().all(String::is_empty)
+    }
+
+    pub(crate) fn is_comment(&self) -> bool {
+        self.cells.first().is_some_and(|cell| cell.starts_with('#'))
     }
 }
 
@@ -38,7 +44,13 @@ pub(crate) struct Candidate {
 }
 
 impl Candidate {
-    fn new(text: &Text, dialect: Dialect) -> Self {
+    fn new(text: &Text, dialect: Dialect, options: &Options) -> Self {
+        let dialect = Dialect {
+            cr_ends_rows: has_cr_line_ends(text, dialect),
+            ..dialect
+        };
+        let names = options.column_names();
+        let is_known = |cell: &str| cell == ids::DEFAULT_COLUMN || names.contains(&cell.to_lowercase());
         let mut records = Records::new(text.whole_lines(), Framing::Table(dialect), 0, text.line);
         let mut rows = Vec::new();
         while rows.len() < ROWS && records.advance().unwrap_or(false) {
@@ -50,6 +62,7 @@ impl Candidate {
                 line: records.record.line,
                 cells: cells.iter().map(|cell| cell.text.trim().to_owned()).collect(),
                 is_padded: padded * 2 > filled().count(),
+                has_known_name: cells.iter().any(|cell| is_known(cell.text.trim())),
             });
         }
         let filled = rows.iter().filter(|row| !row.is_blank());
@@ -83,11 +96,12 @@ impl Candidate {
             delimiter,
             quotes: !options.no_quotes,
             trim,
+            cr_ends_rows: true,
         };
         if let Some(trim) = options.trim {
-            return Self::new(text, dialect(trim));
+            return Self::new(text, dialect(trim), options);
         }
-        let trimmed = Self::new(text, dialect(true));
+        let trimmed = Self::new(text, dialect(true), options);
         let has_values = |row: &&Row| row.cells.iter().skip(1).any(|cell| !cell.is_empty());
         let table = || {
             trimmed
@@ -100,9 +114,61 @@ impl Candidate {
         let has_padded_header = table().next().is_some_and(|row| row.is_padded);
         match has_padded_header && table().filter(|row| row.is_padded).count() * 2 > table().count() {
             true => trimmed,
-            false => Self::new(text, dialect(false)),
+            false => Self::new(text, dialect(false), options),
         }
     }
+
+    pub(crate) fn filled_rows(&self) -> impl Iterator<Item = &Row> {
+        self.rows.iter().filter(|row| !row.is_blank())
+    }
+
+    /// The position of the first row of the usual width.
+    pub(crate) fn top(&self) -> Option<usize> {
+        self.rows
+            .iter()
+            .position(|row| row.cells.len() == self.width && !row.is_blank())
+    }
+
+    fn has_known_header(&self) -> bool {
+        self.top().is_some_and(|at| self.rows[at].has_known_name)
+    }
+
+    /// Known column names decide between delimiters that split the rows equally well.
+    fn rank(&self) -> ((bool, usize), bool) {
+        (self.score, self.width > 1 && self.has_known_header())
+    }
+
+    /// Whether all commas below the first row are decimal commas or punctuation.
+    fn has_only_natural_commas(&self) -> bool {
+        let cells = self.filled_rows().skip(1).flat_map(|row| &row.cells);
+        let is_natural = |cell: &String| {
+            let follows_digit = |before: &str| before.ends_with(|c: char| c.is_ascii_digit());
+            let is_amount = cell.split_whitespace().any(numbers::is_number);
+            let mut commas = cell.match_indices(',');
+            commas.all(|(at, _)| cell[at + 1..].starts_with(' ') || (is_amount && follows_digit(&cell[..at])))
+        };
+        let mut with_comma = cells.filter(|cell| cell.contains(',')).peekable();
+        with_comma.peek().is_some() && with_comma.all(is_natural)
+    }
+}
+
+/// Whether the first row, and at least half of all rows, end with a CR alone.
+fn has_cr_line_ends(text: &Text, dialect: Dialect) -> bool {
+    let sample = text.whole_lines();
+    let mut records = Records::new(sample, Framing::Table(dialect), 0, 1);
+    let (mut returns, mut feeds) = (0, 0);
+    while returns + feeds < ROWS && records.advance().unwrap_or(false) {
+        match usize::try_from(records.record.end - 1)
+            .ok()
+            .and_then(|at| sample.get(at))
+        {
+            Some(b'\r') => returns += 1,
+            Some(b'\n') if returns == 0 => return false,
+            Some(b'\n') => feeds += 1,
+            _ => {}
+        }
+    }
+    returns > 0 && returns >= feeds
 }
 
 /// Consumes Excel's `sep=;` line, if there is one, and returns its delimiter.
@@ -124,16 +190,17 @@ pub(crate) fn take_sep_line(text: &mut Text) -> Result<Option<u8>, Error> {
     Ok(is_sep_line.then_some(delimiter))
 }
 
-/// Chooses the dialect. `known` is a delimiter that needs no detection, and `preferred` the one the file name suggests.
+/// Chooses the dialect. `known` is a delimiter that needs no detection, and `preferred` that of the format
+/// which the file name or `--format` gives.
 pub(crate) fn detect(
     text: &Text,
     known: Option<u8>,
-    preferred: u8,
+    preferred: Option<u8>,
     options: &Options,
     warnings: &mut Vec<String>,
 ) -> Result<Candidate, Error> {
     let parse = |delimiter| Candidate::with_delimiter(text, delimiter, options);
-    let mut best = parse(known.unwrap_or(preferred));
+    let mut best = parse(known.or(preferred).unwrap_or(b','));
     let others = DELIMITERS
         .into_iter()
         .filter(|other| *other != best.dialect.delimiter);
@@ -153,15 +220,30 @@ pub(crate) fn detect(
         }
         return Ok(best);
     }
+    if preferred.is_some() && best.filled_rows().all(|row| row.cells.len() == 1) {
+        let is_named = best.has_known_header() && !others.iter().any(|other| other.rank().1);
+        let table = others
+            .iter()
+            .filter(|other| other.width > 1)
+            .min_by_key(|other| Reverse(other.rank()));
+        if is_named || options.columns.len() == 1 {
+            return Ok(best);
+        }
+        if let Some(table) = table
+            && one_column::is_likelier(table, best.dialect.delimiter, options, warnings)?
+        {
+            return Ok(best);
+        }
+    }
     let splits_many = |other: &&Candidate| {
         other.rows.iter().filter(|row| row.cells.len() > 1).count() * 2 >= other.rows.len().max(1)
     };
     let suspected = others.iter().find(splits_many).map(shown);
     let mut tied = None;
     for other in others {
-        if other.score > best.score {
+        if other.rank() > best.rank() {
             (best, tied) = (other, None);
-        } else if other.score == best.score && other.width > 1 {
+        } else if other.rank() == best.rank() && other.width > 1 {
             tied = Some(other);
         }
     }
@@ -178,7 +260,8 @@ pub(crate) fn detect(
             shown(&other),
             other.width
         );
-        if !best.score.0 || other.width > best.width {
+        let splits_values = best.dialect.delimiter == b',' && other.has_only_natural_commas();
+        if !best.score.0 || other.width > best.width || splits_values {
             return Err(Error::Content(format!("{message}; choose one with --delimiter")));
         }
         warnings.push(format!(

@@ -2,6 +2,7 @@
 //!
 //! Export puts an apostrophe before such strings. Import must not remove apostrophes from other programs' files, so
 //! export marks its header by quoting the first name, and no other, without need. CSV parsers ignore that difference.
+//! Only `"_id"` counts as the mark: other programs quote a leading `ID`, which Excel would take for a SYLK file.
 
 use std::borrow::Cow;
 
@@ -56,15 +57,15 @@ pub fn is_marked(header: &str) -> bool {
         delimiter: b',',
         quotes: true,
         trim: false,
+        cr_ends_rows: false,
     };
     let cells = dialect.split(header).unwrap_or_default();
     let names: Vec<&str> = cells.iter().map(|cell| unescape(&cell.text)).collect();
     let Some((first, others)) = names.split_first() else {
         return false;
     };
-    // Other programs quote names with spaces or punctuation, or everything but numbers. Such headers prove nothing.
-    let is_plain = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || c == '_');
-    is_plain(first)
+    // Other programs quote everything but numbers. Such headers prove nothing.
+    *first == crate::ids::DEFAULT_COLUMN
         && others
             .iter()
             .any(|name| !name.is_empty() && !needs_quotes(name) && !crate::numbers::is_number(name))
@@ -93,6 +94,7 @@ mod tests {
         assert!(is_marked(&marked_header(&["_id", "a,b", "=c", " d"])));
         for header in [
             "_id,a",
+            "\"ID\",phone",
             "\"_id\",\"a\"",
             "\"_id\"",
             "\"a b\",c",

@@ -26,6 +26,7 @@ mod ids;
 mod json;
 mod mongo;
 mod numbers;
+mod one_column;
 mod options;
 mod reader;
 mod records;

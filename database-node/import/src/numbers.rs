@@ -123,6 +123,8 @@ pub(crate) struct Marks {
     pub(crate) file_has_comma: bool,
     /// Whether a value such as 1.234 was read as JSON reads it, for lack of evidence.
     pub(crate) assumed_point: bool,
+    /// Whether any value that has two readings was written.
+    has_resolved: bool,
 }
 
 const AMBIGUOUS: &str = "ambiguous; pass --decimal point or --decimal comma to name the decimal mark";
@@ -130,6 +132,17 @@ const AMBIGUOUS: &str = "ambiguous; pass --decimal point or --decimal comma to n
 impl Marks {
     pub(crate) fn has_decimal_comma(&self) -> bool {
         self.comma.as_decimal
+    }
+
+    /// Whether some values imply a decimal point and others a decimal comma.
+    fn is_contradictory(&self) -> bool {
+        (self.point.as_decimal || self.comma.as_separator)
+            && (self.comma.as_decimal || self.point.as_separator)
+    }
+
+    /// Whether later values contradict the evidence by which an ambiguous value was read.
+    pub(crate) fn was_contradicted(&self) -> bool {
+        self.has_resolved && self.is_contradictory()
     }
 
     /// Whether all observed values can be read without a guess. Points alone prove no grouping: 192.168.100.200.
@@ -176,6 +189,7 @@ impl Marks {
             false => (self.comma, Decimal::Comma, Decimal::Point),
         };
         match (usage.as_decimal, usage.as_separator) {
+            _ if self.is_contradictory() => None,
             (true, false) => Some(same),
             (false, true) => Some(other),
             (false, false) if has_point && !self.file_has_comma && !self.comma.as_decimal => Some(same),
@@ -204,13 +218,17 @@ impl Marks {
                  import again with --decimal",
             ),
             (Some(reading), None) | (None, Some(reading)) => reading.write(json),
-            (Some(point), Some(comma)) => match self.resolve(text.contains('.')).ok_or(AMBIGUOUS)? {
-                Decimal::Point => {
-                    self.assumed_point |= text.contains('.') && !self.point.as_decimal;
-                    point.write(json)
+            (Some(point), Some(comma)) => {
+                let decimal = self.resolve(text.contains('.')).ok_or(AMBIGUOUS)?;
+                self.has_resolved = true;
+                match decimal {
+                    Decimal::Point => {
+                        self.assumed_point |= text.contains('.') && !self.point.as_decimal;
+                        point.write(json)
+                    }
+                    Decimal::Comma => comma.write(json),
                 }
-                Decimal::Comma => comma.write(json),
-            },
+            }
         }
     }
 }
@@ -279,6 +297,9 @@ mod tests {
             &["1.5", "1,234"],
             &["3,5", "1.234"],
             &["3,5", "1,000.5", "1,234"],
+            &["1234.5", "12,5", "1,234"],
+            &["1234.5", "12,5", "1.234"],
+            &["1,000,000", "2.000.000", "1.234"],
         ] {
             assert_eq!(read(column, None), Err(AMBIGUOUS), "{column:?}");
         }

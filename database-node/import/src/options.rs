@@ -1,5 +1,6 @@
 //! What the user declares about a file. Everything left unset is detected.
 
+use std::collections::HashSet;
 use std::str::FromStr;
 
 use jiff::tz::{Offset, TimeZone};
@@ -38,6 +39,21 @@ pub struct Options {
     pub time_zone: Option<Zone>,
     /// Whether to undo [`crate::escaping::escape`].
     pub unescape_formulas: Option<bool>,
+}
+
+impl Options {
+    /// The column names that flags mention, trimmed and in lower case.
+    pub(crate) fn column_names(&self) -> HashSet<String> {
+        let ids = self
+            .id_columns
+            .iter()
+            .flat_map(|entry| entry.split(',').chain([entry.as_str()]));
+        let names = ids.chain(self.types.iter().map(|(name, _)| name.as_str()));
+        names
+            .map(|name| name.trim().to_lowercase())
+            .filter(|name| !name.is_empty())
+            .collect()
+    }
 }
 
 /// Defines an enum whose variants are parsed from, and shown as, the values of a flag.

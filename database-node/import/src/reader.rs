@@ -176,6 +176,12 @@ impl Reader {
     /// Ends reading, and returns the remaining warnings, including those about the records.
     #[must_use]
     pub fn finish(mut self) -> Vec<String> {
+        self.warnings.extend(self.records.stray_cr_line.map(|line| {
+            format!(
+                "line {line} has a carriage return inside a cell, which was kept; if it ends a row, convert the file \
+                 to one kind of line end"
+            )
+        }));
         match &self.converter {
             Converter::Table(table) => self.warnings.extend(table.warnings()),
             Converter::Json(documents) => {
@@ -238,8 +244,9 @@ fn detect_dialect(
         .or(by_format)
         .or(announced);
     let preferred = if by_name == Some(Format::Tsv) { b'\t' } else { b',' };
-    let sample = dialect::detect(text, known, preferred, options, warnings)?;
-    if sample.width == 1 && known.is_none() && options.format.or(by_name).is_none() {
+    let has_format = options.format.or(by_name).is_some();
+    let sample = dialect::detect(text, known, has_format.then_some(preferred), options, warnings)?;
+    if sample.width == 1 && known.is_none() && !has_format {
         return Err(Error::Content(
             "cannot detect the format from the name or the content; pass --format csv or --format jsonl"
                 .to_owned(),
@@ -265,7 +272,7 @@ fn open_table(
                 .iter()
                 .find(|row| !row.is_blank())
                 .map_or(0, |row| row.line),
-            None => header::find(sample)?,
+            None => header::find(sample, warnings)?,
         };
         while records.record.line < line || records.record.bytes.trim_ascii().is_empty() {
             if !records.advance()? {

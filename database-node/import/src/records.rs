@@ -60,6 +60,8 @@ pub(crate) struct Records<R> {
     offset: u64,
     line: u64,
     in_array: InArray,
+    /// The first line on which a CR outside quotes was kept in a cell.
+    pub(crate) stray_cr_line: Option<u64>,
     /// The current record. Its buffer is reused.
     pub(crate) record: Record,
 }
@@ -72,6 +74,7 @@ impl<R: BufRead> Records<R> {
             offset,
             line,
             in_array: InArray::Outside,
+            stray_cr_line: None,
             record: Record::default(),
         }
     }
@@ -137,7 +140,7 @@ impl<R: BufRead> Records<R> {
     fn read_row(&mut self, dialect: Dialect) -> Result<(), Error> {
         let (mut state, mut previous) = (InRow::CellStart, 0);
         let (mut line, mut quote_line) = (self.line, self.line);
-        let mut is_runaway = false;
+        let (mut is_runaway, mut kept_returns) = (false, 0);
         self.take_until(|buffer| {
             buffer.iter().position(|&byte| {
                 state = match (state, byte) {
@@ -145,6 +148,10 @@ impl<R: BufRead> Records<R> {
                     (InRow::Quoted, _) => {
                         line += u64::from(byte == b'\r' || (byte == b'\n' && previous != b'\r'));
                         InRow::Quoted
+                    }
+                    (_, b'\r') if !dialect.cr_ends_rows => {
+                        kept_returns += 1;
+                        InRow::Unquoted
                     }
                     (_, b'\n' | b'\r') => return true,
                     _ if byte == dialect.delimiter => InRow::CellStart,
@@ -174,6 +181,13 @@ impl<R: BufRead> Records<R> {
                 "the quote that opens on line {quote_line} {problem}; close it, double any quotes inside the cell, or \
                  pass --no-quotes"
             )));
+        }
+        if kept_returns > 0 {
+            let bytes = &mut self.record.bytes;
+            if kept_returns > bytes.iter().rev().take_while(|byte| **byte == b'\r').count() {
+                self.stray_cr_line.get_or_insert(self.record.line);
+            }
+            bytes.pop_if(|byte| *byte == b'\r');
         }
         let mut returns = 0;
         while self.skip(b'\r')? {
@@ -268,6 +282,7 @@ mod tests {
         delimiter: b',',
         quotes: true,
         trim: false,
+        cr_ends_rows: true,
     });
 
     /// Describes each record as `offset..end@line text`. The tiny buffer makes records cross its boundaries.

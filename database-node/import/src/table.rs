@@ -294,8 +294,12 @@ impl Table {
                     "has ambiguous numbers, and was left as strings; pass --decimal point or --decimal comma",
                 ),
                 (
-                    // Semicolons are the delimiter of locales that write 1.234 for a thousand and more.
-                    column.marks.assumed_point && self.dialect.delimiter == b';',
+                    column.marks.was_contradicted(),
+                    "mixes decimal points and commas, so earlier values such as 1,234 may have been misread; import \
+                     again with --decimal",
+                ),
+                (
+                    column.marks.assumed_point,
                     "has values such as 1.234, which were read with a decimal point; pass --decimal to confirm or \
                      change that",
                 ),

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "tests")]
 
+mod ambiguity;
 mod dialects;
 mod json;
 mod tables;

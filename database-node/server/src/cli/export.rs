@@ -81,7 +81,8 @@ pub(crate) struct ExportArgs {
 /// Why it stopped.
 pub(crate) fn run(args: &ExportArgs, out: Output) -> Result<(), Failure> {
     let is_stdout = args.to.as_os_str() == "-";
-    let format = match (args.format, Format::of_name(&args.to.to_string_lossy())) {
+    let by_name = Format::of_name(&args.to.to_string_lossy());
+    let format = match (args.format, by_name) {
         (Some(format), _) => format,
         (None, Some(Format::Csv)) => FileFormat::Csv,
         (None, Some(Format::Jsonl)) => FileFormat::Jsonl,
@@ -119,6 +120,11 @@ pub(crate) fn run(args: &ExportArgs, out: Output) -> Result<(), Failure> {
         progress.set_position(bytes);
         progress.set_message(format!("{exported} documents"));
     };
+    // The flags with which import returns the same documents.
+    let mut flags = Vec::new();
+    if args.id_column != "_id" {
+        flags.push(flag("--id-column", &args.id_column));
+    }
     let types = match format {
         FileFormat::Jsonl => {
             export.each(|document| {
@@ -132,10 +138,21 @@ pub(crate) fn run(args: &ExportArgs, out: Output) -> Result<(), Failure> {
             let Table { columns, escapes } = export.table()?;
             let names = columns.iter().map(|(name, _)| name.as_str());
             let names: Vec<&str> = std::iter::once(args.id_column.as_str()).chain(names).collect();
+            // A single column cannot be recognised as CSV by its content.
+            if by_name.map_or(columns.is_empty(), |format| format != Format::Csv) {
+                flags.push(flag("--format", "csv"));
+            }
             if escapes {
                 let header = escaping::marked_header(&names);
                 writeln!(to, "{header}").with_context(cannot)?;
-                let undo = match escaping::is_marked(&header) {
+                let is_marked = escaping::is_marked(&header);
+                if !is_marked {
+                    flags.push("--unescape-formulas".to_owned());
+                    if names.iter().any(|name| name.starts_with(' ')) {
+                        flags.push("--trim=false".to_owned());
+                    }
+                }
+                let undo = match is_marked {
                     true => "import removes it",
                     false => "import with --unescape-formulas to remove it",
                 };
@@ -173,13 +190,28 @@ pub(crate) fn run(args: &ExportArgs, out: Output) -> Result<(), Failure> {
     target.close()?;
     let mut text = format!("exported {}", counted(exported, "document"));
     if let Some(types) = types.as_ref().filter(|types| !types.is_empty()) {
-        text.push_str(&format!("; to import them as they were: --types {types}"));
+        flags.push(flag("--types", types));
+    }
+    let flags = flags.join(" ");
+    if !flags.is_empty() {
+        text.push_str(&format!("; to import them as they were: {flags}"));
     }
     match is_stdout {
         true => out.note(&text),
         false => out.result(&text, &json!({"exported": exported, "types": types}))?,
     }
     Ok(())
+}
+
+/// A flag and its value, quoted for a POSIX shell.
+fn flag(name: &str, value: &str) -> String {
+    // A separate value that starts with a hyphen would be parsed as a flag.
+    let separator = if value.starts_with('-') { '=' } else { ' ' };
+    let is_plain = |c: char| c.is_alphanumeric() || "-_.,:".contains(c);
+    match !value.is_empty() && value.chars().all(is_plain) {
+        true => format!("{name}{separator}{value}"),
+        false => format!("{name}{separator}'{}'", value.replace('\'', "'\\''")),
+    }
 }
 
 /// The layout of a CSV export.

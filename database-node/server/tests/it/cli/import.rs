@@ -155,3 +155,53 @@ fn csv_export_has_no_formulas_and_imports_to_the_same_documents() {
     let raw = fs::read_to_string(directory.join("raw.csv")).unwrap();
     assert!(raw.starts_with("_id,link\n=id,\"=HYPERLINK("), "{raw}");
 }
+
+#[test]
+fn export_prints_the_shell_arguments_that_import_the_same_documents() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let node = Node::start(&directory.join("data"));
+    let cases = [
+        (
+            r#"{"_id":"k","unit price":1,"it's":true}"#,
+            "--id-column key",
+            "csv",
+        ),
+        (r#"{"_id":"k","a":1}"#, "--id-column key", "jsonl"),
+        (r#"{"_id":"k"," a":" x"," b":" =1"}"#, "--id-column key", "csv"),
+        (r#"{"_id":"k","2023":"-5"}"#, "", "csv"),
+        (r#"{"_id":"k","-a":1}"#, "", "csv"),
+        (r#"{"_id":"k","a;b;c":"x;y;z"}"#, "", "csv"),
+        (r#"{"_id":"k","":"v"}"#, "", "csv"),
+        ("{\"_id\":\"a;b\"}\n{\"_id\":\"c;d\"}", "--format csv", "txt"),
+    ];
+    let program = command().get_program().to_owned();
+    let shell = |line: String| {
+        let server = format!(
+            "--server pliant://{} --fingerprint {}",
+            node.quic, node.fingerprint
+        );
+        let mut shell = std::process::Command::new("/bin/sh");
+        shell.env_clear().env("HOME", directory).current_dir(directory);
+        let output = shell
+            .args(["-c", &format!("\"$0\" {line} {server}")])
+            .arg(&program)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    for (at, (documents, flags, extension)) in cases.into_iter().enumerate() {
+        fs::write(directory.join("t.jsonl"), documents).unwrap();
+        shell(format!("import t{at} --from t.jsonl"));
+        let summary = shell(format!("export t{at} --to {at}.{extension} {flags}"));
+        let hint = summary
+            .split_once("as they were: ")
+            .unwrap_or_default()
+            .1
+            .trim_end();
+        shell(format!("import again{at} --from {at}.{extension} {hint}"));
+        let again = shell(format!("export again{at} --to - --format jsonl"));
+        assert_eq!(again.trim_end(), documents, "{summary}");
+    }
+}
