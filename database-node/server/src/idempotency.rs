@@ -1,8 +1,11 @@
 //! Idempotency keys.
 //!
-//! The log deduplicates writes by [`RequestId`], a UUID that carries its creation time. Any other key is first bound to
-//! a fresh request id by a conditional write to the database's own key-value store. The binding is therefore replicated
-//! and durable, every node resolves a key to the same id, and no new log entry type or record format is needed.
+//! The log deduplicates writes by [`RequestId`], a UUID that carries its creation time. A key is first bound to its
+//! request and to a request id by a conditional write to the database's own key-value store. The binding is therefore
+//! replicated and durable, every node resolves a key to the same id, and no new log entry type or record format is needed.
+//!
+//! Older nodes use a version 7 UUID as the request id, without a binding. To deduplicate against their writes, such a key
+//! is bound to itself for the first caller that uses it. Other callers get a fresh id, as with any other key.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -29,9 +32,9 @@ const MAX_KEY_LENGTH: usize = 255;
 /// The value of an `Idempotency-Key` header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum IdempotencyKey {
-    /// A version 7 UUID is its own request id.
+    /// A version 7 UUID, which can be its own request id.
     RequestId(RequestId),
-    /// Any other string needs a binding.
+    /// Any other string.
     Opaque(String),
 }
 
@@ -59,10 +62,13 @@ impl fmt::Display for IdempotencyKey {
     }
 }
 
-/// An opaque key together with the request that it was sent with. Only hashes are stored.
+/// A key together with the request that it was sent with. Only hashes are stored.
 pub(crate) struct Claim {
+    /// The hash of the caller and the key.
     name: String,
     fingerprint: String,
+    /// The key, if it is a version 7 UUID.
+    uuid: Option<RequestId>,
 }
 
 /// The stored value of a key.
@@ -70,20 +76,33 @@ pub(crate) struct Claim {
 struct Binding {
     id: RequestId,
     fingerprint: String,
+    /// The name of the claim that made the binding.
+    #[serde(default)]
+    owner: String,
 }
 
 impl Claim {
     /// Hashes the whole request. Nodes of different versions must agree on the result, so `request` must have a frozen
     /// encoding.
-    pub(crate) fn new(principal: &str, key: &str, request: &impl Serialize) -> Result<Self, Error> {
+    pub(crate) fn new(
+        principal: &str,
+        key: &IdempotencyKey,
+        request: &impl Serialize,
+    ) -> Result<Self, Error> {
+        let text = key.to_string();
         Ok(Self {
-            name: hash(&(principal, key))?,
+            name: hash(&(principal, &text))?,
             // Salted with the key, so that a binding does not allow guessing the request.
-            fingerprint: hash(&(principal, key, request))?,
+            fingerprint: hash(&(principal, &text, request))?,
+            uuid: match key {
+                IdempotencyKey::RequestId(id) => Some(*id),
+                IdempotencyKey::Opaque(_) => None,
+            },
         })
     }
 
-    /// Returns the request id for the key, and binds a new one on first use.
+    /// Returns the request id for the key, and binds one on first use. `unbound_id` is the id that an older node would
+    /// use for this request, if it accepts the request at all.
     ///
     /// # Errors
     /// [`key_reused`] if the key is bound to a different request, and the errors of a write.
@@ -91,14 +110,46 @@ impl Claim {
         self,
         databases: &Databases,
         database: &DatabaseHandle,
+        unbound_id: Option<RequestId>,
     ) -> Result<RequestId, Error> {
+        let fresh = RequestId::new(databases.now_ms(), uuid::Uuid::now_v7().as_u128());
+        // All callers share one binding of a UUID, so that only one of them gets it as a request id.
+        if let Some(uuid) = self.uuid {
+            let (name, id) = (hash(&uuid)?, unbound_id.unwrap_or(fresh));
+            match (self.store(databases, database, &name, id).await, unbound_id) {
+                // Deletes must work on a full disk, which has no space for a binding.
+                (Err(Error::DiskFull(_)), Some(id)) => return Ok(id),
+                (Err(error), _) => return Err(error),
+                (Ok(bound), _) if bound.owner == self.name => return self.check(&bound),
+                (Ok(_), _) => {}
+            }
+        }
+        self.check(&self.store(databases, database, &self.name, fresh).await?)
+    }
+
+    fn check(&self, bound: &Binding) -> Result<RequestId, Error> {
+        match bound.fingerprint == self.fingerprint {
+            true => Ok(bound.id),
+            false => Err(key_reused()),
+        }
+    }
+
+    /// Binds `name` to `id` unless it is bound already, and returns its binding.
+    async fn store(
+        &self,
+        databases: &Databases,
+        database: &DatabaseHandle,
+        name: &str,
+        id: RequestId,
+    ) -> Result<Binding, Error> {
         let proposed = Binding {
-            id: RequestId::new(databases.now_ms(), uuid::Uuid::now_v7().as_u128()),
-            fingerprint: self.fingerprint,
+            id,
+            fingerprint: self.fingerprint.clone(),
+            owner: self.name.clone(),
         };
         let request = Request::ChangeKey {
             namespace: NAMESPACE.parse()?,
-            key: self.name.parse().map_err(Error::invalid)?,
+            key: name.parse().map_err(Error::invalid)?,
             action: KeyAction::Set {
                 value: Body::of(&proposed).map_err(Error::invalid)?,
                 expiry: Expiry::After(BINDING_LIFETIME),
@@ -109,10 +160,8 @@ impl Claim {
         else {
             return Err(Error::unexpected_answer());
         };
-        match outcome.current.and_then(|value| value.read::<Binding>().ok()) {
-            Some(bound) if bound.fingerprint == proposed.fingerprint => Ok(bound.id),
-            _ => Err(key_reused()),
-        }
+        let bound = outcome.current.and_then(|value| value.read().ok());
+        bound.ok_or_else(key_reused)
     }
 }
 

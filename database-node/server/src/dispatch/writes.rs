@@ -1,4 +1,4 @@
-//! Writes that only HTTP offers: patches, and writes with an opaque idempotency key.
+//! Writes that only HTTP offers: patches, and writes with an idempotency key.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub(crate) enum Write {
 }
 
 impl Write {
-    fn claim(&self, principal: &str, key: &str) -> Result<Claim, Error> {
+    fn claim(&self, principal: &str, key: &IdempotencyKey) -> Result<Claim, Error> {
         match self {
             Self::Request(request) => Claim::new(principal, key, &("request", request)),
             // The size limit is the node's setting, and not part of what the client sent.
@@ -73,16 +73,20 @@ impl Dispatcher {
         write: Write,
         key: Option<IdempotencyKey>,
     ) -> Result<(Write, Option<RequestId>), Error> {
-        let key = match key {
-            None => return Ok((write, None)),
-            Some(IdempotencyKey::RequestId(id)) => return Ok((write, Some(id))),
-            Some(IdempotencyKey::Opaque(key)) => key,
+        let Some(key) = key else {
+            return Ok((write, None));
+        };
+        // Older nodes accept neither patches nor other keys.
+        let unbound_id = match (&key, &write) {
+            (IdempotencyKey::RequestId(id), Write::Request(_)) => Some(*id),
+            _ => None,
         };
         let principal = caller.principal();
         // Hashing a large body would block a thread that serves connections.
         let hashing = tokio::task::spawn_blocking(move || (write.claim(&principal, &key), write));
         let (claim, write) = hashing.await.map_err(|_| Error::Closed)?;
-        Ok((write, Some(claim?.bind(&self.databases, database).await?)))
+        let id = claim?.bind(&self.databases, database, unbound_id).await?;
+        Ok((write, Some(id)))
     }
 }
 

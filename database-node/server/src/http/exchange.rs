@@ -267,6 +267,7 @@ impl Exchange {
             Ok(Ok(answered)) => response(self.told(answered)),
             Ok(Err(error)) => Err(match &self.key {
                 Some(IdempotencyKey::Opaque(key)) => key_problem(key, error),
+                Some(key) if error == key_reused() => key_problem(&key.to_string(), error),
                 _ => error.into(),
             }),
             Err(_) => Err(Problem::unknown_outcome()),

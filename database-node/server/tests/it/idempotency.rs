@@ -1,4 +1,4 @@
-//! `Idempotency-Key` with arbitrary strings. Version 7 UUIDs are tested in `transactions`.
+//! `Idempotency-Key` with arbitrary strings and version 7 UUIDs.
 
 use serde_json::json;
 
@@ -108,5 +108,61 @@ fn keys_are_scoped_to_the_caller() {
             "{}",
         );
         patched.problem(403, "denied");
+    }
+}
+
+#[test]
+fn a_version_7_key_with_a_different_request_is_refused() {
+    let data = tempfile::tempdir().unwrap();
+    let node = Node::start(data.path());
+    let path = "/v1/default/c/a";
+    for method in ["PUT", "PATCH"] {
+        node.put(path, "{}");
+        let key = uuid::Uuid::now_v7().to_string();
+        let first = send(&node, &key, method, path, r#"{"a":1}"#);
+        assert_eq!(first.status, 200);
+        for other in ["PUT", "PATCH"] {
+            let problem = send(&node, &key, other, path, r#"{"b":2}"#).problem(422, "idempotency-key-reused");
+            assert_eq!(problem["value"], key.as_str());
+        }
+        assert_eq!(send(&node, &key, method, path, r#"{"a":1}"#).body, first.body);
+        assert_eq!(node.get(path).body, r#"{"a":1}"#);
+    }
+}
+
+#[test]
+fn a_version_7_key_is_the_request_id_of_its_first_caller_only() {
+    let data = tempfile::tempdir().unwrap();
+    let (node, root) = start(data.path());
+    let writer = api_key_with(&node, &root, "root", &["write on collection default/c"]);
+    let key = uuid::Uuid::now_v7().to_string();
+    let insert = |credentials: &str, body| {
+        let headers = [("Authorization", credentials), ("Idempotency-Key", key.as_str())];
+        node.send("POST", "/v1/default/c", &headers, body)
+    };
+    let (first, second) = (insert(&root, "1"), insert(&writer, "2"));
+    assert_eq!((first.status, second.status), (201, 201));
+    // Older nodes use the same request id, so the log deduplicates a retry of their write.
+    let request_id: pliantdb_core::RequestId = key.parse().unwrap();
+    assert_eq!(first.json()["id"], request_id.document_id(0).as_str());
+    assert_ne!(first.json()["id"], second.json()["id"]);
+    assert_eq!(insert(&root, "1").body, first.body);
+    assert_eq!(insert(&writer, "2").body, second.body);
+    insert(&writer, "3").problem(422, "idempotency-key-reused");
+}
+
+#[test]
+fn a_delete_with_a_version_7_key_works_on_a_full_disk() {
+    let data = tempfile::tempdir().unwrap();
+    let path = "/v1/default/c/a";
+    assert_eq!(Node::start(data.path()).put(path, "1").status, 201);
+    let disk = rustix::fs::statvfs(data.path()).unwrap();
+    let reserve = (disk.f_bavail * disk.f_frsize * 2).to_string();
+    let node = Node::start_with(data.path(), &["--min-free-space", &reserve]);
+    let key = || uuid::Uuid::now_v7().to_string();
+    send(&node, &key(), "PUT", path, "2").problem(507, "disk-full");
+    let delete = key();
+    for _ in 0..2 {
+        assert_eq!(send(&node, &delete, "DELETE", path, "").status, 204);
     }
 }
