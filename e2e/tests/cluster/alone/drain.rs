@@ -35,6 +35,7 @@ fn draining_every_machine_fails_no_request_in_either_mode() {
         NAME,
         &json!({"nodes": 3, "podTemplate": spread(NAME)}),
     );
+    let load = Load::on(&database);
     drain_every_machine(&database, "OneLeader");
     assert!(
         !namespace.events("PromotingNode").is_empty(),
@@ -42,6 +43,9 @@ fn draining_every_machine_fails_no_request_in_either_mode() {
     );
     assert_eq!(database.status()["mode"]["forced"], 0);
     drain_every_machine(&database, "Quorum");
+    let came = load.end();
+    println!("six drains: {came:?}");
+    came.without_a_stop();
 }
 
 fn drain_every_machine(database: &Database<'_>, mode: &str) {
@@ -49,7 +53,7 @@ fn drain_every_machine(database: &Database<'_>, mode: &str) {
     database.change(&json!({"mode": mode}));
     namespace.await_condition(NAME, "ModeReached", "True", "AsWanted");
     database.await_ready();
-    let (load, writer) = (Load::on(database), StrictWriter::start(database));
+    let writer = StrictWriter::start(database);
     for pod in namespace.names("pods") {
         let machine = namespace.get("pod", &pod)["spec"]["nodeName"].clone();
         let drained = Drained::new(machine.as_str().expect("a Kubernetes node"));
@@ -63,7 +67,5 @@ fn drain_every_machine(database: &Database<'_>, mode: &str) {
         }
     }
     let requests = writer.finish();
-    let came = load.end();
-    println!("{mode}: three drains, {requests} requests without retries, {came:?}");
-    came.without_a_stop();
+    println!("{mode}: three drains, {requests} requests without retries");
 }
