@@ -17,7 +17,7 @@ struct Thing(u32);
 
 /// Four nodes, of which three have a replica.
 #[test]
-fn any_node_has_snapshots_and_those_with_all_data_make_backups() {
+fn any_node_takes_snapshots_and_complete_backups() {
     let _calm = CALM.read();
     let namespace = Namespace::new("moments");
     let env = json!([{"name": "PLIANT_BACKUP_PLACES", "value": PLACE}]);
@@ -28,16 +28,10 @@ fn any_node_has_snapshots_and_those_with_all_data_make_backups() {
     for (number, pod) in pods.into_iter().enumerate() {
         see_one_moment(&database, pod, 2 * number);
     }
-    let refusals: Vec<_> = pods
-        .into_iter()
-        .filter_map(|pod| Some((pod, back_up(&database, pod)?)))
-        .collect();
-    let [(refuser, refusal)] = refusals.as_slice() else {
-        panic!("one node has no replica: {refusals:?}");
-    };
-    assert!(refusal.contains("have one make it that has: db-"), "{refusal}");
-    let maker = pods.into_iter().find(|pod| pod != refuser).expect("a backup");
-    become_another_cluster(&database, maker);
+    for pod in pods {
+        back_up(&database, pod);
+    }
+    become_another_cluster(&database, "db-3");
 }
 
 /// Restores the backup of a node into the volume of a node-to-be, which is not the first of its cluster.
@@ -80,23 +74,19 @@ fn see_one_moment(database: &Database<'_>, pod: &str, there: usize) {
     assert_eq!(count(&next), there + 2, "{pod}");
 }
 
-/// Has a node make a backup, and sees that it has what was written right before; or why the node makes none.
-fn back_up(database: &Database<'_>, pod: &str) -> Option<String> {
+/// Takes a backup on a node, and checks that it contains the write made just before.
+fn back_up(database: &Database<'_>, pod: &str) {
     let run = |arguments: &[&str]| {
         let program = ["exec", pod, "--", "pliant-node"];
         database.namespace.kubectl(&[&program, arguments].concat())
     };
     let id = format!("last-{pod}");
     database.put(&id, &json!(1));
-    let backup = run(&["backup", "--to", PLACE]);
-    if !backup.success {
-        return Some(backup.stderr);
-    }
+    run(&["backup", "--to", PLACE]).ok();
     let restored = "/var/lib/pliantdb/restored";
     run(&["restore", "--from", PLACE, "--data", restored]).ok();
     let dump = run(&["dump", "--data", restored]).ok();
     let lines = dump.lines().map(|line| serde_json::from_str(line).expect("JSON"));
     let has_it = lines.into_iter().any(|line: Value| line["id"] == *id);
     assert!(has_it, "{dump}");
-    None
 }
