@@ -195,8 +195,11 @@ impl Pair {
             Err(raft::Error::Store(StorageError::Unavailable))
         );
         let first = model.truncated.index + 1;
-        let all = log.entries(first, last.index + 1, u64::MAX, context()).unwrap();
-        assert_eq!(all, model.entries);
+        assert_eq!(log.read(first, last.index + 1, u64::MAX).unwrap(), model.entries);
+        // Raft gets a long backlog in steps.
+        let step = log.entries(first, last.index + 1, u64::MAX, context()).unwrap();
+        assert!(step.len() >= model.entries.len().min(MAX_STORED_ENTRIES as usize));
+        assert!(model.entries.starts_with(&step));
         assert_eq!(
             log.entries(model.truncated.index, last.index + 1, u64::MAX, context()),
             Err(raft::Error::Store(StorageError::Compacted))
