@@ -154,10 +154,10 @@ async fn a_forwarded_call_finishes_before_the_old_leader_exits() {
         begin.send(()).unwrap();
         released.lock().unwrap().recv().map_err(|error| error.to_string())
     };
-    let mut founder = places.found("a", &[]);
-    let b = places.join("b", &token(&founder), &[]);
-    let status = until(&founder, is_at_rest);
-    founder.kill();
+    let mut leader = places.found("a", &[]);
+    let b = places.join("b", &token(&leader), &[]);
+    let status = until(&leader, is_at_rest);
+    leader.kill();
     let free = || Some(lasting_address().to_string());
     let inputs = Inputs {
         data: Some(places.of("a")),
