@@ -1,5 +1,5 @@
-# One leader that the other nodes replace by themselves when it was not heard for 30 s. What it had acknowledged and no other node
-# had is lost then.
+# A single-leader cluster that fails over automatically when the leader has been unreachable for 30 seconds. A failover
+# loses acknowledged writes that were not yet replicated.
 apiVersion: pliantdb.dev/v1alpha1
 kind: PliantCluster
 metadata:

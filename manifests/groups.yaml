@@ -1,4 +1,4 @@
-# Nodes in two regions, with more memory in one of them. The database knows each node by its group and labels.
+# Node groups in two regions, one with more memory. The database sees each node's group and labels.
 apiVersion: pliantdb.dev/v1alpha1
 kind: PliantCluster
 metadata:

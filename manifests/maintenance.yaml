@@ -1,4 +1,4 @@
-# Upgrades and changes of the mode wait for the night from Friday to Saturday, but not at the end of the year.
+# Upgrades and mode switches run only early on Saturdays, and not during the year-end holidays.
 apiVersion: pliantdb.dev/v1alpha1
 kind: PliantCluster
 metadata:
@@ -9,11 +9,11 @@ spec:
   maintenance:
     windows:
       - name: nights
-        # Minute, hour, day of the month, month, day of the week, by the clock in Berlin.
+        # Cron format (minute, hour, day of month, month, day of week), evaluated in timeZone.
         start: "0 2 * * SAT"
         duration: 3h
         timeZone: Europe/Berlin
-        # Nothing begins in the last half an hour.
+        # No operation starts in the last 30 minutes of the window.
         startCutoff: 30m
         allow: [ModeSwitch, Upgrade]
     exclusions:

@@ -1,17 +1,17 @@
-# A database as one would run it in earnest: what it may use, where it runs and what outlives it.
+# A production cluster, with a pinned version, resource limits and retained volumes.
 apiVersion: pliantdb.dev/v1alpha1
 kind: PliantCluster
 metadata:
   name: shop
 spec:
-  # Three nodes, of which any one may be lost.
+  # Tolerates the loss of any one node.
   mode: Quorum
   nodes: 3
-  # A fixed version: an upgrade is a change of this line.
+  # Pin the version. To upgrade, change this line.
   version: 0.1.0
   storage:
     size: 50Gi
-    # The volume stays when this resource is deleted; one of the same name finds the data again.
+    # Keep the volumes when this resource is deleted. A new PliantCluster with the same name reuses them.
     retention: Retain
   resources:
     requests: {cpu: "1", memory: 2Gi}
@@ -21,5 +21,5 @@ spec:
     labels: {team: checkout}
     env:
       - {name: PLIANT_LOG_LEVEL, value: info}
-    # Time to finish the requests in flight when the node is stopped.
+    # Time for in-flight requests to finish during shutdown.
     terminationGracePeriodSeconds: 60

@@ -1,5 +1,5 @@
-# A small database: three nodes, of which one leads, with a volume of 1Gi each. See `kubectl explain pliantcluster.spec` for the
-# rest. For a quorum, while clients write:
+# A small cluster: one leader and two followers, each with a 1Gi volume. `kubectl explain pliantcluster.spec` lists the
+# other settings. To switch to quorum mode while clients keep writing:
 #   kubectl patch pliantcluster quickstart --type merge -p '{"spec":{"mode":"Quorum"}}'
 apiVersion: pliantdb.dev/v1alpha1
 kind: PliantCluster

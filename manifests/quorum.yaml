@@ -1,4 +1,5 @@
-# A quorum: a write is acknowledged when two of three nodes have it on disk, and any one of them may be lost.
+# Quorum mode: a write is acknowledged once two of three nodes have it on disk, so the cluster tolerates the loss of any
+# one node.
 apiVersion: pliantdb.dev/v1alpha1
 kind: PliantCluster
 metadata:
@@ -7,5 +8,6 @@ spec:
   mode: Quorum
   nodes: 3
   storage: {size: 50Gi}
-  # HTTP, WebSocket and QUIC by a certificate that the operator makes and renews; clients trust ca.crt in the Secret orders-tls.
+  # The operator issues and renews the certificate for HTTP, WebSocket and QUIC. Clients must trust ca.crt from the
+  # Secret orders-tls.
   tls: {issuer: SelfManaged}

@@ -1,4 +1,4 @@
-# A quorum that rebalances only at night, and a database whose replicas stay in one region.
+# A quorum cluster that rebalances only at night, and a database whose replicas stay in one region.
 apiVersion: pliantdb.dev/v1alpha1
 kind: PliantCluster
 metadata:

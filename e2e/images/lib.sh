@@ -1,13 +1,13 @@
 # shellcheck shell=bash
-# Shared by the image builders: buildah without a daemon, with a store of its
-# own, so that nobody else's containers or images are touched.
+# Shared by the image builders. Runs buildah with a private store, so that other containers and images on this machine
+# are unaffected.
 
-# shellcheck source=../lib/speak.sh
-source "$HERE/../lib/speak.sh"
+# shellcheck source=../lib/log.sh
+source "$HERE/../lib/log.sh"
 
 CACHE=${PLIANT_CACHE:-$HOME/.cache/pliantdb}/images
 SOURCE_URL=https://github.com/pliantdb/pliantdb
-# One time stamp in all files makes the same content the same image.
+# A fixed timestamp on all files makes images reproducible.
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git -C "$HERE" log -1 --format=%ct 2>/dev/null || echo 0)}
 export SOURCE_DATE_EPOCH BUILDAH_ISOLATION=chroot
 
@@ -21,7 +21,7 @@ need() { # COMMAND...
 }
 
 image_tool() {
-    # Or it makes a folder for networks, which no image here needs, in /etc.
+    # Otherwise buildah creates an unused network configuration directory in /etc.
     [[ -f $CACHE/containers.conf ]] ||
         printf '[network]\nnetwork_config_dir = "%s/networks"\n' "$CACHE" >"$CACHE/containers.conf"
     CONTAINERS_CONF=$CACHE/containers.conf buildah --root "$CACHE/store" --runroot "$CACHE/run" --storage-driver vfs "$@"
@@ -36,7 +36,7 @@ lock_store() {
 
 # image_archive BASE REFERENCE OUT USER COPY... -- ENTRYPOINT...
 #   BASE      a root file system (tar), or `scratch`
-#   COPY      FROM=TO, a file of this machine and its place in the image
+#   COPY      FROM=TO, a local file and its path in the image
 # $TITLE, $VERSION and $REVISION become OCI labels.
 image_archive() {
     local base=$1 reference=$2 out=$3 user=$4 container pair
@@ -60,6 +60,6 @@ image_archive() {
     mkdir -p "$(dirname "$out")"
     rm -f "$out.part"
     image_tool push -q --disable-compression=false "$reference" "oci-archive:$out.part:$reference"
-    image_tool rmi -f "$reference" >/dev/null # the archive is the product; keep the store small
+    image_tool rmi -f "$reference" >/dev/null # only the archive is needed; keep the store small
     mv "$out.part" "$out"
 }

@@ -16,11 +16,11 @@ cargo_at() {
     rm -rf "$directory"
     mkdir -p "$directory"
     git -C "$ROOT" archive "$commit" | tar --extract --touch --directory "$directory"
-    # Today's profiles let it reuse today's compiled dependencies.
+    # With the current profiles, the build reuses the dependencies that are already compiled.
     sed -i '/^\[profile\./,$d' "$directory/Cargo.toml"
     sed -n '/^\[profile\./,$p' "$ROOT/Cargo.toml" >>"$directory/Cargo.toml"
-    # Dependencies have no debug information anyway. Turning it off for the workspace gives the commit's crates other
-    # hashes than today's, so that neither overwrites the other.
+    # Dependencies have no debug information anyway. Turning it off for the workspace gives the commit's crates
+    # different hashes from the current ones, so that neither overwrites the other.
     (cd "$directory" && CARGO_PROFILE_DEV_DEBUG=false CARGO_BUILD_BUILD_DIR=$CARGO_TARGET_DIR \
         CARGO_TARGET_DIR=$directory/target cargo "$@") || fail "could not build commit $commit: see the messages above"
 }
@@ -31,7 +31,7 @@ programs_at() {
     commit=$(full_commit "$1")
     directory=$CACHE/commits/$commit
     if [[ ! -x $directory/pliant-node ]]; then
-        say "building the node of $commit"
+        log "building the node of $commit"
         cargo_at "$commit" "$directory/sources" build --quiet --locked --workspace --test fails --bin pliant-node --examples
         # Early commits have no such example.
         [[ ! -e $directory/sources/target/debug/examples/shop_node ]] ||

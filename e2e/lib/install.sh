@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Installs the operator by Helm into whatever cluster $KUBECONFIG and $CONTEXT name.
+# Installs the operator with Helm into the cluster that $KUBECONFIG and $CONTEXT select.
 
 OPERATOR_NAMESPACE=pliant-system
 
@@ -8,8 +8,8 @@ helm_() { "$HELM_PROGRAM" ${CONTEXT:+--kube-context "$CONTEXT"} "$@"; }
 
 # install_operator EXTRA_ARGUMENTS...: installs or upgrades, and waits until the operator is ready.
 install_operator() {
-    say "installing the operator by helm"
-    # Only a namespace that this made is labelled; pods of the operator meet the restricted level.
+    log "installing the operator with Helm"
+    # Do not relabel an existing namespace. The operator's pods meet the restricted Pod Security level.
     if ! kubectl_ get namespace "$OPERATOR_NAMESPACE" >/dev/null 2>&1; then
         kubectl_ create namespace "$OPERATOR_NAMESPACE" >/dev/null
         kubectl_ label namespace "$OPERATOR_NAMESPACE" pod-security.kubernetes.io/enforce=restricted >/dev/null
@@ -23,9 +23,9 @@ install_operator() {
     fi
 }
 
-# wait_ready NAME SECONDS: until the PliantCluster is Ready; else shows why not.
+# wait_ready NAME SECONDS: waits for the PliantCluster to be Ready, and describes it on timeout.
 wait_ready() {
-    say "waiting until the PliantCluster $1 is Ready"
+    log "waiting until the PliantCluster $1 is Ready"
     kubectl_ wait --for=condition=Ready --timeout "${2}s" "pliantcluster/$1" >/dev/null && return
     kubectl_ describe pliantcluster "$1" | tail -n 40 >&2
     fail "the PliantCluster $1 is not Ready after $2 s: its conditions and events are above"

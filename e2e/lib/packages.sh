@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Debian packages that are missing.
+# Installs missing Debian packages.
 
 # need_packages COMMAND:PACKAGE...: installs the packages whose command (or file) is missing.
 need_packages() {
@@ -8,9 +8,9 @@ need_packages() {
         command -v "${pair%%:*}" >/dev/null || [[ -e ${pair%%:*} ]] || missing+=("${pair#*:}")
     done
     ((${#missing[@]})) || return 0
-    command -v apt-get >/dev/null || fail "missing, and this is no Debian to install them on: ${missing[*]}"
-    [[ $(id -u) == 0 ]] || fail "missing: ${missing[*]}. Run this as root, or first: sudo apt-get install ${missing[*]}"
-    say "installing Debian packages: ${missing[*]}"
+    command -v apt-get >/dev/null || fail "missing packages: ${missing[*]}. apt-get is unavailable, so install their equivalents manually"
+    [[ $(id -u) == 0 ]] || fail "missing packages: ${missing[*]}. Run this as root, or first run: sudo apt-get install ${missing[*]}"
+    log "installing Debian packages: ${missing[*]}"
     log=$(mktemp)
     if ! { apt-get update && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends "${missing[@]}"; } >"$log" 2>&1; then
         tail -n 15 "$log" >&2

@@ -33,7 +33,7 @@ install_rocksdb() {
     local soname=librocksdb.so.${ROCKSDB_VERSION%%.*}
     # Cargo splits RUSTFLAGS at white space, so such a path cannot be an rpath.
     if [[ $PREBUILT_ROCKSDB == *[[:space:],]* ]] || ! conda_install "$environment" "rocksdb=$ROCKSDB_VERSION=*_default"; then
-        say "no prebuilt RocksDB $ROCKSDB_VERSION (needs micromamba): the first build compiles it, about 20 minutes on two cores"
+        log "no prebuilt RocksDB $ROCKSDB_VERSION (needs micromamba): the first build compiles it, about 20 minutes on two cores"
         return
     fi
     rm -rf "$staging"

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Lets clones share one cargo target directory, so that a fresh clone compiles only the crates that differ.
 #
-# Cargo compares modification times and cannot tell two clones apart. Left alone, it would rebuild everything for a new
+# Cargo compares modification times and cannot tell two clones apart. By default, it would rebuild everything for a new
 # clone and wrongly reuse artifacts for an older one. So each build records the hash and time of every source file, and
 # the next clone gives its identical files the recorded times and its other files the current time.
 
@@ -30,12 +30,12 @@ claim_target() {
     local record=$CARGO_TARGET_DIR/.sources previous identity
     mkdir -p "$CARGO_TARGET_DIR"
     previous=$(readlink "$CLONE_LINK") || true
-    # Tells a new clone from a deleted one that had the same path.
+    # Distinguishes a new clone from a deleted one that had the same path.
     identity=$(stat --format '%i %.9W' "$ROOT")
     [[ $previous != "$ROOT" || $(cat "$CLONE_LINK-identity" 2>/dev/null) != "$identity" ]] || return 0
     [[ -f $record ]] || touch --date @0 "$record"
-    forget_unrecorded_units "$record"
-    [[ -z $previous || $previous == "$ROOT" ]] || forget_units_with_path "$previous"
+    invalidate_unrecorded_units "$record"
+    [[ -z $previous || $previous == "$ROOT" ]] || invalidate_units_with_path "$previous"
     restore_times "$record"
     ln -sfn "$ROOT" "$CLONE_LINK"
     echo "$identity" >"$CLONE_LINK-identity"
@@ -49,7 +49,7 @@ need_target() {
 }
 
 # Workspace crates that were compiled after the record, by a plain cargo command, come from unknown sources.
-forget_unrecorded_units() { # RECORD
+invalidate_unrecorded_units() { # RECORD
     local packages
     packages=$(cd "$ROOT" && cargo metadata --locked --no-deps --format-version 1 | jq -r '[.packages[].name] | join("|")')
     find "$CARGO_TARGET_DIR" -maxdepth 5 -regextype posix-extended \
@@ -57,7 +57,7 @@ forget_unrecorded_units() { # RECORD
 }
 
 # A cargo command that bypasses the link compiles the clone's own path into env!("CARGO_MANIFEST_DIR").
-forget_units_with_path() { # CLONE
+invalidate_units_with_path() { # CLONE
     local dep_info hash
     while read -r dep_info; do
         hash=${dep_info##*-}

@@ -4,8 +4,8 @@
 CACHE=${PLIANT_CACHE:-$HOME/.cache/pliantdb}
 ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd -P)
 
-# command:package, for everything that a Debian 12 with git, Rust, Go and a C compiler may lack. The file of
-# libclang stands for its package, which has no command.
+# COMMAND:PACKAGE pairs for tools that a Debian 12 with git, Rust, Go and a C compiler may lack. libclang has no
+# command, so it is detected by its file.
 BUILD_TOOLS=(c++:g++ ccache:ccache /usr/lib/llvm-14/lib/libclang.so:libclang-dev curl:curl jq:jq)
 
 # Clones share the target directory, one at a time (see target.sh). To work in two clones at once, give each its own
@@ -23,15 +23,15 @@ export CC="ccache cc" CXX="ccache c++"
 WORKSPACE=(--manifest-path "$CLONE_LINK/Cargo.toml" --locked --workspace
     --features "e2e/helm,e2e/testbed,pliantdb-server/test-hooks")
 
-# Where kubectl finds the plugin.
+# The directory that holds the kubectl plugin.
 PLUGINS=$CACHE/bin
 
 need_rust() {
     command -v cargo >/dev/null || fail "Rust is missing: install Rust $(rust_version) or newer (https://rustup.rs)"
-    local have
-    have=$(rustc --version | cut -d' ' -f2)
-    [[ $(printf '%s\n' "$(rust_version)" "$have" | sort -V | head -1) == "$(rust_version)" ]] ||
-        fail "Rust $(rust_version) or newer is needed, this is $have: rustup update"
+    local installed
+    installed=$(rustc --version | cut -d' ' -f2)
+    [[ $(printf '%s\n' "$(rust_version)" "$installed" | sort -V | head -1) == "$(rust_version)" ]] ||
+        fail "Rust $(rust_version) or newer is required, but found $installed: run rustup update"
     use_prebuilt_rocksdb
     claim_target
 }
@@ -66,7 +66,7 @@ build_release() {
 need_cargo_tool() {
     local directory=$CACHE/tools/$1-$2
     if [[ ! -x $directory/bin/$1 ]]; then
-        say "installing $1 $2"
+        log "installing $1 $2"
         if ! conda_install "$directory" "$1=$2"; then
             # An unoptimized build takes a third of the time and is fast enough.
             (cd / && CARGO_TARGET_DIR=$directory/build cargo install --quiet --locked --debug --root "$directory" "$1@$2") ||
@@ -97,5 +97,5 @@ build_checker() {
     export PLIANT_CHAOS_CHECKER=$CARGO_TARGET_DIR/chaos/checker
     mkdir -p "$CARGO_TARGET_DIR/chaos"
     (cd "$ROOT/e2e/chaos-runner/go" && go build -buildvcs=false -trimpath -o "$CARGO_TARGET_DIR/chaos/" ./...) ||
-        fail "the build of the checker failed: its messages are above"
+        fail "could not build the checker: see the messages above"
 }

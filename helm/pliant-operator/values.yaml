@@ -1,30 +1,30 @@
-# How many replicas of the operator run. One acts, the others stand by.
+# Number of operator replicas. Leader election keeps one active; the others are standbys.
 replicas: 1
 
 image:
   repository: docker.io/pliantdb/pliant-operator
-  # Left empty: the chart's appVersion.
+  # If empty, the chart's appVersion is used.
   tag: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# The image of the database nodes of a PliantCluster that names no image of its own.
+# The default image for database nodes, used when a PliantCluster does not specify one.
 node:
   image: docker.io/pliantdb/pliant-node
-  # Left empty: the chart's appVersion. A change does not restart running databases: they take it up with the
-  # next change of their spec.
+  # If empty, the chart's appVersion is used. Changing it does not restart running clusters: each adopts the new version
+  # at its next spec change.
   version: ""
 
-# Look after the PliantClusters of this namespace only, with rights in it alone. Left empty: of all namespaces.
-# Machines are in no namespace: with rights in one only, the operator cannot see whether the machine of a leader is off whose
-# pod was deleted by force, and others replace it only with the word that a split brain is accepted.
+# Restricts the operator and its RBAC permissions to this namespace. If empty, the operator manages all namespaces.
+# A restricted operator cannot read Kubernetes nodes, so it cannot confirm that a leader is down after its pod was
+# force-deleted. Failover then requires explicitly accepting the risk of split brain.
 watchNamespace: ""
 
 # The DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local
 
-# Install the custom resource definitions, and update them with the chart. They stay when the chart is removed:
-# removing them would remove every database.
+# Install the CRDs and upgrade them with the chart. Uninstalling the chart keeps them, because deleting them would
+# delete every database.
 crds:
   install: true
 
@@ -38,7 +38,7 @@ resources:
   requests: {cpu: 10m, memory: 32Mi}
   limits: {memory: 128Mi}
 
-# The image runs as user 65532. No user is named here, so that OpenShift can assign one.
+# The image runs as user 65532. runAsUser is omitted so that OpenShift can assign a user.
 podSecurityContext:
   runAsNonRoot: true
   seccompProfile: {type: RuntimeDefault}

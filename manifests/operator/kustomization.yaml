@@ -1,6 +1,6 @@
-# The operator without Helm:
+# Installs the operator without Helm:
 #   kubectl apply --server-side -k manifests/operator
-# Name your images here, that of the operator and that of the nodes, until there are published ones.
+# No images are published yet, so set your own operator and node images below.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: pliant-system

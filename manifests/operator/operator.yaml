@@ -1,4 +1,4 @@
-# What the chart makes with its defaults. Do not edit: e2e/test chart says when it is stale, and how to make it again.
+# Generated from the chart's defaults. Do not edit: `e2e/test chart` detects a stale copy and says how to regenerate it.
 ---
 # Source: pliant-operator/templates/service-account.yaml
 apiVersion: v1
@@ -17,9 +17,9 @@ automountServiceAccountToken: false
 
 ---
 # Source: pliant-operator/templates/rbac.yaml
-# What the operator may do where it looks after databases. It cannot list Secrets, but RBAC has no way to say
-# "only those named NAME-admin": who holds the operator's token can read a Secret whose name they know. Set
-# watchNamespace to keep that to one namespace.
+# The operator's permissions in the namespaces it manages. It cannot list Secrets, but RBAC cannot restrict access to
+# names such as NAME-admin, so anyone with the operator's token can read any Secret by name. Set watchNamespace to limit
+# this to one namespace.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -52,8 +52,8 @@ rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get, list, watch, create, patch, delete]
-  # The operator deletes no ServiceAccount, Service, budget, Secret or Certificate. With OwnerReferencesPermissionEnforcement,
-  # it needs that verb to adopt those of an earlier cluster.
+  # The operator never deletes a ServiceAccount, Service, PodDisruptionBudget, Secret or Certificate. With
+  # OwnerReferencesPermissionEnforcement, it needs the delete verb to adopt those of an earlier cluster.
   - apiGroups: [""]
     resources: [serviceaccounts, services]
     verbs: [get, list, watch, create, patch, delete]
@@ -74,7 +74,7 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [get, list, patch, delete]
-  # Of clusters with spec.tls.issuer CertManager.
+  # For clusters whose spec.tls.issuer is CertManager.
   - apiGroups: [cert-manager.io]
     resources: [certificates]
     verbs: [get, create, patch, delete]
@@ -114,7 +114,7 @@ subjects:
 
 ---
 # Source: pliant-operator/templates/rbac.yaml
-# The lease by which one replica of the operator acts at a time.
+# Access to the Lease used for leader election among operator replicas.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

@@ -1,5 +1,5 @@
-/* A wall clock that can be wrong: adds to the time of day the nanoseconds that the file named by PLIANT_CHAOS_CLOCK holds at
- * the moment. The steady clock stays as it is. To be loaded by LD_PRELOAD. */
+/* An LD_PRELOAD library that injects clock skew. It offsets the wall clock by the nanoseconds currently stored in the
+ * file named by PLIANT_CHAOS_CLOCK. The monotonic clock is unaffected. */
 #define _GNU_SOURCE
 #include <fcntl.h>
 #include <stdint.h>
@@ -14,7 +14,7 @@
 
 static const volatile int64_t *offset;
 
-__attribute__((constructor)) static void begin(void) {
+__attribute__((constructor)) static void map_offset(void) {
     const char *path = getenv("PLIANT_CHAOS_CLOCK");
     int file = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
     if (file < 0) return;
@@ -23,13 +23,13 @@ __attribute__((constructor)) static void begin(void) {
     if (memory != MAP_FAILED) offset = memory;
 }
 
-static int is_wall(clockid_t clock) {
+static int is_wall_clock(clockid_t clock) {
     return clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE;
 }
 
 int clock_gettime(clockid_t clock, struct timespec *time) {
     int failed = (int)syscall(SYS_clock_gettime, clock, time);
-    if (!failed && offset && is_wall(clock)) {
+    if (!failed && offset && is_wall_clock(clock)) {
         int64_t nanoseconds = time->tv_nsec + *offset % SECOND;
         time->tv_sec += *offset / SECOND;
         if (nanoseconds >= SECOND) {
@@ -53,9 +53,9 @@ int gettimeofday(struct timeval *restrict time, void *restrict zone) {
     return 0;
 }
 
-time_t time(time_t *into) {
+time_t time(time_t *result) {
     struct timespec now;
     clock_gettime(CLOCK_REALTIME, &now);
-    if (into) *into = now.tv_sec;
+    if (result) *result = now.tv_sec;
     return now.tv_sec;
 }

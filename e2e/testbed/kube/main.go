@@ -1,8 +1,7 @@
-// Command kube is every part of Kubernetes that the testbed runs, in one binary.
+// Command kube bundles every Kubernetes component that the testbed runs into one binary.
 //
-// One binary links the shared packages once, so it builds in minutes and is a
-// tenth of the size of its parts. It acts as the program whose name it is
-// called by (through a link), or that its first argument names.
+// One binary links the shared packages once, so it builds in minutes and is a tenth of the size of separate binaries.
+// It selects the component by the name it is invoked with (through a symlink), or by its first argument.
 package main
 
 import (
@@ -52,7 +51,7 @@ func main() {
 	program := programs[name]
 	if program == nil {
 		names := slices.Sorted(maps.Keys(programs))
-		fmt.Fprintf(os.Stderr, "no program %q; there are: %s\n", name, strings.Join(names, ", "))
+		fmt.Fprintf(os.Stderr, "unknown program %q: use one of %s\n", name, strings.Join(names, ", "))
 		os.Exit(2)
 	}
 	os.Exit(program())

@@ -23,10 +23,9 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// The provisioner makes volumes of type `local`: a directory on the disk of the
-// node that the scheduler chose. Unlike hostPath volumes these honour fsGroup,
-// so pods need not be root. The nodes' disks are folders of the host, so one
-// process in the control plane serves them all.
+// The provisioner creates `local` volumes: directories on the disk of the node that the scheduler selected. Unlike
+// hostPath volumes, these honour fsGroup, so pods need not run as root. The nodes' disks are directories on the host,
+// so one process in the control plane serves all nodes.
 
 const (
 	provisionerName = "testbed.pliantdb.dev/local"
@@ -48,7 +47,7 @@ func newProvisionerCommand() *cobra.Command {
 	var kubeconfig, hostDirectory, nodeDirectory string
 	c := &cobra.Command{
 		Use:   "volume-provisioner",
-		Short: "Makes, grows and deletes local volumes (" + provisionerName + ")",
+		Short: "Creates, expands and deletes local volumes (" + provisionerName + ")",
 		RunE: func(c *cobra.Command, _ []string) error {
 			config, err := clientcmd.BuildConfigFromFlags("", kubeconfig)
 			if err != nil {
@@ -61,9 +60,9 @@ func newProvisionerCommand() *cobra.Command {
 			return runProvisioner(c.Context(), client, hostDirectory, nodeDirectory)
 		},
 	}
-	c.Flags().StringVar(&kubeconfig, "kubeconfig", "", "how to reach the API server")
-	c.Flags().StringVar(&hostDirectory, "host-directory", "", "a node's volumes as this process sees them, with {node} for its name")
-	c.Flags().StringVar(&nodeDirectory, "node-directory", "", "the same folder as the node sees it")
+	c.Flags().StringVar(&kubeconfig, "kubeconfig", "", "path of the kubeconfig file")
+	c.Flags().StringVar(&hostDirectory, "host-directory", "", "host path of a node's volume directory; {node} is replaced by the node name")
+	c.Flags().StringVar(&nodeDirectory, "node-directory", "", "path of the volume directory inside a node")
 	return c
 }
 
@@ -76,8 +75,8 @@ func runProvisioner(ctx context.Context, client kubernetes.Interface, hostDirect
 	classes := factory.Storage().V1().StorageClasses()
 	p := &provisioner{client, claims.Lister(), volumes.Lister(), classes.Lister(), hostDirectory, nodeDirectory}
 
-	// Any change leads to a look at everything: there is little of it, and no
-	// event can be missed or come too early.
+	// Every change triggers a full reconcile. There are few objects, and this makes missed or out-of-order events
+	// harmless.
 	changed := make(chan struct{}, 1)
 	notify := func() {
 		select {
@@ -98,12 +97,12 @@ func runProvisioner(ctx context.Context, client kubernetes.Interface, hostDirect
 	factory.Start(ctx.Done())
 	for kind, synced := range factory.WaitForCacheSync(ctx.Done()) {
 		if !synced {
-			return fmt.Errorf("no first list of %v", kind)
+			return fmt.Errorf("could not sync the informer cache for %v", kind)
 		}
 	}
 	for {
 		if err := p.reconcile(ctx); err != nil {
-			klog.ErrorS(err, "will be tried again")
+			klog.ErrorS(err, "Reconcile failed; retrying")
 			time.AfterFunc(time.Second, notify)
 		}
 		select {
@@ -148,18 +147,18 @@ func (p *provisioner) reconcileClaim(ctx context.Context, claim *core.Persistent
 	case claim.Spec.VolumeName == "" && claim.Annotations[selectedNode] != "":
 		return p.create(ctx, claim, *class.ReclaimPolicy, class.Name)
 	case claim.Status.Phase == core.ClaimBound:
-		return p.grow(ctx, claim)
+		return p.expand(ctx, claim)
 	}
 	return nil
 }
 
-// create makes the directory and the volume; the controller manager binds it.
+// create provisions the directory and the PV. The controller manager binds the PV.
 func (p *provisioner) create(ctx context.Context, claim *core.PersistentVolumeClaim, reclaim core.PersistentVolumeReclaimPolicy, class string) error {
 	node, name := claim.Annotations[selectedNode], "pvc-"+string(claim.UID)
 	if _, err := p.volumes.Get(name); err == nil {
 		return nil
 	}
-	directory := p.onHost(node, name)
+	directory := p.hostPath(node, name)
 	if err := os.MkdirAll(directory, 0o755); err != nil {
 		return err
 	}
@@ -190,14 +189,14 @@ func (p *provisioner) create(ctx context.Context, claim *core.PersistentVolumeCl
 		return nil
 	}
 	if err == nil {
-		klog.InfoS("made a volume", "claim", klog.KObj(claim), "node", node, "directory", directory)
+		klog.InfoS("Created volume", "claim", klog.KObj(claim), "node", node, "directory", directory)
 	}
 	return err
 }
 
-// grow acts as the resizer: first the volume's capacity, then the claim's.
-func (p *provisioner) grow(ctx context.Context, claim *core.PersistentVolumeClaim) error {
-	wanted := claim.Spec.Resources.Requests[core.ResourceStorage]
+// expand acts as the resizer: it updates the capacity of the PV, then of the PVC.
+func (p *provisioner) expand(ctx context.Context, claim *core.PersistentVolumeClaim) error {
+	requested := claim.Spec.Resources.Requests[core.ResourceStorage]
 	volume, err := p.volumes.Get(claim.Spec.VolumeName)
 	if apierrors.IsNotFound(err) || err == nil && volume.Annotations[provisionedBy] != provisionerName {
 		return nil
@@ -205,18 +204,18 @@ func (p *provisioner) grow(ctx context.Context, claim *core.PersistentVolumeClai
 	if err != nil {
 		return err
 	}
-	if has := volume.Spec.Capacity[core.ResourceStorage]; has.Cmp(wanted) < 0 {
+	if current := volume.Spec.Capacity[core.ResourceStorage]; current.Cmp(requested) < 0 {
 		volume = volume.DeepCopy()
-		volume.Spec.Capacity[core.ResourceStorage] = wanted
+		volume.Spec.Capacity[core.ResourceStorage] = requested
 		if _, err := p.client.CoreV1().PersistentVolumes().Update(ctx, volume, meta.UpdateOptions{}); err != nil {
 			return err
 		}
-		klog.InfoS("grew a volume", "claim", klog.KObj(claim), "to", wanted.String())
+		klog.InfoS("Expanded volume", "claim", klog.KObj(claim), "to", requested.String())
 	}
-	if has := claim.Status.Capacity[core.ResourceStorage]; has.Cmp(wanted) < 0 {
+	if current := claim.Status.Capacity[core.ResourceStorage]; current.Cmp(requested) < 0 {
 		claim = claim.DeepCopy()
-		claim.Status.Capacity[core.ResourceStorage] = wanted
-		claim.Status.Conditions = nil // "Resizing", "FileSystemResizePending": over
+		claim.Status.Capacity[core.ResourceStorage] = requested
+		claim.Status.Conditions = nil // clears Resizing and FileSystemResizePending
 		if _, err := p.client.CoreV1().PersistentVolumeClaims(claim.Namespace).UpdateStatus(ctx, claim, meta.UpdateOptions{}); err != nil {
 			return err
 		}
@@ -224,7 +223,7 @@ func (p *provisioner) grow(ctx context.Context, claim *core.PersistentVolumeClai
 	return nil
 }
 
-// reconcileVolume deletes what nobody claims any more.
+// reconcileVolume deletes a released volume whose reclaim policy is Delete.
 func (p *provisioner) reconcileVolume(ctx context.Context, volume *core.PersistentVolume) error {
 	if volume.Annotations[provisionedBy] != provisionerName || volume.DeletionTimestamp != nil ||
 		volume.Status.Phase != core.VolumeReleased ||
@@ -232,7 +231,7 @@ func (p *provisioner) reconcileVolume(ctx context.Context, volume *core.Persiste
 		return nil
 	}
 	node := volume.Spec.NodeAffinity.Required.NodeSelectorTerms[0].MatchExpressions[0].Values[0]
-	directory := p.onHost(node, volume.Name)
+	directory := p.hostPath(node, volume.Name)
 	if err := os.RemoveAll(directory); err != nil {
 		return err
 	}
@@ -240,10 +239,10 @@ func (p *provisioner) reconcileVolume(ctx context.Context, volume *core.Persiste
 	if err != nil && !apierrors.IsNotFound(err) {
 		return err
 	}
-	klog.InfoS("deleted a volume", "volume", volume.Name, "node", node, "directory", directory)
+	klog.InfoS("Deleted volume", "volume", volume.Name, "node", node, "directory", directory)
 	return nil
 }
 
-func (p *provisioner) onHost(node, volume string) string {
+func (p *provisioner) hostPath(node, volume string) string {
 	return filepath.Join(strings.ReplaceAll(p.hostDirectory, "{node}", node), volume)
 }

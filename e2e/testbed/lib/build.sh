@@ -1,8 +1,8 @@
 # shellcheck shell=bash
-# Builds the binaries and images once; they are kept by content, outside the clone.
+# Builds the binaries and images, and caches them by content hash outside the clone.
 
-# program DIR NAME: where the program NAME built from DIR is, or will be. The
-# folder's name says what it was built from, so an old build is never mistaken.
+# program DIR NAME: prints the cache path of program NAME built from DIR. The path contains a hash of the sources, so a
+# stale build is never used.
 program() {
     local key
     key=$(find "$HERE/$1" -maxdepth 1 -type f \( -name "go.*" -o -name "*.go" \) | sort | xargs cat | sha256sum)
@@ -18,7 +18,7 @@ build_program() { # DIR NAME PACKAGE LDFLAGS
     out=$(program "$1" "$2")
     [[ -x $out ]] && return
     need_go
-    say "building $2 (some minutes the first time)"
+    log "building $2 (takes several minutes the first time)"
     part=$(dirname "$out")
     mkdir -p "$part"
     # The linker strips debug information, so the compiler need not produce it. GOGC trades memory for compile time.
@@ -33,7 +33,7 @@ build_program() { # DIR NAME PACKAGE LDFLAGS
 lock_builds() {
     mkdir -p "$BUILDS"
     exec 8>"$BUILDS/lock"
-    flock -n 8 || { say "another testbed is building: waiting for it" && flock 8; }
+    flock -n 8 || { log "another testbed is building: waiting for it" && flock 8; }
 }
 
 build_helm() {

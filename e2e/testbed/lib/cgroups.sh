@@ -1,7 +1,6 @@
 # shellcheck shell=bash
-# Each machine has a cgroup: the kubelet's root, and a leaf `system` for the
-# machine's own processes. cgroup v1 (one tree per controller, perhaps an empty
-# v2 tree beside them) and v2 alone.
+# Each machine has a cgroup, which is the kubelet's root, with a `system` leaf for the machine's own processes. Supports
+# cgroup v1 (one hierarchy per controller, optionally with an empty v2 hierarchy) and pure v2.
 
 cgroup_v2() { [[ $(stat -fc %T /sys/fs/cgroup) == cgroup2fs ]]; }
 
@@ -18,13 +17,13 @@ cgroup_create() { # MACHINE
     for tree in $(cgroup_trees); do
         path=$tree
         for part in "$CGROUP" "$1" system; do
-            # v2: children get a controller only when their parent hands it on.
-            # Not every one can be (the kubelet names what it misses).
+            # v2: a parent must enable each controller for its children. Some cannot be enabled; the kubelet reports any
+            # that it requires.
             for controller in $(cat "$path/cgroup.controllers" 2>/dev/null); do
                 { echo "+$controller" >"$path/cgroup.subtree_control"; } 2>/dev/null || true
             done
             mkdir -p "$path/$part"
-            # v1: a new cpuset is empty, and nothing may run in an empty one.
+            # v1: a new cpuset is empty, and no process can join an empty cpuset.
             if [[ -e $path/cpuset.cpus && -e $path/cpuset.mems ]] && ! cgroup_v2; then
                 cat "$path/cpuset.cpus" >"$path/$part/cpuset.cpus"
                 cat "$path/cpuset.mems" >"$path/$part/cpuset.mems"
@@ -34,7 +33,7 @@ cgroup_create() { # MACHINE
     done
 }
 
-# Moves the calling shell (and what it starts) into MACHINE's leaf.
+# Moves the calling shell (and its future children) into MACHINE's leaf.
 cgroup_join() { # MACHINE
     local tree
     for tree in $(cgroup_trees); do
@@ -49,7 +48,7 @@ cgroup_pids() { # [MACHINE]
     done | sort -u
 }
 
-# Ends what is left in MACHINE's cgroup and removes it; nothing when it is gone.
+# Kills the remaining processes in MACHINE's cgroup and removes it. Does nothing if the cgroup does not exist.
 cgroup_remove() { # [MACHINE]
     local pid tree tries
     for ((tries = 0; tries < 50; tries++)); do
@@ -62,7 +61,7 @@ cgroup_remove() { # [MACHINE]
         cgroup_exists "${1:-}" || return 0
         sleep 0.1
     done
-    fail "cgroup $CGROUP/${1:-} cannot be removed; processes in it: $(cgroup_pids "${1:-}" | tr '\n' ' ')"
+    fail "could not remove cgroup $CGROUP/${1:-}; it still contains these processes: $(cgroup_pids "${1:-}" | tr '\n' ' ')"
 }
 
 cgroup_exists() { # [MACHINE]

@@ -4,11 +4,11 @@
 
 control_start() {
     control_services
-    say "starting the control plane"
+    log "starting the control plane"
     machine_start control
     switch_connect
     local n
-    for ((n = 1; n <= NODES; n++)); do # whose cables hung on the switch that died
+    for ((n = 1; n <= NODES; n++)); do # reconnect nodes that were attached to the previous bridge
         ! machine_alive "node$n" || node_connect "$n"
     done
     touch "$STATE/control/online"
@@ -34,7 +34,7 @@ control_services() {
     }
 }
 EOT
-    # It is a test cluster: a lost etcd write after a crash of the host is no loss.
+    # fsync is off: a test cluster can afford to lose etcd writes in a host crash.
     service control etcd "$kube/etcd" --name control --data-dir "$conf/etcd" --unsafe-no-fsync \
         --listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379 \
         --listen-peer-urls http://127.0.0.1:2380
@@ -49,7 +49,8 @@ EOT
         --service-cluster-ip-range "$SERVICE_NET" --authorization-mode Node,RBAC --allow-privileged \
         --enable-admission-plugins NodeRestriction \
         --audit-policy-file "$conf/audit-policy.yaml" --audit-log-path "$STATE/audit.log" --audit-log-maxsize 1000
-    # A node that is silent for 12 s is NotReady. (The folder: it would make one in /usr.)
+    # A node becomes NotReady after 12 s without a heartbeat. The default volume plugin directory would be created in
+    # /usr.
     service control kube-controller-manager "$kube/kube-controller-manager" \
         --kubeconfig "$conf/controllers.kubeconfig" --leader-elect=false --use-service-account-credentials \
         --service-account-private-key-file "$pki/service-accounts.key" --root-ca-file "$pki/ca.crt" \
@@ -64,17 +65,17 @@ EOT
 api_ready() { kubectl get --raw /readyz; }
 
 control_ready() {
-    wait_for 90 "answer of the API server" "$STATE/logs/control-kube-apiserver.log" api_ready
+    wait_for 90 "the API server to be ready" "$STATE/logs/control-kube-apiserver.log" api_ready
     local manifest
     for manifest in "$HERE"/manifests/cluster/*.yaml; do
-        wait_for 20 "apply of $(basename "$manifest")" "$STATE/logs/control-kube-apiserver.log" \
+        wait_for 20 "$(basename "$manifest") to be applied" "$STATE/logs/control-kube-apiserver.log" \
             kubectl apply -f "$manifest"
     done
 }
 
 dns_ready() { on_network control "$(command -v bash)" -c 'exec 3<>/dev/tcp/127.0.0.1/8181 && printf "GET /ready HTTP/1.0\r\n\r\n" >&3 && grep -q "200 OK" <&3'; }
 
-dns_knows() { # NAME
+dns_resolves() { # NAME
     local file=$STATE/control/resolv.conf
     echo "nameserver $CONTROL_IP" >"$file"
     # shellcheck disable=SC2016 # the inner bash expands them
@@ -83,11 +84,11 @@ dns_knows() { # NAME
 
 control_command() { # kill SERVICE
     local service=${2:-}
-    [[ ${1:-} == kill ]] || fail "control: kill, not '${1:-}'"
+    [[ ${1:-} == kill ]] || fail "control: unknown action '${1:-}': use kill"
     [[ -n $service && -f $STATE/control/services/$service ]] ||
-        fail "control: no service is called '$service'; $STATE/control/services has them all"
+        fail "control: unknown service '$service': use a name from $STATE/control/services"
     machine_alive control || fail "testbed $NAME is not running: 'testbed --name $NAME up' starts it again"
-    # The kernel keeps 15 characters of a program's name.
+    # The kernel truncates process names to 15 characters.
     on_machine control pkill -KILL -x "${service:0:15}"
-    say "$service was ended, and starts again by itself"
+    log "killed $service; it restarts automatically"
 }

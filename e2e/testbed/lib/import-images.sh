@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Runs on a node: imports those image archives that its containerd lacks.
-#   import-images.sh ARCHIVES MARKS
-# ARCHIVES holds NAME.tar and NAME.tar.digest; MARKS, on the node's disk,
-# remembers which image NAME was when imported.
+# Runs on a node: imports the image archives that its containerd does not have yet.
+#   import-images.sh ARCHIVES MARKERS
+# ARCHIVES contains NAME.tar and NAME.tar.digest. MARKERS, on the node's disk, records the digest of each imported
+# archive.
 set -euo pipefail
-archives=$1 marks=$2
-mkdir -p "$marks"
-exec 9>"$marks/.lock"
+archives=$1 markers=$2
+mkdir -p "$markers"
+exec 9>"$markers/.lock"
 flock 9
 for _ in {1..150}; do
     ctr version >/dev/null 2>&1 9>&- && break
@@ -14,8 +14,8 @@ for _ in {1..150}; do
 done
 for archive in "$archives"/*.tar; do
     [[ -f $archive ]] || continue
-    mark=$marks/$(basename "$archive").digest
-    cmp -s "$archive.digest" "$mark" && continue
+    marker=$markers/$(basename "$archive").digest
+    cmp -s "$archive.digest" "$marker" && continue
     ctr --namespace k8s.io images import "$archive" >/dev/null 9>&-
-    cp "$archive.digest" "$mark"
+    cp "$archive.digest" "$marker"
 done

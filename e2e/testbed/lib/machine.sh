@@ -1,19 +1,18 @@
 # shellcheck shell=bash
-# A machine (`control`, `node1`, …) is a process that is the first of its own
-# PID, network, mount, UTS and IPC namespaces. The end of that process ends every
-# other in there and unmounts everything: a power cut, and nothing is left over.
+# A machine (`control`, `node1`, …) is an init process with its own PID, network, mount, UTS and IPC namespaces. Killing
+# it kills every other process in the machine and removes its mounts, which simulates a power failure.
 
-process_started() { # PID: when, in the kernel's ticks
+process_started() { # PID: prints the start time in clock ticks
     local stat
     stat=$(cat "/proc/$1/stat" 2>/dev/null) || return 1
-    # The second field is the name in brackets and may hold spaces.
+    # The second field is the process name in parentheses, and may contain spaces.
     read -ra stat <<<"${stat##*) }"
-    [[ ${stat[0]} != [ZX] ]] || return 1 # dead, only its parent has not looked yet
+    [[ ${stat[0]} != [ZX] ]] || return 1 # exited, but not yet reaped
     echo "${stat[19]}"
 }
 
-# The process that holds MACHINE's namespaces open, if it is still the one that
-# we started: a number alone may be another's after a crash or a reboot.
+# Prints the PID of the process that holds MACHINE's namespaces. Checks the start time and boot ID, because a PID may be
+# reused after a crash or a reboot.
 machine_holder() { # MACHINE
     local pid started boot
     [[ -f $STATE/$1/holder ]] || return 1
@@ -24,14 +23,14 @@ machine_holder() { # MACHINE
 
 machine_alive() { machine_pid "$1" >/dev/null; } # MACHINE
 
-machine_pid() { # MACHINE: its first process, as seen from here
-    local first
+machine_pid() { # MACHINE: prints the host PID of its init process
+    local init_pid
     machine_holder "$1" >/dev/null || return 1
-    read -r _ _ _ first <"$STATE/$1/holder"
-    [[ -n $first ]] && echo "$first"
+    read -r _ _ _ init_pid <"$STATE/$1/holder"
+    [[ -n $init_pid ]] && echo "$init_pid"
 }
 
-# service MACHINE NAME COMMAND...: what the machine runs; $BEFORE is done first.
+# service MACHINE NAME COMMAND...: defines a service of the machine. $BEFORE runs before each start.
 service() {
     local file=$STATE/$1/services/$2
     shift 2
@@ -45,7 +44,7 @@ machine_start() { # MACHINE
     rm -f "$dir/online" "$dir/booted"
     cgroup_create "$1"
     (
-        exec 7>&- 8>&- 9>&- # a lock is not for the machine to hold
+        exec 7>&- 8>&- 9>&- # the machine must not inherit the locks
         cgroup_join "$1"
         exec setsid unshare --mount --uts --ipc --net --pid --fork --kill-child=KILL --mount-proc \
             bash "$HERE/lib/init.sh" "$dir" "$STATE/logs"
@@ -54,21 +53,21 @@ machine_start() { # MACHINE
     disown "$pid"
     pid="$pid $(process_started "$pid") $(</proc/sys/kernel/random/boot_id)"
     echo "$pid" >"$dir/holder"
-    # Its namespaces are there only once its first process says so.
-    wait_for 10 "start of machine $1" "$STATE/logs/$1.log" test -e "$dir/booted"
+    # The namespaces are ready only after init has created this file.
+    wait_for 10 "machine $1 to boot" "$STATE/logs/$1.log" test -e "$dir/booted"
     echo "$pid $(pgrep -P "${pid%% *}")" >"$dir/holder"
 }
 
 machine_kill() { # MACHINE
     local pid
-    # The first process first: whatever the other does, this ends them all.
+    # Kill init first: that kills every process in the machine, regardless of the holder.
     if pid=$(machine_pid "$1"); then kill -9 "$pid" 2>/dev/null || true; fi
     if pid=$(machine_holder "$1"); then kill -9 "$pid" 2>/dev/null || true; fi
     cgroup_remove "$1"
     rm -f "$STATE/$1/holder" "$STATE/$1/booted"
 }
 
-# Runs a command in the machine's network only, with this host's files.
+# Runs a command in the machine's network namespace, with the host's file system.
 on_network() { # MACHINE COMMAND...
     local pid
     pid=$(machine_pid "$1") || return 1
@@ -76,7 +75,7 @@ on_network() { # MACHINE COMMAND...
     nsenter --target "$pid" --net "$@"
 }
 
-# Runs a command as if on the machine.
+# Runs a command in all of the machine's namespaces.
 on_machine() { # MACHINE COMMAND...
     local pid
     pid=$(machine_pid "$1") || return 1

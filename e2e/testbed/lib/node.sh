@@ -25,7 +25,7 @@ node_files() { # N
     BEFORE="$(printf '%q ' bash "$HERE/lib/import-images.sh" "$STATE/images" "$dir/disk/imported")" \
         service "$name" kubelet "$kube/kubelet" --config "$dir/kubelet.yaml" --kubeconfig "$dir/kubelet.kubeconfig" \
         --hostname-override "$name" --node-ip "$(node_ip "$n")" ${labels:+--node-labels "$labels"}
-    # The machine's connection table is not this node's to size.
+    # The conntrack table belongs to the host, so kube-proxy must not resize it.
     service "$name" kube-proxy "$kube/kube-proxy" --kubeconfig "$dir/proxy.kubeconfig" --hostname-override "$name" \
         --cluster-cidr "$POD_NET" --conntrack-max-per-core 0 \
         --healthz-bind-address 127.0.0.1:10256 --metrics-bind-address 127.0.0.1:10249
@@ -48,7 +48,7 @@ node_containerd() { # N DIR
   ]
 }
 EOT
-    # restrict_oom_score_adj: without CAP_SYS_RESOURCE no sandbox starts otherwise.
+    # restrict_oom_score_adj: required for sandboxes to start without CAP_SYS_RESOURCE.
     write_file "$2/containerd.toml" <<EOT
 version = 2
 root = "/var/lib/containerd"
@@ -82,70 +82,71 @@ containerRuntimeEndpoint: unix:///run/containerd/containerd.sock
 clusterDNS: [$CONTROL_IP]
 clusterDomain: cluster.local
 resolvConf: $2/resolv.conf
-# cgroups: a root of its own, no systemd, and v1 is still fine
+# Use a dedicated cgroup root without systemd, and allow cgroup v1.
 cgroupDriver: cgroupfs
 cgroupRoot: /$CGROUP/$1
 failCgroupV1: false
 enforceNodeAllocatable: []
 failSwapOn: false
-# all nodes share one disk: none of them may evict for what the others use
+# All nodes share one disk, so disable eviction: one node's usage must not evict another's pods.
 evictionHard: {"memory.available": "0%", "nodefs.available": "0%", "nodefs.inodesFree": "0%", "imagefs.available": "0%", "imagefs.inodesFree": "0%"}
 imageGCHighThresholdPercent: 100
 volumePluginDir: /var/lib/kubelet/volume-plugins
-# bring changed Secrets and ConfigMaps to the pods soon: else it takes up to a minute and a half
+# Propagate Secret and ConfigMap changes quickly. The default takes up to 90 seconds.
 syncFrequency: 10s
-# start what has crashed again within seconds: else within up to five minutes
+# Restart crashed containers within seconds. The default backoff reaches five minutes.
 crashLoopBackOff: {maxContainerRestartPeriod: 5s}
-# notice a dead node soon
+# Detect node failures quickly.
 nodeStatusUpdateFrequency: 2s
 nodeLeaseDurationSeconds: 8
 EOT
 }
 
-node_ready() { # N: takes pods
+node_ready() { # N: the node is Ready and has no taints
     [[ $(kubectl get node "node$1" -o 'jsonpath={.status.conditions[?(@.type=="Ready")].status}{.spec.taints}') == True ]]
 }
 
-node_passes_on() { # N ADDRESS: of a Service
-    # Until it knows of an endpoint it has only a rule that rejects, in another table.
+node_proxies_service() { # N SERVICE_ADDRESS
+    # Until kube-proxy sees an endpoint, the Service has only a reject rule, which is in another table.
     [[ $(on_network "node$1" iptables-save -t nat) == *" $2/32 "* ]]
 }
 
 node_command() { # stop|start|cut|heal N, or: exec N COMMAND...
-    local what=${1:-} n=${2:-}
+    local action=${1:-} n=${2:-}
     if [[ ! $n =~ ^[0-9]{1,2}$ ]] || ((n < 1 || n > NODES)); then
-        fail "node: give a number from 1 to $NODES"
+        fail "node: invalid node number '$n': use a number from 1 to $NODES"
     fi
-    if [[ $what == start ]]; then
-        ! machine_alive "node$n" || fail "node$n runs already"
+    if [[ $action == start ]]; then
+        ! machine_alive "node$n" || fail "node$n is already running"
         node_start "$n"
         route_services
-        wait_for 60 "node$n becoming Ready" "$STATE/logs/node$n-kubelet.log" node_ready "$n"
-        say "node$n is Ready"
+        wait_for 60 "node$n to become Ready" "$STATE/logs/node$n-kubelet.log" node_ready "$n"
+        log "node$n is Ready"
         return
     fi
-    machine_alive "node$n" || fail "node$n is switched off; 'testbed --name $NAME node start $n' starts it"
-    case $what in
+    machine_alive "node$n" || fail "node$n is powered off; 'testbed --name $NAME node start $n' starts it"
+    case $action in
     stop)
         machine_kill "node$n"
-        wait_for 10 "end of node$n's network" /dev/null node_disconnected "$n"
+        wait_for 10 "node$n's network link to disappear" /dev/null node_disconnected "$n"
         route_services
-        say "node$n is switched off; Kubernetes notices within 25 s"
+        log "node$n is powered off; Kubernetes detects it within 25 s"
         ;;
     cut)
         on_network control ip link set "node$n" down
         route_services
-        say "node$n is cut off; Kubernetes notices within 25 s"
+        log "node$n is disconnected; Kubernetes detects it within 25 s"
         ;;
     heal)
         on_network control ip link set "node$n" up
         route_services
-        # Until then new pods go elsewhere, and two of a cluster may stay on one machine for good.
-        wait_for 60 "node$n becoming Ready" "$STATE/logs/node$n-kubelet.log" node_ready "$n"
-        say "node$n is connected again"
+        # Until the node is Ready, new pods are scheduled elsewhere, which can leave two pods of a cluster on one node
+        # permanently.
+        wait_for 60 "node$n to become Ready" "$STATE/logs/node$n-kubelet.log" node_ready "$n"
+        log "node$n is connected again"
         ;;
     exec) on_machine "node$n" "${@:3}" || exit ;;
-    *) fail "node: stop, start, cut, heal or exec, not '$what'" ;;
+    *) fail "node: unknown action '$action': use stop, start, cut, heal or exec" ;;
     esac
 }
 

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# One authority per testbed, and a certificate for each component, whose name
-# and group are what Kubernetes knows it by.
+# One CA per testbed, and one certificate per component. Kubernetes takes the user and group from the certificate's
+# subject.
 
 pki_create() {
     local pki=$STATE/pki
@@ -27,7 +27,7 @@ certificate() { # FILE NAME GROUP [ALTERNATIVE_NAMES]
     [[ ! -f $file.crt ]] || return 0
     openssl req -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj "/O=$3/CN=$2" \
         -keyout "$file.key" -out "$file.csr" 2>/dev/null
-    # Several nodes may be made at once: no serial file, each number is random.
+    # Nodes may be created concurrently, so use random serial numbers instead of a serial file.
     openssl x509 -req -in "$file.csr" -CA "$STATE/pki/ca.crt" -CAkey "$STATE/pki/ca.key" -days 365 \
         -set_serial "0x$(openssl rand -hex 8)" -out "$file.crt.new" \
         -extfile <(printf 'extendedKeyUsage=clientAuth,serverAuth\n%s' "${4:+subjectAltName=$4}") 2>/dev/null
@@ -35,7 +35,7 @@ certificate() { # FILE NAME GROUP [ALTERNATIVE_NAMES]
     rm "$file.csr"
 }
 
-kubeconfig() { # CERTIFICATE: prints one that needs no other file
+kubeconfig() { # CERTIFICATE: prints a self-contained kubeconfig
     local pki=$STATE/pki
     cat <<EOT
 apiVersion: v1

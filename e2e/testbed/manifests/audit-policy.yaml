@@ -1,5 +1,5 @@
-# What workloads (an operator, say) ask of the API server, one line each, so
-# that a test can count their writes. The control plane's own requests are left out.
+# Logs one line per API request from workloads such as the operator, so that tests can count their writes. Control plane
+# requests are excluded.
 apiVersion: audit.k8s.io/v1
 kind: Policy
 omitStages: [RequestReceived, ResponseStarted, Panic]

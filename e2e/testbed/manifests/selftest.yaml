@@ -1,4 +1,4 @@
-# The self-test's workload: as strict as Kubernetes can ask for, and stateful.
+# The self-test's workload: a StatefulSet under the restricted Pod Security level.
 apiVersion: v1
 kind: Namespace
 metadata:

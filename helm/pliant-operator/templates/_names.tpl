@@ -1,4 +1,4 @@
-{{/* The name of every object of the operator: the release's, with the chart's unless it is in there already. */}}
+{{/* The name of the operator's objects: the release name, plus the chart name unless the release name contains it. */}}
 {{- define "pliant-operator.name" -}}
 {{- if contains .Chart.Name .Release.Name -}}
 {{- .Release.Name | trunc 53 | trimSuffix "-" -}}
@@ -7,7 +7,7 @@
 {{- end -}}
 {{- end -}}
 
-{{/* The name of objects outside any namespace: two releases of one name in two namespaces must not share them. */}}
+{{/* The name of cluster-scoped objects. It includes the namespace, so that releases with the same name do not collide. */}}
 {{- define "pliant-operator.clusterName" -}}
 {{- printf "%s-%s" (include "pliant-operator.name" .) .Release.Namespace -}}
 {{- end -}}

@@ -37,7 +37,7 @@ spec:
       {{- with .Values.affinity }}
       affinity: {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- /* `helm upgrade --reuse-values` does not bring the defaults of a newer chart. */}}
+      {{- /* `helm upgrade --reuse-values` does not apply the defaults of a newer chart. */}}
       securityContext: {{- toYaml (.Values.podSecurityContext | default (dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault"))) | nindent 8 }}
       containers:
         - name: operator

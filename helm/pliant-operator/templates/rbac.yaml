@@ -2,9 +2,9 @@
 {{- $everywhere := empty .Values.watchNamespace }}
 {{- $scope := ternary "Cluster" "" $everywhere }}
 {{- $scopedName := ternary (include "pliant-operator.clusterName" .) $name $everywhere }}
-# What the operator may do where it looks after databases. It cannot list Secrets, but RBAC has no way to say
-# "only those named NAME-admin": who holds the operator's token can read a Secret whose name they know. Set
-# watchNamespace to keep that to one namespace.
+# The operator's permissions in the namespaces it manages. It cannot list Secrets, but RBAC cannot restrict access to
+# names such as NAME-admin, so anyone with the operator's token can read any Secret by name. Set watchNamespace to limit
+# this to one namespace.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: {{ $scope }}Role
 metadata:
@@ -34,8 +34,8 @@ rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get, list, watch, create, patch, delete]
-  # The operator deletes no ServiceAccount, Service, budget, Secret or Certificate. With OwnerReferencesPermissionEnforcement,
-  # it needs that verb to adopt those of an earlier cluster.
+  # The operator never deletes a ServiceAccount, Service, PodDisruptionBudget, Secret or Certificate. With
+  # OwnerReferencesPermissionEnforcement, it needs the delete verb to adopt those of an earlier cluster.
   - apiGroups: [""]
     resources: [serviceaccounts, services]
     verbs: [get, list, watch, create, patch, delete]
@@ -56,7 +56,7 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [get, list, patch, delete]
-  # Of clusters with spec.tls.issuer CertManager.
+  # For clusters whose spec.tls.issuer is CertManager.
   - apiGroups: [cert-manager.io]
     resources: [certificates]
     verbs: [get, create, patch, delete]
@@ -91,7 +91,7 @@ subjects:
     name: {{ $name }}
     namespace: {{ .Release.Namespace }}
 ---
-# The lease by which one replica of the operator acts at a time.
+# Access to the Lease used for leader election among operator replicas.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

@@ -12,18 +12,18 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// Verdict is what was found of an object.
-type Verdict struct {
+// Outcome is the result of checking one object.
+type Outcome struct {
 	Object Object
-	// Result is Ok, Illegal, or Unknown when the time was over.
+	// Result is Ok, Illegal, or Unknown if the search timed out.
 	Result porcupine.CheckResult
-	// Reason says why there is no order that fits, where that is known without a search.
+	// Reason explains a violation that was detected without a search.
 	Reason string
-	// Smallest is a part of the history that does not fit either, as small as was found.
-	Smallest []*Record
+	// Counterexample is the smallest non-linearizable part of the history that shrinking found.
+	Counterexample []*Record
 }
 
-func fits(model porcupine.Model, records []*Record, limit time.Duration) porcupine.CheckResult {
+func checkLinearizable(model porcupine.Model, records []*Record, limit time.Duration) porcupine.CheckResult {
 	operations := make([]porcupine.Operation, len(records))
 	for i, record := range records {
 		operations[i] = record.operation()
@@ -31,41 +31,41 @@ func fits(model porcupine.Model, records []*Record, limit time.Duration) porcupi
 	return porcupine.CheckOperationsTimeout(model, operations, limit)
 }
 
-func check(object Object, windows []Window, limit time.Duration) Verdict {
+func check(object Object, windows []Window, limit time.Duration) Outcome {
 	model, err := modelOf(object, windows)
 	if err != nil {
-		return Verdict{object, porcupine.Illegal, err.Error(), nil}
+		return Outcome{object, porcupine.Illegal, err.Error(), nil}
 	}
 	object.Records = withWindows(object.Records, windows)
-	result := fits(model, object.Records, limit)
-	verdict := Verdict{Object: object, Result: result}
+	result := checkLinearizable(model, object.Records, limit)
+	outcome := Outcome{Object: object, Result: result}
 	if result == porcupine.Illegal {
-		verdict.Smallest = smallest(model, object.Records, limit)
+		outcome.Counterexample = shrink(model, object.Records, limit)
 	}
-	return verdict
+	return outcome
 }
 
-// until is what was known of the records at a moment: what had not ended may or may not have been done.
-func until(records []*Record, moment int64) []*Record {
+// truncate returns the history as of the given time. Writes still in flight at that time get an unknown result.
+func truncate(records []*Record, cutoff int64) []*Record {
 	var known []*Record
 	for _, record := range records {
 		switch {
-		case record.Call > moment:
-		case record.end() <= moment:
+		case record.Call > cutoff:
+		case record.end() <= cutoff:
 			known = append(known, record)
 		case record.isWrite():
-			open := *record
-			open.Result, open.Return, open.Found, open.Revision = unknown, nil, nil, ""
-			known = append(known, &open)
+			pending := *record
+			pending.Result, pending.Return, pending.Found, pending.Revision = unknown, nil, nil, ""
+			known = append(known, &pending)
 		}
 	}
 	return known
 }
 
-// smallest gives the part of a history that ends with the first answer that cannot be, without the reads that it can do
-// without: a history that is illegal without a read is with it.
-func smallest(model porcupine.Model, records []*Record, limit time.Duration) []*Record {
-	isIllegal := func(part []*Record) bool { return fits(model, part, limit) == porcupine.Illegal }
+// shrink truncates the history at the first impossible response, then removes the read-only operations that the
+// violation does not need. This is sound: a history that is illegal without a read is also illegal with it.
+func shrink(model porcupine.Model, records []*Record, limit time.Duration) []*Record {
+	isIllegal := func(part []*Record) bool { return checkLinearizable(model, part, limit) == porcupine.Illegal }
 	var ends []int64
 	for _, record := range records {
 		if record.end() != forever {
@@ -73,15 +73,15 @@ func smallest(model porcupine.Model, records []*Record, limit time.Duration) []*
 		}
 	}
 	slices.Sort(ends)
-	first := sort.Search(len(ends), func(i int) bool { return isIllegal(until(records, ends[i])) })
+	first := sort.Search(len(ends), func(i int) bool { return isIllegal(truncate(records, ends[i])) })
 	if first == len(ends) {
 		return records
 	}
-	part := until(records, ends[first])
+	part := truncate(records, ends[first])
 	for i := 0; i < len(part); {
-		changesNothing := !part[i].isWrite() || part[i].Result == conflict || part[i].Result == missing
+		readOnly := !part[i].isWrite() || part[i].Result == conflict || part[i].Result == missing
 		without := slices.Delete(slices.Clone(part), i, i+1)
-		if changesNothing && isIllegal(without) {
+		if readOnly && isIllegal(without) {
 			part = without
 		} else {
 			i++
@@ -90,44 +90,44 @@ func smallest(model porcupine.Model, records []*Record, limit time.Duration) []*
 	return part
 }
 
-// checkAll checks objects side by side.
-func checkAll(objects []Object, windows []Window, limit time.Duration) []Verdict {
-	verdicts := make([]Verdict, len(objects))
-	places := make(chan struct{}, runtime.NumCPU())
+// checkAll checks objects in parallel.
+func checkAll(objects []Object, windows []Window, limit time.Duration) []Outcome {
+	outcomes := make([]Outcome, len(objects))
+	permits := make(chan struct{}, runtime.NumCPU())
 	var all sync.WaitGroup
 	for i, object := range objects {
 		all.Add(1)
-		places <- struct{}{}
+		permits <- struct{}{}
 		go func() {
 			defer all.Done()
-			verdicts[i] = check(object, windows, limit)
-			<-places
+			outcomes[i] = check(object, windows, limit)
+			<-permits
 		}()
 	}
 	all.Wait()
-	return verdicts
+	return outcomes
 }
 
-// tell writes what is wrong with an object, if anything is.
-func (v Verdict) tell(output io.Writer, limit time.Duration) {
+// report describes a violation or a timeout. It writes nothing for a linearizable object.
+func (v Outcome) report(output io.Writer, limit time.Duration) {
 	switch {
 	case v.Result == porcupine.Ok:
 		return
 	case v.Result == porcupine.Unknown:
-		fmt.Fprintf(output, "%s: nobody knows: %d operations were not searched within %v\n", v.Object.Key, len(v.Object.Records), limit)
+		fmt.Fprintf(output, "%s: inconclusive: the search of %d operations timed out after %v; raise -limit\n", v.Object.Key, len(v.Object.Records), limit)
 		return
 	case v.Reason != "":
 		fmt.Fprintf(output, "%s: illegal: %s\n", v.Object.Key, v.Reason)
 		return
 	}
-	fmt.Fprintf(output, "%s: illegal: no order of these %d of its %d operations fits their answers:\n",
-		v.Object.Key, len(v.Smallest), len(v.Object.Records))
-	for _, record := range v.Smallest {
+	fmt.Fprintf(output, "%s: illegal: no order of these %d of its %d operations is consistent with their responses:\n",
+		v.Object.Key, len(v.Counterexample), len(v.Object.Records))
+	for _, record := range v.Counterexample {
 		end := "open"
 		if record.end() != forever {
 			end = fmt.Sprintf("%.6f", float64(record.end())/1e9)
 		}
 		fmt.Fprintf(output, "  %12.6f .. %-12s client %-3d %-9s %-4s %s\n",
-			float64(record.Call)/1e9, end, record.Client, record.Door, record.Node, record)
+			float64(record.Call)/1e9, end, record.Client, record.Protocol, record.Node, record)
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// put, get and so on make lines of a history: when they began and ended, what was asked, and what came of it.
+// history builds a JSON history by adding a common prefix to each line.
 func history(lines ...string) string {
 	var all strings.Builder
 	for _, line := range lines {
@@ -15,36 +15,36 @@ func history(lines ...string) string {
 	return all.String()
 }
 
-func checked(t *testing.T, lines ...string) (summary, string) {
+func runChecker(t *testing.T, lines ...string) (summary, string) {
 	t.Helper()
-	var told strings.Builder
-	found, err := run(strings.NewReader(history(lines...)), nil, &told, 10*time.Second)
+	var output strings.Builder
+	found, err := run(strings.NewReader(history(lines...)), nil, &output, 10*time.Second)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return found, told.String()
+	return found, output.String()
 }
 
-func legal(t *testing.T, lines ...string) {
+func assertLegal(t *testing.T, lines ...string) {
 	t.Helper()
-	if found, told := checked(t, lines...); found.Illegal+found.Unknown > 0 {
-		t.Errorf("it is legal, and was found %+v: %s", found, told)
+	if found, output := runChecker(t, lines...); found.Illegal+found.Unknown > 0 {
+		t.Errorf("want a legal history, got %+v: %s", found, output)
 	}
 }
 
-func illegal(t *testing.T, reason string, lines ...string) {
+func assertIllegal(t *testing.T, reason string, lines ...string) {
 	t.Helper()
-	found, told := checked(t, lines...)
-	if found.Illegal != 1 || !strings.Contains(told, reason) {
-		t.Errorf("it is illegal (%s), and was found %+v: %s", reason, found, told)
+	found, output := runChecker(t, lines...)
+	if found.Illegal != 1 || !strings.Contains(output, reason) {
+		t.Errorf("want an illegal history (%s), got %+v: %s", reason, found, output)
 	}
 }
 
 func TestDocuments(t *testing.T) {
-	legal(t,
+	assertLegal(t,
 		`documents/a","kind":"get","call":1,"return":2,"result":"ok"`,
 		`documents/a","kind":"put","call":3,"return":9,"value":1,"result":"ok","revision":"r1"`,
-		// While it is written, both may be read.
+		// A read concurrent with the write may see either state.
 		`documents/a","kind":"get","call":4,"return":5,"result":"ok"`,
 		`documents/a","kind":"get","call":6,"return":8,"result":"ok","found":1,"revision":"r1"`,
 		`documents/a","kind":"put","call":10,"return":11,"value":2,"when":"r1","result":"ok","revision":"r2"`,
@@ -57,8 +57,8 @@ func TestDocuments(t *testing.T) {
 	)
 }
 
-func TestAStaleRead(t *testing.T) {
-	illegal(t, "no order of these 3 of its 5 operations",
+func TestStaleReadIsIllegal(t *testing.T) {
+	assertIllegal(t, "no order of these 3 of its 5 operations",
 		`documents/a","kind":"put","call":1,"return":2,"value":1,"result":"ok","revision":"r1"`,
 		`documents/a","kind":"get","call":3,"return":4,"result":"ok","found":1,"revision":"r1"`,
 		`documents/a","kind":"put","call":5,"return":6,"value":2,"result":"ok","revision":"r2"`,
@@ -67,68 +67,68 @@ func TestAStaleRead(t *testing.T) {
 	)
 }
 
-func TestALostWrite(t *testing.T) {
-	illegal(t, "no order of these",
+func TestLostWriteIsIllegal(t *testing.T) {
+	assertIllegal(t, "no order of these",
 		`documents/a","kind":"put","call":1,"return":2,"value":1,"result":"ok","revision":"r1"`,
 		`documents/a","kind":"put","call":3,"return":4,"value":2,"result":"ok","revision":"r2"`,
 		`documents/a","kind":"delete","call":5,"return":6,"when":"r1","result":"ok"`,
 	)
-	illegal(t, "no order of these 2 of its 2",
+	assertIllegal(t, "no order of these 2 of its 2",
 		`documents/a","kind":"put","call":1,"return":2,"value":1,"result":"ok","revision":"r1"`,
 		`documents/a","kind":"get","call":5,"return":6,"result":"ok"`,
 	)
 }
 
-func TestWhatNobodyKnowsMayHaveBeenDone(t *testing.T) {
+func TestWriteWithUnknownResultMayApply(t *testing.T) {
 	begin := []string{
 		`documents/a","kind":"put","call":1,"return":2,"value":1,"result":"ok","revision":"r1"`,
 		`documents/a","kind":"put","call":3,"value":2,"when":"r1","result":"unknown"`,
 	}
-	legal(t, append(begin, `documents/a","kind":"get","call":5,"return":6,"result":"ok","found":1,"revision":"r1"`)...)
-	legal(t, append(begin, `documents/a","kind":"get","call":5,"return":6,"result":"ok","found":2,"revision":"r2"`)...)
-	// Late, and then it stays.
-	legal(t, append(begin,
+	assertLegal(t, append(begin, `documents/a","kind":"get","call":5,"return":6,"result":"ok","found":1,"revision":"r1"`)...)
+	assertLegal(t, append(begin, `documents/a","kind":"get","call":5,"return":6,"result":"ok","found":2,"revision":"r2"`)...)
+	// The write may apply late, but must not disappear afterwards.
+	assertLegal(t, append(begin,
 		`documents/a","kind":"get","call":5,"return":6,"result":"ok","found":1,"revision":"r1"`,
 		`documents/a","kind":"get","call":7,"return":8,"result":"ok","found":2,"revision":"r2"`)...)
-	illegal(t, "no order", append(begin,
+	assertIllegal(t, "no order", append(begin,
 		`documents/a","kind":"get","call":5,"return":6,"result":"ok","found":2,"revision":"r2"`,
 		`documents/a","kind":"get","call":7,"return":8,"result":"ok","found":1,"revision":"r1"`)...)
-	// Not when it cannot have been.
-	illegal(t, "no order",
+	// The write cannot apply if its precondition never held.
+	assertIllegal(t, "no order",
 		`documents/b","kind":"put","call":1,"value":2,"when":"r0","result":"unknown"`,
 		`documents/b","kind":"get","call":5,"return":6,"result":"ok","found":2,"revision":"r2"`,
 	)
-	// Who was told of a revision that nobody has read was told of a write that nobody knows of.
-	legal(t,
+	// A conflict may report an unobserved revision only if a write with an unknown result can explain it.
+	assertLegal(t,
 		`documents/c","kind":"put","call":1,"value":2,"result":"unknown"`,
 		`documents/c","kind":"put","call":5,"return":6,"value":3,"when":"absent","result":"conflict","revision":"r2"`,
 	)
-	illegal(t, "no order",
+	assertIllegal(t, "no order",
 		`documents/d","kind":"put","call":1,"return":2,"value":1,"result":"ok","revision":"r1"`,
 		`documents/d","kind":"put","call":5,"return":6,"value":3,"when":"absent","result":"conflict","revision":"r2"`,
 	)
 }
 
-func TestWhatFailedWasNotDone(t *testing.T) {
-	illegal(t, "no order",
+func TestFailedWriteMustNotApply(t *testing.T) {
+	assertIllegal(t, "no order",
 		`documents/a","kind":"put","call":1,"return":2,"value":1,"result":"failed"`,
 		`documents/a","kind":"get","call":5,"return":6,"result":"ok","found":1,"revision":"r1"`,
 	)
 }
 
-func TestAWriteMadeTwice(t *testing.T) {
-	illegal(t, "two revisions",
+func TestDuplicatedWriteIsIllegal(t *testing.T) {
+	assertIllegal(t, "two revisions",
 		`documents/a","kind":"put","call":1,"return":9,"value":1,"result":"ok","revision":"r2"`,
 		`documents/a","kind":"get","call":3,"return":4,"result":"ok","found":1,"revision":"r1"`,
 	)
-	illegal(t, "two writes",
+	assertIllegal(t, "two writes",
 		`documents/a","kind":"put","call":1,"return":2,"value":1,"result":"ok","revision":"r1"`,
 		`documents/a","kind":"put","call":3,"return":4,"value":2,"result":"ok","revision":"r1"`,
 	)
 }
 
 func TestNumbers(t *testing.T) {
-	legal(t,
+	assertLegal(t,
 		`numbers/a","kind":"read","call":1,"return":2,"result":"ok"`,
 		`numbers/a","kind":"add","call":3,"return":8,"value":1,"result":"ok","found":2`,
 		`numbers/a","kind":"add","call":4,"return":7,"value":1,"result":"ok","found":1`,
@@ -137,46 +137,46 @@ func TestNumbers(t *testing.T) {
 		`numbers/a","kind":"read","call":12,"return":13,"result":"ok","found":100`,
 		`numbers/a","kind":"read","call":14,"return":15,"result":"ok","found":105`,
 	)
-	legal(t, `numbers/a","kind":"add","call":1,"return":2,"value":1,"result":"ok","found":1`,
+	assertLegal(t, `numbers/a","kind":"add","call":1,"return":2,"value":1,"result":"ok","found":1`,
 		`numbers/b","kind":"add","call":1,"return":2,"value":1,"result":"ok","found":1`)
 }
 
-func TestADoubleIncrement(t *testing.T) {
-	illegal(t, "no order of these 2 of its 2",
+func TestDoubleIncrementIsIllegal(t *testing.T) {
+	assertIllegal(t, "no order of these 2 of its 2",
 		`numbers/a","kind":"add","call":1,"return":2,"value":1,"result":"ok","found":1`,
 		`numbers/a","kind":"read","call":3,"return":4,"result":"ok","found":2`,
 	)
-	illegal(t, "no order",
+	assertIllegal(t, "no order",
 		`numbers/a","kind":"add","call":1,"return":2,"value":1,"result":"ok","found":1`,
 		`numbers/a","kind":"add","call":1,"return":2,"value":1,"result":"ok","found":1`,
 	)
-	// One whose outcome is unknown counts once at most.
-	illegal(t, "no order",
+	// An increment with an unknown result applies at most once.
+	assertIllegal(t, "no order",
 		`numbers/a","kind":"add","call":1,"value":1,"result":"unknown"`,
 		`numbers/a","kind":"read","call":3,"return":4,"result":"ok","found":2`,
 	)
 }
 
-func TestWhatIsNotSearchedInTimeFails(t *testing.T) {
+func TestSearchTimeoutIsInconclusive(t *testing.T) {
 	lines := []string{}
 	for range 24 {
 		lines = append(lines, `numbers/a","kind":"add","call":1,"value":1,"result":"unknown"`,
 			`numbers/a","kind":"set","call":1,"value":0,"result":"unknown"`)
 	}
 	lines = append(lines, `numbers/a","kind":"read","call":3,"return":4,"result":"ok","found":77`)
-	var told strings.Builder
-	found, err := run(strings.NewReader(history(lines...)), nil, &told, 100*time.Millisecond)
+	var output strings.Builder
+	found, err := run(strings.NewReader(history(lines...)), nil, &output, 100*time.Millisecond)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if found.Unknown != 1 || !strings.Contains(told.String(), "nobody knows") {
-		t.Errorf("%+v: %s", found, told.String())
+	if found.Unknown != 1 || !strings.Contains(output.String(), "inconclusive") {
+		t.Errorf("%+v: %s", found, output.String())
 	}
 }
 
-func TestWhatIsNoHistory(t *testing.T) {
+func TestInvalidHistoryIsRejected(t *testing.T) {
 	for line, reason := range map[string]string{
-		`{`: "line 1 is no operation",
+		`{`: "line 1 is not a valid operation",
 		`{"key":"documents/a","kind":"jump","result":"ok"}`:                         `kind is "jump"`,
 		`{"key":"documents/a","kind":"get","result":"fine"}`:                        `result is "fine"`,
 		`{"key":"documents/a","kind":"get","result":"ok"}`:                          "return is missing",

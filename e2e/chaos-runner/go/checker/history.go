@@ -11,27 +11,27 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// Record is one operation as the clients have recorded it: a line of a history.
+// Record is one client operation, stored as one line of a history.
 type Record struct {
-	Client int    `json:"client"`
-	Door   string `json:"door"`
-	Node   string `json:"node"`
+	Client   int    `json:"client"`
+	Protocol string `json:"door"`
+	Node     string `json:"node"`
 	// Key names one object: "documents/ID" or "numbers/KEY". Other keys are not checked here.
 	Key string `json:"key"`
-	// Call and Return are nanoseconds of one steady clock. Who waits no more has no Return.
+	// Call and Return are nanoseconds on a shared monotonic clock. Return is nil if the client stopped waiting.
 	Call   int64  `json:"call"`
 	Return *int64 `json:"return,omitempty"`
-	// Kind is get, put or delete of a document; read, set or add of a number.
+	// Kind is get, put or delete for a document, and read, set or add for a number.
 	Kind string `json:"kind"`
-	// Value is what is written, or counted by.
+	// Value is the written value or the increment.
 	Value int64 `json:"value,omitempty"`
-	// When is what must hold before: "" nothing, "absent", or a revision.
+	// When is the precondition: "" for none, "absent", or a revision.
 	When string `json:"when,omitempty"`
 	// Result is ok, conflict, missing, unknown or failed.
 	Result string `json:"result"`
-	// Revision is that of the document that was written or is there; none when there is none.
+	// Revision is the written or current revision of the document. It is empty if the document does not exist.
 	Revision string `json:"revision,omitempty"`
-	// Found is what was read, or the sum; none when there is nothing.
+	// Found is the value read, or the sum after an add. It is nil if the object does not exist.
 	Found *int64 `json:"found,omitempty"`
 }
 
@@ -43,15 +43,15 @@ const (
 	failed   = "failed"
 )
 
-// forever is the end of what has none.
+// forever is the end time of an operation whose outcome is unknown.
 const forever = math.MaxInt64
 
-// isWrite says whether it may change something.
+// isWrite reports whether the operation can change the object.
 func (r *Record) isWrite() bool {
 	return r.Kind != "get" && r.Kind != "read"
 }
 
-// end is when its outcome was known.
+// end returns the time at which the client learned the outcome.
 func (r *Record) end() int64 {
 	if r.Result == unknown || r.Return == nil {
 		return forever
@@ -83,21 +83,22 @@ func (r *Record) validate() error {
 	return nil
 }
 
-// Object is all that was done with one key.
+// Object holds all operations on one key.
 type Object struct {
 	Key     string
 	Records []*Record
 }
 
-// read gives the objects of a history, by key. What certainly changed nothing and told nothing is left out.
-func read(input io.Reader) ([]Object, error) {
+// readHistory groups a history by key. It omits failed operations and reads with an unknown result, which neither
+// change nor reveal any state.
+func readHistory(input io.Reader) ([]Object, error) {
 	scanner := bufio.NewScanner(input)
 	scanner.Buffer(make([]byte, 1<<16), 1<<24)
 	byKey := map[string][]*Record{}
 	for line := 1; scanner.Scan(); line++ {
 		record := &Record{}
 		if err := json.Unmarshal(scanner.Bytes(), record); err != nil {
-			return nil, fmt.Errorf("line %d is no operation: %w", line, err)
+			return nil, fmt.Errorf("line %d is not a valid operation: %w", line, err)
 		}
 		if err := record.validate(); err != nil {
 			return nil, fmt.Errorf("line %d: %w", line, err)

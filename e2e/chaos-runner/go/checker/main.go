@@ -1,8 +1,8 @@
-// Checker says whether a history of operations is linearizable, object by object, with porcupine
+// Command checker verifies that a history of operations is linearizable, one object at a time, with porcupine
 // (Athalye, https://github.com/anishathalye/porcupine; the search is that of Wing and Gong, with Lowe's cache).
 //
-// It reads one operation a line as JSON (Record) and prints what cannot be, then one JSON object of all. The exit status is
-// 1 when an object is illegal or was not searched in time, 2 when the history cannot be read.
+// It reads one JSON Record per line, and prints each violation followed by a JSON summary. The exit status is 1 if an
+// object is not linearizable or its search timed out, and 2 if the history cannot be read.
 package main
 
 import (
@@ -25,28 +25,28 @@ type summary struct {
 }
 
 func run(input io.Reader, windows []Window, output io.Writer, limit time.Duration) (summary, error) {
-	objects, err := read(input)
+	objects, err := readHistory(input)
 	if err != nil {
 		return summary{}, err
 	}
-	found := summary{Objects: len(objects)}
-	for _, verdict := range checkAll(objects, windows, limit) {
-		found.Operations += len(verdict.Object.Records)
-		found.Largest = max(found.Largest, len(verdict.Object.Records))
-		switch verdict.Result {
+	totals := summary{Objects: len(objects)}
+	for _, outcome := range checkAll(objects, windows, limit) {
+		totals.Operations += len(outcome.Object.Records)
+		totals.Largest = max(totals.Largest, len(outcome.Object.Records))
+		switch outcome.Result {
 		case porcupine.Illegal:
-			found.Illegal++
+			totals.Illegal++
 		case porcupine.Unknown:
-			found.Unknown++
+			totals.Unknown++
 		}
-		verdict.tell(output, limit)
+		outcome.report(output, limit)
 	}
-	return found, nil
+	return totals, nil
 }
 
 func main() {
-	limit := flag.Duration("limit", time.Minute, "how long one object may be searched")
-	lives := flag.String("windows", "", "a file of the times in which what was done may be undone (Window, one a line)")
+	limit := flag.Duration("limit", time.Minute, "search timeout per object")
+	windowsPath := flag.String("windows", "", "file of intervals in which writes may be rolled back (one JSON Window per line)")
 	flag.Usage = func() {
 		fmt.Fprintln(os.Stderr, "usage: checker [-limit 1m] [-windows FILE] HISTORY")
 		flag.PrintDefaults()
@@ -65,25 +65,25 @@ func main() {
 		fail(err)
 	}
 	var windows []Window
-	if *lives != "" {
-		file, err := os.Open(*lives)
+	if *windowsPath != "" {
+		file, err := os.Open(*windowsPath)
 		if err != nil {
 			fail(err)
 		}
 		if windows, err = readWindows(file); err != nil {
-			fail(fmt.Errorf("%s: %w", *lives, err))
+			fail(fmt.Errorf("%s: %w", *windowsPath, err))
 		}
 	}
-	found, err := run(file, windows, os.Stdout, *limit)
+	totals, err := run(file, windows, os.Stdout, *limit)
 	if err != nil {
 		fail(err)
 	}
-	line, err := json.Marshal(found)
+	line, err := json.Marshal(totals)
 	if err != nil {
 		fail(err)
 	}
 	fmt.Println(string(line))
-	if found.Illegal+found.Unknown > 0 {
+	if totals.Illegal+totals.Unknown > 0 {
 		os.Exit(1)
 	}
 }

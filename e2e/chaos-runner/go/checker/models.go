@@ -7,8 +7,7 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// state is what an object is: nothing, or a value. A document's value is the number of the write that made it, which is
-// the only one of its number.
+// state is the value of an object, if it exists. A document's value is the unique number of the write that produced it.
 type state struct {
 	exists bool
 	value  int64
@@ -21,23 +20,24 @@ func (s state) String() string {
 	return fmt.Sprint(s.value)
 }
 
-// model makes a model of a step; with windows only if there are any, for the search is slower then.
+// model builds a porcupine model from a step function. It allows rollbacks only if there are windows, because they slow
+// down the search.
 func model(step func(s state, r *Record) (bool, state), windows []Window) porcupine.Model {
 	if len(windows) > 0 {
-		return branching(step)
+		return rollbackModel(step)
 	}
 	return porcupine.Model{
 		Init: func() any { return state{} },
 		Step: func(s, input, _ any) (bool, any) {
-			fits, next := step(s.(state), input.(*Record))
-			return fits, next
+			valid, next := step(s.(state), input.(*Record))
+			return valid, next
 		},
 		DescribeOperation: func(input, _ any) string { return input.(*Record).String() },
 		DescribeState:     func(s any) string { return s.(state).String() },
 	}
 }
 
-// numbers can be read, set and counted with. What was never set counts from 0.
+// numbers models counters with read, set and add. An unset counter starts at 0.
 func numbers(windows []Window) (porcupine.Model, error) {
 	return model(func(s state, r *Record) (bool, state) {
 		switch r.Kind {
@@ -52,30 +52,30 @@ func numbers(windows []Window) (porcupine.Model, error) {
 	}, windows), nil
 }
 
-// documents are written whole, deleted and read, with revisions. Every write has one revision and every revision is of
-// one write; so a write that was made twice, or a revision that came back, is told here already. Of a write that was under
-// way while a life ended there may be two: one that was undone with the memory of its request, and another.
+// documents models put, delete and get with revisions. Writes and revisions map one to one, so a duplicated write or a
+// reused revision is detected here, before the search. A write in flight during a forced failover may have two
+// revisions: the first is rolled back together with its deduplication record, and the retry creates the second.
 func documents(records []*Record, windows []Window) (porcupine.Model, error) {
 	revisionOf, writeOf := map[int64]string{}, map[string]int64{}
-	otherOf := map[int64]string{}
-	mayBeUndone := map[int64]bool{}
+	secondRevisionOf := map[int64]string{}
+	mayRollBack := map[int64]bool{}
 	for _, r := range records {
 		for _, window := range windows {
-			if r.Kind == "put" && window.touches(r) {
-				mayBeUndone[r.Value] = true
+			if r.Kind == "put" && window.overlaps(r) {
+				mayRollBack[r.Value] = true
 			}
 		}
 	}
-	tell := func(value int64, revision string) error {
+	recordRevision := func(value int64, revision string) error {
 		if known, isKnown := revisionOf[value]; isKnown && known != revision {
-			other, isOther := otherOf[value]
-			if !mayBeUndone[value] || isOther && other != revision {
-				return fmt.Errorf("write %d has two revisions, %s and %s: it was made twice", value, known, revision)
+			other, isOther := secondRevisionOf[value]
+			if !mayRollBack[value] || isOther && other != revision {
+				return fmt.Errorf("write %d has two revisions, %s and %s: it was applied twice", value, known, revision)
 			}
-			otherOf[value] = known
+			secondRevisionOf[value] = known
 		}
 		if known, isKnown := writeOf[revision]; isKnown && known != value {
-			return fmt.Errorf("revision %s is of two writes, %d and %d", revision, known, value)
+			return fmt.Errorf("revision %s belongs to two writes, %d and %d", revision, known, value)
 		}
 		revisionOf[value], writeOf[revision] = revision, value
 		return nil
@@ -83,30 +83,30 @@ func documents(records []*Record, windows []Window) (porcupine.Model, error) {
 	for _, r := range records {
 		switch {
 		case r.Kind == "put" && r.Result == ok:
-			if err := tell(r.Value, r.Revision); err != nil {
+			if err := recordRevision(r.Value, r.Revision); err != nil {
 				return porcupine.Model{}, err
 			}
 		case r.Kind == "get" && r.Found != nil:
-			if err := tell(*r.Found, r.Revision); err != nil {
+			if err := recordRevision(*r.Found, r.Revision); err != nil {
 				return porcupine.Model{}, err
 			}
 		}
 	}
-	// Whether the document may be at the revision; "" is no document.
+	// isAt reports whether the document can be at the revision. "" means that the document does not exist.
 	isAt := func(s state, revision string) bool {
 		if revision == "" || !s.exists {
 			return revision == "" && !s.exists
 		}
 		known, isKnown := revisionOf[s.value]
 		if isKnown {
-			other, isOther := otherOf[s.value]
+			other, isOther := secondRevisionOf[s.value]
 			return known == revision || isOther && other == revision
 		}
-		// A write that nobody has read, and a revision of which nobody knows the write.
+		// No client observed this write's revision, so it can be any revision that belongs to no other write.
 		_, isOfAnother := writeOf[revision]
 		return !isOfAnother
 	}
-	holds := func(s state, r *Record) bool {
+	preconditionHolds := func(s state, r *Record) bool {
 		switch r.When {
 		case "":
 			return r.Kind != "delete" || s.exists
@@ -125,20 +125,20 @@ func documents(records []*Record, windows []Window) (porcupine.Model, error) {
 		case r.Kind == "get":
 			return (r.Found != nil) == s.exists && (!s.exists || *r.Found == s.value), s
 		case r.Result == ok:
-			return holds(s, r), next
-		case r.Result == unknown && holds(s, r):
+			return preconditionHolds(s, r), next
+		case r.Result == unknown && preconditionHolds(s, r):
 			return true, next
 		case r.Result == unknown:
 			return true, s
 		case r.Result == missing:
 			return !s.exists, s
 		default:
-			return !holds(s, r) && isAt(s, r.Revision), s
+			return !preconditionHolds(s, r) && isAt(s, r.Revision), s
 		}
 	}, windows), nil
 }
 
-// modelOf gives the model of an object by the first part of its key.
+// modelOf selects the model of an object by its key prefix.
 func modelOf(object Object, windows []Window) (porcupine.Model, error) {
 	kind, _, _ := strings.Cut(object.Key, "/")
 	switch kind {
@@ -151,37 +151,37 @@ func modelOf(object Object, windows []Window) (porcupine.Model, error) {
 	}
 }
 
-// String is the operation as people read it.
+// String formats the operation for reports.
 func (r *Record) String() string {
 	switch r.Kind {
-	case watch:
-		return "from here on it may be undone"
-	case undo:
-		return "some may be undone"
-	case forget:
-		return "from here on it stays"
+	case windowStart:
+		return "rollback window starts"
+	case rollback:
+		return "possible rollback"
+	case windowEnd:
+		return "rollback window ends"
 	}
-	asked := r.Kind
+	request := r.Kind
 	switch r.Kind {
 	case "put", "set", "add":
-		asked += fmt.Sprintf(" %d", r.Value)
+		request += fmt.Sprintf(" %d", r.Value)
 	}
 	switch r.When {
 	case "":
 	case "absent":
-		asked += " if absent"
+		request += " if absent"
 	default:
-		asked += " if at " + r.When
+		request += " if at " + r.When
 	}
-	answer := r.Result
+	response := r.Result
 	switch {
 	case r.Found != nil:
-		answer = fmt.Sprint(*r.Found)
+		response = fmt.Sprint(*r.Found)
 	case r.Result == ok && !r.isWrite():
-		answer = "nothing"
+		response = "nothing"
 	}
 	if r.Revision != "" {
-		answer += " @" + r.Revision
+		response += " @" + r.Revision
 	}
-	return asked + " -> " + answer
+	return request + " -> " + response
 }

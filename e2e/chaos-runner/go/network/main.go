@@ -1,11 +1,10 @@
-// Network is the wires between the hosts of a test: every host has a device of its own (TUN), and a packet that one sends to
-// another passes a way that can be cut, slow or lossy, in each direction by itself. Kernels without netem have nothing of
-// the kind.
+// Command network emulates the network between the hosts of a test, and works on kernels without netem. Each host has a
+// TUN device. Packets cross a link that can be cut, slowed or made lossy, independently in each direction.
 //
 //	network [-seed N] NAME=ADDRESS...
 //
-// makes a device NAME in the network namespace that it runs in for each host, prints "ready", and carries out the rules that
-// are told to it, one a line as JSON (Rule), each answered with "ok". It ends with its input, and the devices with it.
+// It creates a device NAME for each host in its own network namespace and prints "ready". It then reads one JSON Rule
+// per line from standard input, applies it and prints "ok". At end of input it exits, which removes the devices.
 package main
 
 import (
@@ -23,8 +22,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// largest is more than any packet has.
-const largest = 1 << 16
+// maxPacketSize exceeds the size of any IP packet.
+const maxPacketSize = 1 << 16
 
 type host struct {
 	name    string
@@ -35,30 +34,30 @@ type host struct {
 type network struct {
 	hosts []host
 	mutex sync.Mutex
-	ways  map[[2]string]*way
+	links map[[2]string]*link
 }
 
-func open(name string) (*os.File, error) {
+func openDevice(name string) (*os.File, error) {
 	descriptor, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, fmt.Errorf("/dev/net/tun: %w", err)
 	}
 	request, err := unix.NewIfreq(name)
 	if err != nil {
-		return nil, fmt.Errorf("the name %q: %w", name, err)
+		return nil, fmt.Errorf("invalid device name %q: %w", name, err)
 	}
 	request.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI)
 	if err := unix.IoctlIfreq(descriptor, unix.TUNSETIFF, request); err != nil {
-		return nil, fmt.Errorf("the device %s: %w", name, err)
+		return nil, fmt.Errorf("could not create device %s: %w", name, err)
 	}
-	// So that whoever reads waits without a thread.
+	// Non-blocking mode lets the Go runtime poll the device instead of blocking a thread.
 	if err := unix.SetNonblock(descriptor, true); err != nil {
 		return nil, err
 	}
 	return os.NewFile(uintptr(descriptor), name), nil
 }
 
-// destination gives where a packet of IPv4 goes.
+// destination returns the destination address of an IPv4 packet, or false for any other packet.
 func destination(packet []byte) ([4]byte, bool) {
 	if len(packet) < 20 || packet[0]>>4 != 4 {
 		return [4]byte{}, false
@@ -66,8 +65,8 @@ func destination(packet []byte) ([4]byte, bool) {
 	return [4]byte(packet[16:20]), true
 }
 
-func (n *network) carry(from *host) error {
-	packet := make([]byte, largest)
+func (n *network) forward(from *host) error {
+	packet := make([]byte, maxPacketSize)
 	for {
 		size, err := from.device.Read(packet)
 		if err != nil {
@@ -87,39 +86,39 @@ func (n *network) carry(from *host) error {
 
 func (n *network) send(from, to *host, packet []byte) {
 	n.mutex.Lock()
-	after := n.ways[[2]string{from.name, to.name}].pass(time.Now(), len(packet))
+	delays := n.links[[2]string{from.name, to.name}].transmit(time.Now(), len(packet))
 	n.mutex.Unlock()
-	for _, delay := range after {
+	for _, delay := range delays {
 		if delay == 0 {
-			// A host whose device is down loses it, as it would.
+			// Writes fail while the device is down. Dropping the packet is the realistic outcome.
 			_, _ = to.device.Write(packet)
 			continue
 		}
-		later := append([]byte(nil), packet...)
-		time.AfterFunc(delay, func() { _, _ = to.device.Write(later) })
+		delayed := append([]byte(nil), packet...)
+		time.AfterFunc(delay, func() { _, _ = to.device.Write(delayed) })
 	}
 }
 
 func (n *network) set(rule Rule) error {
 	n.mutex.Lock()
 	defer n.mutex.Unlock()
-	way, exists := n.ways[[2]string{rule.From, rule.To}]
+	link, exists := n.links[[2]string{rule.From, rule.To}]
 	if !exists {
-		return fmt.Errorf("there is no way from %q to %q", rule.From, rule.To)
+		return fmt.Errorf("no link from %q to %q: use host names from the command line", rule.From, rule.To)
 	}
-	way.rule, way.free = rule, time.Time{}
+	link.rule, link.busyUntil = rule, time.Time{}
 	return nil
 }
 
 func run(seed uint64, arguments []string) error {
-	n := &network{ways: map[[2]string]*way{}}
+	n := &network{links: map[[2]string]*link{}}
 	for _, argument := range arguments {
 		name, text, _ := strings.Cut(argument, "=")
 		address, err := netip.ParseAddr(text)
 		if err != nil || !address.Is4() {
-			return fmt.Errorf("%q must be NAME=ADDRESS with an address of IPv4", argument)
+			return fmt.Errorf("%q must be NAME=ADDRESS with an IPv4 address", argument)
 		}
-		device, err := open(name)
+		device, err := openDevice(name)
 		if err != nil {
 			return err
 		}
@@ -128,12 +127,12 @@ func run(seed uint64, arguments []string) error {
 	for i, from := range n.hosts {
 		for j, to := range n.hosts {
 			random := rand.New(rand.NewPCG(seed, uint64(i*len(n.hosts)+j)))
-			n.ways[[2]string{from.name, to.name}] = &way{random: random}
+			n.links[[2]string{from.name, to.name}] = &link{random: random}
 		}
 	}
 	for i := range n.hosts {
 		go func() {
-			fmt.Fprintln(os.Stderr, "network:", n.carry(&n.hosts[i]))
+			fmt.Fprintln(os.Stderr, "network:", n.forward(&n.hosts[i]))
 			os.Exit(1)
 		}()
 	}
@@ -142,7 +141,7 @@ func run(seed uint64, arguments []string) error {
 	for lines.Scan() {
 		var rule Rule
 		if err := json.Unmarshal(lines.Bytes(), &rule); err != nil {
-			return fmt.Errorf("%q is no rule: %w", lines.Text(), err)
+			return fmt.Errorf("invalid rule %q: %w", lines.Text(), err)
 		}
 		if err := n.set(rule); err != nil {
 			return err
@@ -153,7 +152,7 @@ func run(seed uint64, arguments []string) error {
 }
 
 func main() {
-	seed := flag.Uint64("seed", 1, "of what is lost")
+	seed := flag.Uint64("seed", 1, "random seed for packet loss, duplication and jitter")
 	flag.Parse()
 	if err := run(*seed, flag.Args()); err != nil {
 		fmt.Fprintln(os.Stderr, "network:", err)

@@ -1,4 +1,4 @@
-// etcd, as its own command is made of its package.
+// Command etcd is the upstream etcd server, built from its Go package.
 package main
 
 import (

@@ -1,5 +1,5 @@
-// Closed loops of clients on etcd: each asks again when it is answered. What they measured is printed as one JSON object,
-// as the crate "load" has it.
+// Command load runs closed-loop clients against etcd: each sends its next request when the previous one completes. It
+// prints the results as one JSON object, in the format of the Rust crate "load".
 package main
 
 import (
@@ -18,13 +18,12 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// How long a member may take to be reached.
-const patience = 10 * time.Second
+const dialTimeout = 10 * time.Second
 
-// The time that counts is this many times as long as what comes before.
-const warmUp = 5
+// The warm-up lasts for the measurement duration divided by this value.
+const warmUpDivisor = 5
 
-type run struct {
+type result struct {
 	Operations    int     `json:"operations"`
 	AllOperations int     `json:"all_operations"`
 	PerSecond     float64 `json:"per_second"`
@@ -35,59 +34,59 @@ type run struct {
 
 func main() {
 	log.SetFlags(0)
-	endpoints := flag.String("endpoints", "", "the members' client URLs, with commas between")
-	leader := flag.Bool("leader", false, "ask the leader only, instead of all members alike")
+	endpoints := flag.String("endpoints", "", "comma-separated client URLs of the members")
+	leader := flag.Bool("leader", false, "send all requests to the leader instead of spreading them over the members")
 	operation := flag.String("operation", "put", "fill (each key once), put or get (linearizable)")
-	clients := flag.Int("clients", 64, "how many ask at once")
-	connections := flag.Int("connections", 15, "how many connections they share")
-	milliseconds := flag.Int("milliseconds", 2000, "how long it counts")
-	keys := flag.Int("keys", 20000, "how many keys there are")
-	size := flag.Int("size", 256, "how long a value is")
+	clients := flag.Int("clients", 64, "number of concurrent clients")
+	connections := flag.Int("connections", 15, "number of connections that the clients share")
+	milliseconds := flag.Int("milliseconds", 2000, "measurement duration in milliseconds")
+	keys := flag.Int("keys", 20000, "number of keys")
+	size := flag.Int("size", 256, "value size in bytes")
 	flag.Parse()
 	ctx := context.Background()
 	members := strings.Split(*endpoints, ",")
 	if *leader {
 		members = leaderOf(ctx, members)
 	}
-	var open []*clientv3.Client
+	var pool []*clientv3.Client
 	for number := range min(*connections, *clients) {
 		member := members[number%len(members)]
-		client, err := clientv3.New(clientv3.Config{Endpoints: []string{member}, DialTimeout: patience})
+		client, err := clientv3.New(clientv3.Config{Endpoints: []string{member}, DialTimeout: dialTimeout})
 		if err != nil {
 			log.Fatalf("%s: %v", member, err)
 		}
 		defer client.Close()
-		open = append(open, client)
+		pool = append(pool, client)
 	}
-	text := make([]byte, *size)
-	for at := range text {
-		text[at] = byte('a' + rand.N(26))
+	payload := make([]byte, *size)
+	for i := range payload {
+		payload[i] = byte('a' + rand.N(26))
 	}
-	value := string(text)
+	value := string(payload)
 	if *operation == "fill" {
-		if err := fill(ctx, open, *clients, *keys, value); err != nil {
+		if err := fill(ctx, pool, *clients, *keys, value); err != nil {
 			log.Fatal(err)
 		}
 		fmt.Println("{}")
 		return
 	}
-	ask := func(client *clientv3.Client) error {
+	request := func(client *clientv3.Client) error {
 		name := key(rand.N(*keys))
 		if *operation == "put" {
 			_, err := client.Put(ctx, name, value)
 			return err
 		}
-		answer, err := client.Get(ctx, name)
-		if err == nil && len(answer.Kvs) != 1 {
-			err = fmt.Errorf("%s is not there", name)
+		response, err := client.Get(ctx, name)
+		if err == nil && len(response.Kvs) != 1 {
+			err = fmt.Errorf("key %s not found: run -operation fill first", name)
 		}
 		return err
 	}
-	told, err := loops(open, *clients, time.Duration(*milliseconds)*time.Millisecond, ask)
+	stats, err := measure(pool, *clients, time.Duration(*milliseconds)*time.Millisecond, request)
 	if err != nil {
 		log.Fatal(err)
 	}
-	if err := json.NewEncoder(os.Stdout).Encode(told); err != nil {
+	if err := json.NewEncoder(os.Stdout).Encode(stats); err != nil {
 		log.Fatal(err)
 	}
 }
@@ -97,7 +96,7 @@ func key(number int) string {
 }
 
 func leaderOf(ctx context.Context, members []string) []string {
-	client, err := clientv3.New(clientv3.Config{Endpoints: members, DialTimeout: patience})
+	client, err := clientv3.New(clientv3.Config{Endpoints: members, DialTimeout: dialTimeout})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -108,16 +107,16 @@ func leaderOf(ctx context.Context, members []string) []string {
 			return []string{member}
 		}
 	}
-	log.Fatal("no member leads")
+	log.Fatal("no member is the leader: check that the etcd cluster has a quorum")
 	return nil
 }
 
-func fill(ctx context.Context, open []*clientv3.Client, clients, keys int, value string) error {
+func fill(ctx context.Context, pool []*clientv3.Client, clients, keys int, value string) error {
 	var group errgroup.Group
 	for number := range clients {
 		group.Go(func() error {
-			for at := number; at < keys; at += clients {
-				if _, err := open[number%len(open)].Put(ctx, key(at), value); err != nil {
+			for i := number; i < keys; i += clients {
+				if _, err := pool[number%len(pool)].Put(ctx, key(i), value); err != nil {
 					return err
 				}
 			}
@@ -127,37 +126,37 @@ func fill(ctx context.Context, open []*clientv3.Client, clients, keys int, value
 	return group.Wait()
 }
 
-func loops(
-	open []*clientv3.Client,
+func measure(
+	pool []*clientv3.Client,
 	clients int,
-	counts time.Duration,
-	ask func(*clientv3.Client) error,
-) (run, error) {
+	duration time.Duration,
+	request func(*clientv3.Client) error,
+) (result, error) {
 	var group errgroup.Group
-	from := time.Now().Add(counts / warmUp)
-	end := from.Add(counts)
+	from := time.Now().Add(duration / warmUpDivisor)
+	end := from.Add(duration)
 	latencies := make([][]time.Duration, clients)
 	all := make([]int, clients)
 	for number := range clients {
 		group.Go(func() error {
 			for {
-				asked := time.Now()
-				if !asked.Before(end) {
+				sent := time.Now()
+				if !sent.Before(end) {
 					return nil
 				}
-				if err := ask(open[number%len(open)]); err != nil {
+				if err := request(pool[number%len(pool)]); err != nil {
 					return err
 				}
-				answered := time.Now()
+				completed := time.Now()
 				all[number]++
-				if !asked.Before(from) && !answered.After(end) {
-					latencies[number] = append(latencies[number], answered.Sub(asked))
+				if !sent.Before(from) && !completed.After(end) {
+					latencies[number] = append(latencies[number], completed.Sub(sent))
 				}
 			}
 		})
 	}
 	if err := group.Wait(); err != nil {
-		return run{}, err
+		return result{}, err
 	}
 	total := 0
 	for _, count := range all {
@@ -165,16 +164,16 @@ func loops(
 	}
 	sorted := slices.Concat(latencies...)
 	if len(sorted) == 0 {
-		return run{}, fmt.Errorf("nothing was answered within %v", counts)
+		return result{}, fmt.Errorf("no request completed within %v", duration)
 	}
 	slices.Sort(sorted)
 	quantile := func(part float64) float64 {
 		return float64(sorted[int(float64(len(sorted)-1)*part)].Nanoseconds()) / 1000
 	}
-	return run{
+	return result{
 		Operations:    len(sorted),
 		AllOperations: total,
-		PerSecond:     float64(len(sorted)) / counts.Seconds(),
+		PerSecond:     float64(len(sorted)) / duration.Seconds(),
 		P50:           quantile(0.5),
 		P99:           quantile(0.99),
 		P999:          quantile(0.999),

@@ -1,5 +1,5 @@
-# Directories on a node's disk; a volume's pods stay on its node. The size is
-# not enforced, and `expandable` volumes grow in name only.
+# Volumes are directories on a node's disk, which pins their pods to that node. Sizes are not enforced, and expanding an
+# `expandable` volume changes only its reported capacity.
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
 metadata:
