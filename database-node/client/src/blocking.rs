@@ -112,7 +112,10 @@ impl Client {
     ///
     /// # Errors
     /// Any [`Error`].
-    pub fn ask(&self, ask: pliantdb_core::protocol::Ask) -> Result<pliantdb_core::protocol::Reply, Error> {
+    pub fn ask(
+        &self,
+        ask: pliantdb_core::protocol::ServerRequest,
+    ) -> Result<pliantdb_core::protocol::Reply, Error> {
         self.driver.wait(self.client.ask(ask))
     }
 

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use pliantdb_core::protocol::{Ask, Reply, SchemaOffer, Secret};
+use pliantdb_core::protocol::{Reply, SchemaOffer, Secret, ServerRequest};
 use pliantdb_core::{Consistency, DatabaseName, Error, Request, Schema, Schematic, StorageConnection};
 use tokio::sync::mpsc;
 use web_time::Instant;
@@ -145,17 +145,17 @@ impl AsyncClient {
     ///
     /// # Errors
     /// Any [`Error`].
-    pub async fn ask(&self, ask: Ask) -> Result<Reply, Error> {
+    pub async fn ask(&self, ask: ServerRequest) -> Result<Reply, Error> {
         self.0.ask(ask, Consistency::default()).await?.result
     }
 
     fn open<S: Schema>(
         &self,
         name: &str,
-        ask: impl FnOnce(DatabaseName, Option<SchemaOffer>) -> Ask + Send + 'static,
+        ask: impl FnOnce(DatabaseName, Option<SchemaOffer>) -> ServerRequest + Send + 'static,
     ) -> Future<AsyncRemoteDatabase> {
         let client = self.clone();
-        let asked = (|| -> Result<Ask, Error> {
+        let asked = (|| -> Result<ServerRequest, Error> {
             let name: DatabaseName = name.parse()?;
             let schematic = Schematic::of::<S>().map_err(Error::invalid)?;
             Ok(ask(name, SchemaOffer::of(&schematic)))
@@ -163,7 +163,7 @@ impl AsyncClient {
         Box::pin(async move {
             match client.ask(asked?).await? {
                 Reply::Database(handle) => Ok(AsyncRemoteDatabase::new(client, handle)),
-                _ => Err(Error::unexpected_answer()),
+                _ => Err(Error::unexpected_response()),
             }
         })
     }
@@ -173,19 +173,22 @@ impl StorageConnection for AsyncClient {
     type Database = AsyncRemoteDatabase;
 
     fn create_database<S: Schema>(&self, name: &str) -> Future<AsyncRemoteDatabase> {
-        self.open::<S>(name, |name, schema| Ask::CreateDatabase { name, schema })
+        self.open::<S>(name, |name, schema| ServerRequest::CreateDatabase {
+            name,
+            schema,
+        })
     }
 
     fn database<S: Schema>(&self, name: &str) -> Future<AsyncRemoteDatabase> {
-        self.open::<S>(name, |name, schema| Ask::OpenDatabase { name, schema })
+        self.open::<S>(name, |name, schema| ServerRequest::OpenDatabase { name, schema })
     }
 
     fn delete_database(&self, name: &str) -> Future<()> {
         let (client, name) = (self.clone(), name.parse::<DatabaseName>());
         Box::pin(async move {
-            match client.ask(Ask::DeleteDatabase { name: name? }).await? {
+            match client.ask(ServerRequest::DeleteDatabase { name: name? }).await? {
                 Reply::Done => Ok(()),
-                _ => Err(Error::unexpected_answer()),
+                _ => Err(Error::unexpected_response()),
             }
         })
     }
@@ -193,9 +196,9 @@ impl StorageConnection for AsyncClient {
     fn databases(&self) -> Future<Vec<DatabaseName>> {
         let client = self.clone();
         Box::pin(async move {
-            match client.ask(Ask::Databases).await? {
+            match client.ask(ServerRequest::Databases).await? {
                 Reply::Databases(names) => Ok(names),
-                _ => Err(Error::unexpected_answer()),
+                _ => Err(Error::unexpected_response()),
             }
         })
     }
@@ -335,8 +338,8 @@ impl Shared {
 
     /// The connection to the node that leads what a request changes, if that is known. Else it is found out in the
     /// background: what is asked meanwhile need not wait, for every node hands it on.
-    fn leading(self: &Arc<Self>, ask: &Ask) -> Option<Arc<Session>> {
-        let Ask::Request { database, request } = ask else {
+    fn leading(self: &Arc<Self>, ask: &ServerRequest) -> Option<Arc<Session>> {
+        let ServerRequest::Request { database, request } = ask else {
             return None;
         };
         let is_for_leader =
@@ -361,7 +364,7 @@ impl Shared {
         let (client, session) = (Arc::downgrade(self), Arc::clone(session));
         let timeout = self.options.connect_timeout;
         runtime::spawn(async move {
-            let ask = Ask::Nodes {
+            let ask = ServerRequest::Nodes {
                 database: database.clone(),
             };
             let asking = session.ask(session.number(), Some(timeout), None, Consistency::default(), ask);

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use pliantdb_core::protocol::{Ask, DatabaseHandle, Reply};
+use pliantdb_core::protocol::{DatabaseHandle, Reply, ServerRequest};
 use pliantdb_core::{
     Connection, Consistency, DatabaseName, Error, Inbox, LatestPosition, Message, Position, Request,
-    Response, Step, Subscriber, TakeSnapshot, TopicPattern, converse_async,
+    Response, Step, Subscriber, TakeSnapshot, TopicPattern, run_steps_async,
 };
 use std::convert::Infallible;
 
@@ -74,7 +74,7 @@ impl AsyncRemoteDatabase {
     /// Any [`Error`].
     pub async fn execute(&self, request: Request) -> Result<Response, Error> {
         let database = self.handle.clone();
-        let ask = Ask::Request { database, request };
+        let ask = ServerRequest::Request { database, request };
         let answered = self.client.shared().ask(ask, self.consistency).await?;
         self.told.note(answered.position);
         response(answered.result?)
@@ -84,7 +84,7 @@ impl AsyncRemoteDatabase {
 fn response(reply: Reply) -> Result<Response, Error> {
     match reply {
         Reply::Response(response) => Ok(response),
-        _ => Err(Error::unexpected_answer()),
+        _ => Err(Error::unexpected_response()),
     }
 }
 
@@ -98,7 +98,7 @@ impl Connection for AsyncRemoteDatabase {
         next: impl FnMut(Result<Response, Error>) -> Step<T> + Send + 'static,
     ) -> Future<T> {
         let database = self.clone();
-        Box::pin(converse_async(first, next, move |request| {
+        Box::pin(run_steps_async(first, next, move |request| {
             let database = database.clone();
             async move { database.execute(request).await }
         }))
@@ -155,7 +155,7 @@ impl TakeSnapshot for AsyncRemoteDatabase {
             let shared = database.client.shared();
             let session = shared.session().await?;
             let number = session.number();
-            let ask = Ask::Snapshot {
+            let ask = ServerRequest::Snapshot {
                 database: database.handle.clone(),
             };
             let answered = shared
@@ -209,7 +209,7 @@ impl AsyncRemoteSnapshot {
             number,
             client,
         } = self.0.as_ref();
-        let ask = Ask::RequestAt {
+        let ask = ServerRequest::RequestAt {
             snapshot: *number,
             request,
         };
@@ -234,7 +234,7 @@ impl Connection for AsyncRemoteSnapshot {
         next: impl FnMut(Result<Response, Error>) -> Step<T> + Send + 'static,
     ) -> Future<T> {
         let snapshot = self.clone();
-        Box::pin(converse_async(first, next, move |request| {
+        Box::pin(run_steps_async(first, next, move |request| {
             let snapshot = snapshot.clone();
             async move { snapshot.execute(request).await }
         }))

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use pliantdb_core::protocol::{
-    Ask, FromClient, FromServer, Greeting, Hello, PROTOCOL_VERSION, Question, Reply, Secret, Welcome, decode,
-    encode,
+    FromClient, FromServer, Greeting, Hello, PROTOCOL_VERSION, Reply, RequestEnvelope, Secret, ServerRequest,
+    Welcome, decode, encode,
 };
 use pliantdb_core::{Consistency, Error, Inbox, Position, RequestId};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
@@ -189,9 +189,9 @@ impl Session {
         deadline: Option<Duration>,
         request_id: Option<RequestId>,
         consistency: Consistency,
-        ask: Ask,
+        ask: ServerRequest,
     ) -> Result<Answered, Lost> {
-        let question = FromClient::Ask(Question {
+        let question = FromClient::Ask(RequestEnvelope {
             number,
             deadline,
             request_id,

@@ -27,7 +27,7 @@ pub mod views;
 
 use std::time::Duration;
 
-use pliantdb_core::{Answer, Connection, Error, StorageConnection, TakeSnapshot};
+use pliantdb_core::{Connection, Error, StorageConnection, StorageOutput, TakeSnapshot};
 
 /// A way to a storage. Each test has a storage of its own, which ends when the door is dropped.
 pub trait Door: Sync {
@@ -50,7 +50,7 @@ pub trait Door: Sync {
     ///
     /// # Errors
     /// The answer's.
-    fn wait<T: Send + 'static>(&self, answer: Answer<Self::Storage, T>) -> Result<T, Error>;
+    fn wait<T: Send + 'static>(&self, answer: StorageOutput<Self::Storage, T>) -> Result<T, Error>;
 
     /// Waits for an answer of a snapshot.
     ///

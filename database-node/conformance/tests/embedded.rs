@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use pliantdb_conformance::{Door, feed, schema};
-use pliantdb_core::{Answer, Error};
+use pliantdb_core::{Error, StorageOutput};
 use pliantdb_storage::encryption::MasterKey;
 use pliantdb_storage::{AsyncStorage, Options, Storage};
 use tempfile::TempDir;
@@ -53,7 +53,7 @@ impl Door for Blocking {
         self.storage = Some(Self::storage_in(self.directory.path()));
     }
 
-    fn wait<T: Send + 'static>(&self, answer: Answer<Storage, T>) -> Result<T, Error> {
+    fn wait<T: Send + 'static>(&self, answer: StorageOutput<Storage, T>) -> Result<T, Error> {
         answer
     }
 
@@ -104,7 +104,7 @@ impl Door for Encrypted {
         self.0.storage = Some(Self::storage_in(&Self::path(&self.0.directory)));
     }
 
-    fn wait<T: Send + 'static>(&self, answer: Answer<Storage, T>) -> Result<T, Error> {
+    fn wait<T: Send + 'static>(&self, answer: StorageOutput<Storage, T>) -> Result<T, Error> {
         answer
     }
 
@@ -154,12 +154,12 @@ impl Door for Asynchronous {
         self.storage = Some(opened.unwrap());
     }
 
-    fn wait<T: Send + 'static>(&self, answer: Answer<AsyncStorage, T>) -> Result<T, Error> {
+    fn wait<T: Send + 'static>(&self, answer: StorageOutput<AsyncStorage, T>) -> Result<T, Error> {
         // On a worker, where everything must be possible without blocking it.
         self.runtime.block_on(self.runtime.spawn(answer)).unwrap()
     }
 
-    fn wait_at<T: Send + 'static>(&self, answer: Answer<AsyncStorage, T>) -> Result<T, Error> {
+    fn wait_at<T: Send + 'static>(&self, answer: StorageOutput<AsyncStorage, T>) -> Result<T, Error> {
         self.wait(answer)
     }
 }

@@ -6,7 +6,7 @@ mod serving;
 
 use pliantdb_client::{AsyncClient, Client, Options};
 use pliantdb_conformance::Door;
-use pliantdb_core::{Answer, Error};
+use pliantdb_core::{Error, StorageOutput};
 use serving::Serving;
 
 /// A client that does not block.
@@ -33,7 +33,7 @@ impl Asynchronous {
         serving.runtime().block_on(connecting).unwrap()
     }
 
-    fn wait<T: Send + 'static>(&self, answer: Answer<AsyncClient, T>) -> Result<T, Error> {
+    fn wait<T: Send + 'static>(&self, answer: StorageOutput<AsyncClient, T>) -> Result<T, Error> {
         // On a worker, where everything must be possible without blocking it.
         let runtime = self.serving.runtime();
         runtime.block_on(runtime.spawn(answer)).unwrap()
@@ -64,11 +64,11 @@ macro_rules! asynchronous_door {
                 self.0.reopen();
             }
 
-            fn wait<T: Send + 'static>(&self, answer: Answer<AsyncClient, T>) -> Result<T, Error> {
+            fn wait<T: Send + 'static>(&self, answer: StorageOutput<AsyncClient, T>) -> Result<T, Error> {
                 self.0.wait(answer)
             }
 
-            fn wait_at<T: Send + 'static>(&self, answer: Answer<AsyncClient, T>) -> Result<T, Error> {
+            fn wait_at<T: Send + 'static>(&self, answer: StorageOutput<AsyncClient, T>) -> Result<T, Error> {
                 self.0.wait(answer)
             }
         }
@@ -102,7 +102,7 @@ impl Door for Blocking {
         self.client = Client::connect(&self.serving.quic(), Options::default()).unwrap();
     }
 
-    fn wait<T: Send + 'static>(&self, answer: Answer<Client, T>) -> Result<T, Error> {
+    fn wait<T: Send + 'static>(&self, answer: StorageOutput<Client, T>) -> Result<T, Error> {
         answer
     }
 

@@ -1,30 +1,30 @@
-//! Custom APIs: requests and responses of a program's own, answered beside the data.
+//! Custom APIs: application-defined requests whose handlers run next to the data.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// A request type with what answers it. Derive it:
+/// The request type of a custom API, with its response and error types. Derive it:
 ///
 /// ```
 /// use serde::{Deserialize, Serialize};
 ///
-/// /// Asks for a greeting.
+/// /// Requests a greeting.
 /// #[derive(Serialize, Deserialize, pliantdb_core::Api)]
-/// #[api(name = "greet", response = String, error = Unwelcome)]
+/// #[api(name = "greet", response = String, error = GreetError)]
 /// struct Greet {
 ///     name: String,
 /// }
 ///
 /// #[derive(Serialize, Deserialize, Debug)]
-/// enum Unwelcome {
+/// enum GreetError {
 ///     Stranger,
 /// }
 /// ```
 pub trait Api: Serialize + DeserializeOwned + Send + 'static {
-    /// What it is answered with.
+    /// The type that the handler returns on success.
     type Response: Serialize + DeserializeOwned + Send + 'static;
-    /// What it is refused with.
+    /// The type that the handler returns on failure.
     type Error: Serialize + DeserializeOwned + Send + 'static;
-    /// Its name.
+    /// The API's name.
     const NAME: &'static str;
 }

@@ -1,4 +1,4 @@
-//! Document bodies: checked JSON, kept as it was sent.
+//! Document bodies: validated JSON, stored exactly as sent.
 
 use std::{fmt, io};
 
@@ -6,29 +6,29 @@ use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
 use serde_json::ser::Formatter;
 
-/// How deep arrays and objects may be nested in a body.
+/// The maximum nesting depth of arrays and objects in a body.
 pub const MAX_NESTING: usize = 128;
 
-/// Bytes that are not an acceptable JSON value.
+/// The error for bytes that are not an acceptable JSON value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the body is not valid JSON: {reason} at line {line} column {column}")]
 pub struct InvalidBody {
-    /// What is wrong, without the place.
+    /// What is wrong, without the position.
     pub reason: String,
-    /// The line, from 1.
+    /// The line, starting at 1.
     pub line: usize,
-    /// The column in bytes, from 0 for "before the first".
+    /// The column in bytes, starting at 1. It is 0 before the line's first byte.
     pub column: usize,
 }
 
 /// A JSON value (RFC 8259) of any kind, byte for byte as the client wrote it.
 ///
-/// The whole text was checked once: UTF-8, grammar, surrogate pairs, numbers within the range of a 64-bit
-/// float, and at most [`MAX_NESTING`] levels, so whoever reads it later cannot stumble over it. An object
-/// that repeats a name is let through, as RFC 8259 does; readers take the last.
+/// A body is validated once, on creation, so later reads cannot fail on syntax. Validation covers UTF-8, the grammar,
+/// surrogate pairs, numbers within the range of a 64-bit float, and at most [`MAX_NESTING`] levels. As in RFC 8259, an
+/// object may repeat a name; readers use the last value.
 ///
-/// Decoding (of a logged command, say) looks at UTF-8 only: what was taken once is applied for ever, also when the
-/// rules for new bodies have become stricter, or replicas of different versions would come apart.
+/// Deserialization, for example of a logged command, checks only UTF-8. A body that was once accepted must remain valid
+/// even if validation becomes stricter, or replicas of different versions would diverge.
 ///
 /// ```
 /// use pliantdb_core::Body;
@@ -44,10 +44,10 @@ pub struct InvalidBody {
 pub struct Body(String);
 
 impl Body {
-    /// Checks `bytes` and keeps them.
+    /// Validates `bytes` as JSON.
     ///
     /// # Errors
-    /// [`InvalidBody`] with the line and column of the first fault.
+    /// [`InvalidBody`] with the line and column of the first error.
     pub fn parse(bytes: Vec<u8>) -> Result<Self, InvalidBody> {
         match String::from_utf8(bytes) {
             Ok(text) => Self::try_from(text),
@@ -59,7 +59,7 @@ impl Body {
                     .rposition(|byte| *byte == b'\n')
                     .map_or(0, |at| at + 1);
                 Err(InvalidBody {
-                    reason: "a byte that is not UTF-8".to_owned(),
+                    reason: "invalid UTF-8".to_owned(),
                     line: valid.iter().filter(|byte| **byte == b'\n').count() + 1,
                     column: valid.len() - line_start + 1,
                 })
@@ -67,23 +67,25 @@ impl Body {
         }
     }
 
-    /// `value` as JSON, as its serde implementation writes it.
+    /// Serializes `value` as JSON.
     ///
     /// # Errors
-    /// [`InvalidBody`] when it cannot be written as JSON (a map with keys that are not texts, say), or is nested deeper
-    /// than [`MAX_NESTING`] levels.
+    /// [`InvalidBody`] if serialization fails, for example on a map with non-string keys, or if the value is nested
+    /// deeper than [`MAX_NESTING`] levels.
     pub fn of<T: Serialize + ?Sized>(value: &T) -> Result<Self, InvalidBody> {
-        let unwritable = |error: &dyn fmt::Display| InvalidBody {
-            reason: format!("it cannot be written: {error}"),
+        let serialization_error = |error: &dyn fmt::Display| InvalidBody {
+            reason: format!("serialization failed: {error}"),
             line: 1,
             column: 0,
         };
-        // Room for a small document, which would come to it by doubling and copying.
+        // Preallocate enough for a small document to avoid repeated growth.
         let mut text = Vec::with_capacity(512);
         let mut nesting = Nesting::default();
         let mut json = serde_json::Serializer::with_formatter(&mut text, &mut nesting);
-        value.serialize(&mut json).map_err(|error| unwritable(&error))?;
-        let text = String::from_utf8(text).map_err(|error| unwritable(&error))?;
+        value
+            .serialize(&mut json)
+            .map_err(|error| serialization_error(&error))?;
+        let text = String::from_utf8(text).map_err(|error| serialization_error(&error))?;
         match nesting.deepest > MAX_NESTING {
             false => Ok(Self(text)),
             true => Err(InvalidBody {
@@ -94,18 +96,18 @@ impl Body {
         }
     }
 
-    /// The value as a type.
+    /// Deserializes the value.
     ///
     /// # Errors
-    /// What of the type is missing or different.
+    /// If the JSON does not match `T`.
     pub fn read<T: serde::de::DeserializeOwned>(&self) -> Result<T, serde_json::Error> {
         let mut json = serde_json::Deserializer::from_str(&self.0);
-        // It was counted when it came in, and serde_json would stop one level short of ours.
+        // The depth was checked on creation, and serde_json's limit is one level below ours.
         json.disable_recursion_limit();
         T::deserialize(&mut json)
     }
 
-    /// Takes back a text that came out of [`Body::as_str`] before, without checking it again.
+    /// Wraps a string that came from [`Body::as_str`], without validating it again.
     #[must_use]
     pub fn from_checked(text: String) -> Self {
         Self(text)
@@ -135,19 +137,18 @@ impl TryFrom<String> for Body {
 }
 
 impl Body {
-    /// Checks what was decoded, for decoding takes any text.
+    /// Validates a deserialized body, because deserialization accepts any string.
     pub(crate) fn check(&self) -> Result<(), InvalidBody> {
         let mut json = serde_json::Deserializer::from_str(&self.0);
-        // serde_json stops one level short of 128 by itself; we count, and it cannot overflow the stack
-        // because we stop it.
+        // serde_json's limit is one level below ours. `Validator` limits the depth, so the stack cannot overflow.
         json.disable_recursion_limit();
-        match (Checked { depth: 0 })
+        match (Validator { depth: 0 })
             .deserialize(&mut json)
             .and_then(|()| json.end())
         {
             Ok(()) => Ok(()),
             Err(error) => Err(InvalidBody {
-                reason: without_place(&error.to_string()),
+                reason: strip_position(&error.to_string()),
                 line: error.line(),
                 column: error.column(),
             }),
@@ -156,13 +157,13 @@ impl Body {
 }
 
 impl fmt::Debug for Body {
-    /// The length only: bodies do not belong in logs.
+    /// Shows only the length, to keep bodies out of logs.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Body({} bytes)", self.0.len())
     }
 }
 
-/// Counts, while JSON is written, how deep its arrays and objects are nested.
+/// A JSON formatter that records the maximum nesting depth.
 #[derive(Default)]
 struct Nesting {
     depth: usize,
@@ -201,52 +202,52 @@ impl Formatter for &mut Nesting {
         writer.write_all(b"}")
     }
 
-    /// What a `RawValue` holds.
+    /// Writes the contents of a `RawValue`.
     fn write_raw_fragment<W: io::Write + ?Sized>(&mut self, writer: &mut W, json: &str) -> io::Result<()> {
         self.deepest = self.deepest.max(self.depth + nesting(json));
         writer.write_all(json.as_bytes())
     }
 }
 
-/// How deep the arrays and objects of a valid JSON text are nested.
+/// The nesting depth of valid JSON.
 fn nesting(json: &str) -> usize {
-    let (mut depth, mut deepest, mut in_text) = (0usize, 0, false);
+    let (mut depth, mut deepest, mut in_string) = (0usize, 0, false);
     let mut bytes = json.bytes();
     while let Some(byte) = bytes.next() {
         match byte {
-            b'\\' if in_text => {
+            b'\\' if in_string => {
                 bytes.next();
             }
-            b'"' => in_text = !in_text,
-            b'{' | b'[' if !in_text => {
+            b'"' => in_string = !in_string,
+            b'{' | b'[' if !in_string => {
                 depth += 1;
                 deepest = deepest.max(depth);
             }
-            b'}' | b']' if !in_text => depth = depth.saturating_sub(1),
+            b'}' | b']' if !in_string => depth = depth.saturating_sub(1),
             _ => {}
         }
     }
     deepest
 }
 
-/// serde_json ends its messages with " at line L column C", which [`InvalidBody`] says itself.
-fn without_place(message: &str) -> String {
+/// Strips serde_json's suffix " at line L column C", which [`InvalidBody`] adds itself.
+fn strip_position(message: &str) -> String {
     message
         .rsplit_once(" at line ")
         .map_or(message, |(reason, _)| reason)
         .to_owned()
 }
 
-/// Walks a whole value, keeps nothing of it, and counts the levels.
+/// Visits a whole value without storing it, and limits its depth.
 ///
-/// `serde::de::IgnoredAny` would not do: serde_json skips ignored values without looking at surrogate
-/// pairs, number ranges or nesting.
+/// `serde::de::IgnoredAny` is not enough: serde_json skips ignored values without checking surrogate pairs, number
+/// ranges or nesting.
 #[derive(Clone, Copy)]
-struct Checked {
+struct Validator {
     depth: usize,
 }
 
-impl Checked {
+impl Validator {
     fn deeper<E: serde::de::Error>(self) -> Result<Self, E> {
         if self.depth == MAX_NESTING {
             return Err(E::custom(format_args!(
@@ -259,7 +260,7 @@ impl Checked {
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Checked {
+impl<'de> DeserializeSeed<'de> for Validator {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
@@ -267,7 +268,7 @@ impl<'de> DeserializeSeed<'de> for Checked {
     }
 }
 
-impl<'de> Visitor<'de> for Checked {
+impl<'de> Visitor<'de> for Validator {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -317,7 +318,7 @@ impl<'de> Visitor<'de> for Checked {
 mod tests {
     use super::{Body, InvalidBody, MAX_NESTING};
 
-    fn fault(text: &[u8]) -> InvalidBody {
+    fn parse_error(text: &[u8]) -> InvalidBody {
         Body::parse(text.to_vec()).unwrap_err()
     }
 
@@ -338,19 +339,19 @@ mod tests {
     }
 
     #[test]
-    fn names_the_place_of_a_fault() {
-        let error = fault(b"{\"a\": 1,\n \"b\": }");
+    fn reports_the_error_position() {
+        let error = parse_error(b"{\"a\": 1,\n \"b\": }");
         assert_eq!((error.line, error.column), (2, 7));
         assert_eq!(
             error.to_string(),
             "the body is not valid JSON: expected value at line 2 column 7"
         );
-        let error = fault(b"[1,\n \"a\xff\"]");
+        let error = parse_error(b"[1,\n \"a\xff\"]");
         assert_eq!((error.line, error.column), (2, 4));
     }
 
     #[test]
-    fn looks_at_everything() {
+    fn rejects_malformed_json() {
         for text in [
             &b""[..],
             b"{",
@@ -364,7 +365,7 @@ mod tests {
             b"{a:1}",
             b"\xef\xbb\xbf1",
         ] {
-            fault(text);
+            parse_error(text);
         }
     }
 
@@ -372,18 +373,18 @@ mod tests {
     fn limits_nesting() {
         let nested = |levels: usize| format!("{}{}", "[".repeat(levels), "]".repeat(levels)).into_bytes();
         assert!(Body::parse(nested(MAX_NESTING)).is_ok());
-        let error = fault(&nested(MAX_NESTING + 1));
+        let error = parse_error(&nested(MAX_NESTING + 1));
         assert!(error.reason.contains("128 levels"), "{error}");
         assert_eq!(
             (error.line, error.column),
             (1, 130),
             "the parser has looked one byte ahead"
         );
-        fault("[".repeat(10_000_000).as_bytes());
+        parse_error("[".repeat(10_000_000).as_bytes());
     }
 
     #[test]
-    fn values_are_counted_as_texts_are() {
+    fn serialization_has_the_same_nesting_limit() {
         let nested = |levels: usize| {
             let leaf = serde_json::json!("[\\\"[{");
             (0..levels).fold(leaf, |inner, _| serde_json::json!([inner]))
@@ -401,7 +402,7 @@ mod tests {
         assert_eq!(Body::of(&[raw(MAX_NESTING - 1)]).as_ref(), Ok(&deepest));
         assert!(
             Body::of(&[raw(MAX_NESTING)]).is_err(),
-            "what is written as it is counts"
+            "raw values count towards the depth"
         );
         let map = std::collections::BTreeMap::from([(vec![1], 1)]);
         assert!(
@@ -413,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn shows_no_content_when_debugged() {
+    fn debug_output_hides_the_content() {
         assert_eq!(
             format!("{:?}", Body::parse(b"\"secret\"".to_vec()).unwrap()),
             "Body(8 bytes)"

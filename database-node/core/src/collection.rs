@@ -18,14 +18,14 @@ use crate::{Id, Revision, View};
 ///     name: String,
 /// }
 ///
-/// /// Its own number is its id, so no two can have the same.
+/// /// The invoice number is the document ID, so it is unique.
 /// #[derive(Serialize, Deserialize, Collection)]
 /// #[collection(name = "invoices", id = u64, natural_id = number)]
 /// struct Invoice {
 ///     number: u64,
 /// }
 ///
-/// /// Can be found by its title, which no two can share.
+/// /// A page can be looked up by its title, which is unique.
 /// #[derive(Serialize, Deserialize, Collection)]
 /// #[collection(name = "pages", named_by = title)]
 /// struct Page {
@@ -33,35 +33,35 @@ use crate::{Id, Revision, View};
 /// }
 /// ```
 ///
-/// Documents are kept as JSON, as `serde_json` writes the type.
+/// Documents are stored as JSON, serialized with `serde_json`.
 pub trait Collection: Serialize + DeserializeOwned + Send + Sync + Sized + 'static {
-    /// The type of its ids.
+    /// The type of the document IDs.
     type Id: Id;
-    /// Its name.
+    /// The collection's name.
     const NAME: &'static str;
 
-    /// The id that the document has by itself; `None` for one that is generated.
+    /// The ID derived from the document's contents, or `None` if the database generates the ID.
     fn natural_id(&self) -> Option<Self::Id> {
         None
     }
 
-    /// Lists its views.
+    /// Registers the collection's views.
     fn views(views: &mut Views<Self>);
 }
 
-/// A collection whose documents have a name that no two share.
+/// A collection whose documents have a unique name. See [`crate::Documents::by_name`].
 pub trait Named: Collection {
-    /// The unique view by that name.
+    /// The unique view that indexes the name.
     type ByName: View<Collection = Self, Key = String, Value = ()>;
 }
 
-/// A document as it is stored, typed.
+/// A typed document with its ID and revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stored<T: Collection> {
-    /// Its id.
+    /// The document's ID.
     pub id: T::Id,
-    /// The write that produced it.
+    /// The revision at which the document was read or written. Updates and deletes use it to detect conflicts.
     pub revision: Revision,
-    /// What it holds.
+    /// The document's contents.
     pub contents: T,
 }

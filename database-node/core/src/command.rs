@@ -1,4 +1,4 @@
-//! Commands: everything that changes state, as one value that can be logged, sent and applied anywhere.
+//! Commands: self-contained state changes that can be logged, replicated and applied on any node.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,31 +10,31 @@ use crate::{
 
 /// The version of the rules by which this build applies commands.
 ///
-/// It is part of every command. A state machine applies commands of this version and of all before it, each by its own
-/// rules, and stops at one of a later version rather than apply it differently from its peers.
+/// Every command carries a version. A state machine applies commands of this and all earlier versions, each by its own
+/// rules. It halts at a later version rather than diverge from its peers.
 ///
-/// Decoding a command checks the names and ids in it by [`crate::name`], [`crate::document_id`] and [`crate::slot`],
-/// for keys are made of them. So those rules belong to the version: whoever tightens them raises it, and decodes
-/// commands of the versions before by the rules before. Bodies are not checked again.
+/// Decoding a command validates its names and IDs by [`crate::name`], [`crate::document_id`] and [`crate::slot`],
+/// because storage keys are built from them. Those rules are therefore part of the version: tightening them requires a
+/// new version, and older commands must still decode by the older rules. Bodies are not validated again.
 ///
 /// Version 2 applies these commands like version 1. It adds rebalancing and placement to a cluster's meta group.
 pub const APPLY_VERSION: u16 = 2;
 
-/// One change, with everything that applying it needs: no clock is read and nothing is generated later.
+/// One state change. Applying it is deterministic: it reads no clock and generates nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {
-    /// The rules to apply it by: at most [`APPLY_VERSION`] of whoever made it, and of everybody who is to apply it. It
-    /// stays first in the encoding, where it can be read whatever follows.
+    /// The rules to apply it by: at most the [`APPLY_VERSION`] of its author and of every node that applies it. This
+    /// field must stay first in the encoding, so that any version can read it.
     pub version: u16,
-    /// When it commits; greater than every earlier command's. It becomes the revision of what it writes.
+    /// The commit timestamp, greater than that of every earlier command. It becomes the revision of written documents.
     pub timestamp: Timestamp,
-    /// What to do.
+    /// The change.
     pub operation: Operation,
 }
 
 impl Command {
-    /// `operation`, stamped with the time of its commit, by the rules of this build: for one that nobody else is to
-    /// apply. The leader of a cluster writes the version that all nodes know.
+    /// Creates a command with this build's [`APPLY_VERSION`], for a standalone database. A cluster's leader instead
+    /// uses the version that all nodes support.
     #[must_use]
     pub fn new(timestamp: Timestamp, operation: Operation) -> Self {
         Self {
@@ -45,57 +45,57 @@ impl Command {
     }
 }
 
-/// What a command does. New kinds are added at the end: the position is the encoding.
+/// What a command does. Add new variants at the end, because they are encoded by position.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
-    /// Creates an empty database; rejected when the name is taken.
+    /// Creates an empty database. Rejected if the name is taken.
     CreateDatabase {
-        /// Its name.
+        /// The database's name.
         name: DatabaseName,
-        /// Its slots, fixed from now on.
+        /// The number of slots, which cannot be changed later.
         slots: SlotCount,
     },
     /// Deletes a database with everything in it.
     DeleteDatabase {
-        /// Its name.
+        /// The database's name.
         name: DatabaseName,
     },
-    /// Gives a database a schema: from now on it has these views and no others. A view that is new, or whose
-    /// definition has changed, starts empty under a new [`ViewId`], and is to be built.
+    /// Sets a database's schema and replaces its set of views. A new or changed view starts empty under a new
+    /// [`ViewId`], and must be built.
     DefineSchema {
         /// The database.
         database: DatabaseName,
         /// The schema's name.
         schema: SchemaName,
-        /// Its views.
+        /// All views of the schema.
         views: Vec<ViewDefinition>,
     },
-    /// Changes documents, all or none.
+    /// Changes documents atomically.
     Transact {
         /// The database.
         database: DatabaseName,
-        /// The changes, each of which sees those before it.
+        /// The changes. Each sees the effect of the earlier ones.
         changes: Vec<DocumentChange>,
     },
-    /// Adds documents to a view that is being built. Those that have changed since they were read are skipped:
-    /// whoever changed them has brought their entries along.
+    /// Adds documents to a view that is being built. Documents that have changed since they were read are skipped,
+    /// because the write that changed them also indexed them.
     BuildView {
         /// The database.
         database: DatabaseName,
         /// The view.
         view: ViewId,
-        /// Documents with what they emit.
+        /// The documents with their entries.
         documents: Vec<IndexedDocument>,
-        /// Whether these are the last: the view is then ready, and takes the place of its predecessor.
+        /// Whether this is the last batch. The view then becomes ready and replaces its previous version.
         is_last: bool,
     },
-    /// Gives up on building a view; it has no entries from then on.
+    /// Marks a view's build as failed. The view then has no entries.
     FailView {
         /// The database.
         database: DatabaseName,
         /// The view.
         view: ViewId,
-        /// Why.
+        /// Why the build failed.
         reason: String,
     },
     /// Reads and changes one key of the key-value store.
@@ -106,38 +106,38 @@ pub enum Operation {
         namespace: NamespaceName,
         /// The key.
         key: KeyName,
-        /// What to do with it.
+        /// The change to the key.
         action: KeyAction,
     },
-    /// Removes those of these keys that have expired by the command's time.
+    /// Removes those of the keys that have expired by the command's timestamp.
     ExpireKeys {
         /// The database.
         database: DatabaseName,
         /// The keys.
         keys: Vec<(NamespaceName, KeyName)>,
     },
-    /// Forgets the changes that were committed before a time; feeds cannot begin before it any more.
+    /// Removes older transactions from the change feed. Cursors before that time expire.
     TrimChanges {
         /// The database.
         database: DatabaseName,
         /// The time of the first change to keep.
         before: Timestamp,
     },
-    /// Writes, and remembers what came of it, so that the same request does not write again: it comes to the same. One
-    /// that was rejected is not remembered.
+    /// An idempotent write. The outcome is recorded, so a retry with the same ID returns it without writing again. A
+    /// rejection is not recorded.
     Once {
         /// The database.
         database: DatabaseName,
-        /// The request, made at most [`crate::REQUEST_MEMORY`] before or after the command's time.
+        /// The request ID. Its time must be within [`crate::DEDUPLICATION_WINDOW`] of the command's timestamp.
         id: RequestId,
-        /// What it writes.
+        /// The write.
         write: WriteAction,
     },
-    /// Forgets the requests that were made before a time, as far as they would be refused by now.
+    /// Removes the recorded outcomes of requests before a time, if they have left the deduplication window.
     ForgetRequests {
         /// The database.
         database: DatabaseName,
-        /// The time of the first request to remember, in milliseconds since the Unix epoch.
+        /// The time of the oldest request to keep, in milliseconds since the Unix epoch.
         before: u64,
     },
     /// Changes users, roles or API keys.
@@ -145,7 +145,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// A write, which is made once if it is of a request that may be sent again.
+    /// Creates a write operation. With a request ID, it is idempotent.
     #[must_use]
     pub fn write(database: DatabaseName, write: WriteAction, request: Option<RequestId>) -> Self {
         match (request, write) {
@@ -167,8 +167,8 @@ impl Operation {
         }
     }
 
-    /// The write that it makes and in which database, the opposite of [`Operation::write`]; `None` for what a database does by
-    /// itself, and what changes no documents and keys.
+    /// The inverse of [`Operation::write`]. Returns `None` for maintenance, and for operations that change no documents
+    /// or keys.
     #[must_use]
     pub fn into_write(self) -> Option<(DatabaseName, WriteAction)> {
         match self {
@@ -191,7 +191,7 @@ impl Operation {
         }
     }
 
-    /// The database that it changes; `None` when it belongs to none.
+    /// The database that the operation changes, or `None` for a change of accounts.
     #[must_use]
     pub fn database(&self) -> Option<&DatabaseName> {
         let database = match self {
@@ -210,7 +210,7 @@ impl Operation {
         Some(database)
     }
 
-    /// About how many bytes it adds to a batch, for bounding batches.
+    /// The approximate number of bytes that it adds to a batch, for limiting batch sizes.
     #[must_use]
     pub fn size(&self) -> usize {
         match self {
@@ -225,12 +225,12 @@ impl Operation {
             Self::ExpireKeys { keys, .. } => keys.len() * 32,
             Self::FailView { reason, .. } => reason.len(),
             Self::TrimChanges { .. } | Self::ForgetRequests { .. } => 8,
-            Self::Once { write, .. } => write.size() + write.remembered(),
+            Self::Once { write, .. } => write.size() + write.outcome_size(),
             Self::ChangeAccounts(change) => change.size(),
         }
     }
 
-    /// Whether it only takes away, so that it may use some of the room that is kept free on the disk.
+    /// Whether it only removes data, and so may use the disk's reserved free space.
     #[must_use]
     pub fn frees(&self) -> bool {
         match self {
@@ -256,24 +256,24 @@ impl Operation {
     }
 }
 
-/// What can be written once, however often it is asked for.
+/// A client write, which a request ID can make idempotent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WriteAction {
-    /// As [`Operation::Transact`].
+    /// See [`Operation::Transact`].
     Transact(Vec<DocumentChange>),
-    /// As [`Operation::ChangeKey`].
+    /// See [`Operation::ChangeKey`].
     ChangeKey {
         /// The key's namespace.
         namespace: NamespaceName,
         /// The key.
         key: KeyName,
-        /// What to do with it.
+        /// The change to the key.
         action: KeyAction,
     },
 }
 
 impl WriteAction {
-    /// About how many bytes it adds to a batch.
+    /// The approximate number of bytes that it adds to a batch.
     #[must_use]
     pub fn size(&self) -> usize {
         match self {
@@ -282,8 +282,8 @@ impl WriteAction {
         }
     }
 
-    /// About how many more bytes it takes to remember what came of it.
-    fn remembered(&self) -> usize {
+    /// The approximate size of its recorded outcome.
+    fn outcome_size(&self) -> usize {
         64 + match self {
             Self::Transact(changes) => changes.iter().map(|change| change.id.as_str().len() + 16).sum(),
             // The key's value is part of the outcome.
@@ -303,21 +303,21 @@ fn size_of_key_change(key: &KeyName, action: &KeyAction) -> usize {
 /// One change of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DocumentChange {
-    /// The collection. It exists as soon as it holds a document.
+    /// The collection. It is created implicitly by its first document.
     pub collection: CollectionName,
-    /// The document's id in it.
+    /// The document's ID.
     pub id: DocumentId,
-    /// What must hold before.
+    /// The condition that must hold before the change.
     pub precondition: Precondition,
-    /// What to do.
+    /// The change.
     pub action: DocumentAction,
 }
 
 impl DocumentChange {
-    /// About how many bytes it adds to a batch.
+    /// The approximate number of bytes that it adds to a batch.
     fn size(&self) -> usize {
         let address = self.collection.as_str().len() + self.id.as_str().len();
-        // The feed of changes repeats the address.
+        // The change feed stores the address a second time.
         2 * address
             + match &self.action {
                 DocumentAction::Put { body, emitted } | DocumentAction::Create { body, emitted } => {
@@ -332,28 +332,28 @@ impl DocumentChange {
 /// What a change does to its document.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DocumentAction {
-    /// Writes it whole: an insert, an overwrite or an update, as the precondition says.
+    /// Writes the whole document. The precondition makes it an insert, an overwrite or an update.
     Put {
-        /// Its new content.
+        /// The new contents.
         body: Body,
-        /// What that emits to each view that is kept up to date with the documents.
+        /// The document's entries in each view that is updated with every write.
         emitted: Vec<Emitted>,
     },
-    /// Deletes it; rejected when there is none.
+    /// Deletes the document. Rejected if it does not exist.
     Delete,
-    /// Leaves it as it is: the precondition is all that counts.
+    /// Checks only the precondition.
     Check,
-    /// Writes a new document under an id that was generated for it, and looks nothing up: of the bits of such an id, 74
-    /// are random, and the others are the time.
+    /// Inserts a document under a generated ID without checking for an existing one. Such an ID consists of a timestamp
+    /// and 74 random bits.
     Create {
-        /// Its content.
+        /// The contents.
         body: Body,
-        /// As of [`DocumentAction::Put`].
+        /// As in [`DocumentAction::Put`].
         emitted: Vec<Emitted>,
     },
 }
 
-/// What a document emits to one view.
+/// The entries that a document emits to one view.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Emitted {
     /// The view.
@@ -372,35 +372,34 @@ pub struct ViewEntry {
 }
 
 fn size_of_entries(entries: &[ViewEntry]) -> usize {
-    // The document's id is in each, and the key is kept twice.
+    // Each entry also stores the document's ID, and its key is stored twice.
     entries
         .iter()
         .map(|entry| 2 * entry.key.len() + entry.value.len() + 64)
         .sum()
 }
 
-/// A document and what it emits to a view that is being built.
+/// A document's entries for a view that is being built.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexedDocument {
-    /// Its id.
+    /// The document's ID.
     pub id: DocumentId,
-    /// The revision that the entries were made from.
+    /// The revision that the entries were computed from.
     pub revision: Revision,
-    /// What it emits.
+    /// The entries.
     pub entries: Vec<ViewEntry>,
 }
 
-/// What must be true of the document before a write; if it is not, the write is rejected and changes
-/// nothing.
+/// A condition on a document's current state. If it does not hold, the write is rejected and changes nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Precondition {
-    /// Nothing.
+    /// No condition.
     None,
-    /// It does not exist (insert).
+    /// The document does not exist (insert).
     Absent,
-    /// It exists, whatever its revision.
+    /// The document exists, at any revision.
     Exists,
-    /// It exists at exactly this revision (update, careful delete).
+    /// The document exists at exactly this revision (update, conditional delete).
     Revision(Revision),
 }
 
@@ -410,7 +409,7 @@ mod tests {
     use crate::{KeyCondition, Number};
 
     #[test]
-    fn survives_encoding() {
+    fn round_trips_through_postcard() {
         let time = Timestamp::from_bits(7);
         let change = |action| DocumentChange {
             collection: "orders".parse().unwrap(),
@@ -479,9 +478,9 @@ mod tests {
         }
     }
 
-    /// They lie in logs.
+    /// Existing logs contain these bytes.
     #[test]
-    fn operations_are_encoded_as_they_always_were() {
+    fn operation_encoding_is_stable() {
         let database = DatabaseName::default_database();
         let write = || WriteAction::ChangeKey {
             namespace: "n".parse().unwrap(),
@@ -492,8 +491,8 @@ mod tests {
         };
         let id = RequestId::new(1, 2);
         let encoded = |operation: Operation| postcard::to_stdvec(&operation).unwrap();
-        let write_alone = encoded(Operation::write(database.clone(), write(), None));
-        assert_eq!(write_alone, b"\x06\x07default\x01n\x01k\x01\x00\x02");
+        let without_id = encoded(Operation::write(database.clone(), write(), None));
+        assert_eq!(without_id, b"\x06\x07default\x01n\x01k\x01\x00\x02");
         let once = encoded(Operation::write(database.clone(), write(), Some(id)));
         let parts = [
             &b"\x09\x07default\x10"[..],
@@ -506,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_once_is_as_large_and_frees_as_much_as_without() {
+    fn request_id_adds_little_size_and_does_not_affect_frees() {
         let database = DatabaseName::default_database();
         let delete = || WriteAction::ChangeKey {
             namespace: "n".parse().unwrap(),
@@ -530,16 +529,16 @@ mod tests {
             (WriteAction::Transact(vec![change(DocumentAction::Delete)]), true),
             (WriteAction::Transact(vec![change(put())]), false),
         ] {
-            let alone = Operation::write(database.clone(), write.clone(), None);
+            let plain = Operation::write(database.clone(), write.clone(), None);
             let once = Operation::write(database.clone(), write.clone(), Some(RequestId::new(1, 2)));
-            assert_eq!((alone.frees(), once.frees()), (frees, frees));
-            assert_eq!(alone.size(), write.size());
-            assert!((alone.size() + 16..alone.size() + 200).contains(&once.size()));
+            assert_eq!((plain.frees(), once.frees()), (frees, frees));
+            assert_eq!(plain.size(), write.size());
+            assert!((plain.size() + 16..plain.size() + 200).contains(&once.size()));
         }
     }
 
     #[test]
-    fn decoding_checks_names_and_takes_bodies_as_they_are() {
+    fn decoding_validates_names_but_not_bodies() {
         let bytes = postcard::to_stdvec(&"_not a name").unwrap();
         assert!(postcard::from_bytes::<DatabaseName>(&bytes).is_err());
         let bytes = postcard::to_stdvec(&"{json of another day").unwrap();

@@ -1,4 +1,4 @@
-//! The one way to talk to a database, whether it is embedded or far away, blocking or not.
+//! The traits for accessing a database, whether it is embedded or remote, blocking or async.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -10,11 +10,11 @@ use crate::{
     KeyValue, Map, Message, Request, Response, Schema, Topic, TopicPattern, ViewQuery,
 };
 
-/// A database. Everything typed is made of [`Request`]s by the methods here, so it is there, and the same, for every
-/// kind of connection.
+/// A connection to one database. The provided methods translate typed operations into [`Request`]s, so they behave the
+/// same on every kind of connection.
 ///
-/// What a method gives is the connection's [`Output`](Connection::Output): for a blocking one a `Result`, for an
-/// asynchronous one a future of such a `Result`.
+/// Operations return the connection's [`Output`](Connection::Output): a `Result` on a blocking connection, and a future
+/// of a `Result` on an async one.
 ///
 /// ```
 /// # use pliantdb_core::*;
@@ -53,170 +53,172 @@ use crate::{
 /// # }
 /// ```
 pub trait Connection: Clone + Send + Sync + 'static {
-    /// A result, now or later.
+    /// `Result<T, Error>`, or a future of it.
     type Output<T: Send + 'static>;
-    /// What receives messages.
+    /// The subscription type.
     type Subscriber: Subscriber<Self>;
 
-    /// Asks `first`, then whatever `next` asks on hearing the answer, until that is done. An error instead of `first` is
-    /// the result by itself.
+    /// Runs a multi-step request. Sends `first`, passes each response to `next`, and sends the request that `next`
+    /// returns until it returns [`Step::Done`]. If `first` is an error, that error is the result.
+    ///
+    /// Implement this with [`run_steps`] or [`run_steps_async`].
     fn converse<T: Send + 'static>(
         &self,
         first: Result<Request, Error>,
         next: impl FnMut(Result<Response, Error>) -> Step<T> + Send + 'static,
     ) -> Self::Output<T>;
 
-    /// Subscribes to topics: what is published from now on is received.
+    /// Subscribes to parsed topic patterns. Applications use [`Connection::subscribe`].
     fn subscribe_to(&self, patterns: Result<Vec<TopicPattern>, Error>) -> Self::Output<Self::Subscriber>;
 
-    /// Asks one thing, and reads the answer.
+    /// Sends one request and converts its response with `read`.
     fn ask<T: Send + 'static>(
         &self,
         request: Result<Request, Error>,
         read: impl FnOnce(Response) -> Result<T, Error> + Send + 'static,
     ) -> Self::Output<T> {
         let mut read = Some(read);
-        self.converse(request, move |answer| {
-            Step::Done(answer.and_then(|answer| match read.take() {
-                Some(read) => read(answer),
-                None => Err(Error::unexpected_answer()),
+        self.converse(request, move |response| {
+            Step::Done(response.and_then(|response| match read.take() {
+                Some(read) => read(response),
+                None => Err(Error::unexpected_response()),
             }))
         })
     }
 
-    /// Asks for one page after another. `read` takes what an answer holds, and gives the request for the next.
+    /// Fetches all pages. `read` appends a response's items, and returns the request for the next page, if any.
     fn collect<T: Send + 'static>(
         &self,
         first: Result<Request, Error>,
         mut read: impl FnMut(Response, &mut Vec<T>) -> Result<Option<Request>, Error> + Send + 'static,
     ) -> Self::Output<Vec<T>> {
-        let mut found = Vec::new();
-        self.converse(first, move |answer| {
-            match answer.and_then(|answer| read(answer, &mut found)) {
+        let mut items = Vec::new();
+        self.converse(first, move |response| {
+            match response.and_then(|response| read(response, &mut items)) {
                 Ok(Some(next)) => Step::Ask(next),
-                Ok(None) => Step::Done(Ok(std::mem::take(&mut found))),
+                Ok(None) => Step::Done(Ok(std::mem::take(&mut items))),
                 Err(error) => Step::Done(Err(error)),
             }
         })
     }
 
-    /// The documents of a collection.
+    /// Accesses the documents of a collection.
     fn collection<T: Collection>(&self) -> Documents<'_, Self, T> {
         Documents::new(self)
     }
 
-    /// A query of a view, at first for all of it.
+    /// Starts a query of a view. Initially it selects all entries.
     fn view<V: Map>(&self) -> ViewQuery<'_, Self, V> {
         ViewQuery::new(self)
     }
 
-    /// The key-value store of a namespace.
+    /// Accesses a namespace of the key-value store.
     fn key_value(&self, namespace: &str) -> KeyValue<'_, Self> {
         KeyValue::new(self, namespace)
     }
 
-    /// Sends a message to all who subscribe to its topic at the moment; gives how many they are.
+    /// Publishes a message to the topic's current subscribers, and returns their number.
     fn publish<T: Serialize>(&self, topic: &str, payload: &T) -> Self::Output<u64> {
         let request = (|| {
             let topic: Topic = topic.parse().map_err(Error::invalid)?;
             let payload = Body::of(payload).map_err(Error::invalid)?;
             Ok(Request::Publish(Message { topic, payload }))
         })();
-        self.ask(request, |answer| match answer {
+        self.ask(request, |response| match response {
             Response::Count(receivers) => Ok(receivers),
-            _ => Err(Error::unexpected_answer()),
+            _ => Err(Error::unexpected_response()),
         })
     }
 
-    /// Subscribes to topics, such as `orders.created`, `orders.*` or `orders.**`: what is published from now on is
-    /// received.
+    /// Subscribes to topic patterns such as `orders.created`, `orders.*` or `orders.**`. The subscription receives only
+    /// messages that are published afterwards.
     fn subscribe(&self, patterns: &[&str]) -> Self::Output<Self::Subscriber> {
         let patterns = patterns.iter().map(|pattern| pattern.parse());
         self.subscribe_to(patterns.collect::<Result<_, _>>().map_err(Error::invalid))
     }
 
-    /// Reads what was changed: at most `limit` transactions, waiting up to `wait` for the first.
+    /// Reads at most `limit` transactions from the change feed, waiting up to `wait` for the first.
     fn changes(&self, from: FeedStart, limit: usize, wait: Duration) -> Self::Output<ChangesPage> {
         let request = Request::Changes { from, limit, wait };
-        self.ask(Ok(request), |answer| match answer {
+        self.ask(Ok(request), |response| match response {
             Response::Changes(page) => Ok(page),
-            _ => Err(Error::unexpected_answer()),
+            _ => Err(Error::unexpected_response()),
         })
     }
 
-    /// Calls a custom API. The inner result is what its handler said.
+    /// Calls a custom API. The inner result is the handler's own result.
     fn call<A: Api>(&self, request: &A) -> Self::Output<Result<A::Response, A::Error>> {
         let request = (|| {
             let api: ApiName = A::NAME.parse().map_err(Error::invalid)?;
             let body = Body::of(request).map_err(Error::invalid)?;
             Ok(Request::Call { api, body })
         })();
-        self.ask(request, |answer| match answer {
+        self.ask(request, |response| match response {
             Response::Called(Ok(body)) => body.read().map(Ok).map_err(Error::invalid),
             Response::Called(Err(body)) => body.read().map(Err).map_err(Error::invalid),
-            _ => Err(Error::unexpected_answer()),
+            _ => Err(Error::unexpected_response()),
         })
     }
 }
 
-/// What to do on hearing an answer.
+/// The next step of a multi-step request.
 pub enum Step<T> {
-    /// Ask this.
+    /// Send this request.
     Ask(Request),
-    /// Stop; this is the result.
+    /// Finish with this result.
     Done(Result<T, Error>),
 }
 
-/// How a blocking connection converses ([`Connection::converse`]): `ask` asks one thing.
+/// Implements the `converse` method of [`Connection`] for a blocking connection. `send` executes one request.
 ///
 /// # Errors
-/// What `first` or the conversation comes to.
-pub fn converse<T>(
+/// The error in `first`, or the one that `next` finishes with.
+pub fn run_steps<T>(
     first: Result<Request, Error>,
     mut next: impl FnMut(Result<Response, Error>) -> Step<T>,
-    mut ask: impl FnMut(Request) -> Result<Response, Error>,
+    mut send: impl FnMut(Request) -> Result<Response, Error>,
 ) -> Result<T, Error> {
     let mut request = first?;
     loop {
-        match next(ask(request)) {
-            Step::Ask(again) => request = again,
+        match next(send(request)) {
+            Step::Ask(following) => request = following,
             Step::Done(result) => return result,
         }
     }
 }
 
-/// As [`converse`], for an asynchronous connection.
+/// Like [`run_steps`], for an async connection.
 ///
 /// # Errors
-/// What `first` or the conversation comes to.
-pub async fn converse_async<T, F: Future<Output = Result<Response, Error>>>(
+/// The error in `first`, or the one that `next` finishes with.
+pub async fn run_steps_async<T, F: Future<Output = Result<Response, Error>>>(
     first: Result<Request, Error>,
     mut next: impl FnMut(Result<Response, Error>) -> Step<T>,
-    mut ask: impl FnMut(Request) -> F,
+    mut send: impl FnMut(Request) -> F,
 ) -> Result<T, Error> {
     let mut request = first?;
     loop {
-        match next(ask(request).await) {
-            Step::Ask(again) => request = again,
+        match next(send(request).await) {
+            Step::Ask(following) => request = following,
             Step::Done(result) => return result,
         }
     }
 }
 
-/// Receives messages.
+/// A subscription to topics.
 pub trait Subscriber<C: Connection>: Send + 'static {
-    /// The next message. [`Error::Lagged`] once when some had to be dropped, [`Error::Closed`] when the database was
-    /// closed.
+    /// Waits for the next message. Returns [`Error::Lagged`] once after messages were dropped, and [`Error::Closed`]
+    /// after the database was closed.
     fn receive(&self) -> C::Output<Message>;
 
-    /// The next message, if one has come already.
+    /// Returns the next message if one is queued, without waiting.
     ///
     /// # Errors
-    /// As [`Subscriber::receive`].
+    /// The same as [`Subscriber::receive`].
     fn try_receive(&self) -> Result<Option<Message>, Error>;
 }
 
-/// No messages: for connections that cannot be subscribed to.
+/// The subscriber type of connections that do not support subscriptions.
 impl<C: Connection> Subscriber<C> for Infallible {
     fn receive(&self) -> C::Output<Message> {
         match *self {}
@@ -227,7 +229,7 @@ impl<C: Connection> Subscriber<C> for Infallible {
     }
 }
 
-/// A database that can be read as it was at one moment.
+/// A database that supports point-in-time snapshots.
 ///
 /// ```
 /// # use pliantdb_core::*;
@@ -248,35 +250,38 @@ impl<C: Connection> Subscriber<C> for Infallible {
 /// # }
 /// ```
 pub trait TakeSnapshot: Connection {
-    /// What reads that moment: everything that reads works as with the database, and what would change something is
+    /// A read-only connection to a snapshot. Reads work as on the database; operations with side effects fail with
     /// [`Error::ReadOnlySnapshot`].
     type Snapshot: Connection;
 
-    /// The database as it is now, across all its collections, views and keys. What it shows stays on the disk until it is
-    /// dropped, so drop it soon.
+    /// Takes a consistent snapshot of all collections, views and keys. A snapshot keeps its data on disk until it is
+    /// dropped, so drop it promptly.
     fn snapshot(&self) -> Self::Output<Self::Snapshot>;
 }
 
-/// A storage of many databases.
+/// A connection to a storage or server, which holds many databases.
 pub trait StorageConnection: Clone + Send + Sync + 'static {
-    /// One of its databases.
+    /// A connection to one of its databases.
     type Database: Connection;
 
     /// Creates a database with a schema.
-    fn create_database<S: Schema>(&self, name: &str) -> Answer<Self, Self::Database>;
+    fn create_database<S: Schema>(&self, name: &str) -> StorageOutput<Self, Self::Database>;
 
-    /// A database, which is given the schema if it has none yet, or an earlier version of it.
-    fn database<S: Schema>(&self, name: &str) -> Answer<Self, Self::Database>;
+    /// Opens an existing database. Applies the schema if the database has none, or has an earlier version of it.
+    fn database<S: Schema>(&self, name: &str) -> StorageOutput<Self, Self::Database>;
 
     /// Deletes a database with everything in it.
-    fn delete_database(&self, name: &str) -> Answer<Self, ()>;
+    fn delete_database(&self, name: &str) -> StorageOutput<Self, ()>;
 
-    /// The names of all databases, in order.
-    fn databases(&self) -> Answer<Self, Vec<DatabaseName>>;
+    /// Lists the names of all databases, in order.
+    fn databases(&self) -> StorageOutput<Self, Vec<DatabaseName>>;
 }
 
-/// What a [`StorageConnection`] gives.
-pub type Answer<S, T> = <<S as StorageConnection>::Database as Connection>::Output<T>;
+/// The result of a [`StorageConnection`] operation: `Result<T, Error>`, or a future of it.
+pub type StorageOutput<S, T> = <<S as StorageConnection>::Database as Connection>::Output<T>;
+
+#[doc(hidden)]
+pub use self::{StorageOutput as Answer, run_steps as converse, run_steps_async as converse_async};
 
 impl From<InvalidName> for Error {
     fn from(error: InvalidName) -> Self {

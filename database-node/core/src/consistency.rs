@@ -1,4 +1,4 @@
-//! How fresh what is read has to be, where a database has several replicas.
+//! Read consistency for replicated databases.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,45 +9,47 @@ use serde::{Deserialize, Serialize};
 
 use crate::GroupId;
 
-/// How fresh what is read has to be. Of a database that has one copy only, everything is the freshest that there is.
+/// The consistency level of reads. A database with a single copy always returns the latest data.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Consistency {
-    /// As if there were one copy only: everything that anybody was told of before is seen, whichever node answers.
+    /// A read sees every write that was acknowledged before it began, on any node.
     #[default]
     Linearizable,
-    /// What some replica has, not older than this: answered without asking another node, where the one that was asked has
-    /// the data and is fresh enough.
+    /// Bounded staleness: a read may be this far behind. The receiving node serves it locally if its replica is recent
+    /// enough.
     Within(Duration),
-    /// At least what an answer told of that had this position: whoever wrote reads what it wrote, by any replica.
+    /// A read sees at least the state at this position, on any replica. Pass the position of an earlier response to
+    /// read your own writes.
     AtLeast(Position),
-    /// As [`Consistency::Linearizable`], and most of those that vote confirm it for each answer: in quorum mode no clock is relied on.
+    /// Like [`Consistency::Linearizable`], but a majority of the voters confirms each read. In quorum mode this does
+    /// not depend on clocks.
     Quorum,
 }
 
-/// How far a database had come when it gave an answer: what was written up to there is in it.
+/// A position in a database's log. A response with this position reflects all writes up to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
-    /// The consensus group that keeps the database.
+    /// The consensus group that stores the database.
     pub group: GroupId,
-    /// In which life of the group: it begins another when it is forced to go on without most of its replicas. What the
-    /// numbers mean is the cluster's affair; those of a later life are the greater.
+    /// The group's incarnation, which changes with every forced failover. The numbers are opaque, but a later
+    /// incarnation compares greater.
     pub incarnation: [u32; 4],
-    /// The term of the entry, or of the leader that answered.
+    /// The term of the entry, or of the leader that responded.
     pub term: u64,
-    /// Up to which entry of the group's log.
+    /// The index in the group's log.
     pub index: u64,
 }
 
-/// The latest [`Position`] that answers had: what was answered is in it.
+/// Tracks the latest [`Position`] among a client's responses.
 #[derive(Debug, Default)]
 pub struct LatestPosition(Mutex<Option<Position>>);
 
 impl LatestPosition {
-    /// Notes that of an answer, if it had one. Answers may overtake each other.
+    /// Records a response's position, if it has one. Responses may arrive out of order.
     pub fn note(&self, position: Option<Position>) {
         let Some(position) = position else { return };
         let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // Not by the term first: a replica that is behind answers in the latest term too.
+        // Compare the index before the term: a lagging replica also responds with the latest term.
         let progress = |of: &Position| (of.incarnation, of.index, of.term);
         let is_older =
             |latest: &Position| latest.group == position.group && progress(latest) > progress(&position);
@@ -56,14 +58,14 @@ impl LatestPosition {
         }
     }
 
-    /// The latest; `None` when no answer had one yet.
+    /// The latest position, or `None` if no response has had one.
     #[must_use]
     pub fn get(&self) -> Option<Position> {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// As text: the seven numbers with dots between them.
+/// Seven numbers separated by dots.
 impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
@@ -77,9 +79,9 @@ impl fmt::Display for Position {
     }
 }
 
-/// A text that is no [`Position`].
+/// The error for a string that is not a [`Position`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a position, which an answer has as seven numbers with dots between them")]
+#[error("{0:?} is not a position; use the value from a response, which is seven numbers separated by dots")]
 pub struct InvalidPosition(String);
 
 impl FromStr for Position {
@@ -109,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn says_what_is_no_position() {
+    fn rejects_malformed_positions() {
         for text in [
             "",
             "1.2.3",
@@ -126,35 +128,35 @@ mod tests {
     #[test]
     fn the_latest_position_never_goes_back() {
         let latest = LatestPosition::default();
-        for (answered, expected, why) in [
+        for (position, expected, why) in [
             ("1.0.0.1.0.5.100", "1.0.0.1.0.5.100", "a write"),
             (
                 "1.0.0.1.0.6.90",
                 "1.0.0.1.0.5.100",
-                "a replica that is behind, in a later term",
+                "a lagging replica in a later term",
             ),
-            ("1.0.0.2.3.7.95", "1.0.0.2.3.7.95", "the group was forced"),
+            ("1.0.0.2.3.7.95", "1.0.0.2.3.7.95", "a forced failover"),
             (
                 "1.0.0.1.0.6.120",
                 "1.0.0.2.3.7.95",
-                "a late answer of the life before",
+                "a late response from the previous incarnation",
             ),
-            ("2.0.0.1.0.1.1", "2.0.0.1.0.1.1", "the database was made anew"),
+            ("2.0.0.1.0.1.1", "2.0.0.1.0.1.1", "the database was recreated"),
         ] {
-            latest.note(answered.parse().ok());
+            latest.note(position.parse().ok());
             assert_eq!(latest.get().unwrap().to_string(), expected, "{why}");
         }
     }
 
     proptest! {
         #[test]
-        fn is_read_as_it_is_written(group: u64, incarnation: [u32; 4], term: u64, index: u64) {
+        fn round_trips_through_a_string(group: u64, incarnation: [u32; 4], term: u64, index: u64) {
             let position = Position { group: GroupId::new(group), incarnation, term, index };
             prop_assert_eq!(position.to_string().parse(), Ok(position));
         }
 
         #[test]
-        fn survives_any_text(text: String) {
+        fn parsing_never_panics(text: String) {
             let _ = text.parse::<Position>();
         }
     }

@@ -1,15 +1,15 @@
-//! Documents.
+//! Untyped documents.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{Body, DocumentId, Revision};
 
-/// A document as it is stored: which one, which version of it, and its content.
+/// A stored document with a raw JSON body. [`crate::Stored`] is the typed form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Document {
-    /// Its id within the collection.
+    /// The document's ID within its collection.
     pub id: DocumentId,
-    /// The write that produced it.
+    /// The revision of the document's last write.
     pub revision: Revision,
     /// The JSON value.
     pub body: Body,

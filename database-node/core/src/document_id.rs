@@ -8,53 +8,54 @@ use smol_str::SmolStr;
 
 use crate::shorten;
 
-/// The longest id, in bytes of UTF-8.
+/// The maximum length of an ID, in bytes of UTF-8.
 pub const MAX_ID_LENGTH: usize = 1024;
 
-/// A text that cannot be a document id.
+/// The error for a string that cannot be a document ID.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidDocumentId {
-    /// The empty text.
+    /// The ID is empty.
     #[error("the document id is empty; it must be 1 to {MAX_ID_LENGTH} bytes of UTF-8")]
     Empty,
-    /// Too many bytes.
-    #[error("the document id {value:?} has {length} bytes; {MAX_ID_LENGTH} is the most")]
+    /// The ID is too long.
+    #[error("the document id {value:?} is {length} bytes long; the maximum is {MAX_ID_LENGTH}")]
     TooLong {
-        /// The text, shortened.
+        /// The ID, truncated.
         value: String,
         /// Its length in bytes.
         length: usize,
     },
-    /// A control character such as a newline or a zero byte.
-    #[error("the document id {value:?} holds the control character {character:?}; leave it out")]
+    /// The ID contains a control character, such as a newline or a zero byte.
+    #[error("the document id {value:?} contains the control character {character:?}; remove it")]
     ControlCharacter {
-        /// The text, shortened.
+        /// The ID, truncated.
         value: String,
         /// The first control character in it.
         character: char,
     },
-    /// `.` or `..`.
-    #[error("the document id {value:?} cannot be used: URLs give \".\" and \"..\" another meaning")]
+    /// The ID is `.` or `..`.
+    #[error(
+        "the document id {value:?} is not allowed, because \".\" and \"..\" have a special meaning in URLs"
+    )]
     DotSegment {
-        /// The text.
+        /// The ID.
         value: String,
     },
-    /// The id of a document that is in a collection of other ids.
-    #[error("the document id {value:?} is not {expected}, as the ids of this collection are")]
+    /// The ID does not match the collection's ID type.
+    #[error("the document id {value:?} does not match the collection's id type; expected {expected}")]
     OtherType {
-        /// The text, shortened.
+        /// The ID, truncated.
         value: String,
-        /// What ids there look like.
+        /// The expected format.
         expected: &'static str,
     },
 }
 
-/// The id of a document, unique in its collection: 1 to 1,024 bytes of UTF-8 without control characters.
+/// The ID of a document, unique in its collection: 1 to 1,024 bytes of UTF-8 without control characters.
 ///
-/// `.` and `..` are refused: HTTP clients and proxies remove them from a path, percent-encoded or not, so
-/// such a document could be written by one client and never be reached by another.
-/// Ids are ordered by their bytes. The rules are part of [`crate::APPLY_VERSION`], and keys rely on there being no
-/// control characters.
+/// `.` and `..` are rejected, because HTTP clients and proxies remove them from a path even when they are
+/// percent-encoded. IDs are ordered by their bytes. These rules are part of [`crate::APPLY_VERSION`], and storage keys
+/// rely on the absence of control characters.
 ///
 /// ```
 /// use pliantdb_core::DocumentId;
@@ -68,27 +69,27 @@ pub enum InvalidDocumentId {
 pub struct DocumentId(SmolStr);
 
 impl DocumentId {
-    /// The id that spells a 128-bit number the way UUIDs are spelt, for generated ids.
+    /// Formats a 128-bit number as a UUID, for generated IDs.
     #[must_use]
     pub fn from_u128(bits: u128) -> Self {
         const DIGITS: &[u8; 16] = b"0123456789abcdef";
-        // By hand, for every insert without an id makes one, and `format!` costs ten times as much.
+        // Every insert without an ID calls this, and `format!` would be ten times slower.
         let mut text = [b'-'; 36];
-        let mut places = text.iter_mut();
+        let mut output = text.iter_mut();
         for (at, byte) in bits.to_be_bytes().into_iter().enumerate() {
             if matches!(at, 4 | 6 | 8 | 10) {
-                places.next();
+                output.next();
             }
             for digit in [byte >> 4, byte & 0xf] {
-                if let (Some(place), Some(digit)) = (places.next(), DIGITS.get(usize::from(digit))) {
-                    *place = *digit;
+                if let (Some(slot), Some(digit)) = (output.next(), DIGITS.get(usize::from(digit))) {
+                    *slot = *digit;
                 }
             }
         }
         Self(SmolStr::new(str::from_utf8(&text).unwrap_or_default()))
     }
 
-    /// The id as text.
+    /// The ID as a string.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -107,23 +108,23 @@ impl FromStr for DocumentId {
     type Err = InvalidDocumentId;
 
     fn from_str(value: &str) -> Result<Self, InvalidDocumentId> {
-        let shown = || shorten(value).into_owned();
+        let truncated = || shorten(value).into_owned();
         if value.is_empty() {
             return Err(InvalidDocumentId::Empty);
         }
         if value.len() > MAX_ID_LENGTH {
             return Err(InvalidDocumentId::TooLong {
-                value: shown(),
+                value: truncated(),
                 length: value.len(),
             });
         }
-        // Most are of these bytes alone, which can be looked at many at a time.
+        // Fast path: most IDs are printable ASCII, and this branch-free loop vectorizes.
         let is_plain = value
             .bytes()
             .fold(true, |is, byte| is & matches!(byte, b' '..=b'~'));
         if !is_plain && let Some(character) = value.chars().find(|c| c.is_control()) {
             return Err(InvalidDocumentId::ControlCharacter {
-                value: shown(),
+                value: truncated(),
                 character,
             });
         }
@@ -137,7 +138,7 @@ impl FromStr for DocumentId {
 }
 
 impl fmt::Debug for DocumentId {
-    /// In quotes and shortened, for messages.
+    /// Quoted and truncated, for messages.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(&shorten(&self.0), f)
     }
@@ -170,14 +171,14 @@ mod tests {
     }
 
     #[test]
-    fn spells_generated_ids_like_uuids() {
+    fn formats_generated_ids_as_uuids() {
         let id = DocumentId::from_u128(0x018f_2a4c_1d30_7000_8000_0000_0000_00ff);
         assert_eq!(id.as_str(), "018f2a4c-1d30-7000-8000-0000000000ff");
         assert_eq!(id.as_str().parse(), Ok(id));
     }
 
     #[test]
-    fn refuses_the_rest_by_name() {
+    fn rejects_invalid_ids() {
         assert_eq!("".parse::<DocumentId>(), Err(InvalidDocumentId::Empty));
         assert!(matches!(
             "é".repeat(513).parse::<DocumentId>(),

@@ -1,4 +1,4 @@
-//! The documents of a collection, typed.
+//! Typed access to the documents of a collection.
 
 use std::marker::PhantomData;
 use std::ops::ControlFlow;
@@ -10,7 +10,7 @@ use crate::{
     Revision, Step, Stored, View,
 };
 
-/// The documents of a collection: [`Connection::collection`].
+/// Reads and writes the documents of one collection. Created by [`Connection::collection`].
 ///
 /// ```
 /// # use pliantdb_core::*;
@@ -65,19 +65,19 @@ impl<'c, C: Connection, T: Collection> Documents<'c, C, T> {
         }
     }
 
-    /// Reads a document; `None` when there is none.
+    /// Reads a document, or returns `None` if it does not exist.
     pub fn get(&self, id: &T::Id) -> C::Output<Option<Stored<T>>> {
         let request = get::<T>(std::slice::from_ref(id));
         self.connection
-            .ask(request, |answer| Ok(documents(answer)?.pop()))
+            .ask(request, |response| Ok(documents(response)?.pop()))
     }
 
-    /// Reads documents; those that do not exist are left out.
+    /// Reads several documents. Missing ones are omitted.
     pub fn get_multiple(&self, ids: &[T::Id]) -> C::Output<Vec<Stored<T>>> {
         self.connection.ask(get::<T>(ids), documents)
     }
 
-    /// Lists documents in the order of their ids, at first all of them.
+    /// Starts a listing in ID order. Initially it selects all documents.
     #[must_use]
     pub fn list(&self) -> List<'c, C, T> {
         List {
@@ -86,12 +86,12 @@ impl<'c, C: Connection, T: Collection> Documents<'c, C, T> {
                 limit: usize::MAX,
                 ..Listing::default()
             }),
-            most: usize::MAX,
+            max_count: usize::MAX,
             collection: PhantomData,
         }
     }
 
-    /// Writes a new document, under its natural id or else one that is made for it.
+    /// Inserts a document under its natural ID, or under a generated ID if it has none.
     pub fn insert(&self, contents: T) -> C::Output<Stored<T>> {
         let id = contents.natural_id().map(|id| id.to_document_id()).transpose();
         let action = id.map_err(Error::invalid).and_then(|id| {
@@ -101,18 +101,18 @@ impl<'c, C: Connection, T: Collection> Documents<'c, C, T> {
         self.write(action, contents)
     }
 
-    /// Writes a new document under this id.
+    /// Inserts a document under this ID. Fails with [`Rejection::PreconditionFailed`] if the ID is taken.
     pub fn insert_as(&self, id: &T::Id, contents: T) -> C::Output<Stored<T>> {
         self.put(id, contents, Precondition::Absent)
     }
 
-    /// Writes a document under this id, whether there is one or not.
+    /// Inserts or replaces the document with this ID.
     pub fn overwrite(&self, id: &T::Id, contents: T) -> C::Output<Stored<T>> {
         self.put(id, contents, Precondition::None)
     }
 
-    /// Writes a document that was read and changed, and gives its new revision. It is rejected when someone else has
-    /// changed it since. A natural id stays what it is ([`Error::OtherNaturalId`]).
+    /// Saves a modified document and returns its new revision. Fails with [`Rejection::PreconditionFailed`] if the
+    /// document has changed since it was read, and with [`Error::OtherNaturalId`] if its natural ID was modified.
     pub fn update(&self, document: &Stored<T>) -> C::Output<Revision> {
         let action = put(
             &document.id,
@@ -120,13 +120,13 @@ impl<'c, C: Connection, T: Collection> Documents<'c, C, T> {
             Precondition::Revision(document.revision),
         );
         self.connection
-            .ask(action.and_then(|action| transact::<T>(action)), |answer| {
-                written(answer).map(|(_, revision)| revision)
+            .ask(action.and_then(|action| transact::<T>(action)), |response| {
+                written(response).map(|(_, revision)| revision)
             })
     }
 
-    /// Reads a document, lets `change` change it, and writes it; again, when someone else was faster. `None` when there
-    /// is no such document.
+    /// Reads a document, applies `change` and saves it. Retries on a conflict, so `change` may run more than once.
+    /// Returns `None` if the document does not exist.
     pub fn modify(
         &self,
         id: &T::Id,
@@ -136,28 +136,28 @@ impl<'c, C: Connection, T: Collection> Documents<'c, C, T> {
         T: Collection,
     {
         let first = get::<T>(std::slice::from_ref(id));
-        let again = first.clone();
-        let mut writing: Option<Stored<T>> = None;
-        self.connection.converse(first, move |answer| {
+        let reread = first.clone();
+        let mut pending: Option<Stored<T>> = None;
+        self.connection.converse(first, move |response| {
             let step = || -> Result<ControlFlow<Option<Stored<T>>, Request>, Error> {
-                if let Some(mut document) = writing.take() {
-                    return match answer {
+                if let Some(mut document) = pending.take() {
+                    return match response {
                         Err(Error::Rejected(Rejection::PreconditionFailed { .. })) => {
-                            again.clone().map(ControlFlow::Continue)
+                            reread.clone().map(ControlFlow::Continue)
                         }
-                        answer => {
-                            document.revision = written(answer?)?.1;
+                        response => {
+                            document.revision = written(response?)?.1;
                             Ok(ControlFlow::Break(Some(document)))
                         }
                     };
                 }
-                let Some(mut document) = documents::<T>(answer?)?.pop() else {
+                let Some(mut document) = documents::<T>(response?)?.pop() else {
                     return Ok(ControlFlow::Break(None));
                 };
                 change(&mut document.contents);
                 let revision = Precondition::Revision(document.revision);
                 let request = transact::<T>(put(&document.id, &document.contents, revision)?)?;
-                writing = Some(document);
+                pending = Some(document);
                 Ok(ControlFlow::Continue(request))
             };
             match step() {
@@ -168,12 +168,12 @@ impl<'c, C: Connection, T: Collection> Documents<'c, C, T> {
         })
     }
 
-    /// Deletes a document that was read. It is rejected when someone else has changed it since.
+    /// Deletes a document. Fails with [`Rejection::PreconditionFailed`] if it has changed since it was read.
     pub fn delete(&self, document: &Stored<T>) -> C::Output<()> {
         self.remove(&document.id, Precondition::Revision(document.revision))
     }
 
-    /// Deletes the document with this id, which must exist.
+    /// Deletes the document with this ID, which must exist.
     pub fn delete_by_id(&self, id: &T::Id) -> C::Output<()> {
         self.remove(id, Precondition::Exists)
     }
@@ -189,8 +189,8 @@ impl<'c, C: Connection, T: Collection> Documents<'c, C, T> {
     }
 
     fn write(&self, action: Result<ChangeAction, Error>, contents: T) -> C::Output<Stored<T>> {
-        self.connection.ask(action.and_then(transact::<T>), |answer| {
-            let (id, revision) = written(answer)?;
+        self.connection.ask(action.and_then(transact::<T>), |response| {
+            let (id, revision) = written(response)?;
             let id = T::Id::from_document_id(&id).map_err(Error::invalid)?;
             Ok(Stored {
                 id,
@@ -202,7 +202,7 @@ impl<'c, C: Connection, T: Collection> Documents<'c, C, T> {
 }
 
 impl<C: Connection, T: Named> Documents<'_, C, T> {
-    /// Reads the document of this name; `None` when there is none.
+    /// Reads the document with this name, or returns `None` if it does not exist.
     pub fn by_name(&self, name: &str) -> C::Output<Option<Stored<T>>> {
         let request = collection::<T>().and_then(|collection| {
             let query = Query {
@@ -219,14 +219,14 @@ impl<C: Connection, T: Named> Documents<'_, C, T> {
                 with_documents: true,
             })
         });
-        self.connection.ask(request, |answer| match answer {
+        self.connection.ask(request, |response| match response {
             Response::Rows(mut rows) => rows.documents.pop().map(read::<T>).transpose(),
-            _ => Err(Error::unexpected_answer()),
+            _ => Err(Error::unexpected_response()),
         })
     }
 }
 
-/// A listing of documents: [`Documents::list`].
+/// A builder for a listing of documents. Created by [`Documents::list`].
 ///
 /// ```
 /// # use pliantdb_core::*;
@@ -263,18 +263,18 @@ impl<C: Connection, T: Named> Documents<'_, C, T> {
 pub struct List<'c, C, T> {
     connection: &'c C,
     listing: Result<Listing, Error>,
-    most: usize,
+    max_count: usize,
     collection: PhantomData<T>,
 }
 
 impl<C: Connection, T: Collection> List<'_, C, T> {
-    /// Only ids whose text begins with this.
+    /// Selects only IDs whose string form starts with `prefix`.
     #[must_use]
     pub fn prefix(self, prefix: &str) -> Self {
         self.with(|listing| listing.prefix = prefix.to_owned())
     }
 
-    /// Only ids behind this one, in the order of the listing.
+    /// Selects only IDs that come after `id` in the listing's order.
     #[must_use]
     pub fn after(mut self, id: &T::Id) -> Self {
         match id.to_document_id() {
@@ -286,20 +286,20 @@ impl<C: Connection, T: Collection> List<'_, C, T> {
         }
     }
 
-    /// From the last to the first.
+    /// Lists in descending order.
     #[must_use]
     pub fn descending(self) -> Self {
         self.with(|listing| listing.order = Order::Descending)
     }
 
-    /// At most so many.
+    /// Returns at most `limit` documents.
     #[must_use]
     pub fn limit(mut self, limit: usize) -> Self {
-        self.most = limit;
+        self.max_count = limit;
         self
     }
 
-    /// How many there are, however many may be asked for. It looks at the id of each.
+    /// Counts the selected documents, ignoring the limit. This scans their IDs.
     pub fn count(self) -> C::Output<u64> {
         let request = self.listing.and_then(|listing| {
             Ok(Request::Count {
@@ -307,32 +307,35 @@ impl<C: Connection, T: Collection> List<'_, C, T> {
                 listing,
             })
         });
-        self.connection.ask(request, |answer| match answer {
+        self.connection.ask(request, |response| match response {
             Response::Count(count) => Ok(count),
-            _ => Err(Error::unexpected_answer()),
+            _ => Err(Error::unexpected_response()),
         })
     }
 
-    /// The documents. They are read in pages, each from a moment of its own.
+    /// Fetches the selected documents. They are read in pages, which may reflect different points in time.
     pub fn all(self) -> C::Output<Vec<Stored<T>>> {
-        let most = self.most;
+        let max_count = self.max_count;
         let request = |listing| {
             let collection = collection::<T>()?;
             Ok(Request::List { collection, listing })
         };
         let mut listing = self.listing.clone().unwrap_or_default();
-        let first = self
-            .listing
-            .and_then(|first| request(Listing { limit: most, ..first }));
-        self.connection.collect(first, move |answer, found| {
-            let Response::Page(page) = answer else {
-                return Err(Error::unexpected_answer());
+        let first = self.listing.and_then(|first| {
+            request(Listing {
+                limit: max_count,
+                ..first
+            })
+        });
+        self.connection.collect(first, move |response, items| {
+            let Response::Page(page) = response else {
+                return Err(Error::unexpected_response());
             };
             for document in page.documents {
-                found.push(read::<T>(document)?);
+                items.push(read::<T>(document)?);
             }
             listing.after = page.next;
-            listing.limit = most.saturating_sub(found.len());
+            listing.limit = max_count.saturating_sub(items.len());
             match listing.after.is_some() && listing.limit > 0 {
                 true => request(listing.clone()).map(Some),
                 false => Ok(None),
@@ -370,7 +373,7 @@ pub(crate) fn put<T: Collection>(
     })
 }
 
-/// A document as its type.
+/// Deserializes a document.
 pub(crate) fn read<T: Collection>(document: Document) -> Result<Stored<T>, Error> {
     typed(&document)
 }
@@ -388,19 +391,19 @@ fn transact<T: Collection>(action: ChangeAction) -> Result<Request, Error> {
     Ok(Request::Transact(vec![Change { collection, action }]))
 }
 
-fn documents<T: Collection>(answer: Response) -> Result<Vec<Stored<T>>, Error> {
-    match answer {
+fn documents<T: Collection>(response: Response) -> Result<Vec<Stored<T>>, Error> {
+    match response {
         Response::Documents(documents) => documents.into_iter().map(read::<T>).collect(),
-        _ => Err(Error::unexpected_answer()),
+        _ => Err(Error::unexpected_response()),
     }
 }
 
-fn written(answer: Response) -> Result<(DocumentId, Revision), Error> {
-    match answer {
+fn written(response: Response) -> Result<(DocumentId, Revision), Error> {
+    match response {
         Response::Transacted(mut outcomes) => match outcomes.pop() {
             Some(ChangeOutcome::Written { id, revision, .. }) => Ok((id, revision)),
-            _ => Err(Error::unexpected_answer()),
+            _ => Err(Error::unexpected_response()),
         },
-        _ => Err(Error::unexpected_answer()),
+        _ => Err(Error::unexpected_response()),
     }
 }

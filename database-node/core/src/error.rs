@@ -1,21 +1,24 @@
-//! What can go wrong between a program and its database, by whichever way they talk.
+//! The error type of all database operations, embedded or remote.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{ApiName, CollectionName, DatabaseName, DocumentId, Rejection, ViewName};
 
-/// Why a database could not do what it was asked.
+/// Why a database operation failed.
+///
+/// After [`Error::TimedOut`], [`Error::Disconnected`] or [`Error::UnknownOutcome`], a write may or may not have been
+/// applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Error {
-    /// The request was carried out and changed nothing, for this reason.
+    /// The database processed the request and rejected it. Nothing was changed.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// No database of that name.
+    /// The database does not exist.
     #[error("there is no database {0:?}")]
     UnknownDatabase(DatabaseName),
     /// The database's schema has no such view.
     #[error(
-        "the collection {collection:?} has no view {view}; open the database with the schema that has it"
+        "the collection {collection:?} has no view {view}; open the database with a schema that defines it"
     )]
     UnknownView {
         /// The collection.
@@ -23,138 +26,148 @@ pub enum Error {
         /// The view.
         view: ViewName,
     },
-    /// Nothing answers to that API.
+    /// No handler is registered for the API.
     #[error("there is no API {0}; register its handler when the database is opened")]
     UnknownApi(ApiName),
-    /// What was given cannot be used, and why.
+    /// An argument is invalid. The string says why.
     #[error("{0}")]
     Invalid(String),
-    /// A document is not of the type that its collection is to hold.
-    #[error("the document {id:?} of the collection {collection:?} is not of the collection's type: {reason}")]
+    /// A document does not match its collection's type.
+    #[error(
+        "the document {id:?} in the collection {collection:?} does not match the collection's type: {reason}"
+    )]
     OtherType {
         /// The collection.
         collection: CollectionName,
-        /// The document.
+        /// The document's ID.
         id: DocumentId,
-        /// What does not fit.
+        /// The mismatch.
         reason: String,
     },
-    /// A document was to be written under another id than the one that it has by its contents.
+    /// A write's document ID differs from the natural ID in its contents.
     #[error(
-        "the document {id:?} of the collection {collection:?} cannot be written with contents whose id is {natural:?}: \
-         leave its natural id as it is, or insert the contents as {natural:?} and delete {id:?}"
+        "cannot write the document {id:?} in the collection {collection:?}, because its contents have the \
+         natural id {natural:?}; keep the natural id unchanged, or insert the contents as {natural:?} and \
+         delete {id:?}"
     )]
     OtherNaturalId {
         /// The collection.
         collection: CollectionName,
-        /// The id that it was to be written under.
+        /// The ID that the write addressed.
         id: DocumentId,
-        /// The id that its contents have.
+        /// The natural ID in the contents.
         natural: DocumentId,
     },
-    /// A view cannot take what a document emits to it, or cannot be read.
+    /// A view failed to index a document, or cannot be read.
     #[error("the view {view} of the collection {collection:?} failed: {reason}")]
     View {
         /// The collection.
         collection: CollectionName,
         /// The view.
         view: ViewName,
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// The changes that a feed was to go on with are no longer kept.
+    /// The changes after a feed cursor are past their retention.
     #[error(
-        "the changes after this cursor are no longer kept; read the documents anew and follow the feed from now, or keep \
-         changes for longer"
+        "the changes after this cursor have expired; read the documents again and follow the feed from now, \
+         or increase the change retention"
     )]
     CursorExpired,
-    /// A subscriber was too slow, and so many messages were dropped. Or a connection was lost meanwhile, its own or one between
-    /// nodes: then nobody knows exactly how many were for it.
-    #[error("{0} messages may be missing: they were not received in time, or a connection was lost")]
+    /// This many messages were dropped because the subscriber was too slow. If the client's connection or one between
+    /// nodes was lost, the number is not exact.
+    #[error("{0} messages may be missing, because the subscriber was too slow or a connection was lost")]
     Lagged(u64),
-    /// The handler of an API failed; this is what it said.
+    /// The handler of a custom API failed.
     #[error("the API {api} failed: {reason}")]
     Api {
         /// The API.
         api: ApiName,
-        /// What its handler said.
+        /// The cause.
         reason: String,
     },
-    /// What a snapshot of a database cannot do, for it shows one moment. Nothing was done.
-    #[error("a snapshot is read-only, so {0} is not possible; use the database that it was taken of")]
+    /// The operation has side effects, which a snapshot does not allow. Nothing was changed.
+    #[error("a snapshot is read-only, so {0} is not possible; use the database instead")]
     ReadOnlySnapshot(String),
-    /// A snapshot of a database is older than the server keeps one. Nothing was done.
+    /// The snapshot has exceeded the server's snapshot lifetime. Nothing was changed.
     #[error(
-        "the snapshot was taken more than {seconds} s ago, and the server keeps none for longer (snapshotLifetime): take \
-         another"
+        "the snapshot expired, because the server keeps snapshots for only {seconds} s (snapshotLifetime); \
+         take a new one"
     )]
     SnapshotExpired {
-        /// How long it keeps one.
+        /// The snapshot lifetime.
         seconds: u64,
     },
-    /// Too much is waiting; try again in a moment. Nothing was done.
-    #[error("too many requests are waiting; try again in a moment")]
+    /// Too many requests are queued. Nothing was changed; retry after a backoff.
+    #[error("too many requests are queued; retry shortly")]
     Busy,
-    /// Nobody knows who asks: no proof was given, or one that is not valid. Nothing was done.
+    /// Credentials are missing or invalid. Nothing was changed.
     #[error("{0}")]
     Unauthenticated(String),
-    /// Who asks may not do that. Nothing was done.
+    /// The caller lacks permission. Nothing was changed.
     #[error("{0}")]
     Denied(String),
-    /// The disk failed under a write, which may or may not have been made, and why.
+    /// The disk failed during a write, which may or may not have been applied.
     #[error("{0}")]
     UnknownOutcome(String),
-    /// Stored data is damaged, and where.
+    /// Stored data is corrupt. The string says where.
     #[error("{0}")]
     Corrupt(String),
-    /// There was no answer in the time that was given. A write may or may not have been made.
+    /// No response arrived before the deadline. A write may or may not have been applied.
     #[error(
-        "there was no answer in time; a write may or may not have been made: read before you write again"
+        "the request timed out; a write may or may not have been applied, so read the data before you retry"
     )]
     TimedOut,
-    /// The server cannot be reached, and why. Nothing was done.
+    /// The server cannot be reached. Nothing was changed.
     #[error("{0}")]
     Unreachable(String),
-    /// The connection was lost before the answer came. What was asked may or may not have been done.
+    /// The connection was lost before the response arrived. The operation may or may not have taken effect.
     #[error(
-        "the connection was lost before the answer came, so {0} may or may not have been done: find out before you try \
-         again"
+        "the connection was lost before the response arrived, so {0} may or may not have taken effect; check \
+         before you retry"
     )]
     Disconnected(String),
-    /// No node can answer that at the moment, or none as fresh as was asked for, and why. Nothing was done.
+    /// No node can currently serve the request at the requested consistency. Nothing was changed.
     #[error("{0}")]
     Unavailable(String),
-    /// The database was closed. Nothing was done.
+    /// The database is closed. Nothing was changed.
     #[error("the database is closed")]
     Closed,
-    /// There is too little room on the disk for the write. Nothing was done; reads and deletes go on.
+    /// The disk has too little free space for the write. Nothing was changed. Reads and deletes still work.
     #[error("{0}")]
     DiskFull(String),
-    /// The storage below failed.
+    /// The storage engine failed, or another internal error occurred.
     #[error("{0}")]
     Storage(String),
-    /// The answer is larger than what goes from one node of a cluster to another. What was asked for was done.
+    /// The response exceeds the size limit for forwarding between nodes. The request itself was executed.
     #[error(
-        "the answer has {length} bytes, and {limit} is the most that goes between the nodes of a cluster: it was done, but \
-         ask for less at once"
+        "the request was executed, but its response of {length} bytes exceeds the limit of {limit} bytes \
+         between cluster nodes; request less data at once"
     )]
     AnswerTooLarge {
-        /// How many bytes it has.
+        /// The response's size in bytes.
         length: u64,
-        /// How many it may have.
+        /// The limit in bytes.
         limit: u64,
     },
 }
 
 impl Error {
-    /// What was given cannot be used, and why.
+    /// Creates an [`Error::Invalid`].
     pub fn invalid(reason: impl std::fmt::Display) -> Self {
         Self::Invalid(reason.to_string())
     }
 
-    /// The answer is of another kind than the request asks for: a fault of the program at the other end.
+    /// The error for a response whose type does not match the request, which indicates a bug in the peer.
+    #[must_use]
+    pub fn unexpected_response() -> Self {
+        Self::Storage("the response type does not match the request".to_owned())
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `unexpected_response`")]
     #[must_use]
     pub fn unexpected_answer() -> Self {
-        Self::Storage("the answer is of another kind than was asked for".to_owned())
+        Self::unexpected_response()
     }
 }

@@ -1,4 +1,4 @@
-//! Where a reader of the changes of a database stands.
+//! Cursors into a database's change feed.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,15 +7,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Timestamp, shorten};
 
-/// A text that is not a place in a feed of changes.
+/// The error for a string that is not a [`FeedCursor`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{value:?} is not a place in a feed of changes; use one that the feed gave, as it was")]
+#[error("{value:?} is not a change feed cursor; pass a cursor exactly as the feed returned it")]
 pub struct InvalidFeedCursor {
-    /// The text, shortened.
+    /// The string, truncated.
     pub value: String,
 }
 
-/// A place in the changes of a database. As text it is to be kept and given back as it is; what is in it may change.
+/// A position in a database's change feed. Treat its string form as opaque: store it and pass it back unchanged.
 ///
 /// ```
 /// use pliantdb_core::{FeedCursor, Timestamp};
@@ -31,19 +31,19 @@ pub struct FeedCursor {
 }
 
 impl FeedCursor {
-    /// Behind everything that database number `database` committed up to `after`.
+    /// The position after everything that database number `database` committed up to `after`.
     #[must_use]
     pub fn new(database: u32, after: Timestamp) -> Self {
         Self { database, after }
     }
 
-    /// The number of the database, which tells it from another that had its name before.
+    /// The database's number, which distinguishes it from earlier databases of the same name.
     #[must_use]
     pub fn database(self) -> u32 {
         self.database
     }
 
-    /// The last commit before it.
+    /// The timestamp of the last commit before the cursor.
     #[must_use]
     pub fn after(self) -> Timestamp {
         self.after
@@ -72,7 +72,7 @@ impl FromStr for FeedCursor {
                 database: u32::from_str_radix(database, 16).ok()?,
                 after: Timestamp::from_bits(u64::from_str_radix(after, 16).ok()?),
             };
-            // One spelling only.
+            // Accept only the canonical form.
             (cursor.to_string() == text).then_some(cursor)
         };
         parse().ok_or_else(|| InvalidFeedCursor {
@@ -87,7 +87,7 @@ mod tests {
     use crate::Timestamp;
 
     #[test]
-    fn text_and_back() {
+    fn round_trips_through_a_string() {
         let cursor = FeedCursor::new(7, Timestamp::from_bits(0x0190_f2a4_c1d3_0001));
         assert_eq!(cursor.to_string(), "1-00000007-0190f2a4c1d30001");
         assert_eq!(cursor.to_string().parse(), Ok(cursor));

@@ -1,4 +1,4 @@
-//! Everything here that reads bytes or texts from outside, on input that nobody would write: docs/testing.md.
+//! Fuzz tests for every parser of external input in this crate. See docs/testing.md.
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -9,8 +9,8 @@ use pliantdb_fuzzing::{Input, RUNS, bytes, lines};
 
 use crate::access::{Permission, examples};
 use crate::protocol::{
-    Credentials, FromClient, FromServer, Greeting, Hello, Lane, PROTOCOL_VERSION, Question, Reply, Secret,
-    Sent, decode, encode, framed,
+    Credentials, FromClient, FromServer, Greeting, Hello, Lane, PROTOCOL_VERSION, Reply, RequestEnvelope,
+    Secret, WireMessage, decode, encode, framed,
 };
 use crate::{
     Body, ChangeKind, ChangeOutcome, ChangedDocument, ChangesPage, CollectionName, Command,
@@ -21,8 +21,8 @@ use crate::{
     WriteAction, key, key_json,
 };
 
-/// A text that is taken is written as it was read, and one that is not gets a message of bearable length.
-fn reads<T: FromStr<Err: Display> + Display>(text: &str) {
+/// An accepted string round-trips, and a rejected one produces an error of bounded length.
+fn check_parse<T: FromStr<Err: Display> + Display>(text: &str) {
     match text.parse::<T>() {
         Ok(value) => assert_eq!(value.to_string(), text),
         Err(error) => assert!(error.to_string().len() < 4000, "{text:?}"),
@@ -50,12 +50,12 @@ fn texts() {
         .for_each(|input| {
             let bytes = bytes(input, &seeds);
             let Ok(text) = str::from_utf8(&bytes) else { return };
-            reads::<Revision>(text);
-            reads::<DatabaseName>(text);
-            reads::<CollectionName>(text);
-            reads::<NamespaceName>(text);
-            reads::<DocumentId>(text);
-            reads::<FeedCursor>(text);
+            check_parse::<Revision>(text);
+            check_parse::<DatabaseName>(text);
+            check_parse::<CollectionName>(text);
+            check_parse::<NamespaceName>(text);
+            check_parse::<DocumentId>(text);
+            check_parse::<FeedCursor>(text);
             match text.parse::<Permission>() {
                 Ok(permission) => assert_eq!(permission.to_string().parse(), Ok(permission)),
                 Err(error) => assert!(error.to_string().len() < 4000, "{text:?}"),
@@ -93,7 +93,7 @@ fn bodies() {
             }
             match Body::parse(bytes.clone()) {
                 Ok(body) => {
-                    assert_eq!(body.as_str().as_bytes(), bytes, "kept as it was sent");
+                    assert_eq!(body.as_str().as_bytes(), bytes, "the bytes are preserved");
                     let _ = body.read::<serde_json::Value>();
                 }
                 Err(error) => assert!(error.to_string().len() < 4000),
@@ -118,21 +118,21 @@ fn view_keys() {
             let bytes = bytes(input, &seeds);
             let length = key::encoded_length(&bytes);
             assert!(length.is_none_or(|length| length <= bytes.len()));
-            decodes::<Nested>(&bytes);
-            decodes::<(Option<u8>, u64)>(&bytes);
-            decodes::<String>(&bytes);
-            decodes::<Vec<u8>>(&bytes);
-            decodes::<DocumentId>(&bytes);
-            decodes::<i64>(&bytes);
-            decodes::<u8>(&bytes);
-            decodes::<f64>(&bytes);
-            decodes::<bool>(&bytes);
-            decodes::<()>(&bytes);
+            check_decode::<Nested>(&bytes);
+            check_decode::<(Option<u8>, u64)>(&bytes);
+            check_decode::<String>(&bytes);
+            check_decode::<Vec<u8>>(&bytes);
+            check_decode::<DocumentId>(&bytes);
+            check_decode::<i64>(&bytes);
+            check_decode::<u8>(&bytes);
+            check_decode::<f64>(&bytes);
+            check_decode::<bool>(&bytes);
+            check_decode::<()>(&bytes);
         });
 }
 
-/// A key that is read has the length that is told without knowing its type, and is written such that it can be read.
-fn decodes<K: Key>(bytes: &[u8]) {
+/// A decodable key has the length that `encoded_length` reports, and round-trips.
+fn check_decode<K: Key>(bytes: &[u8]) {
     let mut rest = bytes;
     if let Ok(key) = K::decode(&mut rest) {
         assert_eq!(key::encoded_length(bytes), Some(bytes.len() - rest.len()));
@@ -243,15 +243,15 @@ fn commands() -> Vec<Vec<u8>> {
     encoded.to_vec()
 }
 
-/// Logs have them, and nodes and clients of other versions.
+/// Existing logs, and nodes and clients of other versions, depend on these bytes.
 #[test]
-fn what_is_written_and_sent_has_the_bytes_that_it_always_had() {
+fn encodings_are_stable() {
     expect_file!["recorded/commands.txt"].assert_eq(&lines(commands()));
     expect_file!["recorded/from-clients.txt"].assert_eq(&lines(from_clients()));
     expect_file!["recorded/from-servers.txt"].assert_eq(&lines(from_servers()));
 }
 
-/// What a node gets from another, or from its log.
+/// Input from other nodes and from the log.
 #[test]
 fn messages() {
     let seeds = commands();
@@ -275,7 +275,7 @@ fn messages() {
         });
 }
 
-/// A client's first messages, and everything that can be asked.
+/// Encoded hello messages, and one of each kind of request.
 fn from_clients() -> Vec<Vec<u8>> {
     let hello = |credentials| {
         encode(&Hello {
@@ -295,36 +295,36 @@ fn from_clients() -> Vec<Vec<u8>> {
         Some(password),
     ]
     .map(hello);
-    let asked = (1..).zip(examples::table()).map(|(number, (ask, _))| {
-        encode(&FromClient::Ask(Question {
+    let requests = (1..).zip(examples::table()).map(|(number, (request, _))| {
+        encode(&FromClient::Ask(RequestEnvelope {
             number,
             deadline: (number % 2 == 0).then_some(Duration::from_millis(1500)),
             request_id: (number % 3 == 0).then(|| RequestId::new(1 << 40, number.into())),
             consistency: Consistency::default(),
-            ask,
+            ask: request,
         }))
     });
     let all = hellos
         .into_iter()
-        .chain(asked)
+        .chain(requests)
         .chain([encode(&FromClient::Stop(7))]);
     all.map(Result::unwrap).collect()
 }
 
-/// A message that is taken is sent as it was read, and one that is not gets a message of bearable length.
-fn sent<T: Sent + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
+/// An accepted message round-trips, and a rejected one produces an error of bounded length.
+fn check_message<T: WireMessage + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
     match decode::<T>(bytes) {
         Ok(message) => {
             let again = encode(&message).unwrap();
             let decoded = decode::<T>(&again).unwrap();
-            // Not by the messages themselves, for there is a number in them that does not equal itself.
+            // Compare the bytes, because a message may contain NaN.
             assert_eq!(encode(&decoded).unwrap(), again);
         }
         Err(error) => assert!(error.to_string().len() < 4000),
     }
 }
 
-/// What clients send to a server.
+/// Input from clients.
 #[test]
 fn from_client() {
     let seeds = from_clients();
@@ -333,12 +333,12 @@ fn from_client() {
         .with_type::<Input>()
         .for_each(|input| {
             let bytes = bytes(input, &seeds);
-            sent::<FromClient>(&bytes);
-            sent::<Hello>(&bytes);
+            check_message::<FromClient>(&bytes);
+            check_message::<Hello>(&bytes);
         });
 }
 
-/// One of each kind, in their order.
+/// One response of each kind, in declaration order.
 fn responses() -> Vec<Response> {
     let body = || Body::parse(b"[1]".to_vec()).unwrap();
     let time = Timestamp::from_bits(1 << 60);
@@ -401,7 +401,7 @@ fn from_servers() -> Vec<Vec<u8>> {
         topic: "news".parse().unwrap(),
         payload: body,
     };
-    let answer = |result| {
+    let encode_result = |result| {
         encode(&FromServer::Answer {
             number: 1,
             result,
@@ -409,9 +409,9 @@ fn from_servers() -> Vec<Vec<u8>> {
         })
     };
     let seeds = [
-        answer(Ok(Reply::Done)),
-        answer(Ok(Reply::Databases(vec![DatabaseName::default_database()]))),
-        answer(Err(Error::Lagged(3))),
+        encode_result(Ok(Reply::Done)),
+        encode_result(Ok(Reply::Databases(vec![DatabaseName::default_database()]))),
+        encode_result(Err(Error::Lagged(3))),
         encode(&FromServer::Message {
             number: 2,
             message: Ok(message),
@@ -421,11 +421,11 @@ fn from_servers() -> Vec<Vec<u8>> {
     ];
     let responses = responses()
         .into_iter()
-        .map(|response| answer(Ok(Reply::Response(response))));
+        .map(|response| encode_result(Ok(Reply::Response(response))));
     seeds.into_iter().chain(responses).map(Result::unwrap).collect()
 }
 
-/// What a server sends to clients.
+/// Input from servers.
 #[test]
 fn from_server() {
     let seeds = from_servers();
@@ -434,31 +434,31 @@ fn from_server() {
         .with_type::<Input>()
         .for_each(|input| {
             let bytes = bytes(input, &seeds);
-            sent::<FromServer>(&bytes);
-            sent::<Greeting>(&bytes);
+            check_message::<FromServer>(&bytes);
+            check_message::<Greeting>(&bytes);
         });
 }
 
-/// The messages on a lane, until one is too long, and whether one has begun that is not there in full.
-fn cut(bytes: &[u8], most: usize, at_once: usize) -> (Vec<Vec<u8>>, bool) {
-    let (mut lane, mut messages) = (Lane::new(most), Vec::new());
-    for arrived in bytes.chunks(at_once) {
-        lane.arrived(arrived);
+/// Splits bytes into messages until one is too long. Also returns whether an incomplete message remains.
+fn split_frames(bytes: &[u8], max_length: usize, chunk_size: usize) -> (Vec<Vec<u8>>, bool) {
+    let (mut lane, mut messages) = (Lane::new(max_length), Vec::new());
+    for chunk in bytes.chunks(chunk_size) {
+        lane.push(chunk);
         loop {
             match lane.message() {
                 Ok(Some(message)) => messages.push(message.to_vec()),
                 Ok(None) => break,
                 Err(error) => {
-                    assert!(error.length > most);
+                    assert!(error.length > max_length);
                     return (messages, true);
                 }
             }
         }
     }
-    (messages, lane.is_amid())
+    (messages, lane.has_partial_message())
 }
 
-/// What arrives on a stream: cut into the same messages however it arrives, and none is longer than may be.
+/// Framing does not depend on how the stream is chunked, and never returns an oversized message.
 #[test]
 fn frames() {
     let mut stream = Vec::new();
@@ -469,17 +469,20 @@ fn frames() {
     bolero::check!()
         .with_iterations(RUNS)
         .with_type::<(Input, u8, u16)>()
-        .for_each(|(input, at_once, most)| {
+        .for_each(|(input, chunk_size, max_length)| {
             let bytes = bytes(input, &seeds);
-            let most = usize::from(*most) % 600;
-            let (messages, is_amid) = cut(&bytes, most, bytes.len().max(1));
-            assert!(messages.iter().all(|message| message.len() <= most));
-            let at_once = usize::from(*at_once) + 1;
-            assert_eq!(cut(&bytes, most, at_once), (messages.clone(), is_amid));
+            let max_length = usize::from(*max_length) % 600;
+            let (messages, has_partial) = split_frames(&bytes, max_length, bytes.len().max(1));
+            assert!(messages.iter().all(|message| message.len() <= max_length));
+            let chunk_size = usize::from(*chunk_size) + 1;
+            assert_eq!(
+                split_frames(&bytes, max_length, chunk_size),
+                (messages.clone(), has_partial)
+            );
             let mut again = Vec::new();
             for message in &messages {
                 framed(message, &mut again).unwrap();
             }
-            assert!(bytes.starts_with(&again) && (again.len() < bytes.len()) == is_amid);
+            assert!(bytes.starts_with(&again) && (again.len() < bytes.len()) == has_partial);
         });
 }

@@ -1,18 +1,18 @@
-//! Which consensus group is meant.
+//! Consensus group IDs.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The number of a consensus group; never given to another.
+/// The ID of a consensus group. IDs are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct GroupId(u64);
 
 impl GroupId {
-    /// The meta group's, which every cluster has.
+    /// The ID of the meta group, which every cluster has.
     pub const META: Self = Self(0);
 
-    /// The group with this number.
+    /// Creates an ID from its number.
     #[must_use]
     pub const fn new(id: u64) -> Self {
         Self(id)

@@ -1,10 +1,10 @@
-//! Ids by type: what a collection's documents are called in Rust.
+//! Conversions between Rust types and document IDs.
 
 use crate::{DocumentId, InvalidDocumentId};
 
-/// A type that can be the id of a collection's documents.
+/// A type that a collection can use for its document IDs.
 ///
-/// Its text sorts as its values do, so numbers are written with leading zeros to their full width.
+/// The string form must sort like the values, so numbers are zero-padded to their full width.
 ///
 /// ```
 /// use pliantdb_core::Id;
@@ -14,22 +14,22 @@ use crate::{DocumentId, InvalidDocumentId};
 /// assert_eq!(u32::from_document_id(&id), Ok(42));
 /// ```
 pub trait Id: Sized + Send + 'static {
-    /// The id as it is stored.
+    /// Converts the value to a stored ID.
     ///
     /// # Errors
-    /// [`InvalidDocumentId`] when the value cannot be an id.
+    /// [`InvalidDocumentId`] if the value is not a valid ID.
     fn to_document_id(&self) -> Result<DocumentId, InvalidDocumentId>;
 
-    /// The value that a stored id stands for.
+    /// Converts a stored ID to a value.
     ///
     /// # Errors
-    /// [`InvalidDocumentId::OtherType`] when it is not the id of such a value.
+    /// [`InvalidDocumentId::OtherType`] if the ID does not represent a value of this type.
     fn from_document_id(id: &DocumentId) -> Result<Self, InvalidDocumentId>;
 
-    /// [`Id::from_document_id`], for who needs the text no more.
+    /// Like [`Id::from_document_id`], but takes ownership to avoid a copy.
     ///
     /// # Errors
-    /// As [`Id::from_document_id`].
+    /// The same as [`Id::from_document_id`].
     fn from_own(id: DocumentId) -> Result<Self, InvalidDocumentId> {
         Self::from_document_id(&id)
     }
@@ -86,7 +86,7 @@ mod tests {
     use super::Id;
 
     #[test]
-    fn numbers_have_their_full_width() {
+    fn numbers_are_zero_padded() {
         assert_eq!(42u64.to_document_id().unwrap().as_str(), "00000000000000000042");
         assert_eq!(u32::MAX.to_document_id().unwrap().as_str(), "4294967295");
         for text in ["42", "+000000042", "4294967296", "000000004x", "ten"] {

@@ -1,4 +1,4 @@
-//! The messages that wait for a subscriber, wherever they come from.
+//! A subscriber's bounded message queue.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -9,13 +9,13 @@ use std::task::{Context, Poll, Waker};
 
 use crate::{Error, Message};
 
-/// How many bytes wait at most, of messages that are more than one: subscribers that read slowly could hold all memory.
+/// Limits the queued payloads, so that slow subscribers cannot exhaust memory. A single message may exceed it.
 const MAX_BYTES: usize = 16 << 20;
 
-/// The messages that wait for one subscriber: so many at most, and no more than 16 MiB of them. When one more comes, the
-/// oldest are dropped and the subscriber is told how many were.
+/// The message queue of one subscriber, limited to a number of messages and to 16 MiB. On overflow the oldest messages
+/// are dropped, and the subscriber receives [`Error::Lagged`] with their number.
 ///
-/// Tasks of any runtime and threads can wait for it, several at a time; each message goes to one of them.
+/// Several threads, and tasks of any runtime, can wait on it at once. Each message goes to one of them.
 ///
 /// ```
 /// use pliantdb_core::{Body, Error, Inbox, Message};
@@ -34,139 +34,142 @@ const MAX_BYTES: usize = 16 << 20;
 #[derive(Debug)]
 pub struct Inbox {
     capacity: usize,
-    waiting: Mutex<Waiting>,
+    queue: Mutex<Queue>,
     #[cfg(not(target_arch = "wasm32"))]
-    came: Condvar,
+    changed_signal: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct Queue {
     messages: VecDeque<Message>,
-    /// What they hold, in bytes.
+    /// The total size of the payloads.
     bytes: usize,
-    /// How many were dropped since the subscriber was told.
+    /// The number of dropped messages not yet reported to the subscriber.
     dropped: u64,
     is_closed: bool,
-    /// The tasks that wait. All are woken by every message: one that waits no more could keep it from the others.
-    tasks: Vec<Waker>,
+    /// Every message wakes all waiting tasks, because a cancelled task would swallow a single wakeup.
+    wakers: Vec<Waker>,
 }
 
 impl Default for Inbox {
-    /// For 1,024 messages.
+    /// An inbox for 1,024 messages.
     fn default() -> Self {
         Self::with_capacity(1024)
     }
 }
 
 impl Inbox {
-    /// An empty one, in which at most `capacity` messages wait; at least one does.
+    /// Creates an inbox for at most `capacity` messages. The minimum capacity is 1.
     #[must_use]
     pub fn with_capacity(capacity: usize) -> Self {
         Self {
             capacity: capacity.max(1),
-            waiting: Mutex::default(),
+            queue: Mutex::default(),
             #[cfg(not(target_arch = "wasm32"))]
-            came: Condvar::new(),
+            changed_signal: Condvar::new(),
         }
     }
 
-    /// Adds a message; gives whether it was taken, which none is after [`Inbox::close`].
+    /// Queues a message. Returns `false` if the inbox is closed.
     pub fn put(&self, message: Message) -> bool {
-        self.change(|waiting| {
-            if waiting.is_closed {
+        self.change(|queue| {
+            if queue.is_closed {
                 return false;
             }
-            waiting.bytes += message.payload.as_str().len();
-            waiting.messages.push_back(message);
-            while waiting.messages.len() > self.capacity
-                || (waiting.bytes > MAX_BYTES && waiting.messages.len() > 1)
+            queue.bytes += message.payload.as_str().len();
+            queue.messages.push_back(message);
+            while queue.messages.len() > self.capacity
+                || (queue.bytes > MAX_BYTES && queue.messages.len() > 1)
             {
-                waiting.pop();
-                waiting.dropped += 1;
+                queue.pop();
+                queue.dropped += 1;
             }
             true
         })
     }
 
-    /// Takes note of messages that were lost before they came here, to be told with those that are dropped here.
+    /// Records messages that were lost upstream. They are reported together with those that the inbox drops.
     pub fn lose(&self, count: u64) {
-        self.change(|waiting| waiting.dropped = waiting.dropped.saturating_add(count));
+        self.change(|queue| queue.dropped = queue.dropped.saturating_add(count));
     }
 
-    /// Ends it: what is there can still be received, then comes [`Error::Closed`], for all who wait.
+    /// Closes the inbox. Receivers get the queued messages and then [`Error::Closed`].
     pub fn close(&self) {
-        self.change(|waiting| waiting.is_closed = true);
+        self.change(|queue| queue.is_closed = true);
     }
 
-    /// The next message; `None` if there is none at the moment.
+    /// Returns the next message without waiting, or `None` if the inbox is empty.
     ///
     /// # Errors
-    /// [`Error::Lagged`], once, when messages were dropped, and [`Error::Closed`] when there will be no more.
+    /// [`Error::Lagged`] once after messages were dropped, and [`Error::Closed`] when the inbox is closed and empty.
     pub fn try_receive(&self) -> Result<Option<Message>, Error> {
-        self.waiting().take().transpose()
+        self.queue().take().transpose()
     }
 
-    /// The next message, for which the thread waits. Not for the browser, where no thread can.
+    /// Blocks until the next message arrives. Not available on `wasm32`, where threads cannot block.
     ///
     /// # Errors
-    /// As [`Inbox::try_receive`].
+    /// The same as [`Inbox::try_receive`].
     #[cfg(not(target_arch = "wasm32"))]
     pub fn receive(&self) -> Result<Message, Error> {
-        let mut waiting = self.waiting();
+        let mut queue = self.queue();
         loop {
-            if let Some(taken) = waiting.take() {
-                return taken;
+            if let Some(next) = queue.take() {
+                return next;
             }
-            waiting = self.came.wait(waiting).unwrap_or_else(PoisonError::into_inner);
+            queue = self
+                .changed_signal
+                .wait(queue)
+                .unwrap_or_else(PoisonError::into_inner);
         }
     }
 
-    /// The next message, for which the task waits. Whoever stops waiting loses nothing.
+    /// Waits for the next message. This method is cancel safe.
     ///
     /// # Errors
-    /// As [`Inbox::try_receive`].
+    /// The same as [`Inbox::try_receive`].
     pub async fn receive_async(&self) -> Result<Message, Error> {
         poll_fn(|context| self.poll_receive(context)).await
     }
 
-    /// [`Inbox::receive_async`], for who is polled. The task is woken when it is to try again.
+    /// The poll form of [`Inbox::receive_async`].
     pub fn poll_receive(&self, context: &mut Context<'_>) -> Poll<Result<Message, Error>> {
-        let mut waiting = self.waiting();
-        if let Some(taken) = waiting.take() {
-            return Poll::Ready(taken);
+        let mut queue = self.queue();
+        if let Some(next) = queue.take() {
+            return Poll::Ready(next);
         }
-        if !waiting.tasks.iter().any(|task| task.will_wake(context.waker())) {
-            waiting.tasks.push(context.waker().clone());
+        if !queue.wakers.iter().any(|task| task.will_wake(context.waker())) {
+            queue.wakers.push(context.waker().clone());
         }
         Poll::Pending
     }
 
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Changes what is there, and wakes all who wait for it.
-    fn change<T>(&self, change: impl FnOnce(&mut Waiting) -> T) -> T {
-        let mut waiting = self.waiting();
-        let changed = change(&mut waiting);
-        let tasks = std::mem::take(&mut waiting.tasks);
-        // Not while it is locked, for a task may be run at once.
-        drop(waiting);
+    /// Modifies the queue and wakes all receivers.
+    fn change<T>(&self, change: impl FnOnce(&mut Queue) -> T) -> T {
+        let mut queue = self.queue();
+        let changed = change(&mut queue);
+        let wakers = std::mem::take(&mut queue.wakers);
+        // Unlock first, because a waker may run its task immediately.
+        drop(queue);
         #[cfg(not(target_arch = "wasm32"))]
-        self.came.notify_all();
-        tasks.into_iter().for_each(Waker::wake);
+        self.changed_signal.notify_all();
+        wakers.into_iter().for_each(Waker::wake);
         changed
     }
 }
 
-impl Waiting {
+impl Queue {
     fn pop(&mut self) -> Option<Message> {
         let message = self.messages.pop_front()?;
         self.bytes -= message.payload.as_str().len();
         Some(message)
     }
 
-    /// What is there now.
+    /// The next message or error, if there is one.
     fn take(&mut self) -> Option<Result<Message, Error>> {
         if self.dropped > 0 {
             return Some(Err(Error::Lagged(std::mem::take(&mut self.dropped))));
@@ -224,9 +227,9 @@ mod tests {
         assert!(task.poll(&inbox).is_pending() && task.poll(&inbox).is_pending());
         assert_eq!(task.woken(), 0);
         inbox.put(message(1));
-        assert_eq!(task.woken(), 1, "once, though it has asked twice");
+        assert_eq!(task.woken(), 1, "woken once, although it polled twice");
         inbox.put(message(2));
-        assert_eq!(task.woken(), 1, "it does not wait any more");
+        assert_eq!(task.woken(), 1, "the task is no longer waiting");
         assert_eq!(task.poll(&inbox), Poll::Ready(Ok(message(1))));
         assert_eq!(task.poll(&inbox), Poll::Ready(Ok(message(2))));
         assert!(task.poll(&inbox).is_pending());
@@ -236,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_went_away_keeps_nothing_from_the_others() {
+    fn cancelled_task_does_not_swallow_a_wakeup() {
         let (inbox, gone, other) = (Inbox::default(), Arc::<Task>::default(), Arc::<Task>::default());
         {
             let waker = Waker::from(Arc::clone(&gone));
@@ -250,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn closing_wakes_all_and_keeps_what_is_there() {
+    fn closing_wakes_all_receivers_and_keeps_queued_messages() {
         let inbox = Arc::new(Inbox::default());
         let tasks = [(); 3].map(|()| Arc::<Task>::default());
         assert!(tasks.iter().all(|task| task.poll(&inbox).is_pending()));
@@ -269,7 +272,11 @@ mod tests {
             );
         }
         inbox.put(message(1));
-        assert_eq!(inbox.try_receive(), Err(Error::Closed), "it takes no more");
+        assert_eq!(
+            inbox.try_receive(),
+            Err(Error::Closed),
+            "a closed inbox accepts no messages"
+        );
 
         let inbox = Inbox::default();
         inbox.put(message(1));
@@ -279,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn lag_is_told_once_and_the_newest_are_kept() {
+    fn lag_is_reported_once_and_the_newest_are_kept() {
         let inbox = Inbox::with_capacity(3);
         (0..10).for_each(|number| assert!(inbox.put(message(number))));
         assert_eq!(inbox.try_receive(), Err(Error::Lagged(7)));
@@ -293,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn large_ones_are_fewer() {
+    fn queued_bytes_are_limited() {
         let inbox = Inbox::default();
         let large = |megabytes: usize| Message {
             topic: "t".parse().unwrap(),
@@ -303,7 +310,7 @@ mod tests {
         assert_eq!(inbox.try_receive(), Err(Error::Lagged(4)));
         assert!(inbox.try_receive().unwrap().is_some());
         inbox.put(large(1));
-        assert!(inbox.try_receive().unwrap().is_some(), "there was room again");
+        assert!(inbox.try_receive().unwrap().is_some(), "receiving frees space");
         inbox.put(large(20));
         assert_eq!(inbox.try_receive(), Err(Error::Lagged(15)));
         assert_eq!(inbox.try_receive(), Ok(Some(large(20))), "the newest is kept");

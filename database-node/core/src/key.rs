@@ -1,4 +1,4 @@
-//! Keys of views: values of several types as bytes that sort as the values do.
+//! View keys: an order-preserving binary encoding of several types.
 //!
 //! ```text
 //! 05                          None
@@ -6,46 +6,47 @@
 //! 0c … 13, 14, 15 … 1c        an integer: negative, of 8 … 1 bytes; zero; positive, of 1 … 8 bytes; then its bytes,
 //!                             big-endian (of a negative one, those of the magnitude inverted)
 //! 21                          a float: 8 bytes, big-endian; the sign bit flipped, or all bits when it is set
-//! 30 / 31                     a text / bytes: each 00 in it as 00 ff, then 00 01
+//! 30 / 31                     a string / bytes: each 00 escaped as 00 ff, then 00 01
 //! 40                          a tuple: its parts, then 00
 //! ```
-//! After the tuple layer of FoundationDB: every key ends by itself, none is the beginning of another, and all can be
-//! read without knowing their type. Stored views depend on every line.
+//! The format follows FoundationDB's tuple layer: every key is self-delimiting, none is a prefix of another, and all
+//! can be parsed without knowing their type. Stored views depend on it, so it must not change.
 
 use crate::DocumentId;
 
-/// The longest encoded key, in bytes.
+/// The maximum length of an encoded key, in bytes.
 pub const MAX_KEY_LENGTH: usize = 4096;
 
-/// How deep tuples can be nested.
+/// The maximum nesting depth of tuples.
 pub const MAX_NESTING: usize = 8;
 
 pub(crate) const END: u8 = 0x00;
-/// What follows a 00 that is part of a text, and one that is its end. With a single byte at the end, "a" would be the
-/// beginning of "a\0", and its entries could not be told from that one's by a range.
+/// The bytes after a 00 that mark it as part of a string or as its end. With a one-byte terminator, "a" would be a
+/// prefix of "a\0", and a range could not separate their entries.
 const ESCAPED: u8 = 0xff;
-const ENDED: u8 = 0x01;
+const TERMINATOR: u8 = 0x01;
 pub(crate) const NONE: u8 = 0x05;
 pub(crate) const FALSE: u8 = 0x06;
 pub(crate) const TRUE: u8 = 0x07;
 const ZERO: u8 = 0x14;
 pub(crate) const FLOAT: u8 = 0x21;
-pub(crate) const TEXT: u8 = 0x30;
+pub(crate) const STRING: u8 = 0x30;
 pub(crate) const BYTES: u8 = 0x31;
 pub(crate) const TUPLE: u8 = 0x40;
 
-/// Bytes that are not a key of the type that was asked for.
+/// The error for bytes that are not a key of the requested type.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the stored key is not {expected}")]
 pub struct InvalidKey {
-    /// The type that was wanted.
+    /// The requested type.
     pub expected: &'static str,
 }
 
-/// A type that views can have as their key: it is ordered by its encoded bytes as by its value.
+/// A type that can be a view's key. Its encoded bytes sort like its values.
 ///
-/// There is one for booleans, integers of up to 64 bits, floats, texts, bytes, document ids, options (of which `None`
-/// comes first) and tuples, nested at most 8 deep. Implement it for another type by encoding that as one of these. An option of an option is read back as `None` when the inner one is.
+/// It is implemented for booleans, integers of up to 64 bits, floats, strings, bytes, document IDs, options (`None`
+/// sorts first) and tuples nested at most 8 deep. To implement it for another type, encode that type as one of these.
+/// `Some(None)` decodes as `None`.
 ///
 /// ```
 /// use pliantdb_core::Key;
@@ -59,13 +60,13 @@ pub trait Key: Sized + Send + 'static {
     /// Appends the encoded key.
     fn encode(&self, to: &mut Vec<u8>);
 
-    /// Takes a key from the front of `from`.
+    /// Decodes a key from the front of `from`, and advances `from` past it.
     ///
     /// # Errors
-    /// [`InvalidKey`] when the bytes are of another type, cut short, or out of the type's range.
+    /// [`InvalidKey`] if the bytes are of another type, truncated, or out of the type's range.
     fn decode(from: &mut &[u8]) -> Result<Self, InvalidKey>;
 
-    /// The encoded key by itself.
+    /// Returns the encoded key.
     fn encoded(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(16);
         self.encode(&mut bytes);
@@ -73,11 +74,11 @@ pub trait Key: Sized + Send + 'static {
     }
 }
 
-/// Bytes whose order is that of the texts which begin with `prefix`: from the first result to the second, exclusive.
+/// The half-open range of encoded keys that contains exactly the strings that start with `prefix`.
 #[must_use]
 pub fn text_prefix(prefix: &str) -> (Vec<u8>, Vec<u8>) {
     let mut start = Vec::with_capacity(prefix.len() + 2);
-    start.push(TEXT);
+    start.push(STRING);
     escape(prefix.as_bytes(), &mut start);
     let mut end = start.clone();
     // UTF-8 has no byte ff, and an escaped zero's ff follows its 00.
@@ -85,9 +86,9 @@ pub fn text_prefix(prefix: &str) -> (Vec<u8>, Vec<u8>) {
     (start, end)
 }
 
-/// The first bytes behind everything that begins with this key; `None` when nothing is.
+/// The exclusive upper bound of all byte strings that start with `key`, or `None` if there is none.
 #[must_use]
-pub fn behind(mut key: Vec<u8>) -> Option<Vec<u8>> {
+pub fn prefix_end(mut key: Vec<u8>) -> Option<Vec<u8>> {
     while let Some(last) = key.pop() {
         if last < 0xff {
             key.push(last + 1);
@@ -97,7 +98,10 @@ pub fn behind(mut key: Vec<u8>) -> Option<Vec<u8>> {
     None
 }
 
-/// How many bytes of `bytes` the key at its front has; `None` when there is no whole one.
+#[doc(hidden)]
+pub use self::prefix_end as behind;
+
+/// The length of the key at the front of `bytes`, or `None` if there is no complete key.
 #[must_use]
 pub fn encoded_length(bytes: &[u8]) -> Option<usize> {
     encoded_length_within(bytes, MAX_NESTING)
@@ -109,14 +113,14 @@ fn encoded_length_within(bytes: &[u8], depth: usize) -> Option<usize> {
         NONE | FALSE | TRUE => 1,
         tag @ 0x0c..=0x1c => 1 + usize::from(tag.abs_diff(ZERO)),
         FLOAT => 9,
-        TEXT | BYTES => {
+        STRING | BYTES => {
             let mut at = 0;
             loop {
                 let zero = at + rest.get(at..)?.iter().position(|byte| *byte == END)?;
                 at = zero + 2;
                 match rest.get(zero + 1) {
                     Some(&ESCAPED) => {}
-                    Some(&ENDED) => break 1 + at,
+                    Some(&TERMINATOR) => break 1 + at,
                     _ => return None,
                 }
             }
@@ -272,21 +276,21 @@ impl Key for f64 {
 
 impl Key for String {
     fn encode(&self, to: &mut Vec<u8>) {
-        to.push(TEXT);
+        to.push(STRING);
         escape(self.as_bytes(), to);
-        to.extend([END, ENDED]);
+        to.extend([END, TERMINATOR]);
     }
 
     fn decode(from: &mut &[u8]) -> Result<Self, InvalidKey> {
-        Self::from_utf8(unescape(from, TEXT, "a text")?).map_err(|_| InvalidKey { expected: "a text" })
+        Self::from_utf8(unescape(from, STRING, "a string")?).map_err(|_| InvalidKey { expected: "a string" })
     }
 }
 
 impl Key for DocumentId {
     fn encode(&self, to: &mut Vec<u8>) {
-        to.push(TEXT);
+        to.push(STRING);
         escape(self.as_str().as_bytes(), to);
-        to.extend([END, ENDED]);
+        to.extend([END, TERMINATOR]);
     }
 
     fn decode(from: &mut &[u8]) -> Result<Self, InvalidKey> {
@@ -300,7 +304,7 @@ impl Key for Vec<u8> {
     fn encode(&self, to: &mut Vec<u8>) {
         to.push(BYTES);
         escape(self, to);
-        to.extend([END, ENDED]);
+        to.extend([END, TERMINATOR]);
     }
 
     fn decode(from: &mut &[u8]) -> Result<Self, InvalidKey> {
@@ -363,9 +367,9 @@ mod tests {
 
     use super::{InvalidKey, Key, encoded_length, text_prefix};
 
-    /// Fixed for ever: stored views are sorted by these.
+    /// Stored views are sorted by these bytes, so they must never change.
     #[test]
-    fn encodes_as_it_always_did() {
+    fn encoding_is_stable() {
         assert_eq!(None::<u8>.encoded(), b"\x05");
         assert_eq!((false.encoded(), true.encoded()), (vec![6], vec![7]));
         assert_eq!(0u8.encoded(), b"\x14");
@@ -404,7 +408,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn sorts_like_its_values_and_comes_back(
+        fn preserves_order_and_round_trips(
             a: (i64, u64, String, Option<bool>), b: (i64, u64, String, Option<bool>),
             bytes: (Vec<u8>, Vec<u8>), floats in (prop::num::f64::NORMAL, prop::num::f64::NORMAL),
         ) {
@@ -418,14 +422,14 @@ mod tests {
         }
 
         #[test]
-        fn finds_the_texts_with_a_prefix(prefix in "[a\0b]{0,2}", text in "[a\0b]{0,4}") {
+        fn prefix_range_matches_starts_with(prefix in "[a\0b]{0,2}", text in "[a\0b]{0,4}") {
             let (start, end) = text_prefix(&prefix);
             let key = text.encoded();
             prop_assert_eq!(text.starts_with(&prefix), start <= key && key < end);
         }
 
         #[test]
-        fn refuses_anything_else(bytes: Vec<u8>) {
+        fn decoding_never_panics(bytes: Vec<u8>) {
             let _ = encoded_length(&bytes);
             let _ = <(String, Option<i8>, f64)>::decode(&mut bytes.as_slice());
             let _ = <Vec<u8>>::decode(&mut bytes.as_slice());
@@ -434,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn knows_its_type_and_range() {
+    fn decoding_checks_type_and_range() {
         assert_eq!(
             u8::decode(&mut 256u64.encoded().as_slice()),
             Err(InvalidKey { expected: "u8" })
@@ -445,10 +449,6 @@ mod tests {
         );
         assert!(String::decode(&mut 1u8.encoded().as_slice()).is_err());
         assert_eq!(i64::decode(&mut i64::MIN.encoded().as_slice()), Ok(i64::MIN));
-        assert_eq!(
-            encoded_length(&[0x40; 100]),
-            None,
-            "nested too deep to be one of ours"
-        );
+        assert_eq!(encoded_length(&[0x40; 100]), None, "nested too deep");
     }
 }

@@ -1,17 +1,17 @@
-//! Keys of views as JSON, for who does not know their types: HTTP and the shell.
+//! View keys as JSON, for clients that do not know the key types: HTTP and the shell.
 //!
 //! | key | JSON |
 //! |---|---|
 //! | `None`, `()` | `null` |
 //! | a boolean | `true`, `false` |
-//! | an integer | `36`, with all its digits, also beyond 2^53: read it with a parser that keeps them |
-//! | a float | `36.0`, `1e300`: always with a fraction or an exponent, for `36` is another key |
-//! | a float that JSON has no number for | `{"$float": "NaN"}`, `"Infinity"`, `"-Infinity"`; another NaN by its 16 hexadecimal digits |
-//! | a text | `"UK"` |
+//! | an integer | `36`, with all its digits, even beyond 2^53; use a parser that preserves them |
+//! | a float | `36.0`, `1e300`: always with a fraction or an exponent, because `36` is a different key |
+//! | a non-finite float | `{"$float": "NaN"}`, `"Infinity"`, `"-Infinity"`; other NaNs as 16 hexadecimal digits |
+//! | a string | `"UK"` |
 //! | bytes | `{"$bytes": "00ff"}`, in hexadecimal digits |
 //! | a tuple | `["UK", 36]` |
 //!
-//! There is no key for dates: one looks like the text or number that the view made of it.
+//! There is no date type. A date appears as the string or number that the view emitted for it.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -21,20 +21,20 @@ use serde_json::value::RawValue;
 use crate::key::{self, MAX_KEY_LENGTH, MAX_NESTING, text_prefix};
 use crate::{Key, shorten};
 
-/// A text that is not a key as JSON.
+/// The error for a string that is not a key in JSON form.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{value:?} is not a key: {reason}; a key is JSON such as \"UK\" (in quotes), 36, 36.0 (a float), true, null, \
      [\"UK\", 36] or {{\"$bytes\": \"00ff\"}}"
 )]
 pub struct InvalidKeyJson {
-    /// The text, shortened.
+    /// The string, truncated.
     pub value: String,
     /// What is wrong with it.
     pub reason: String,
 }
 
-/// An encoded key as JSON; `None` when it is not a whole key.
+/// Converts an encoded key to JSON. Returns `None` unless `key` is exactly one complete key.
 ///
 /// ```
 /// use pliantdb_core::{Key, key_json};
@@ -51,7 +51,7 @@ pub fn write(key: &[u8]) -> Option<String> {
     Some(json)
 }
 
-/// Appends the key at the front of `from`, which was found to be whole, so that it is not nested too deep.
+/// Appends the key at the front of `from`. The caller has validated it, so the recursion is bounded.
 fn write_next(from: &mut &[u8], json: &mut String) -> Option<()> {
     match *from.first()? {
         key::NONE => {
@@ -63,7 +63,7 @@ fn write_next(from: &mut &[u8], json: &mut String) -> Option<()> {
             false => "false",
         }),
         key::FLOAT => write_float(f64::decode(from).ok()?, json)?,
-        key::TEXT => {
+        key::STRING => {
             let text = String::decode(from).ok()?;
             json.push_str(&serde_json::to_string(&text).ok()?);
         }
@@ -98,7 +98,7 @@ fn write_next(from: &mut &[u8], json: &mut String) -> Option<()> {
 
 fn write_float(float: f64, json: &mut String) -> Option<()> {
     let written = match float.to_bits() {
-        // With a fraction or an exponent.
+        // `Debug` always prints a fraction or an exponent.
         _ if float.is_finite() => write!(json, "{float:?}"),
         bits if bits == f64::NAN.to_bits() => write!(json, "{{\"$float\":\"NaN\"}}"),
         _ if float == f64::INFINITY => write!(json, "{{\"$float\":\"Infinity\"}}"),
@@ -108,26 +108,27 @@ fn write_float(float: f64, json: &mut String) -> Option<()> {
     written.ok()
 }
 
-/// The key that a JSON text stands for, encoded.
+/// Parses JSON into an encoded key.
 ///
 /// # Errors
-/// [`InvalidKeyJson`]: it is not JSON, not of the forms above, nested too deep, or longer than a key can be.
+/// [`InvalidKeyJson`] if the input is not JSON, has an unsupported form, is nested too deep, or is too long.
 pub fn read(json: &str) -> Result<Vec<u8>, InvalidKeyJson> {
     let mut key = Vec::with_capacity(json.len() + 8);
     read_value(json, MAX_NESTING, &mut key).map_err(|reason| invalid(json, reason))?;
     match key.len() {
         ..=MAX_KEY_LENGTH => Ok(key),
         length => {
-            let reason = format!("it has {length} bytes when encoded, and {MAX_KEY_LENGTH} is the most");
+            let reason =
+                format!("it is {length} bytes long when encoded, and the maximum is {MAX_KEY_LENGTH}");
             Err(invalid(json, reason))
         }
     }
 }
 
-/// Several keys: those of a JSON array.
+/// Parses a JSON array of keys.
 ///
 /// # Errors
-/// As [`read`], of the first that is not a key.
+/// The error of [`read`] for the first invalid key.
 pub fn read_many(json: &str) -> Result<Vec<Vec<u8>>, InvalidKeyJson> {
     match serde_json::from_str::<Vec<&RawValue>>(json) {
         Ok(keys) => keys.into_iter().map(|key| read(key.get())).collect(),
@@ -135,11 +136,10 @@ pub fn read_many(json: &str) -> Result<Vec<Vec<u8>>, InvalidKeyJson> {
     }
 }
 
-/// Where the keys begin and end (exclusive) that begin with what a JSON text stands for: texts with a text, tuples with
-/// the parts of an array.
+/// The half-open range of keys with a prefix. A JSON string is a prefix of strings, and an array is a prefix of tuples.
 ///
 /// # Errors
-/// As [`read`], also when it is neither a text nor an array.
+/// The same as [`read`], and also if the input is neither a string nor an array.
 pub fn read_prefix(json: &str) -> Result<(Vec<u8>, Option<Vec<u8>>), InvalidKeyJson> {
     match json.trim_start().as_bytes().first() {
         Some(b'"') => {
@@ -150,15 +150,12 @@ pub fn read_prefix(json: &str) -> Result<(Vec<u8>, Option<Vec<u8>>), InvalidKeyJ
         }
         Some(b'[') => {
             let mut start = read(json)?;
-            // Its end, so that more parts may follow.
+            // Remove the tuple's terminator, so that more parts may follow.
             start.pop();
-            let end = key::behind(start.clone());
+            let end = key::prefix_end(start.clone());
             Ok((start, end))
         }
-        _ => Err(invalid(
-            json,
-            "only texts and tuples begin with something".to_owned(),
-        )),
+        _ => Err(invalid(json, "a prefix must be a string or an array".to_owned())),
     }
 }
 
@@ -167,22 +164,24 @@ fn invalid(json: &str, reason: String) -> InvalidKeyJson {
     InvalidKeyJson { value, reason }
 }
 
-/// Appends the encoded key; `depth` is how many tuples may still be nested in it.
+/// Appends the encoded key. `depth` is the remaining nesting allowance.
 fn read_value(json: &str, depth: usize, key: &mut Vec<u8>) -> Result<(), String> {
-    let wrong = |error: serde_json::Error| error.to_string();
-    // The text of exactly one JSON value, without spaces around it.
-    let json = serde_json::from_str::<&RawValue>(json).map_err(wrong)?.get();
+    let describe = |error: serde_json::Error| error.to_string();
+    // Accept exactly one JSON value, and strip the whitespace around it.
+    let json = serde_json::from_str::<&RawValue>(json).map_err(describe)?.get();
     match json.as_bytes().first() {
         Some(b'n') => ().encode(key),
         Some(b't') => true.encode(key),
         Some(b'f') => false.encode(key),
-        Some(b'"') => serde_json::from_str::<String>(json).map_err(wrong)?.encode(key),
+        Some(b'"') => serde_json::from_str::<String>(json)
+            .map_err(describe)?
+            .encode(key),
         Some(b'[') => {
             let depth = depth
                 .checked_sub(1)
                 .ok_or_else(|| format!("its tuples are nested more than {MAX_NESTING} deep"))?;
             key.push(key::TUPLE);
-            for part in serde_json::from_str::<Vec<&RawValue>>(json).map_err(wrong)? {
+            for part in serde_json::from_str::<Vec<&RawValue>>(json).map_err(describe)? {
                 read_value(part.get(), depth, key)?;
             }
             key.push(key::END);
@@ -202,18 +201,20 @@ fn read_number(json: &str, key: &mut Vec<u8>) -> Result<(), String> {
     }
     let number = json.parse::<i128>().ok();
     let parts = number.and_then(|number| Some((number < 0, u64::try_from(number.unsigned_abs()).ok()?)));
-    let (is_negative, magnitude) = parts.ok_or_else(|| format!("{} has more than 64 bits", shorten(json)))?;
+    let (is_negative, magnitude) =
+        parts.ok_or_else(|| format!("{} does not fit in 64 bits", shorten(json)))?;
     key::encode_integer(is_negative, magnitude, key);
     Ok(())
 }
 
 fn read_object(json: &str, key: &mut Vec<u8>) -> Result<(), String> {
-    let object: BTreeMap<String, String> =
-        serde_json::from_str(json).map_err(|error| format!("an object that stands for no key: {error}"))?;
+    let object: BTreeMap<String, String> = serde_json::from_str(json).map_err(|error| {
+        format!("an object must have exactly one string member, $bytes or $float: {error}")
+    })?;
     let mut members = object.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     match (members.next(), members.next()) {
         (Some(("$bytes", digits)), None) => {
-            hexadecimal(digits)
+            decode_hex(digits)
                 .ok_or_else(|| "$bytes takes hexadecimal digits, two for each byte".to_owned())?
                 .encode(key);
         }
@@ -222,20 +223,19 @@ fn read_object(json: &str, key: &mut Vec<u8>) -> Result<(), String> {
                 "NaN" => Some(f64::NAN),
                 "Infinity" => Some(f64::INFINITY),
                 "-Infinity" => Some(f64::NEG_INFINITY),
-                digits => hexadecimal(digits)
+                digits => decode_hex(digits)
                     .and_then(|bytes| Some(f64::from_bits(u64::from_be_bytes(bytes.try_into().ok()?)))),
             };
-            let right =
-                "$float takes NaN, Infinity, -Infinity or the 16 hexadecimal digits of a float's bits";
-            float.ok_or_else(|| right.to_owned())?.encode(key);
+            let hint = "$float takes NaN, Infinity, -Infinity or the 16 hexadecimal digits of a float's bits";
+            float.ok_or_else(|| hint.to_owned())?.encode(key);
         }
-        _ => return Err("an object that stands for no key".to_owned()),
+        _ => return Err("an object must have exactly one string member, $bytes or $float".to_owned()),
     }
     Ok(())
 }
 
-/// The bytes that hexadecimal digits stand for.
-fn hexadecimal(digits: &str) -> Option<Vec<u8>> {
+/// Decodes hexadecimal digits.
+fn decode_hex(digits: &str) -> Option<Vec<u8>> {
     let (pairs, []) = digits.as_bytes().as_chunks::<2>() else {
         return None;
     };
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_the_rest_and_says_why() {
+    fn rejects_invalid_keys_with_a_reason() {
         for (json, reason) in [
             ("", "EOF"),
             ("UK", "expected value"),
@@ -322,7 +322,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn there_and_back(
+        fn round_trips(
             a: (i64, u64, String, Option<bool>), bytes: Vec<u8>, bits: u64,
         ) {
             let nested = (a.2.clone(), (a.0, f64::from_bits(bits)), bytes.clone());
@@ -335,13 +335,13 @@ mod tests {
         }
 
         #[test]
-        fn numbers_are_the_numbers_of_json(integer: i64, float in prop::num::f64::NORMAL | prop::num::f64::ZERO) {
+        fn numbers_match_serde_json(integer: i64, float in prop::num::f64::NORMAL | prop::num::f64::ZERO) {
             prop_assert_eq!(read(&serde_json::to_string(&integer).unwrap()), Ok(integer.encoded()));
             prop_assert_eq!(read(&serde_json::to_string(&float).unwrap()), Ok(float.encoded()));
         }
 
         #[test]
-        fn any_text(text: String) {
+        fn any_accepted_string_round_trips(text: String) {
             if let Ok(key) = read(&text) {
                 prop_assert_eq!(crate::key::encoded_length(&key), Some(key.len()));
                 prop_assert_eq!(read(&write(&key).unwrap()), Ok(key));

@@ -1,4 +1,4 @@
-//! The key-value store: small values under names, with expiry, conditions and counting.
+//! The types of the key-value store: small named values with expiry, conditional writes and counters.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,16 +8,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Body, shorten};
 
-/// The longest key, in bytes of UTF-8.
+/// The maximum length of a key, in bytes of UTF-8.
 pub const MAX_KEY_NAME_LENGTH: usize = 1024;
 
-/// A text that cannot be a key.
+/// The error for a string that cannot be a key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the key {value:?} is not valid: it must be 1 to {MAX_KEY_NAME_LENGTH} bytes of UTF-8 without control characters"
 )]
 pub struct InvalidKeyName {
-    /// The text, shortened.
+    /// The string, truncated.
     pub value: String,
 }
 
@@ -29,7 +29,7 @@ pub struct InvalidKeyName {
 pub struct KeyName(String);
 
 impl KeyName {
-    /// The key as text.
+    /// The key as a string.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -63,7 +63,7 @@ impl fmt::Debug for KeyName {
     }
 }
 
-/// A number that can be counted with.
+/// The value of a counter, or an amount to add to it.
 ///
 /// ```
 /// use pliantdb_core::Number;
@@ -74,16 +74,16 @@ impl fmt::Debug for KeyName {
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub enum Number {
-    /// A whole number.
+    /// An integer.
     Integer(i64),
-    /// Any finite number.
+    /// A finite floating-point number.
     Float(f64),
 }
 
 impl Eq for Number {}
 
 impl Number {
-    /// The sum: of two integers an integer, else a float; `None` when it is out of range.
+    /// Adds two numbers. The sum is an integer if both are, and a float otherwise. Returns `None` on overflow.
     #[must_use]
     pub fn plus(self, other: Self) -> Option<Self> {
         match (self, other) {
@@ -94,10 +94,7 @@ impl Number {
         }
     }
 
-    #[allow(
-        clippy::cast_precision_loss,
-        reason = "that is what counting with floats means"
-    )]
+    #[allow(clippy::cast_precision_loss, reason = "a sum with a float is a float")]
     fn as_f64(self) -> f64 {
         match self {
             Self::Integer(integer) => integer as f64,
@@ -105,7 +102,7 @@ impl Number {
         }
     }
 
-    /// The number that a JSON text is, if it is one.
+    /// Parses JSON, or returns `None` if it is not a number.
     #[must_use]
     pub fn from_json(json: &str) -> Option<Self> {
         let number: serde_json::Number = serde_json::from_str(json).ok()?;
@@ -118,7 +115,7 @@ impl Number {
     /// The number as JSON.
     #[must_use]
     pub fn to_json(self) -> Body {
-        // A float with a fraction or exponent, so that it stays one.
+        // A float is written with a fraction or exponent, so that it parses as a float again.
         Body::from_checked(match self {
             Self::Integer(integer) => integer.to_string(),
             Self::Float(float) => format!("{float:?}"),
@@ -138,22 +135,21 @@ impl From<f64> for Number {
     }
 }
 
-/// What must hold for a key to be changed; if it does not, nothing is changed and that is no error.
+/// A condition for changing a key. If it does not hold, the result is [`KeyStatus::Unchanged`], not an error.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum KeyCondition {
-    /// Nothing.
+    /// No condition.
     #[default]
     Always,
-    /// There is a value.
+    /// The key has a value.
     Present,
-    /// There is none.
+    /// The key has no value.
     Vacant,
-    /// There is this value, byte for byte.
+    /// The key has this value, compared byte for byte.
     Equals(Body),
 }
 
 impl KeyCondition {
-    /// About how many bytes it has.
     fn size(&self) -> usize {
         match self {
             Self::Equals(value) => value.as_str().len(),
@@ -162,49 +158,49 @@ impl KeyCondition {
     }
 }
 
-/// When a value is to expire.
+/// When a value expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Expiry {
-    /// Never.
+    /// The value never expires.
     #[default]
     Never,
-    /// When the value before would have; never, if there was none.
+    /// Keep the previous value's expiry. Without a previous value, the value never expires.
     Keep,
-    /// So long after it was written, to the millisecond.
+    /// The value expires this long after the write, with millisecond precision.
     After(Duration),
 }
 
-/// What to do with a key.
+/// A change to a key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyAction {
-    /// Sets its value.
+    /// Sets the value.
     Set {
         /// The value, as JSON.
         value: Body,
-        /// When it is to expire.
+        /// When the value expires.
         expiry: Expiry,
-        /// What must hold.
+        /// The condition for the write.
         condition: KeyCondition,
     },
-    /// Adds to the number it holds; nothing counts as 0. The expiry stays.
+    /// Adds to the stored number and keeps the expiry. A missing key counts as 0.
     Increment {
-        /// How much; less than 0 to subtract.
+        /// The amount, which may be negative.
         by: Number,
     },
-    /// Sets when its value expires; the value stays.
+    /// Sets the expiry and keeps the value.
     Expire {
-        /// When.
+        /// The new expiry.
         expiry: Expiry,
     },
-    /// Removes it.
+    /// Deletes the key.
     Delete {
-        /// What must hold.
+        /// The condition for the delete.
         condition: KeyCondition,
     },
 }
 
 impl KeyAction {
-    /// About how many bytes it adds to a batch.
+    /// The approximate number of bytes that it adds to a batch.
     #[must_use]
     pub fn size(&self) -> usize {
         match self {
@@ -215,27 +211,27 @@ impl KeyAction {
     }
 }
 
-/// What came of a change of a key.
+/// The result of a change to a key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyOutcome {
-    /// What was done.
+    /// What happened to the key.
     pub status: KeyStatus,
-    /// The value before.
+    /// The value before the change.
     pub previous: Option<Body>,
-    /// The value now.
+    /// The value after the change.
     pub current: Option<Body>,
 }
 
-/// What was done to a key.
+/// What a change did to a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyStatus {
-    /// It had no value and now has one.
+    /// The key had no value and now has one.
     Created,
-    /// It had a value and now has another, or another expiry.
+    /// The key's value or expiry was replaced.
     Updated,
-    /// It had a value and has none now.
+    /// The key's value was deleted.
     Deleted,
-    /// Nothing: the condition did not hold, or there was nothing to delete.
+    /// Nothing changed: the condition did not hold, or the key had no value to delete or expire.
     Unchanged,
 }
 
@@ -244,7 +240,7 @@ mod tests {
     use super::{KeyName, Number};
 
     #[test]
-    fn counts_within_its_range() {
+    fn addition_detects_overflow() {
         assert_eq!(Number::from(1).plus(Number::from(2)), Some(Number::Integer(3)));
         assert_eq!(Number::from(1).plus(Number::from(0.5)), Some(Number::Float(1.5)));
         assert_eq!(Number::from(i64::MAX).plus(Number::from(1)), None);
@@ -252,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_json_and_keep_their_kind() {
+    fn numbers_round_trip_through_json() {
         for number in [
             Number::from(-7),
             Number::from(2.0),
@@ -266,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_have_a_rule() {
+    fn validates_key_names() {
         assert!("a/b é".parse::<KeyName>().is_ok());
         for key in ["", "a\n", "x".repeat(1025).as_str()] {
             assert!(

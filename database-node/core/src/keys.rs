@@ -1,4 +1,4 @@
-//! The key-value store of a namespace, typed.
+//! Typed access to a namespace of the key-value store.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::{
     NamespaceName, Number, Order, Request, Response,
 };
 
-/// The key-value store of a namespace: [`Connection::key_value`]. A value is anything that serde can write as JSON.
+/// One namespace of the key-value store, created by [`Connection::key_value`]. Values are serialized as JSON.
 ///
 /// ```
 /// # use pliantdb_core::*;
@@ -64,41 +64,41 @@ impl<'c, C: Connection> KeyValue<'c, C> {
         }
     }
 
-    /// Reads a value; `None` when there is none, or it has expired.
+    /// Reads a value, or returns `None` if the key does not exist or has expired.
     pub fn get<T: DeserializeOwned + Send + 'static>(&self, key: &str) -> C::Output<Option<T>> {
         let request = self
             .address(key)
             .map(|(namespace, key)| Request::GetKey { namespace, key });
-        self.connection.ask(request, |answer| match answer {
+        self.connection.ask(request, |response| match response {
             Response::Value(value) => value
                 .map(|value| value.read().map_err(Error::invalid))
                 .transpose(),
-            _ => Err(Error::unexpected_answer()),
+            _ => Err(Error::unexpected_response()),
         })
     }
 
-    /// Lists keys with their values in the order of the keys, at first all of them.
+    /// Starts a listing of keys and values in key order. Initially it selects all keys.
     #[must_use]
     pub fn list(&self) -> KeyList<'c, C> {
         KeyList {
             connection: self.connection,
             namespace: self.namespace.clone(),
             listing: Ok(KeyListing::default()),
-            most: usize::MAX,
+            max_count: usize::MAX,
         }
     }
 
-    /// Sets a value, for good.
+    /// Sets a value that never expires.
     pub fn set<T: Serialize>(&self, key: &str, value: &T) -> C::Output<KeyOutcome> {
         self.set_with(key, value, Expiry::Never, KeyCondition::Always)
     }
 
-    /// Sets a value until it expires.
+    /// Sets a value that expires after `time`.
     pub fn set_for<T: Serialize>(&self, key: &str, value: &T, time: Duration) -> C::Output<KeyOutcome> {
         self.set_with(key, value, Expiry::After(time), KeyCondition::Always)
     }
 
-    /// Sets a value if a condition holds. The outcome says whether it did, and what the value was before.
+    /// Sets a value if `condition` holds. The outcome has the status and the previous value.
     pub fn set_with<T: Serialize>(
         &self,
         key: &str,
@@ -116,7 +116,7 @@ impl<'c, C: Connection> KeyValue<'c, C> {
         self.change(key, action)
     }
 
-    /// Sets a value if it is `expected` now; gives whether it was.
+    /// Sets a value if the current one equals `expected`, and returns whether it did. The expiry is kept.
     pub fn compare_and_set<T: Serialize>(&self, key: &str, expected: &T, value: &T) -> C::Output<bool> {
         let action = Body::of(expected).and_then(|expected| {
             Ok(KeyAction::Set {
@@ -126,17 +126,19 @@ impl<'c, C: Connection> KeyValue<'c, C> {
             })
         });
         let request = self.request(key, action.map_err(Error::invalid));
-        self.connection.ask(request, |answer| {
-            outcome(answer).map(|outcome| outcome.status == KeyStatus::Updated)
+        self.connection.ask(request, |response| {
+            outcome(response).map(|outcome| outcome.status == KeyStatus::Updated)
         })
     }
 
-    /// Adds to a number, which is 0 if there is none, and gives the sum. It is one step, whoever else counts.
+    /// Atomically adds to a number and returns the sum. A missing key counts as 0.
     pub fn increment(&self, key: &str, by: impl Into<Number>) -> C::Output<Number> {
         let request = self.request(key, Ok(KeyAction::Increment { by: by.into() }));
-        self.connection.ask(request, |answer| {
-            let current = outcome(answer)?.current.ok_or_else(Error::unexpected_answer)?;
-            Number::from_json(current.as_str()).ok_or_else(Error::unexpected_answer)
+        self.connection.ask(request, |response| {
+            let current = outcome(response)?
+                .current
+                .ok_or_else(Error::unexpected_response)?;
+            Number::from_json(current.as_str()).ok_or_else(Error::unexpected_response)
         })
     }
 
@@ -145,7 +147,7 @@ impl<'c, C: Connection> KeyValue<'c, C> {
         self.change(key, Ok(KeyAction::Expire { expiry }))
     }
 
-    /// Removes a value. The outcome says whether there was one, and which.
+    /// Deletes a key. The outcome has the previous value, if there was one.
     pub fn delete(&self, key: &str) -> C::Output<KeyOutcome> {
         self.change(
             key,
@@ -173,7 +175,7 @@ impl<'c, C: Connection> KeyValue<'c, C> {
     }
 }
 
-/// A listing of keys: [`KeyValue::list`].
+/// A builder for a listing of keys. Created by [`KeyValue::list`].
 ///
 /// ```
 /// # use pliantdb_core::*;
@@ -196,17 +198,17 @@ pub struct KeyList<'c, C> {
     connection: &'c C,
     namespace: Result<NamespaceName, Error>,
     listing: Result<KeyListing, Error>,
-    most: usize,
+    max_count: usize,
 }
 
 impl<C: Connection> KeyList<'_, C> {
-    /// Only keys that begin with this.
+    /// Selects only keys that start with `prefix`.
     #[must_use]
     pub fn prefix(self, prefix: &str) -> Self {
         self.with(|listing| listing.prefix = prefix.to_owned())
     }
 
-    /// Only keys behind this one, in the order of the listing; it need not exist.
+    /// Selects only keys that come after `key` in the listing's order. `key` need not exist.
     #[must_use]
     pub fn after(mut self, key: &str) -> Self {
         match key.parse::<KeyName>() {
@@ -218,41 +220,41 @@ impl<C: Connection> KeyList<'_, C> {
         }
     }
 
-    /// From the last to the first.
+    /// Lists in descending order.
     #[must_use]
     pub fn descending(self) -> Self {
         self.with(|listing| listing.order = Order::Descending)
     }
 
-    /// At most so many.
+    /// Returns at most `limit` keys.
     #[must_use]
     pub fn limit(mut self, limit: usize) -> Self {
-        self.most = limit;
+        self.max_count = limit;
         self
     }
 
-    /// The keys with their values. They are read in pages, each from a moment of its own.
+    /// Fetches the selected keys with their values. They are read in pages, which may reflect different points in time.
     pub fn all<T: DeserializeOwned + Send + 'static>(self) -> C::Output<Vec<(KeyName, T)>> {
-        let most = self.most;
+        let max_count = self.max_count;
         let (namespace, listing) = (self.namespace, self.listing);
         let first = namespace.and_then(|namespace| Ok((namespace, listing?)));
         let first = first.map(|(namespace, listing)| {
-            let limit = most;
+            let limit = max_count;
             let listing = KeyListing { limit, ..listing };
             Request::ListKeys { namespace, listing }
         });
-        let again = first.clone();
-        self.connection.collect(first, move |answer, found| {
-            let Response::Keys(page) = answer else {
-                return Err(Error::unexpected_answer());
+        let template = first.clone();
+        self.connection.collect(first, move |response, items| {
+            let Response::Keys(page) = response else {
+                return Err(Error::unexpected_response());
             };
             for (key, value) in page.keys {
-                found.push((key, value.read().map_err(Error::invalid)?));
+                items.push((key, value.read().map_err(Error::invalid)?));
             }
-            let mut next = again.clone()?;
+            let mut next = template.clone()?;
             if let Request::ListKeys { listing, .. } = &mut next {
                 listing.after = page.next;
-                listing.limit = most.saturating_sub(found.len());
+                listing.limit = max_count.saturating_sub(items.len());
                 if listing.after.is_some() && listing.limit > 0 {
                     return Ok(Some(next));
                 }
@@ -269,9 +271,9 @@ impl<C: Connection> KeyList<'_, C> {
     }
 }
 
-fn outcome(answer: Response) -> Result<KeyOutcome, Error> {
-    match answer {
+fn outcome(response: Response) -> Result<KeyOutcome, Error> {
+    match response {
         Response::Key(outcome) => Ok(outcome),
-        _ => Err(Error::unexpected_answer()),
+        _ => Err(Error::unexpected_response()),
     }
 }

@@ -1,49 +1,50 @@
-//! What PliantDB means by documents, collections, views, transactions, keys, messages, commands and errors.
-//! Nothing here does I/O, starts a thread, reads a clock or draws a random number: the crate builds for
-//! `wasm32` and the same bytes in give the same bytes out on every node.
+//! PliantDB's data model and client API: documents, collections, views, transactions, keys, messages and errors.
 //!
-//! What is stored:
-//! - module [`name`] holds the names of databases, collections, schemas, views, namespaces and APIs
-//! - module [`document_id`] holds [`DocumentId`], and [`id`] the types that can stand for one
-//! - module [`body`] holds [`Body`], a checked JSON value kept as the bytes that were sent
-//! - module [`timestamp`] holds [`Timestamp`] and the hybrid logical [`Clock`]
-//! - module [`revision`] holds [`Revision`], the commit timestamp of the write that made a document
-//! - module [`document`] holds [`Document`]
-//! - module [`slot`] holds [`Slot`], [`SlotCount`] and the hash that assigns one
-//! - module [`key`] holds [`Key`], the types that views are ordered by, and [`key_json`] what they look like as JSON
+//! Start with [`Connection`]. Embedded and remote databases implement it, so the same code works with both. This crate
+//! is deterministic and builds for `wasm32`: it does no I/O, starts no threads, reads no clock and uses no randomness.
 //!
-//! What a program says of its data:
-//! - module [`collection`] holds [`Collection`] and [`Stored`]
-//! - module [`view`] holds [`View`], [`Map`] and [`Reduce`]
-//! - module [`schema`] holds [`Schema`], and [`Schematic`], the same without types
-//! - module [`api`] holds [`Api`]
+//! Defining your data:
+//! - module [`collection`]: [`Collection`], a document type, and [`Stored`], a document with its ID and revision
+//! - module [`view`]: [`View`], [`Map`] and [`Reduce`], for secondary indexes and aggregates
+//! - module [`schema`]: [`Schema`], a set of collections, and [`Schematic`], its type-erased form
+//! - module [`api`]: [`Api`], a custom request type
 //!
-//! How it talks to a database:
-//! - module [`connection`] holds [`Connection`], from which all the following come
-//! - module [`documents`] holds [`Documents`], the typed documents of a collection
-//! - module [`transaction`] holds [`Transaction`]
-//! - module [`view_query`] holds [`ViewQuery`]
-//! - module [`keys`] holds [`KeyValue`], and [`key_value`] what it is made of
-//! - module [`topic`] holds [`Topic`] and [`TopicPattern`]
-//! - module [`inbox`] holds [`Inbox`], the messages that wait for a subscriber
-//! - module [`feed`] holds [`FeedCursor`]
-//! - module [`request`] holds [`Request`] and [`Response`]: the same without types
-//! - module [`consistency`] holds [`Consistency`] and [`Position`]: how fresh what is read has to be
-//! - module [`error`] holds [`Error`]
-//! - module [`protocol`] holds what clients and servers say to each other
-//! - module [`admin`] holds what is asked of a node about its cluster
-//! - module [`access`] holds [`access::Permission`], users, roles and API keys, and what each request needs
+//! Using a database:
+//! - module [`connection`]: [`Connection`], the entry point to everything below
+//! - module [`documents`]: [`Documents`], reads and writes on one collection
+//! - module [`transaction`]: [`Transaction`], atomic changes to several documents
+//! - module [`view_query`]: [`ViewQuery`]
+//! - module [`keys`]: [`KeyValue`], the key-value store, whose types are in [`key_value`]
+//! - module [`topic`]: [`Topic`] and [`TopicPattern`], for publish/subscribe
+//! - module [`inbox`]: [`Inbox`], a subscriber's message queue
+//! - module [`feed`]: [`FeedCursor`], a position in the change feed
+//! - module [`consistency`]: [`Consistency`] and [`Position`], for reads from replicas
+//! - module [`error`]: [`Error`]
+//! - module [`access`]: users, roles, API keys and [`access::Permission`]
+//! - module [`request`]: [`Request`] and [`Response`], the untyped form of all operations
+//! - module [`protocol`]: the wire protocol for QUIC and WebSocket
+//! - module [`admin`]: the JSON types of the cluster admin API
 //!
-//! How the database changes:
-//! - module [`command`] holds [`Command`], the only thing that changes state
-//! - module [`request_id`] holds [`RequestId`], by which a write that is sent again is made once
-//! - module [`group_id`] holds [`GroupId`], the number of a consensus group, whose log has commands
-//! - module [`outcome`] holds [`Outcome`] and [`Rejection`], what a command came to
+//! Stored values:
+//! - module [`name`]: validated names of databases, collections, schemas, views, namespaces and APIs
+//! - module [`document_id`]: [`DocumentId`]; module [`id`] maps Rust types to it
+//! - module [`body`]: [`Body`], a validated JSON value, stored exactly as sent
+//! - module [`timestamp`]: [`Timestamp`] and the hybrid logical [`Clock`]
+//! - module [`revision`]: [`Revision`], the commit timestamp of a document's last write
+//! - module [`document`]: [`Document`], an untyped document
+//! - module [`slot`]: [`Slot`] and [`SlotCount`], the hash partitions of a database
+//! - module [`key`]: [`Key`], the order-preserving encoding of view keys; module [`key_json`] has their JSON form
+//!
+//! The state machine:
+//! - module [`command`]: [`Command`], the only way to change state
+//! - module [`request_id`]: [`RequestId`], which makes retried writes idempotent
+//! - module [`group_id`]: [`GroupId`], which identifies a consensus group
+//! - module [`outcome`]: [`Outcome`] and [`Rejection`], the results of a command
 
-// Slicing and indexing that can panic, outside tests.
+// Slicing and indexing can panic, so only tests may use them.
 #![cfg_attr(not(test), warn(clippy::indexing_slicing, clippy::string_slice))]
 
-// The derives name this crate, also when it is tested itself.
+// The derive macros refer to this crate by name, including in its own tests.
 extern crate self as pliantdb_core;
 
 pub mod access;
@@ -91,7 +92,7 @@ pub use command::{
     Precondition, ViewEntry, WriteAction,
 };
 pub use connection::{
-    Answer, Connection, Step, StorageConnection, Subscriber, TakeSnapshot, converse, converse_async,
+    Connection, Step, StorageConnection, StorageOutput, Subscriber, TakeSnapshot, run_steps, run_steps_async,
 };
 pub use consistency::{Consistency, InvalidPosition, LatestPosition, Position};
 pub use document::Document;
@@ -119,7 +120,7 @@ pub use request::{
     Freshness, Group, KeyListing, KeyPage, KeySelection, Listing, Message, Order, Page, Query, RawRow,
     Request, Response, RowCursor, Rows, ViewStatus,
 };
-pub use request_id::{InvalidRequestId, REQUEST_MEMORY, RequestId};
+pub use request_id::{DEDUPLICATION_WINDOW, InvalidRequestId, RequestId};
 pub use revision::{InvalidRevision, Revision};
 pub use schema::{
     CollectionSchema, Collections, InvalidSchema, Schema, Schematic, TypedDocument, ViewSchema, Views,
@@ -131,3 +132,9 @@ pub use topic::{InvalidTopic, Topic, TopicPattern};
 pub use transaction::Transaction;
 pub use view::{Emit, Map, Reduce, ReduceFn, View, ViewDefinition, ViewId, ViewPolicy};
 pub use view_query::{GroupOf, Row, RowOf, RowWithDocument, ViewQuery};
+
+#[doc(hidden)]
+pub use self::{
+    connection::{Answer, converse, converse_async},
+    request_id::REQUEST_MEMORY,
+};

@@ -8,26 +8,26 @@ use smol_str::SmolStr;
 
 use crate::shorten;
 
-/// The longest name, in bytes (and, as names are ASCII, in characters).
+/// The maximum length of a name. Names are ASCII, so this counts both bytes and characters.
 pub const MAX_NAME_LENGTH: usize = 63;
 
-/// A text that cannot be a name.
+/// The error for a string that cannot be a name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{kind} name {value:?} is not valid: it must be 1 to {MAX_NAME_LENGTH} characters long, start with an ASCII \
-     letter or digit, and hold only ASCII letters, digits, '.', '_' and '-'"
+    "{kind} name {value:?} is not valid: it must be 1 to {MAX_NAME_LENGTH} characters long, start with an \
+     ASCII letter or digit, and contain only ASCII letters, digits, '.', '_' and '-'"
 )]
 pub struct InvalidName {
-    /// What was to be named, such as "database" or "collection".
+    /// The kind of name, such as "database" or "collection".
     pub kind: &'static str,
-    /// The text, shortened.
+    /// The string, truncated.
     pub value: String,
 }
 
 /// Checks the rule that all kinds of name share. It is part of [`crate::APPLY_VERSION`].
 ///
-/// A name never starts with `_`, so routes such as `/v1/{db}/_kv` stay free, and never holds a zero byte,
-/// so a key can end the name with one.
+/// A name never starts with `_`, which is reserved for routes such as `/v1/{db}/_kv`. It never contains a zero byte,
+/// which terminates it in storage keys.
 fn is_name(value: &str) -> bool {
     value.len() <= MAX_NAME_LENGTH
         && value.starts_with(|first: char| first.is_ascii_alphanumeric())
@@ -36,8 +36,8 @@ fn is_name(value: &str) -> bool {
             .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-'))
 }
 
-/// Whether a text is what a name can begin with.
-pub(crate) fn begins_name(value: &str) -> bool {
+/// Whether a string is a prefix of a valid name.
+pub(crate) fn is_name_prefix(value: &str) -> bool {
     value.is_empty() || is_name(value)
 }
 
@@ -49,7 +49,7 @@ macro_rules! name_type {
         pub struct $type(SmolStr);
 
         impl $type {
-            /// The name as text.
+            /// The name as a string.
             #[must_use]
             pub fn as_str(&self) -> &str {
                 &self.0
@@ -141,7 +141,7 @@ name_type!(
 );
 
 impl RoleName {
-    /// A name that is known to be one.
+    /// Creates a name without validating it.
     pub(crate) const fn new_static(name: &'static str) -> Self {
         Self(SmolStr::new_static(name))
     }
@@ -160,7 +160,7 @@ mod tests {
     use super::{CollectionName, DatabaseName};
 
     #[test]
-    fn accepts_what_the_rule_allows() {
+    fn accepts_valid_names() {
         for name in ["a", "0", "Orders", "v1.users-eu_west", "x".repeat(63).as_str()] {
             assert_eq!(name.parse::<CollectionName>().unwrap().as_str(), name);
         }
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_the_rest_and_says_why() {
+    fn rejects_invalid_names_with_a_reason() {
         for name in [
             "",
             "_kv",

@@ -1,115 +1,116 @@
-//! What commands come to.
+//! The results of commands.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ApiKeyName, CollectionName, DatabaseName, DocumentId, KeyName, KeyOutcome, NamespaceName, Precondition,
-    REQUEST_MEMORY, RequestId, Revision, RoleName, SchemaName, UserName, ViewName,
+    ApiKeyName, CollectionName, DEDUPLICATION_WINDOW, DatabaseName, DocumentId, KeyName, KeyOutcome,
+    NamespaceName, Precondition, RequestId, Revision, RoleName, SchemaName, UserName, ViewName,
 };
 
-/// What a command did.
+/// The result of a successful command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// The database, its schema, its view or the age of its changes is now as it was asked to be.
+    /// The command succeeded and has no further result.
     Done,
-    /// The transaction was made; this is what came of each change.
+    /// The transaction committed, with one outcome per change.
     Transacted(Vec<ChangeOutcome>),
-    /// What came of a change of a key.
+    /// The result of a change to a key.
     Key(KeyOutcome),
 }
 
-/// What a change of a transaction did.
+/// The result of one change in a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChangeOutcome {
     /// The document was written.
     Written {
-        /// Its id.
+        /// The document's ID.
         id: DocumentId,
         /// Its new revision.
         revision: Revision,
-        /// Whether it did not exist before.
+        /// Whether the document is new.
         created: bool,
     },
-    /// The document is gone.
+    /// The document was deleted.
     Deleted,
-    /// The document is as it was to be.
+    /// The precondition held.
     Checked,
 }
 
-/// Why a command changed nothing.
+/// Why the database rejected a command. A rejected command changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Rejection {
-    /// No database of that name.
+    /// The database does not exist.
     #[error("there is no database {database:?}")]
     UnknownDatabase {
-        /// The name.
+        /// The database's name.
         database: DatabaseName,
     },
-    /// The name is taken.
-    #[error("the database {database:?} exists already")]
+    /// A database with this name already exists.
+    #[error("the database {database:?} already exists")]
     DatabaseExists {
-        /// The name.
+        /// The database's name.
         database: DatabaseName,
     },
-    /// The database has a schema of another name.
+    /// The database has a schema with a different name.
     #[error(
-        "the database {database:?} has the schema {current}, not {wanted}; open it with that schema, or use a database \
-         of its own for the other"
+        "the database {database:?} has the schema {current}, not {wanted}; open it with its own schema, or \
+         use a separate database"
     )]
     OtherSchema {
         /// The database.
         database: DatabaseName,
-        /// Its schema.
+        /// The database's schema.
         current: SchemaName,
-        /// The one that it was to have.
+        /// The requested schema.
         wanted: SchemaName,
     },
-    /// A delete found nothing.
+    /// The document to delete does not exist.
     #[error("there is no document {id:?} in the collection {collection:?}")]
     UnknownDocument {
         /// The collection.
         collection: CollectionName,
-        /// The id.
+        /// The document's ID.
         id: DocumentId,
     },
-    /// The precondition does not hold.
+    /// A document's precondition does not hold, usually because of a concurrent write.
     #[error("the document {id:?} {}", conflict(.wanted, .current))]
     PreconditionFailed {
-        /// The document's id.
+        /// The document's ID.
         id: DocumentId,
-        /// What the command asked for.
+        /// The precondition.
         wanted: Precondition,
-        /// The document's revision, if it exists.
+        /// The document's current revision, if it exists.
         current: Option<Revision>,
     },
-    /// Another document has a key that no two may have.
+    /// The write would duplicate a key in a unique view.
+    // A failed view build stores this message in replicated state. Changing it needs a new apply version.
     #[error(
-        "the document {id:?} cannot have its key in the unique view {view}: the document {existing:?} of the collection \
-         {collection:?} has it"
+        "the document {id:?} cannot have its key in the unique view {view}: the document {existing:?} of the \
+         collection {collection:?} has it"
     )]
     NotUnique {
         /// The collection.
         collection: CollectionName,
         /// The view.
         view: ViewName,
-        /// The document that was to be written.
+        /// The document being written.
         id: DocumentId,
-        /// The document that has the key.
+        /// The document that already has the key.
         existing: DocumentId,
     },
-    /// A view is being built: a unique one, so nobody knows yet which keys are taken, or one that is queried. Nothing is
-    /// wrong with the request: try again when the view is built. The embedded database waits for it by itself.
-    #[error("the view {view} of the collection {collection:?} is being built; try again when it is")]
+    /// A view is still being built, so it cannot serve a query or check uniqueness yet. Retry when it is ready. The
+    /// embedded database waits automatically.
+    #[error("the view {view} of the collection {collection:?} is being built; retry when it is ready")]
     ViewBuilding {
         /// The collection.
         collection: CollectionName,
         /// The view.
         view: ViewName,
     },
-    /// A write without the entries of a view that must be kept up to date with it.
+    /// The write was prepared with an outdated schema, and lacks the entries for an eager or unique view.
     #[error(
-        "the collection {collection:?} has the view {view}, and this write does not say what the document emits to its \
-         current version; open the database with the schema that has it"
+        "the write has no entries for the current version of the view {view} of the collection \
+         {collection:?}; open the database with the schema that defines that version"
     )]
     SchemaMoved {
         /// The collection.
@@ -117,104 +118,106 @@ pub enum Rejection {
         /// The view.
         view: ViewName,
     },
-    /// The value of the key is not a number, or the sum is out of range.
-    #[error("the key {key:?} in the namespace {namespace:?} cannot be counted with: {reason}")]
+    /// An increment failed, because the value is not a number or the sum is out of range.
+    #[error("cannot increment the key {key:?} in the namespace {namespace:?}: {reason}")]
     NotCountable {
         /// The namespace.
         namespace: NamespaceName,
         /// The key.
         key: KeyName,
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// The request was made so long before, or so much ahead of, the database's time that what came of it would not be
-    /// remembered. If it is sent for the first time, the client's clock is wrong; else it may have been carried out
-    /// before.
+    /// The request ID's time is outside the [`DEDUPLICATION_WINDOW`] around the database's time. On a first attempt,
+    /// the client's clock is wrong. On a retry, an earlier attempt may have been applied.
     #[error("{}", expired(*.id, *.now))]
     RequestExpired {
-        /// The request's id, which has its time.
+        /// The request ID, which contains its creation time.
         id: RequestId,
         /// The database's time, in milliseconds since the Unix epoch.
         now: u64,
     },
-    /// No user of that name.
+    /// The user does not exist.
     #[error("there is no user {user:?}")]
     UnknownUser {
-        /// The name.
+        /// The user's name.
         user: UserName,
     },
-    /// No role of that name.
+    /// The role does not exist.
     #[error(
-        "there is no role {role:?}; make it first, or use one of those that are built in: administrator, writer, reader"
+        "there is no role {role:?}; create it first, or use a built-in role: administrator, writer, reader"
     )]
     UnknownRole {
-        /// The name.
+        /// The role's name.
         role: RoleName,
     },
-    /// No API key of that name.
+    /// The API key does not exist.
     #[error("there is no API key {key:?}")]
     UnknownApiKey {
-        /// The name.
+        /// The key's name.
         key: ApiKeyName,
     },
-    /// The name of an API key is taken.
-    #[error("the API key {key:?} exists already; delete it first, or choose another name")]
+    /// An API key with this name already exists.
+    #[error("the API key {key:?} already exists; delete it first, or choose another name")]
     ApiKeyExists {
-        /// The name.
+        /// The key's name.
         key: ApiKeyName,
     },
-    /// The role cannot be changed or deleted.
-    #[error("the role {role:?} is built in and stays as it is; make a role of your own with another name")]
+    /// A built-in role cannot be changed or deleted.
+    #[error(
+        "the role {role:?} is built in and cannot be changed or deleted; create a role with another name"
+    )]
     BuiltInRole {
-        /// The name.
+        /// The role's name.
         role: RoleName,
     },
-    /// A role cannot be deleted while somebody has it.
-    #[error("the role {role:?} cannot be deleted while {holder} has it")]
+    /// A role cannot be deleted while it is assigned.
+    #[error("cannot delete the role {role:?}, because it is assigned to {holder}; unassign it first")]
     RoleInUse {
         /// The role.
         role: RoleName,
-        /// One who has it, such as `the user "ada"`.
+        /// One holder of the role, such as `the user "ada"`.
         holder: String,
     },
-    /// Nobody would be left to administer the server.
+    /// The change would leave the server without an administrator who can log in.
     #[error(
-        "the user {user:?} is the last one who has a password and the role administrator, and must stay so; make another \
-         administrator first"
+        "the user {user:?} is the last enabled administrator with a password; create another administrator first"
     )]
     LastAdministrator {
         /// The user.
         user: UserName,
     },
-    /// The command is about a document, key or view entry of a slot that the shard does not have.
+    /// The command addresses a document, key or view entry in a slot of another shard.
+    // A failed view build stores this message in replicated state. Changing it needs a new apply version.
     #[error(
-        "slot {slot} does not belong to this shard, which has the slots from {first_slot} up to, not including, {end_slot}; \
-         look up which shard has it"
+        "slot {slot} does not belong to this shard, which has the slots from {first_slot} up to, not \
+         including, {end_slot}; look up which shard has it"
     )]
     WrongShard {
         /// The slot.
         slot: u16,
         /// The first slot of the shard.
         first_slot: u16,
-        /// The first slot behind it.
+        /// The exclusive end of the shard's slot range.
         end_slot: u16,
     },
-    /// A shard was to create or delete a database, or to change an account.
+    /// A command for the meta group, which changes databases or accounts, was sent to a shard.
     #[error("databases, users, roles and API keys are changed in the meta group, not in a shard")]
     NotOfShard,
 }
 
 fn expired(id: RequestId, now: u64) -> String {
-    let (made, most) = (id.millis(), REQUEST_MEMORY.as_secs());
-    let seconds = made.abs_diff(now).div_ceil(1000);
-    match made < now {
+    let (created, window) = (id.millis(), DEDUPLICATION_WINDOW.as_secs());
+    let seconds = created.abs_diff(now).div_ceil(1000);
+    match created < now {
         true => format!(
-            "the request {id} is {seconds} s old, and what came of requests is remembered for {most} s: it changed nothing \
-             now, but may have before; read what is there, decide anew, and send that under a new id"
+            "the request {id} is {seconds} s old, but requests are deduplicated only for {window} s; this \
+             attempt changed nothing, but an earlier one may have, so read the data before you retry with a \
+             new request id"
         ),
         false => format!(
-            "the request {id} is of a time that comes in {seconds} s only, and {most} s is the most; it changed nothing: set \
-             the client's clock, and send it under a new id"
+            "the request {id} is dated {seconds} s in the future, and at most {window} s is allowed; nothing \
+             was changed: set the client's clock, and retry with a new request id"
         ),
     }
 }
@@ -222,10 +225,10 @@ fn expired(id: RequestId, now: u64) -> String {
 fn conflict(wanted: &Precondition, current: &Option<Revision>) -> String {
     match (wanted, current) {
         (Precondition::Revision(wanted), Some(current)) => {
-            format!("is not at revision {wanted}: its current revision is {current}; read it and decide anew")
+            format!("is not at revision {wanted}: its current revision is {current}; read it again and retry")
         }
         (Precondition::Revision(wanted), None) => format!("is not at revision {wanted}: it does not exist"),
-        (_, Some(current)) => format!("exists already, at revision {current}"),
+        (_, Some(current)) => format!("already exists, at revision {current}"),
         (_, None) => "does not exist".to_owned(),
     }
 }
@@ -235,7 +238,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_expired_request_says_what_to_do() {
+    fn expired_request_error_names_the_fix() {
         let message = |millis| {
             let (id, now) = (RequestId::new(millis, 1), 1_000_000);
             Rejection::RequestExpired { id, now }.to_string()

@@ -1,4 +1,4 @@
-//! What programs ask of a database and what it answers: the same whether it is embedded or far away.
+//! Untyped requests and responses, the same for embedded and remote databases.
 
 use std::time::Duration;
 
@@ -9,87 +9,87 @@ use crate::{
     KeyOutcome, NamespaceName, Precondition, Revision, Timestamp, Topic, ViewName,
 };
 
-/// Something to do in one database.
+/// An operation on one database. Each variant names its [`Response`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
-    /// Reads documents by id. [`Response::Documents`]: those that exist, in the order of the ids asked for.
+    /// Reads documents by ID. Returns [`Response::Documents`] with those that exist, in the order of `ids`.
     Get {
         /// The collection.
         collection: CollectionName,
-        /// The ids.
+        /// The document IDs.
         ids: Vec<DocumentId>,
     },
-    /// Reads documents in the order of their ids. [`Response::Page`].
+    /// Lists documents in ID order. Returns [`Response::Page`].
     List {
         /// The collection.
         collection: CollectionName,
-        /// Which of them.
+        /// The documents to list.
         listing: Listing,
     },
-    /// Counts documents. [`Response::Count`].
+    /// Counts documents. Returns [`Response::Count`].
     Count {
         /// The collection.
         collection: CollectionName,
-        /// Which of them, however many and large they are.
+        /// The documents to count. Its count and size limits are ignored.
         listing: Listing,
     },
-    /// Changes documents, all or none. [`Response::Transacted`].
+    /// Changes documents atomically. Returns [`Response::Transacted`].
     Transact(Vec<Change>),
-    /// Reads entries of a view. [`Response::Rows`].
+    /// Reads entries of a view. Returns [`Response::Rows`].
     Query {
-        /// Which of them.
+        /// The entries to read.
         query: Query,
         /// Whether to read their documents too.
         with_documents: bool,
     },
-    /// Reduces entries of a view to one value. [`Response::Groups`], of one group without a key.
+    /// Reduces entries of a view to one value. Returns [`Response::Groups`] with one group that has an empty key.
     Reduce(Query),
-    /// Reduces the entries of each key. [`Response::Groups`], in the order of the keys.
+    /// Reduces the entries of each key. Returns [`Response::Groups`] in key order.
     ReduceGrouped(Query),
-    /// Deletes the documents behind entries of a view. [`Response::Count`].
+    /// Deletes the documents that emitted the selected entries. Returns [`Response::Count`].
     DeleteMatching(Query),
-    /// How a view is doing. [`Response::ViewStatus`].
+    /// Reads a view's build status. Returns [`Response::ViewStatus`].
     ViewStatus {
         /// The collection.
         collection: CollectionName,
         /// The view.
         view: ViewName,
     },
-    /// Reads a key. [`Response::Value`].
+    /// Reads a key. Returns [`Response::Value`].
     GetKey {
         /// The namespace.
         namespace: NamespaceName,
         /// The key.
         key: KeyName,
     },
-    /// Reads keys in order. [`Response::Keys`].
+    /// Lists keys in order. Returns [`Response::Keys`].
     ListKeys {
         /// The namespace.
         namespace: NamespaceName,
-        /// Which of them.
+        /// The keys to list.
         listing: KeyListing,
     },
-    /// Changes a key. [`Response::Key`].
+    /// Changes a key. Returns [`Response::Key`].
     ChangeKey {
         /// The namespace.
         namespace: NamespaceName,
         /// The key.
         key: KeyName,
-        /// What to do with it.
+        /// The change.
         action: KeyAction,
     },
-    /// Sends a message to all who subscribe to its topic now. [`Response::Count`]: how many.
+    /// Publishes a message to its topic's current subscribers. Returns their number as [`Response::Count`].
     Publish(Message),
-    /// Reads what was changed. [`Response::Changes`].
+    /// Reads the change feed. Returns [`Response::Changes`].
     Changes {
-        /// From where on.
+        /// Where to start.
         from: FeedStart,
-        /// At most so many transactions.
+        /// The maximum number of transactions.
         limit: usize,
-        /// How long to wait for the first, if there is none yet.
+        /// How long to wait if there is no transaction yet.
         wait: Duration,
     },
-    /// Calls a custom API. [`Response::Called`].
+    /// Calls a custom API. Returns [`Response::Called`].
     Call {
         /// The API.
         api: ApiName,
@@ -98,104 +98,104 @@ pub enum Request {
     },
 }
 
-/// What came of a [`Request`].
+/// The response to a [`Request`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
     /// Documents.
     Documents(Vec<Document>),
     /// A page of documents.
     Page(Page),
-    /// What came of each change.
+    /// The outcome of each change of a transaction.
     Transacted(Vec<ChangeOutcome>),
     /// Entries of a view.
     Rows(Rows),
     /// Reduced values.
     Groups(Vec<Group>),
-    /// How a view is doing.
+    /// A view's build status.
     ViewStatus(ViewStatus),
-    /// How many.
+    /// A number of documents or subscribers.
     Count(u64),
     /// The value of a key, if it has one.
     Value(Option<Body>),
     /// A page of keys.
     Keys(KeyPage),
-    /// What came of a change of a key.
+    /// The outcome of a change to a key.
     Key(KeyOutcome),
-    /// Changes.
+    /// A page of the change feed.
     Changes(ChangesPage),
-    /// The answer of a custom API, as JSON, or its error, as JSON.
+    /// The response or error of a custom API, as JSON.
     Called(Result<Body, Body>),
 }
 
-/// One change of a transaction, as it is asked for.
+/// One requested change of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
     /// The collection.
     pub collection: CollectionName,
-    /// What to do in it.
+    /// The change.
     pub action: ChangeAction,
 }
 
-/// What to do with a document.
+/// A change to a document.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChangeAction {
-    /// Writes a new document.
+    /// Inserts a new document.
     Insert {
-        /// Its id; without one, it is given one that sorts after those given before.
+        /// The document's ID. If `None`, the database generates one that sorts after earlier generated IDs.
         id: Option<DocumentId>,
-        /// Its content.
+        /// The contents.
         body: Body,
     },
     /// Writes a document.
     Put {
-        /// Its id.
+        /// The document's ID.
         id: DocumentId,
-        /// Its content.
+        /// The contents.
         body: Body,
-        /// What must hold before.
+        /// The condition for the write.
         precondition: Precondition,
     },
     /// Deletes a document, which must exist.
     Delete {
-        /// Its id.
+        /// The document's ID.
         id: DocumentId,
-        /// What must hold before.
+        /// The condition for the delete.
         precondition: Precondition,
     },
-    /// Changes nothing: only what must hold counts.
+    /// Checks a precondition without changing the document.
     Check {
-        /// The document's id.
+        /// The document's ID.
         id: DocumentId,
-        /// What must hold.
+        /// The condition to check.
         precondition: Precondition,
     },
 }
 
-/// Which way to go through what is ordered.
+/// A sort order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Order {
-    /// From the first to the last.
+    /// Smallest first.
     #[default]
     Ascending,
-    /// From the last to the first.
+    /// Largest first.
     Descending,
 }
 
-/// Which documents of a collection to list, in the order of their ids' bytes.
+/// Selects documents of a collection, in the byte order of their IDs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listing {
-    /// Only ids that begin with this.
+    /// Selects only IDs with this prefix.
     pub prefix: String,
-    /// Only ids behind this one in the order of the listing; it need not exist: the `next` of the page before.
+    /// Selects only IDs after this one in the listing's order; it need not exist. Pass the previous page's `next`.
     pub after: Option<DocumentId>,
-    /// Which way.
+    /// The sort order.
     pub order: Order,
-    /// At most so many documents.
+    /// The maximum number of documents.
     pub limit: usize,
-    /// At most so many bytes of bodies and ids, unless the first document alone has more.
+    /// The maximum total size of IDs and bodies. The first document may exceed it.
     pub max_bytes: usize,
-    /// A first document with a larger body is not read: the page is empty then, and [`Page::too_large`] says its size.
-    /// For who must have room before reading.
+    /// If the first document's body is larger than this, the page is empty and [`Page::too_large`] has its size. This
+    /// lets a caller reserve memory before reading.
     pub max_first: usize,
 }
 
@@ -213,29 +213,29 @@ impl Default for Listing {
     }
 }
 
-/// A page of a listing, from one moment.
+/// A page of a listing, from one point in time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
-    /// The documents, by id.
+    /// The documents, in the listing's order.
     pub documents: Vec<Document>,
-    /// The last id on the page when there are more: the `after` of the next page.
+    /// If there are more documents, the last ID on this page. Pass it as the next listing's `after`.
     pub next: Option<DocumentId>,
-    /// The bytes of the first document's id and body, when that is why the page is empty ([`Listing::max_first`]).
+    /// The size of the first document's ID and body, if [`Listing::max_first`] made the page empty.
     pub too_large: Option<usize>,
 }
 
-/// Which keys of a namespace to list, in the order of their bytes.
+/// Selects keys of a namespace, in byte order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyListing {
-    /// Only keys that begin with this.
+    /// Selects only keys with this prefix.
     pub prefix: String,
-    /// Only keys behind this one in the order of the listing; it need not exist: the `next` of the page before.
+    /// Selects only keys after this one in the listing's order; it need not exist. Pass the previous page's `next`.
     pub after: Option<KeyName>,
-    /// Which way.
+    /// The sort order.
     pub order: Order,
-    /// At most so many keys.
+    /// The maximum number of keys.
     pub limit: usize,
-    /// At most so many bytes of keys and values, unless the first alone has more.
+    /// The maximum total size of keys and values. The first pair may exceed it.
     pub max_bytes: usize,
 }
 
@@ -252,62 +252,62 @@ impl Default for KeyListing {
     }
 }
 
-/// A page of keys, from one moment.
+/// A page of keys, from one point in time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyPage {
     /// The keys with their values, in the order of the listing.
     pub keys: Vec<(KeyName, Body)>,
-    /// The last key on the page when there are more: the `after` of the next page.
+    /// If there are more keys, the last one on this page. Pass it as the next listing's `after`.
     pub next: Option<KeyName>,
 }
 
-/// Which entries of a view to read.
+/// Selects entries of a view.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Query {
     /// The view's collection.
     pub collection: CollectionName,
     /// The view.
     pub view: ViewName,
-    /// Which keys.
+    /// The keys to select.
     pub keys: KeySelection,
-    /// Which way.
+    /// The sort order.
     pub order: Order,
-    /// At most so many entries.
+    /// The maximum number of entries.
     pub limit: Option<usize>,
-    /// Only entries behind this one: the [`Rows::next`] of the page before.
+    /// Selects only entries after this cursor. Pass the previous page's [`Rows::next`].
     pub after: Option<RowCursor>,
     /// How up to date the view must be.
     pub freshness: Freshness,
 }
 
-/// Which keys of a view, encoded as [`crate::Key`] says.
+/// A selection of view keys, encoded by [`crate::Key`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum KeySelection {
-    /// All.
+    /// All keys.
     #[default]
     All,
-    /// From the first of these, inclusive, to the second, exclusive. Neither need be a whole key.
+    /// A half-open range, unbounded above if the end is `None`. Neither bound has to be a complete key.
     Range(Vec<u8>, Option<Vec<u8>>),
-    /// These, in the order of the view and each once.
+    /// A set of keys. They are returned in the view's order, and duplicates are ignored.
     These(Vec<Vec<u8>>),
 }
 
 /// How up to date a view must be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Freshness {
-    /// It shows everything that was committed before the query began. One that is being built is waited for.
+    /// The query sees everything that was committed before it began. It waits for a view that is being built.
     #[default]
     Current,
-    /// As it is: nothing is waited for, and changes that it does not show yet are left out. While a new version is built,
-    /// the one before answers, as it was when it was last kept up to date; [`ViewStatus`] tells.
+    /// The query does not wait, and misses changes that are not indexed yet. While a new version is being built, the
+    /// previous one serves the query as of its last update; see [`ViewStatus`].
     Stale,
 }
 
-/// A place in a view.
+/// An opaque position in a view, for pagination.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowCursor(pub Vec<u8>);
 
-/// Entries of a view, from one moment.
+/// Entries of a view, from one point in time.
 ///
 /// ```
 /// use pliantdb_core::Rows;
@@ -319,16 +319,16 @@ pub struct RowCursor(pub Vec<u8>);
 /// ```
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rows {
-    /// The key, id and value of one entry after the other, for there are many and each is small.
+    /// The key, ID and value of every entry, concatenated to avoid many small allocations.
     bytes: Vec<u8>,
     ends: Vec<RowEnds>,
-    /// The document of each entry, if asked for.
+    /// The document of each entry, if requested.
     pub documents: Vec<Document>,
     /// Where the next page begins, if there are more.
     pub next: Option<RowCursor>,
 }
 
-/// Where the parts of an entry end.
+/// The end offsets of an entry's parts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct RowEnds {
     key: usize,
@@ -348,13 +348,13 @@ pub struct RawRow<'r> {
 }
 
 impl Rows {
-    /// How many entries there are.
+    /// The number of entries.
     #[must_use]
     pub fn len(&self) -> usize {
         self.ends.len()
     }
 
-    /// Whether there are none.
+    /// Whether there are no entries.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.ends.is_empty()
@@ -363,7 +363,7 @@ impl Rows {
     /// Adds an entry: its encoded key, the id of its document, and its value as JSON.
     pub fn push(&mut self, key: &[u8], id: &[u8], value: &[u8]) {
         if self.ends.is_empty() {
-            // Or it would grow a few times on the way to a hundred.
+            // Preallocate, to avoid growing several times for a typical page.
             self.bytes.reserve(4096);
             self.ends.reserve(64);
         }
@@ -376,8 +376,8 @@ impl Rows {
         self.ends.push(RowEnds { key, id, value });
     }
 
-    /// The entries, in the order of the query. What came from far and is not well formed gives empty parts, which are no
-    /// key and no id.
+    /// The entries, in the query's order. Malformed offsets from a peer yield empty parts, which are neither a valid
+    /// key nor a valid ID.
     pub fn iter(&self) -> impl Iterator<Item = RawRow<'_>> {
         let part = |start, end| self.bytes.get(start..end).unwrap_or_default();
         let mut start = 0;
@@ -392,68 +392,68 @@ impl Rows {
 /// A reduced value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
-    /// The key, encoded, or nothing if it is the value of them all.
+    /// The encoded key, or empty if the value is the reduction over all keys.
     pub key: Vec<u8>,
     /// The value, as JSON.
     pub value: Vec<u8>,
 }
 
-/// How a view is doing.
+/// A view's build status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ViewStatus {
-    /// It has every document.
+    /// The view is fully built.
     Ready,
-    /// It is being built.
+    /// The view is being built.
     Building {
-        /// Documents looked at so far.
+        /// The number of documents processed so far.
         documents: u64,
-        /// Slots of the database that are done.
+        /// The number of slots completed.
         slots_done: u16,
-        /// Slots that it has.
+        /// The database's total number of slots.
         slots: u16,
-        /// Whether the version before answers meanwhile ([`Freshness::Stale`]).
+        /// Whether the previous version serves [`Freshness::Stale`] queries meanwhile.
         serves_previous: bool,
     },
-    /// It could not be built, and why.
+    /// The build failed for this reason.
     Failed(String),
 }
 
-/// A message that is sent to a topic.
+/// A message published to a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message {
     /// The topic.
     pub topic: Topic,
-    /// What is sent, as JSON.
+    /// The payload, as JSON.
     pub payload: Body,
 }
 
-/// Where a feed of changes begins.
+/// Where to start reading the change feed.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum FeedStart {
-    /// With the oldest change that is kept.
+    /// At the oldest retained change.
     #[default]
     Oldest,
-    /// With what is committed from now on.
+    /// At the next commit.
     Now,
-    /// After what was read before.
+    /// After a cursor from an earlier page.
     After(FeedCursor),
 }
 
-/// What was changed.
+/// A page of the change feed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangesPage {
-    /// Transactions in the order of their commits, each whole.
+    /// Complete transactions, in commit order.
     pub transactions: Vec<CommittedTransaction>,
-    /// Where to go on.
+    /// The cursor for the next page.
     pub next: FeedCursor,
 }
 
-/// A transaction that was made.
+/// A committed transaction in the change feed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommittedTransaction {
-    /// When. It is the revision of the documents that it wrote.
+    /// The commit timestamp, which is also the revision of the documents that it wrote.
     pub timestamp: Timestamp,
-    /// What it changed, in order.
+    /// The changed documents, in order.
     pub changes: Vec<ChangedDocument>,
 }
 
@@ -470,19 +470,19 @@ impl CommittedTransaction {
 pub struct ChangedDocument {
     /// The collection.
     pub collection: CollectionName,
-    /// The document.
+    /// The document's ID.
     pub id: DocumentId,
-    /// How.
+    /// The kind of change.
     pub kind: ChangeKind,
 }
 
 /// How a document was changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChangeKind {
-    /// It did not exist before.
+    /// The document was created.
     Inserted,
-    /// It existed, and was written.
+    /// An existing document was written.
     Updated,
-    /// It is gone.
+    /// The document was deleted.
     Deleted,
 }

@@ -1,4 +1,4 @@
-//! Request ids, by which a write is made once however often it is sent.
+//! Request IDs, which make retried writes idempotent.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,33 +9,34 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{DocumentId, shorten};
 
-/// How long a database remembers what a write with a request id came to. A write whose id is older, or as much ahead, is
-/// refused: nobody could tell any more whether it was made. It is part of [`crate::APPLY_VERSION`].
-pub const REQUEST_MEMORY: Duration = Duration::from_secs(300);
+/// How long a database keeps the outcome of a write that has a request ID. A write whose ID is further than this in the
+/// past or future is rejected, because it could not be deduplicated. The value is part of [`crate::APPLY_VERSION`].
+pub const DEDUPLICATION_WINDOW: Duration = Duration::from_secs(300);
+
+#[doc(hidden)]
+pub use self::DEDUPLICATION_WINDOW as REQUEST_MEMORY;
 
 /// The last millisecond that 48 bits hold.
 const MAX_MILLIS: u64 = (1 << 48) - 1;
-/// The bits of a UUID of version 7 that are neither time nor version nor variant.
+/// The 74 random bits of a version 7 UUID.
 const RANDOM_BITS: u128 = (1 << 74) - 1;
-/// Those of them behind the variant.
+/// The random bits that follow the variant field.
 const LOW_BITS: u128 = (1 << 62) - 1;
 /// Version 7, and the variant of RFC 9562.
-const MARKS: u128 = (7 << 76) | (2 << 62);
+const VERSION_AND_VARIANT: u128 = (7 << 76) | (2 << 62);
 
-/// A text, or bytes, that are no request id.
+/// The error for a string or bytes that are not a request ID.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "{value:?} is not a request id; a request id is a UUID of version 7, such as 0190f2a4-c1d3-7a5e-9c41-5be2f0a6d3c8"
-)]
+#[error("{value:?} is not a request id; use a version 7 UUID, such as 0190f2a4-c1d3-7a5e-9c41-5be2f0a6d3c8")]
 pub struct InvalidRequestId {
-    /// The text, shortened; of bytes, their hexadecimal digits.
+    /// The string, truncated, or the bytes in hexadecimal.
     pub value: String,
 }
 
-/// What a client calls a write, so that it can send it again when it has heard no answer: a UUID of version 7 (RFC 9562),
-/// which is the time when it was made, and 74 random bits.
+/// A client's idempotency key for a write, so that it can retry safely when no response arrives. It is a version 7 UUID
+/// (RFC 9562): its creation time plus 74 random bits.
 ///
-/// In text it is spelt as UUIDs are; in binary formats it is 16 bytes. Ids are ordered by their time.
+/// It serializes as a UUID string in text formats, and as 16 bytes in binary formats. IDs are ordered by time.
 ///
 /// ```
 /// use pliantdb_core::RequestId;
@@ -49,19 +50,19 @@ pub struct InvalidRequestId {
 pub struct RequestId(u128);
 
 impl RequestId {
-    /// The id of a request that is made at `millis` milliseconds since the Unix epoch, with the last 74 bits of `random`:
-    /// drawn anew for each request, and kept when it is sent again.
+    /// Creates an ID from a time in milliseconds since the Unix epoch and the low 74 bits of `random`. Create a new ID
+    /// for each request, and reuse it for that request's retries.
     #[must_use]
     pub const fn new(millis: u64, random: u128) -> Self {
         let millis = if millis > MAX_MILLIS { MAX_MILLIS } else { millis };
         let high = (random & RANDOM_BITS) >> 62;
-        Self(((millis as u128) << 80) | MARKS | (high << 64) | (random & LOW_BITS))
+        Self(((millis as u128) << 80) | VERSION_AND_VARIANT | (high << 64) | (random & LOW_BITS))
     }
 
-    /// The id with these bytes, in the order of their spelling.
+    /// Creates an ID from its big-endian bytes.
     ///
     /// # Errors
-    /// [`InvalidRequestId`] when they are not of version 7.
+    /// [`InvalidRequestId`] if they are not a version 7 UUID.
     pub fn from_bytes(bytes: [u8; 16]) -> Result<Self, InvalidRequestId> {
         let bits = u128::from_be_bytes(bytes);
         Self::from_bits(bits).ok_or_else(|| InvalidRequestId {
@@ -70,27 +71,27 @@ impl RequestId {
     }
 
     fn from_bits(bits: u128) -> Option<Self> {
-        let marks = (0xf << 76) | (3 << 62);
-        (bits & marks == MARKS).then_some(Self(bits))
+        let mask = (0xf << 76) | (3 << 62);
+        (bits & mask == VERSION_AND_VARIANT).then_some(Self(bits))
     }
 
-    /// Its bytes, in the order of their spelling.
+    /// The ID's big-endian bytes.
     #[must_use]
     pub const fn to_bytes(self) -> [u8; 16] {
         self.0.to_be_bytes()
     }
 
-    /// When it was made, in milliseconds since the Unix epoch.
+    /// The creation time, in milliseconds since the Unix epoch.
     #[must_use]
     pub const fn millis(self) -> u64 {
         (self.0 >> 80) as u64
     }
 
-    /// The id of the document that the `number`-th change of the request inserts without saying its id: the same however
-    /// often the request is sent. Those of a request are in the order of their numbers.
+    /// The generated document ID for the request's `number`-th change. It is the same on every retry, and the IDs of
+    /// one request sort by `number`.
     #[must_use]
     pub fn document_id(self, number: u32) -> DocumentId {
-        // Hashed, for some clients count their ids up within a millisecond.
+        // Hash the ID, because some clients generate consecutive IDs within a millisecond.
         let random = xxh3_128(&self.to_bytes()).wrapping_add(number.into());
         DocumentId::from_u128(Self::new(self.millis(), random).0)
     }
@@ -112,9 +113,9 @@ impl FromStr for RequestId {
     type Err = InvalidRequestId;
 
     fn from_str(value: &str) -> Result<Self, InvalidRequestId> {
-        let is_spelt = value.split('-').map(str::len).eq([8, 4, 4, 4, 12])
+        let is_well_formed = value.split('-').map(str::len).eq([8, 4, 4, 4, 12])
             && value.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit());
-        let bits = is_spelt.then(|| u128::from_str_radix(&value.replace('-', ""), 16).ok());
+        let bits = is_well_formed.then(|| u128::from_str_radix(&value.replace('-', ""), 16).ok());
         let id = bits.flatten().and_then(Self::from_bits);
         id.ok_or_else(|| InvalidRequestId {
             value: shorten(value).into_owned(),
@@ -146,7 +147,7 @@ impl de::Visitor<'_> for Visitor {
     type Value = RequestId;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a UUID of version 7")
+        f.write_str("a version 7 UUID")
     }
 
     fn visit_str<E: de::Error>(self, value: &str) -> Result<RequestId, E> {
@@ -168,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refuses_what_is_no_uuid_of_version_7() {
+    fn rejects_anything_but_a_version_7_uuid() {
         for text in [
             "",
             "018bcfe5-6800-4000-9234-56789abcdef0",
@@ -192,13 +193,13 @@ mod tests {
     }
 
     #[test]
-    fn upper_case_is_the_same() {
+    fn parsing_ignores_case() {
         let id = RequestId::new(1, 0xabc);
         assert_eq!(id.to_string().to_uppercase().parse(), Ok(id));
     }
 
     #[test]
-    fn names_documents_in_their_order_and_apart_from_those_of_the_next_request() {
+    fn document_ids_are_ordered_and_distinct_between_requests() {
         let (first, next) = (RequestId::new(5, 1), RequestId::new(5, 2));
         let ids = (0..1000)
             .map(|number| first.document_id(number))
@@ -210,7 +211,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn text_and_bytes_and_back(millis: u64, other: u64, random: u128) {
+        fn round_trips_through_strings_and_bytes(millis: u64, other: u64, random: u128) {
             let (a, b) = (RequestId::new(millis, random), RequestId::new(other, random));
             prop_assert_eq!(a.millis(), millis.min(MAX_MILLIS));
             prop_assert_eq!(a.to_string().parse(), Ok(a));

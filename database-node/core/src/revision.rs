@@ -7,20 +7,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Timestamp, shorten};
 
-/// A text that is not a revision.
+/// The error for a string that is not a revision.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{value:?} is not a revision; a revision is 16 lower-case hexadecimal digits, such as 0190f2a4c1d30000"
 )]
 pub struct InvalidRevision {
-    /// The text, shortened.
+    /// The string, truncated.
     pub value: String,
 }
 
-/// The commit timestamp of the write that produced a document; as text, 16 hexadecimal digits.
+/// The version of a document: the commit timestamp of its last write. Its string form is 16 hexadecimal digits.
 ///
-/// Every command has its own timestamp, so a revision never comes back, not even after the document was
-/// deleted and inserted again.
+/// Every command has its own timestamp, so a revision is never reused, even if the document is deleted and recreated.
 ///
 /// ```
 /// use pliantdb_core::{Revision, Timestamp};
@@ -33,7 +32,7 @@ pub struct InvalidRevision {
 pub struct Revision(Timestamp);
 
 impl Revision {
-    /// The revision of what was written at `timestamp`.
+    /// The revision of a write committed at `timestamp`.
     #[must_use]
     pub const fn at(timestamp: Timestamp) -> Self {
         Self(timestamp)
@@ -80,7 +79,7 @@ mod tests {
     use crate::Timestamp;
 
     #[test]
-    fn has_one_spelling() {
+    fn accepts_only_the_canonical_form() {
         for text in [
             "",
             "1",
@@ -95,10 +94,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn text_and_back(bits: u64, other: u64) {
+        fn round_trips_through_a_string(bits: u64, other: u64) {
             let (a, b) = (Revision::at(Timestamp::from_bits(bits)), Revision::at(Timestamp::from_bits(other)));
             prop_assert_eq!(a.to_string().parse::<Revision>(), Ok(a));
-            prop_assert_eq!(a.cmp(&b), a.to_string().cmp(&b.to_string()), "text sorts like time");
+            prop_assert_eq!(a.cmp(&b), a.to_string().cmp(&b.to_string()), "strings sort like timestamps");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Schemas: the collections and views that a program expects of a database.
+//! Schemas: the collections and views that an application expects in a database.
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,8 +11,8 @@ use crate::{
     ViewDefinition, ViewEntry, ViewName, ViewPolicy,
 };
 
-/// What a program expects of a database. Derive it; every [`Collection`] is one of its own, and so is `()`, which
-/// expects nothing: a database of any collections, without views.
+/// The collections and views that an application expects in a database. A [`Collection`] is also a schema by itself.
+/// `()` is the empty schema, which allows any collections and defines no views. Derive it:
 ///
 /// ```
 /// # use serde::{Deserialize, Serialize};
@@ -27,10 +27,10 @@ use crate::{
 /// struct Shop;
 /// ```
 pub trait Schema: 'static {
-    /// Its name; `None` expects nothing and changes nothing.
+    /// The schema's name. With `None`, opening a database neither checks nor changes its schema.
     const NAME: Option<&'static str>;
 
-    /// Lists its collections.
+    /// Registers the schema's collections.
     fn collections(collections: &mut Collections);
 }
 
@@ -40,7 +40,7 @@ impl Schema for () {
     fn collections(_: &mut Collections) {}
 }
 
-/// Takes the collections of a schema.
+/// The registry that [`Schema::collections`] adds collections to.
 #[derive(Default)]
 pub struct Collections {
     list: Vec<Result<CollectionSchema, InvalidSchema>>,
@@ -53,7 +53,7 @@ impl Collections {
     }
 }
 
-/// Takes the views of a collection.
+/// The registry that [`Collection::views`] adds views to.
 pub struct Views<T> {
     list: Vec<Result<ViewSchema, InvalidSchema>>,
     collection: PhantomData<T>,
@@ -66,17 +66,17 @@ impl<T: Collection> Views<T> {
     }
 }
 
-/// A schema that contradicts itself.
+/// The error for an inconsistent schema.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidSchema {
-    /// A name that cannot be one.
+    /// A name is invalid.
     #[error(transparent)]
     Name(#[from] InvalidName),
-    /// Two collections of one name.
-    #[error("two collections of the schema are called {0:?}; give each a name of its own")]
+    /// Two collections have the same name.
+    #[error("the schema has two collections named {0:?}; rename one of them")]
     CollectionTwice(CollectionName),
-    /// Two views of one name.
-    #[error("two views of the collection {collection:?} are called {view}; give each a name of its own")]
+    /// Two views of a collection have the same name.
+    #[error("the collection {collection:?} has two views named {view}; rename one of them")]
     ViewTwice {
         /// The collection.
         collection: CollectionName,
@@ -85,7 +85,7 @@ pub enum InvalidSchema {
     },
 }
 
-/// A schema at work: how to read and map the documents of each collection, without knowing its types.
+/// The type-erased form of a [`Schema`]. It parses and maps each collection's documents at run time.
 ///
 /// ```
 /// # #[derive(serde::Serialize, serde::Deserialize, pliantdb_core::Collection)]
@@ -104,43 +104,43 @@ pub struct Schematic {
 }
 
 impl Schematic {
-    /// That of `S`.
+    /// Builds the schematic of `S`.
     ///
     /// # Errors
-    /// [`InvalidSchema`] when names cannot be names, or are not unique.
+    /// [`InvalidSchema`] if a name is invalid or not unique.
     pub fn of<S: Schema + ?Sized>() -> Result<Self, InvalidSchema> {
-        let mut found = Collections::default();
-        S::collections(&mut found);
+        let mut registry = Collections::default();
+        S::collections(&mut registry);
         let mut collections = BTreeMap::new();
-        for collection in found.list {
+        for collection in registry.list {
             let collection = collection?;
-            if let Some(twice) = collections.insert(collection.name.clone(), collection) {
-                return Err(InvalidSchema::CollectionTwice(twice.name));
+            if let Some(duplicate) = collections.insert(collection.name.clone(), collection) {
+                return Err(InvalidSchema::CollectionTwice(duplicate.name));
             }
         }
         let name = S::NAME.map(str::parse).transpose()?;
         Ok(Self { name, collections })
     }
 
-    /// Its name.
+    /// The schema's name.
     #[must_use]
     pub fn name(&self) -> Option<&SchemaName> {
         self.name.as_ref()
     }
 
-    /// What it says of a collection.
+    /// Looks up a collection.
     #[must_use]
     pub fn collection(&self, name: &CollectionName) -> Option<&CollectionSchema> {
         self.collections.get(name)
     }
 
-    /// All its views.
+    /// The views of all collections.
     pub fn views(&self) -> impl Iterator<Item = &ViewSchema> {
         self.collections.values().flat_map(|collection| &collection.views)
     }
 }
 
-/// What a schema says of one collection.
+/// The type-erased form of one collection.
 pub struct CollectionSchema {
     name: CollectionName,
     views: Vec<ViewSchema>,
@@ -148,18 +148,18 @@ pub struct CollectionSchema {
     check_id: fn(&CollectionName, &DocumentId, &TypedDocument) -> Result<(), Error>,
 }
 
-/// A [`Stored`] of a type that only its collection's schema knows.
+/// A type-erased [`Stored`] document.
 pub struct TypedDocument(Box<dyn Any>);
 
 impl CollectionSchema {
     fn of<T: Collection>() -> Result<Self, InvalidSchema> {
         let name: CollectionName = T::NAME.parse()?;
-        let mut found = Views::<T> {
+        let mut registry = Views::<T> {
             list: Vec::new(),
             collection: PhantomData,
         };
-        T::views(&mut found);
-        let views = found.list.into_iter().collect::<Result<Vec<_>, _>>()?;
+        T::views(&mut registry);
+        let views = registry.list.into_iter().collect::<Result<Vec<_>, _>>()?;
         let mut names = BTreeSet::new();
         for view in &views {
             if !names.insert(&view.definition.name) {
@@ -180,30 +180,30 @@ impl CollectionSchema {
         })
     }
 
-    /// Its views.
+    /// The collection's views.
     #[must_use]
     pub fn views(&self) -> &[ViewSchema] {
         &self.views
     }
 
-    /// The view of that name.
+    /// Looks up a view.
     #[must_use]
     pub fn view(&self, name: &ViewName) -> Option<&ViewSchema> {
         self.views.iter().find(|view| view.definition.name == *name)
     }
 
-    /// Reads a document as the collection's type.
+    /// Parses a document as the collection's type.
     ///
     /// # Errors
-    /// [`Error::OtherType`] when its id or body is not of that type.
+    /// [`Error::OtherType`] if its ID or body does not match that type.
     pub fn read(&self, document: &Document) -> Result<TypedDocument, Error> {
         (self.read)(document)
     }
 
-    /// As [`CollectionSchema::read`], of a document that is to be written.
+    /// Like [`CollectionSchema::read`], for a document that is about to be written.
     ///
     /// # Errors
-    /// [`Error::OtherNaturalId`] too, when its contents have another id.
+    /// Also [`Error::OtherNaturalId`] if its contents have a different natural ID.
     pub fn admit(&self, document: &Document) -> Result<TypedDocument, Error> {
         let typed = self.read(document)?;
         (self.check_id)(&self.name, &document.id, &typed)?;
@@ -217,12 +217,12 @@ impl fmt::Debug for CollectionSchema {
     }
 }
 
-/// Reads a document as a type.
+/// Parses a document as `T`.
 ///
 /// # Errors
 /// [`Error::OtherType`].
 pub(crate) fn typed<T: Collection>(document: &Document) -> Result<Stored<T>, Error> {
-    let other = |reason: String| match T::NAME.parse() {
+    let mismatch = |reason: String| match T::NAME.parse() {
         Ok(collection) => Error::OtherType {
             collection,
             id: document.id.clone(),
@@ -231,16 +231,19 @@ pub(crate) fn typed<T: Collection>(document: &Document) -> Result<Stored<T>, Err
         Err(error) => Error::invalid(error),
     };
     Ok(Stored {
-        id: T::Id::from_document_id(&document.id).map_err(|error| other(error.to_string()))?,
+        id: T::Id::from_document_id(&document.id).map_err(|error| mismatch(error.to_string()))?,
         revision: document.revision,
-        contents: document.body.read().map_err(|error| other(error.to_string()))?,
+        contents: document
+            .body
+            .read()
+            .map_err(|error| mismatch(error.to_string()))?,
     })
 }
 
-/// Whether what is to be written under an id has that id by its contents, or none.
+/// Checks that the contents' natural ID, if any, equals `id`.
 ///
 /// # Errors
-/// [`Error::OtherNaturalId`], and [`Error::Invalid`] when the contents' id cannot be one.
+/// [`Error::OtherNaturalId`] if it differs, and [`Error::Invalid`] if it is not a valid ID.
 pub(crate) fn check_natural_id<T: Collection>(
     collection: &CollectionName,
     id: &DocumentId,
@@ -260,7 +263,7 @@ pub(crate) fn check_natural_id<T: Collection>(
 /// Reduces JSON values to one.
 type ReduceJson = fn(&[&[u8]]) -> Result<Vec<u8>, String>;
 
-/// A view at work.
+/// The type-erased form of one view.
 pub struct ViewSchema {
     definition: ViewDefinition,
     map: fn(&TypedDocument) -> Result<Vec<ViewEntry>, String>,
@@ -279,43 +282,43 @@ impl ViewSchema {
             },
             map: |document| match document.0.downcast_ref() {
                 Some(document) => Emit::<V>::of(document),
-                None => Err("the document was read as that of another collection".to_owned()),
+                None => Err("the document was parsed as another collection's type".to_owned()),
             },
             reduce: V::REDUCE.map(|_| reduce_json::<V> as ReduceJson),
         })
     }
 
-    /// What the state machine needs to know of it.
+    /// The view's definition, as the state machine stores it.
     #[must_use]
     pub fn definition(&self) -> &ViewDefinition {
         &self.definition
     }
 
-    /// Whether its entries change with the documents, in the same transaction.
+    /// Whether the view is updated in the same transaction as its documents.
     #[must_use]
     pub fn is_eager(&self) -> bool {
         self.definition.policy != ViewPolicy::Lazy
     }
 
-    /// What a document emits to it.
+    /// Runs the view's map function on a document.
     ///
     /// # Errors
-    /// What is wrong with an entry: too long a key, or a value that is not JSON; or that the map panicked.
+    /// If the function panics or emits an invalid entry, such as an oversized key or a value that is not JSON.
     pub fn map(&self, document: &TypedDocument) -> Result<Vec<ViewEntry>, String> {
-        // Threads that others depend on call it. Nothing of ours is left half done when it unwinds.
+        // A panic must not kill the shared thread that calls this. Unwinding leaves none of our state half updated.
         catch_unwind(AssertUnwindSafe(|| (self.map)(document)))
-            .unwrap_or_else(|_| Err("its map panicked".to_owned()))
+            .unwrap_or_else(|_| Err("its map function panicked".to_owned()))
     }
 
-    /// One JSON value for several; `None` if the view does not reduce.
+    /// Reduces JSON values to one, or returns `None` if the view has no reduce function.
     ///
     /// # Errors
-    /// Why a value cannot be read or written.
+    /// If a value cannot be deserialized or serialized, or the function panics.
     #[must_use]
     pub fn reduce(&self, values: &[&[u8]]) -> Option<Result<Vec<u8>, String>> {
         let caught = |reduce: ReduceJson| catch_unwind(AssertUnwindSafe(|| reduce(values)));
         self.reduce
-            .map(|reduce| caught(reduce).unwrap_or_else(|_| Err("its reduce panicked".to_owned())))
+            .map(|reduce| caught(reduce).unwrap_or_else(|_| Err("its reduce function panicked".to_owned())))
     }
 }
 
@@ -327,7 +330,7 @@ impl fmt::Debug for ViewSchema {
 
 fn reduce_json<V: Map>(values: &[&[u8]]) -> Result<Vec<u8>, String> {
     let Some(reduce) = V::REDUCE else {
-        return Err("the view has no reduce".to_owned());
+        return Err("the view has no reduce function".to_owned());
     };
     let values = values.iter().map(|value| serde_json::from_slice(value));
     let values = values

@@ -1,17 +1,17 @@
-//! Values from outside, cut to a length that an error message can carry.
+//! Truncates untrusted values for error messages.
 
 use std::borrow::Cow;
 
-/// How many characters of a value a message shows.
-const SHOWN: usize = 80;
+/// The number of characters of a value that a message shows.
+const MAX_CHARS: usize = 80;
 
 /// Returns `value` whole, or its first 80 characters and an ellipsis when it is longer.
 ///
-/// For messages only: an error must name the value that was wrong, but not let a megabyte of it into a
-/// log or an answer.
+/// Use it only for messages: an error must name the offending value, but must not copy a megabyte of it into a log or a
+/// response.
 #[must_use]
 pub fn shorten(value: &str) -> Cow<'_, str> {
-    match value.char_indices().nth(SHOWN) {
+    match value.char_indices().nth(MAX_CHARS) {
         None => Cow::Borrowed(value),
         Some((end, _)) => Cow::Owned(format!("{}…", value.get(..end).unwrap_or_default())),
     }

@@ -1,22 +1,22 @@
-//! Slots: the fixed pieces a database is cut into, ranges of which are shards.
+//! Slots: the fixed hash partitions of a database. A shard is a range of slots.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The most slots a database can have.
+/// The maximum number of slots of a database.
 pub const MAX_SLOTS: u16 = 4096;
 
-/// A number of slots that a database cannot have.
+/// The error for a slot count that is out of range.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("a database cannot have {value} slots; choose 1 to {MAX_SLOTS}")]
 pub struct InvalidSlotCount {
-    /// The number.
+    /// The requested count.
     pub value: u16,
 }
 
-/// Into how many slots a database is cut: 1 to 4,096, fixed when it is created. 16 by default.
+/// The number of slots of a database: 1 to 4,096, fixed at creation. The default is 16.
 ///
 /// ```
 /// use pliantdb_core::SlotCount;
@@ -37,9 +37,9 @@ impl SlotCount {
         self.0
     }
 
-    /// The slot of everything with this shard key: `xxh3_64(shard key) mod count`, seed 0.
+    /// The slot of a shard key: `xxh3_64(shard key) mod count`, with seed 0.
     ///
-    /// Stored keys depend on it; it never changes.
+    /// Storage keys depend on this function, so it must never change.
     #[must_use]
     pub fn slot_of(self, shard_key: &[u8]) -> Slot {
         let slot = xxh3_64(shard_key) % u64::from(self.0);
@@ -76,7 +76,7 @@ impl TryFrom<u16> for SlotCount {
 pub struct Slot(u16);
 
 impl Slot {
-    /// No slot of any database: where a node keeps what it makes of all its slots, for itself alone.
+    /// A pseudo-slot for node-local data that is derived from all slots. No database has it.
     pub const LOCAL: Self = Self(u16::MAX);
 
     /// The number, from 0.
@@ -100,16 +100,16 @@ mod tests {
     fn has_bounds() {
         assert!(SlotCount::try_from(0).is_err());
         assert!(SlotCount::try_from(MAX_SLOTS + 1).is_err());
-        let most = SlotCount::try_from(MAX_SLOTS).unwrap();
-        assert_eq!(most.slots().count(), 4096);
-        assert!(most.slots().all(|slot| slot < Slot::LOCAL));
+        let max = SlotCount::try_from(MAX_SLOTS).unwrap();
+        assert_eq!(max.slots().count(), 4096);
+        assert!(max.slots().all(|slot| slot < Slot::LOCAL));
     }
 
-    /// Fixed for ever: data on disk lies where these say.
+    /// The layout on disk depends on these values, so they must never change.
     #[test]
-    fn assigns_the_slots_it_always_did() {
+    fn slot_assignment_is_stable() {
         let sixteen = SlotCount::default();
-        let most = SlotCount::try_from(MAX_SLOTS).unwrap();
+        let max = SlotCount::try_from(MAX_SLOTS).unwrap();
         let seven = SlotCount::try_from(7).unwrap();
         let vectors = [
             "",
@@ -122,7 +122,7 @@ mod tests {
             let key = key.as_bytes();
             (
                 sixteen.slot_of(key).get(),
-                most.slot_of(key).get(),
+                max.slot_of(key).get(),
                 seven.slot_of(key).get(),
             )
         });

@@ -1,4 +1,4 @@
-//! Topics of messages, and patterns of them.
+//! Publish/subscribe topics and topic patterns.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,22 +7,22 @@ use serde::{Deserialize, Serialize};
 
 use crate::shorten;
 
-/// The longest topic, in bytes.
+/// The maximum length of a topic, in bytes.
 pub const MAX_TOPIC_LENGTH: usize = 255;
 
-/// A text that is not a topic or pattern.
+/// The error for a string that is not a valid topic or pattern.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidTopic {
-    /// Not a topic.
+    /// An invalid topic.
     #[error(
-        "{0:?} is not a topic: it must be words with dots between them, such as orders.created.eu, of 1 to \
-         {MAX_TOPIC_LENGTH} bytes in all, without spaces, control characters or '*'"
+        "{0:?} is not a topic: it must be dot-separated words, such as orders.created.eu, 1 to \
+         {MAX_TOPIC_LENGTH} bytes long, without spaces, control characters or '*'"
     )]
     Topic(String),
-    /// Not a pattern.
+    /// An invalid pattern.
     #[error(
-        "{0:?} is not a pattern of topics: it must be words with dots between them, of 1 to {MAX_TOPIC_LENGTH} bytes in \
-         all, where '*' stands for any one word, and '**' at the end for one or more"
+        "{0:?} is not a pattern of topics: it must be dot-separated words, 1 to {MAX_TOPIC_LENGTH} bytes \
+         long, where '*' matches one word and a final '**' matches one or more"
     )]
     Pattern(String),
 }
@@ -34,17 +34,17 @@ fn is_word(word: &str) -> bool {
             .any(|c| c.is_control() || c.is_whitespace() || c == '*')
 }
 
-fn has_length(text: &str) -> bool {
+fn has_valid_length(text: &str) -> bool {
     (1..=MAX_TOPIC_LENGTH).contains(&text.len())
 }
 
-/// What a message is about: words with dots between them, such as `orders.created.eu`.
+/// The topic of a message: dot-separated words, such as `orders.created.eu`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct Topic(String);
 
 impl Topic {
-    /// The topic as text.
+    /// The topic as a string.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -55,7 +55,7 @@ impl TryFrom<String> for Topic {
     type Error = InvalidTopic;
 
     fn try_from(text: String) -> Result<Self, InvalidTopic> {
-        match has_length(&text) && text.split('.').all(is_word) {
+        match has_valid_length(&text) && text.split('.').all(is_word) {
             true => Ok(Self(text)),
             false => Err(InvalidTopic::Topic(shorten(&text).into_owned())),
         }
@@ -76,7 +76,7 @@ impl fmt::Debug for Topic {
     }
 }
 
-/// Which topics to hear of: a topic in which `*` stands for any one word, and `**` at the end for one or more.
+/// A topic with wildcards: `*` matches one word, and a final `**` matches one or more.
 ///
 /// ```
 /// use pliantdb_core::{Topic, TopicPattern};
@@ -91,13 +91,13 @@ impl fmt::Debug for Topic {
 pub struct TopicPattern(String);
 
 impl TopicPattern {
-    /// The pattern as text.
+    /// The pattern as a string.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// Whether a topic is one of them.
+    /// Whether the pattern matches a topic.
     #[must_use]
     pub fn matches(&self, topic: &Topic) -> bool {
         let mut words = topic.0.split('.');
@@ -112,7 +112,7 @@ impl TopicPattern {
         words.next().is_none()
     }
 
-    /// Whether every topic of another pattern is one of this: a topic is a pattern too, of itself only.
+    /// Whether this pattern matches every topic that `pattern` matches. A plain topic is also a pattern.
     ///
     /// ```
     /// use pliantdb_core::TopicPattern;
@@ -143,7 +143,7 @@ impl TryFrom<String> for TopicPattern {
         let last = text.split('.').count();
         let is_part =
             |(at, part): (usize, &str)| part == "*" || is_word(part) || (part == "**" && at + 1 == last);
-        match has_length(&text) && text.split('.').enumerate().all(is_part) {
+        match has_valid_length(&text) && text.split('.').enumerate().all(is_part) {
             true => Ok(Self(text)),
             false => Err(InvalidTopic::Pattern(shorten(&text).into_owned())),
         }
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_the_rest() {
+    fn rejects_invalid_topics_and_patterns() {
         for topic in ["", ".", "a.", "a..b", "a b", "a.*", "x".repeat(256).as_str()] {
             assert!(topic.parse::<Topic>().is_err(), "{topic}");
         }

@@ -1,4 +1,4 @@
-//! Transactions: changes of several documents, of several collections, that happen together or not at all.
+//! Transactions: atomic changes to several documents, across collections.
 
 use crate::documents::{body, collection, put};
 use crate::{
@@ -6,7 +6,7 @@ use crate::{
     Stored,
 };
 
-/// Changes that are made together or not at all. Each sees those before it.
+/// A builder for changes that are applied atomically. Each change sees the effect of the earlier ones.
 ///
 /// ```
 /// # use pliantdb_core::*;
@@ -42,15 +42,15 @@ use crate::{
 ///     .apply(&database)?;
 /// assert_eq!(users.list().count()?, 3);
 ///
-/// let refused = Transaction::new().insert(&User::new("Grace", "US")).check_current(&ada).apply(&database);
-/// assert!(refused.is_err(), "Ada was changed since");
-/// assert_eq!(users.list().count()?, 3, "nothing of it was done");
+/// let rejected = Transaction::new().insert(&User::new("Grace", "US")).check_current(&ada).apply(&database);
+/// assert!(rejected.is_err(), "Ada has changed since she was read");
+/// assert_eq!(users.list().count()?, 3, "nothing was applied");
 /// # Ok(())
 /// # }
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transaction {
-    /// Or what is wrong with one of them.
+    /// The changes, or the first error in building them.
     changes: Result<Vec<Change>, Error>,
 }
 
@@ -61,7 +61,7 @@ impl Default for Transaction {
 }
 
 impl Transaction {
-    /// A transaction without any change.
+    /// Creates an empty transaction.
     #[must_use]
     pub fn new() -> Self {
         Self {
@@ -69,7 +69,7 @@ impl Transaction {
         }
     }
 
-    /// Writes a new document, under its natural id or else one that is made for it.
+    /// Inserts a document under its natural ID, or under a generated ID if it has none.
     #[must_use]
     pub fn insert<T: Collection>(self, contents: &T) -> Self {
         self.with::<T>(|| {
@@ -81,26 +81,26 @@ impl Transaction {
         })
     }
 
-    /// Writes a new document under this id.
+    /// Inserts a document under this ID, which must be unused.
     #[must_use]
     pub fn insert_as<T: Collection>(self, id: &T::Id, contents: &T) -> Self {
         self.with::<T>(|| put(id, contents, Precondition::Absent))
     }
 
-    /// Writes a document under this id, whether there is one or not.
+    /// Inserts or replaces the document with this ID.
     #[must_use]
     pub fn overwrite<T: Collection>(self, id: &T::Id, contents: &T) -> Self {
         self.with::<T>(|| put(id, contents, Precondition::None))
     }
 
-    /// Writes a document that was read and changed, unless someone else has changed it since.
+    /// Saves a modified document. The transaction fails if the document has changed since it was read.
     #[must_use]
     pub fn update<T: Collection>(self, document: &Stored<T>) -> Self {
         let precondition = Precondition::Revision(document.revision);
         self.with::<T>(|| put(&document.id, &document.contents, precondition))
     }
 
-    /// Deletes a document that was read, unless someone else has changed it since.
+    /// Deletes a document. The transaction fails if the document has changed since it was read.
     #[must_use]
     pub fn delete<T: Collection>(self, document: &Stored<T>) -> Self {
         let precondition = Precondition::Revision(document.revision);
@@ -110,7 +110,7 @@ impl Transaction {
         })
     }
 
-    /// Deletes the document with this id, which must exist.
+    /// Deletes the document with this ID, which must exist.
     #[must_use]
     pub fn delete_by_id<T: Collection>(self, id: &T::Id) -> Self {
         self.with::<T>(|| {
@@ -122,29 +122,29 @@ impl Transaction {
         })
     }
 
-    /// Requires that a document is as it was read.
+    /// Requires that a document has not changed since it was read.
     #[must_use]
     pub fn check_current<T: Collection>(self, document: &Stored<T>) -> Self {
         self.check::<T>(&document.id, Precondition::Revision(document.revision))
     }
 
-    /// Requires that there is a document with this id.
+    /// Requires that a document with this ID exists.
     #[must_use]
     pub fn check_exists<T: Collection>(self, id: &T::Id) -> Self {
         self.check::<T>(id, Precondition::Exists)
     }
 
-    /// Requires that there is no document with this id.
+    /// Requires that no document with this ID exists.
     #[must_use]
     pub fn check_absent<T: Collection>(self, id: &T::Id) -> Self {
         self.check::<T>(id, Precondition::Absent)
     }
 
-    /// Makes the changes, all or none, and gives what came of each, in order.
+    /// Applies all changes or none, and returns the outcome of each, in order.
     pub fn apply<C: Connection>(self, connection: &C) -> C::Output<Vec<ChangeOutcome>> {
-        connection.ask(self.changes.map(Request::Transact), |answer| match answer {
+        connection.ask(self.changes.map(Request::Transact), |response| match response {
             Response::Transacted(outcomes) => Ok(outcomes),
-            _ => Err(Error::unexpected_answer()),
+            _ => Err(Error::unexpected_response()),
         })
     }
 

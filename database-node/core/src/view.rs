@@ -1,4 +1,4 @@
-//! Views: what a program derives from the documents of a collection and wants kept in order.
+//! Views: ordered map/reduce indexes over the documents of a collection.
 
 use std::marker::PhantomData;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Collection, CollectionName, Key, Stored, ViewEntry, ViewName};
 
-/// A view of a collection: entries of a key and a value, in the order of the keys. Derive it, and implement [`Map`].
+/// An index over a collection: key-value entries in key order. Derive it, and implement [`Map`].
 ///
 /// ```
 /// use pliantdb_core::{Collection, DocumentId, Emit, Map, Reduce, View};
@@ -19,7 +19,7 @@ use crate::{Collection, CollectionName, Key, Stored, ViewEntry, ViewName};
 ///     country: String,
 /// }
 ///
-/// /// Who lives where, and how many.
+/// /// Finds and counts users by country.
 /// #[derive(View)]
 /// #[view(collection = User, name = "by-country", key = String, value = u64, reduce)]
 /// struct ByCountry;
@@ -37,121 +37,125 @@ use crate::{Collection, CollectionName, Key, Stored, ViewEntry, ViewName};
 /// }
 /// ```
 pub trait View: Send + Sync + Sized + 'static {
-    /// The collection that it is a view of.
+    /// The indexed collection.
     type Collection: Collection;
-    /// What its entries are ordered by.
+    /// The key that orders the entries.
     type Key: Key;
-    /// What is beside each key; kept as JSON.
+    /// The value of an entry, stored as JSON.
     type Value: Serialize + DeserializeOwned + Send + 'static;
-    /// Its name, unique in the collection.
+    /// The view's name, unique in the collection.
     const NAME: &'static str;
-    /// The version of what its map, reduce and types mean. Whoever changes them raises it, and the view is built anew.
+    /// The view's version. Increase it whenever the map, the reduce or the types change; the view is then rebuilt.
     const VERSION: u64;
-    /// When it is brought up to date, and whether keys are unique.
+    /// When the view is updated, and whether its keys are unique.
     const POLICY: ViewPolicy;
     /// [`Reduce::reduce`], if there is one.
     const REDUCE: Option<ReduceFn<Self::Value>>;
 }
 
-/// One value for several: [`Reduce::reduce`].
+/// The signature of [`Reduce::reduce`].
 pub type ReduceFn<V> = fn(&[V]) -> V;
 
-/// What a document emits to a view.
+/// The map function of a view.
 pub trait Map: View {
-    /// Emits the entries of one document: none, one or several. The same document must always emit the same.
+    /// Emits any number of entries for a document. It must be deterministic.
     ///
-    /// The document's revision is not to be had: what is written is mapped before it is committed.
+    /// The document's revision is not available, because a write is mapped before it is committed.
     fn map(id: &<Self::Collection as Collection>::Id, contents: &Self::Collection, emit: &mut Emit<Self>);
 }
 
-/// How values of a view come to one.
+/// The reduce function of a view.
 pub trait Reduce: View {
-    /// One value for several: of entries, and also of what came of reducing others before. So it must not matter in
-    /// which order they come, or in which groups. `values` may be empty.
+    /// Combines values into one. The inputs may be emitted values or results of earlier reductions, so the function
+    /// must be associative and commutative. `values` may be empty.
     fn reduce(values: &[Self::Value]) -> Self::Value;
 }
 
-/// The most entries that a document can have in a view.
+/// The maximum number of entries that one document can emit to a view.
 pub const MAX_ENTRIES: usize = 65_535;
 
-/// Takes what a document emits.
+/// Collects the entries that a document emits.
 pub struct Emit<V> {
     entries: Vec<ViewEntry>,
-    fault: Option<String>,
+    failure: Option<String>,
     view: PhantomData<V>,
 }
 
 impl<V: View> Emit<V> {
-    /// Adds an entry. A document can have up to [`MAX_ENTRIES`] in a view.
+    /// Emits an entry. A document can emit up to [`MAX_ENTRIES`] to a view.
     pub fn entry(&mut self, key: V::Key, value: V::Value) {
         let key = key.encoded();
         if self.entries.len() == MAX_ENTRIES {
-            self.fault = Some(format!("it emits more than {MAX_ENTRIES} entries"));
+            self.failure = Some(format!("it emits more than {MAX_ENTRIES} entries"));
             return;
         }
         if key.len() > crate::key::MAX_KEY_LENGTH {
-            let (length, most) = (key.len(), crate::key::MAX_KEY_LENGTH);
-            self.fault = Some(format!("a key has {length} bytes, and {most} is the most"));
+            let (length, max) = (key.len(), crate::key::MAX_KEY_LENGTH);
+            self.failure = Some(format!(
+                "an emitted key is {length} bytes long, and the maximum is {max}"
+            ));
         }
         if crate::key::encoded_length(&key) != Some(key.len()) {
-            let reason = "a key is not made of the types that keys are made of, or nested more than 8 deep";
-            self.fault = Some(reason.to_owned());
+            let reason = "an emitted key has an invalid encoding, or is nested more than 8 deep";
+            self.failure = Some(reason.to_owned());
         }
         match serde_json::to_vec(&value) {
             Ok(value) => self.entries.push(ViewEntry { key, value }),
-            Err(error) => self.fault = Some(format!("a value cannot be written as JSON: {error}")),
+            Err(error) => {
+                self.failure = Some(format!("an emitted value cannot be serialized as JSON: {error}"))
+            }
         }
     }
 
     /// Runs the map of `V` over a document.
     ///
     /// # Errors
-    /// What is wrong with a key or value that it emitted.
+    /// If it emitted an invalid key or value.
     pub(crate) fn of(document: &Stored<V::Collection>) -> Result<Vec<ViewEntry>, String>
     where
         V: Map,
     {
         let mut emit = Self {
             entries: Vec::new(),
-            fault: None,
+            failure: None,
             view: PhantomData,
         };
         V::map(&document.id, &document.contents, &mut emit);
-        match emit.fault {
+        match emit.failure {
             None => Ok(emit.entries),
-            Some(fault) => Err(fault),
+            Some(failure) => Err(failure),
         }
     }
 }
 
-/// When a view is brought up to date, and whether its keys are unique.
+/// When a view is updated, and whether its keys are unique.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum ViewPolicy {
-    /// When it is queried. Writes cost nothing more.
+    /// Updated when it is queried. It adds no cost to writes.
     #[default]
     Lazy,
-    /// With every write, in the same transaction.
+    /// Updated by every write, in the same transaction.
     Eager,
-    /// As eager, and a write is rejected when another document has the key.
+    /// Like `Eager`, and a write is rejected if another document already has the key.
     Unique,
 }
 
-/// What the state machine needs to know of a view.
+/// A view's metadata, as the state machine stores it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ViewDefinition {
-    /// Its collection.
+    /// The indexed collection.
     pub collection: CollectionName,
-    /// Its name.
+    /// The view's name.
     pub name: ViewName,
-    /// Its version.
+    /// The view's version.
     pub version: u64,
-    /// Its policy.
+    /// The update policy.
     pub policy: ViewPolicy,
-    /// Whether its values can be reduced.
+    /// Whether the view has a reduce function.
     pub reduces: bool,
 }
 
-/// The number that stands for one version of a view in keys, from 1 in its database; never given to another.
+/// Identifies one version of a view in storage keys. IDs start at 1 in each database and are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ViewId(u32);
 
@@ -162,7 +166,7 @@ impl From<u32> for ViewId {
 }
 
 impl ViewId {
-    /// The first.
+    /// The first ID.
     pub const FIRST: Self = Self(1);
 
     /// The number.
@@ -171,7 +175,7 @@ impl ViewId {
         self.0
     }
 
-    /// The next one.
+    /// The next ID.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))

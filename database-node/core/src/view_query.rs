@@ -1,4 +1,4 @@
-//! Queries of a view, typed.
+//! Typed view queries.
 
 use std::marker::PhantomData;
 use std::ops::{Bound, RangeBounds};
@@ -6,13 +6,13 @@ use std::ops::{Bound, RangeBounds};
 use serde::de::DeserializeOwned;
 
 use crate::documents::{collection, read};
-use crate::key::{behind, text_prefix};
+use crate::key::{prefix_end, text_prefix};
 use crate::{
     Collection, Connection, DocumentId, Error, Freshness, Group, Id, Key, KeySelection, Map, Order, Query,
     RawRow, Reduce, Request, Response, RowCursor, Rows, Stored, View, ViewStatus,
 };
 
-/// A query of a view: [`Connection::view`].
+/// A builder for a query of a view. Created by [`Connection::view`].
 ///
 /// ```
 /// # use pliantdb_core::*;
@@ -101,29 +101,29 @@ impl<'c, C: Connection, V: Map> ViewQuery<'c, C, V> {
         }
     }
 
-    /// Only entries with this key.
+    /// Selects only entries with this key.
     #[must_use]
     pub fn key(self, key: &V::Key) -> Self {
         self.keys([key])
     }
 
-    /// Only entries with one of these keys.
+    /// Selects only entries with one of these keys.
     #[must_use]
     pub fn keys<'k>(self, keys: impl IntoIterator<Item = &'k V::Key>) -> Self {
         let keys = keys.into_iter().map(Key::encoded).collect();
         self.with(|query| query.keys = KeySelection::These(keys))
     }
 
-    /// Only entries with a key in this range.
+    /// Selects only entries with a key in this range.
     #[must_use]
     pub fn key_range(self, range: impl RangeBounds<V::Key>) -> Self {
         let start = match range.start_bound() {
             Bound::Included(key) => Some(key.encoded()),
-            Bound::Excluded(key) => behind(key.encoded()),
+            Bound::Excluded(key) => prefix_end(key.encoded()),
             Bound::Unbounded => Some(Vec::new()),
         };
         let end = match range.end_bound() {
-            Bound::Included(key) => behind(key.encoded()),
+            Bound::Included(key) => prefix_end(key.encoded()),
             Bound::Excluded(key) => Some(key.encoded()),
             Bound::Unbounded => None,
         };
@@ -135,87 +135,90 @@ impl<'c, C: Connection, V: Map> ViewQuery<'c, C, V> {
         })
     }
 
-    /// From the last to the first.
+    /// Returns entries in descending order.
     #[must_use]
     pub fn descending(self) -> Self {
         self.with(|query| query.order = Order::Descending)
     }
 
-    /// At most so many entries.
+    /// Returns at most `limit` entries.
     #[must_use]
     pub fn limit(self, limit: usize) -> Self {
         self.with(|query| query.limit = Some(limit))
     }
 
-    /// Only entries behind this place: where a page ended.
+    /// Selects only entries after a cursor from [`ViewQuery::page`].
     #[must_use]
     pub fn after(self, cursor: RowCursor) -> Self {
         self.with(|query| query.after = Some(cursor))
     }
 
-    /// How up to date the view must be; [`Freshness::Current`] unless set.
+    /// Sets how up to date the view must be. The default is [`Freshness::Current`].
     #[must_use]
     pub fn freshness(self, freshness: Freshness) -> Self {
         self.with(|query| query.freshness = freshness)
     }
 
-    /// The entries.
+    /// Fetches the selected entries.
     pub fn query(self) -> C::Output<Vec<RowOf<V>>> {
-        self.collect(false, |rows, found| {
+        self.collect(false, |rows, items| {
             for raw in rows.iter() {
-                found.push(row::<V>(raw)?);
+                items.push(row::<V>(raw)?);
             }
             Ok(())
         })
     }
 
-    /// The entries with their documents.
+    /// Fetches the selected entries with their documents.
     pub fn query_with_documents(self) -> C::Output<Vec<RowWithDocument<V>>> {
-        self.collect(true, |rows, found| {
+        self.collect(true, |rows, items| {
             let documents = std::mem::take(&mut rows.documents);
             if documents.len() != rows.len() {
-                return Err(Error::unexpected_answer());
+                return Err(Error::unexpected_response());
             }
             for (raw, document) in rows.iter().zip(documents) {
-                found.push((row::<V>(raw)?, read::<V::Collection>(document)?));
+                items.push((row::<V>(raw)?, read::<V::Collection>(document)?));
             }
             Ok(())
         })
     }
 
-    /// As many entries as an answer holds, and where to go on if there are more.
+    /// Fetches one page of entries, with the cursor for the next page if there is one.
     pub fn page(self) -> C::Output<(Vec<RowOf<V>>, Option<RowCursor>)> {
         let request = self.query.map(|query| Request::Query {
             query,
             with_documents: false,
         });
-        self.connection.ask(request, |answer| match answer {
+        self.connection.ask(request, |response| match response {
             Response::Rows(rows) => {
                 let typed = rows.iter().map(row::<V>).collect::<Result<_, _>>()?;
                 Ok((typed, rows.next))
             }
-            _ => Err(Error::unexpected_answer()),
+            _ => Err(Error::unexpected_response()),
         })
     }
 
-    /// Deletes the documents behind the entries, and gives how many they were. Those that are changed meanwhile stay.
+    /// Deletes the documents that emitted the selected entries, and returns their number. Documents that change
+    /// concurrently are kept.
     pub fn delete_documents(self) -> C::Output<u64> {
-        self.connection
-            .ask(self.query.map(Request::DeleteMatching), |answer| match answer {
+        self.connection.ask(
+            self.query.map(Request::DeleteMatching),
+            |response| match response {
                 Response::Count(count) => Ok(count),
-                _ => Err(Error::unexpected_answer()),
-            })
+                _ => Err(Error::unexpected_response()),
+            },
+        )
     }
 
-    /// How the view is doing.
+    /// Returns the view's build status.
     pub fn status(self) -> C::Output<ViewStatus> {
         let request = self.query.map(|query| Request::ViewStatus {
             collection: query.collection,
             view: query.view,
         });
-        self.connection.ask(request, |answer| match answer {
+        self.connection.ask(request, |response| match response {
             Response::ViewStatus(status) => Ok(status),
-            _ => Err(Error::unexpected_answer()),
+            _ => Err(Error::unexpected_response()),
         })
     }
 
@@ -230,20 +233,20 @@ impl<'c, C: Connection, V: Map> ViewQuery<'c, C, V> {
             with_documents,
         };
         let first = self.query.clone().map(request);
-        self.connection.collect(first, move |answer, found| {
-            let Response::Rows(mut rows) = answer else {
-                return Err(Error::unexpected_answer());
+        self.connection.collect(first, move |response, items| {
+            let Response::Rows(mut rows) = response else {
+                return Err(Error::unexpected_response());
             };
-            found.reserve(rows.len());
-            read(&mut rows, found)?;
+            items.reserve(rows.len());
+            read(&mut rows, items)?;
             if rows.next.is_none() {
                 return Ok(None);
             }
             let mut rest = self.query.clone()?;
             rest.after = rows.next;
-            rest.limit = rest.limit.map(|limit| limit.saturating_sub(found.len()));
-            let is_more = rest.limit != Some(0);
-            Ok(is_more.then(|| request(rest)))
+            rest.limit = rest.limit.map(|limit| limit.saturating_sub(items.len()));
+            let has_more = rest.limit != Some(0);
+            Ok(has_more.then(|| request(rest)))
         })
     }
 
@@ -256,33 +259,35 @@ impl<'c, C: Connection, V: Map> ViewQuery<'c, C, V> {
 }
 
 impl<C: Connection, V: Map + Reduce> ViewQuery<'_, C, V> {
-    /// One value for all entries.
+    /// Reduces the selected entries to one value.
     pub fn reduce(self) -> C::Output<V::Value> {
         self.connection
-            .ask(self.query.map(Request::Reduce), |answer| match answer {
+            .ask(self.query.map(Request::Reduce), |response| match response {
                 Response::Groups(mut groups) => match groups.pop() {
                     Some(group) => json(&group.value),
-                    None => Err(Error::unexpected_answer()),
+                    None => Err(Error::unexpected_response()),
                 },
-                _ => Err(Error::unexpected_answer()),
+                _ => Err(Error::unexpected_response()),
             })
     }
 
-    /// One value for each key, in the order of the keys.
+    /// Reduces the selected entries to one value per key, in key order.
     pub fn reduce_grouped(self) -> C::Output<Vec<GroupOf<V>>> {
-        self.connection
-            .ask(self.query.map(Request::ReduceGrouped), |answer| match answer {
+        self.connection.ask(
+            self.query.map(Request::ReduceGrouped),
+            |response| match response {
                 Response::Groups(groups) => {
                     let read = |group: Group| Ok((key::<V>(&group.key)?, json(&group.value)?));
                     groups.into_iter().map(read).collect()
                 }
-                _ => Err(Error::unexpected_answer()),
-            })
+                _ => Err(Error::unexpected_response()),
+            },
+        )
     }
 }
 
 impl<V: View<Key = String>, C: Connection> ViewQuery<'_, C, V> {
-    /// Only entries whose key begins with this text.
+    /// Selects only entries whose key starts with `prefix`.
     #[must_use]
     pub fn key_prefix(mut self, prefix: &str) -> Self {
         if let Ok(query) = &mut self.query {
@@ -307,7 +312,8 @@ fn key<V: View>(encoded: &[u8]) -> Result<V::Key, Error> {
     let mut rest = encoded;
     V::Key::decode(&mut rest).map_err(|error| {
         Error::invalid(format_args!(
-            "the view {} holds other keys than its type says: {error}; raise its version when its types change",
+            "the stored keys of the view {} do not match its key type: {error}; increase the view's version \
+             whenever its types change",
             V::NAME
         ))
     })
@@ -316,7 +322,8 @@ fn key<V: View>(encoded: &[u8]) -> Result<V::Key, Error> {
 fn json<T: DeserializeOwned>(value: &[u8]) -> Result<T, Error> {
     serde_json::from_slice(value).map_err(|error| {
         Error::invalid(format_args!(
-            "a view holds other values than its type says: {error}; raise its version when its types change"
+            "the stored values of a view do not match its value type: {error}; increase the view's version \
+             whenever its types change"
         ))
     })
 }

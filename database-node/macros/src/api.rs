@@ -4,11 +4,11 @@ use proc_macro2::TokenStream;
 use quote::quote;
 use syn::{DeriveInput, Type};
 
-use crate::attributes::{each_part, missing, name, no_generics, traits};
+use crate::attributes::{crate_path, missing, name, no_generics, parse_arguments};
 
 pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
     let (mut api, mut response, mut error) = (None, None::<Type>, None::<Type>);
-    each_part(input, "api", "name, response, error", |part| {
+    parse_arguments(input, "api", "name, response, error", |part| {
         if part.path.is_ident("name") {
             api = Some(name(part)?);
         } else if part.path.is_ident("response") {
@@ -22,7 +22,7 @@ pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
     })?;
     no_generics(input)?;
     let api = api.ok_or_else(|| missing(input, "api(name = \"…\")"))?;
-    let (db, ident) = (traits(), &input.ident);
+    let (db, ident) = (crate_path(), &input.ident);
     let unit = || quote!(());
     let response = response.map_or_else(unit, |response| quote!(#response));
     let error = error.map_or_else(unit, |error| quote!(#error));

@@ -1,4 +1,4 @@
-//! What the attributes of all derives have in common.
+//! Attribute parsing shared by all derives.
 
 use proc_macro_crate::{FoundCrate, crate_name};
 use proc_macro2::{Span, TokenStream};
@@ -7,8 +7,8 @@ use syn::meta::ParseNestedMeta;
 use syn::punctuated::Punctuated;
 use syn::{DeriveInput, Ident, LitStr, Path, Token, bracketed};
 
-/// Where the traits are, as whoever derives can name them: they may depend on the core or on the storage only.
-pub(crate) fn traits() -> TokenStream {
+/// The path of a crate that exports the traits. The user may depend on any one of these crates.
+pub(crate) fn crate_path() -> TokenStream {
     for name in [
         "pliantdb-core",
         "pliantdb-storage",
@@ -26,20 +26,20 @@ pub(crate) fn traits() -> TokenStream {
     quote!(::pliantdb_core)
 }
 
-/// Gives each part of the attributes called `attribute` to `part`, which says whether it knows it; `expected` lists
-/// what there is.
-pub(crate) fn each_part(
+/// Passes each argument of the `attribute` attributes to `parse`, which returns whether it recognizes it. `expected`
+/// lists the valid arguments for the error message.
+pub(crate) fn parse_arguments(
     input: &DeriveInput,
     attribute: &str,
     expected: &str,
-    mut part: impl FnMut(&ParseNestedMeta) -> syn::Result<bool>,
+    mut parse: impl FnMut(&ParseNestedMeta) -> syn::Result<bool>,
 ) -> syn::Result<()> {
     for found in input
         .attrs
         .iter()
         .filter(|found| found.path().is_ident(attribute))
     {
-        found.parse_nested_meta(|meta| match part(&meta)? {
+        found.parse_nested_meta(|meta| match parse(&meta)? {
             true => Ok(()),
             false => Err(meta.error(format_args!("expected one of: {expected}"))),
         })?;
@@ -47,23 +47,23 @@ pub(crate) fn each_part(
     Ok(())
 }
 
-/// The error of a part that must be there.
+/// The error for a missing required argument.
 pub(crate) fn missing(input: &DeriveInput, example: &str) -> syn::Error {
     syn::Error::new_spanned(&input.ident, format_args!("add #[{example}]"))
 }
 
-/// Refuses types with parameters: one name would stand for many collections or views.
+/// Rejects generic types, since all their instantiations would share one name.
 pub(crate) fn no_generics(input: &DeriveInput) -> syn::Result<()> {
     match input.generics.params.is_empty() {
         true => Ok(()),
         false => Err(syn::Error::new_spanned(
             &input.generics,
-            "a type with parameters cannot have a name of its own",
+            "cannot derive this for a generic type: all its instantiations would share one name",
         )),
     }
 }
 
-/// A name, by the rule that the database has for all names.
+/// Parses a name and validates it by the database's naming rule.
 pub(crate) fn name(meta: &ParseNestedMeta) -> syn::Result<LitStr> {
     let name: LitStr = meta.value()?.parse()?;
     let text = name.value();
@@ -82,7 +82,7 @@ pub(crate) fn name(meta: &ParseNestedMeta) -> syn::Result<LitStr> {
     }
 }
 
-/// `[A, B]`
+/// Parses a list such as `[A, B]`.
 pub(crate) fn paths(meta: &ParseNestedMeta) -> syn::Result<Vec<Path>> {
     let list;
     let value = meta.value()?;

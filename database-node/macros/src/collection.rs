@@ -4,12 +4,12 @@ use proc_macro2::TokenStream;
 use quote::quote;
 use syn::{Data, DeriveInput, Fields, Ident, Type};
 
-use crate::attributes::{each_part, missing, name, no_generics, paths, traits};
+use crate::attributes::{crate_path, missing, name, no_generics, parse_arguments, paths};
 
 pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
     let (mut collection, mut id, mut natural_id, mut named_by, mut views) =
         (None, None::<Type>, None, None, vec![]);
-    each_part(
+    parse_arguments(
         input,
         "collection",
         "name, id, natural_id, named_by, views",
@@ -32,7 +32,7 @@ pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
     )?;
     no_generics(input)?;
     let collection = collection.ok_or_else(|| missing(input, "collection(name = \"…\")"))?;
-    let (db, ident, visibility) = (traits(), &input.ident, &input.vis);
+    let (db, ident, visibility) = (crate_path(), &input.ident, &input.vis);
     let id = id.map_or_else(|| quote!(#db::DocumentId), |id| quote!(#id));
     let natural_id = natural_id.map(|field| {
         quote! {
@@ -97,7 +97,7 @@ pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
     })
 }
 
-/// A field of the type.
+/// Checks that the type has a field with this name.
 fn field(input: &DeriveInput, wanted: Ident) -> syn::Result<Ident> {
     if let Data::Struct(data) = &input.data
         && let Fields::Named(fields) = &data.fields

@@ -4,11 +4,11 @@ use proc_macro2::TokenStream;
 use quote::quote;
 use syn::DeriveInput;
 
-use crate::attributes::{each_part, missing, name, no_generics, paths, traits};
+use crate::attributes::{crate_path, missing, name, no_generics, parse_arguments, paths};
 
 pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
     let (mut schema, mut collections) = (None, vec![]);
-    each_part(input, "schema", "name, collections", |part| {
+    parse_arguments(input, "schema", "name, collections", |part| {
         if part.path.is_ident("name") {
             schema = Some(name(part)?);
         } else if part.path.is_ident("collections") {
@@ -20,7 +20,7 @@ pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
     })?;
     no_generics(input)?;
     let schema = schema.ok_or_else(|| missing(input, "schema(name = \"…\", collections = […])"))?;
-    let (db, ident) = (traits(), &input.ident);
+    let (db, ident) = (crate_path(), &input.ident);
     Ok(quote! {
         impl #db::Schema for #ident {
             const NAME: ::core::option::Option<&'static str> = ::core::option::Option::Some(#schema);

@@ -4,12 +4,12 @@ use proc_macro2::TokenStream;
 use quote::quote;
 use syn::{DeriveInput, Ident, LitInt, Type};
 
-use crate::attributes::{each_part, missing, name, no_generics, traits};
+use crate::attributes::{crate_path, missing, name, no_generics, parse_arguments};
 
 pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
     let (mut collection, mut key, mut value) = (None::<Type>, None::<Type>, None::<Type>);
     let (mut view, mut version, mut policy, mut reduces) = (None, 0, quote!(Lazy), false);
-    each_part(
+    parse_arguments(
         input,
         "view",
         "collection, name, key, value, version, policy, reduce",
@@ -39,7 +39,7 @@ pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
     let (Some(collection), Some(view), Some(key)) = (collection, view, key) else {
         return Err(missing(input, all));
     };
-    let (db, ident) = (traits(), &input.ident);
+    let (db, ident) = (crate_path(), &input.ident);
     let value = value.map_or_else(|| quote!(()), |value| quote!(#value));
     let reduce = match reduces {
         true => quote!(::core::option::Option::Some(<Self as #db::Reduce>::reduce)),

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use pliantdb_core::access::{AccountsChange, ApiKey, Permission, UserChange, administrator};
-use pliantdb_core::protocol::{AccountsAsk, AccountsReply, ApiKeyInfo, Reply, RoleInfo, Secret, UserInfo};
+use pliantdb_core::protocol::{
+    AccountsReply, AccountsRequest, ApiKeyInfo, Reply, RoleInfo, Secret, UserInfo,
+};
 use pliantdb_core::{Error, RoleName, UserName};
 
 use crate::access::Caller;
@@ -21,13 +23,13 @@ const MAX_ROLES: usize = 100;
 pub(crate) async fn carry_out(
     databases: &Databases,
     caller: &Caller,
-    ask: AccountsAsk,
+    ask: AccountsRequest,
 ) -> Result<Reply, Error> {
     let access = caller.access();
     match ask {
-        AccountsAsk::WhoAmI => Ok(Reply::Accounts(AccountsReply::WhoAmI(caller.who_am_i()?))),
-        AccountsAsk::LogOut => caller.log_out().await.map(|()| Reply::Done),
-        AccountsAsk::ChangePassword { old, new } => {
+        AccountsRequest::WhoAmI => Ok(Reply::Accounts(AccountsReply::WhoAmI(caller.who_am_i()?))),
+        AccountsRequest::LogOut => caller.log_out().await.map(|()| Reply::Done),
+        AccountsRequest::ChangePassword { old, new } => {
             let name = caller.user().ok_or_else(|| {
                 Error::invalid("only users have a password, and these credentials are not those of a user")
             })?;
@@ -47,7 +49,7 @@ pub(crate) async fn carry_out(
             )
             .await
         }
-        AccountsAsk::Users => {
+        AccountsRequest::Users => {
             let (_, accounts) = access.accounts();
             let users = accounts.users().map(|(name, user)| UserInfo {
                 name: name.clone(),
@@ -57,14 +59,14 @@ pub(crate) async fn carry_out(
             });
             Ok(Reply::Accounts(AccountsReply::Users(users.collect())))
         }
-        AccountsAsk::SetUser {
+        AccountsRequest::SetUser {
             name,
             password,
             roles,
             is_disabled,
         } => set_user(databases, caller, name, password, roles, is_disabled).await,
-        AccountsAsk::DeleteUser { name } => apply(databases, AccountsChange::DeleteUser { name }).await,
-        AccountsAsk::Roles => {
+        AccountsRequest::DeleteUser { name } => apply(databases, AccountsChange::DeleteUser { name }).await,
+        AccountsRequest::Roles => {
             let (_, accounts) = access.accounts();
             let roles = accounts.roles().map(|(name, permissions)| RoleInfo {
                 name,
@@ -72,9 +74,9 @@ pub(crate) async fn carry_out(
             });
             Ok(Reply::Accounts(AccountsReply::Roles(roles.collect())))
         }
-        AccountsAsk::SetRole { name, permissions } => set_role(databases, name, permissions).await,
-        AccountsAsk::DeleteRole { name } => apply(databases, AccountsChange::DeleteRole { name }).await,
-        AccountsAsk::ApiKeys => {
+        AccountsRequest::SetRole { name, permissions } => set_role(databases, name, permissions).await,
+        AccountsRequest::DeleteRole { name } => apply(databases, AccountsChange::DeleteRole { name }).await,
+        AccountsRequest::ApiKeys => {
             let (_, accounts) = access.accounts();
             let keys = accounts.keys().map(|(name, key)| ApiKeyInfo {
                 name: name.clone(),
@@ -83,7 +85,7 @@ pub(crate) async fn carry_out(
             });
             Ok(Reply::Accounts(AccountsReply::ApiKeys(keys.collect())))
         }
-        AccountsAsk::CreateApiKey {
+        AccountsRequest::CreateApiKey {
             name,
             owner,
             lifetime,
@@ -103,7 +105,9 @@ pub(crate) async fn carry_out(
             apply(databases, AccountsChange::AddApiKey { name, key }).await?;
             Ok(Reply::Accounts(AccountsReply::ApiKey(secret)))
         }
-        AccountsAsk::DeleteApiKey { name } => apply(databases, AccountsChange::DeleteApiKey { name }).await,
+        AccountsRequest::DeleteApiKey { name } => {
+            apply(databases, AccountsChange::DeleteApiKey { name }).await
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use pliantdb_core::protocol::{AccountsAsk, Ask};
+use pliantdb_core::protocol::{AccountsRequest, ServerRequest};
 use pliantdb_core::{DatabaseName, Error};
 use serde::Serialize;
 
@@ -81,7 +81,7 @@ pub(crate) struct Change {
 
 impl Change {
     /// What it changes of databases, users, roles and API keys, or takes out of the server; `None` when nothing.
-    pub(crate) fn of(ask: &Ask) -> Option<Self> {
+    pub(crate) fn of(ask: &ServerRequest) -> Option<Self> {
         let database = |action, name: &DatabaseName| Self {
             action,
             database: Some(name.clone()),
@@ -93,33 +93,36 @@ impl Change {
             resource: Some(resource),
         };
         Some(match ask {
-            Ask::CreateDatabase { name, .. } => database("create database", name),
-            Ask::OpenDatabase {
+            ServerRequest::CreateDatabase { name, .. } => database("create database", name),
+            ServerRequest::OpenDatabase {
                 name,
                 schema: Some(_),
             } => database("define schema", name),
-            Ask::DeleteDatabase { name } => database("delete database", name),
-            Ask::Accounts(ask) => match ask {
-                AccountsAsk::LogOut => account("logout", "session".to_owned()),
-                AccountsAsk::ChangePassword { .. } => account("change password", "own".to_owned()),
-                AccountsAsk::SetUser { name, .. } => account("set user", format!("user {name}")),
-                AccountsAsk::DeleteUser { name } => account("delete user", format!("user {name}")),
-                AccountsAsk::SetRole { name, .. } => account("set role", format!("role {name}")),
-                AccountsAsk::DeleteRole { name } => account("delete role", format!("role {name}")),
-                AccountsAsk::CreateApiKey { name, .. } => account("create key", format!("key {name}")),
-                AccountsAsk::DeleteApiKey { name } => account("delete key", format!("key {name}")),
-                AccountsAsk::WhoAmI | AccountsAsk::Users | AccountsAsk::Roles | AccountsAsk::ApiKeys => {
+            ServerRequest::DeleteDatabase { name } => database("delete database", name),
+            ServerRequest::Accounts(ask) => match ask {
+                AccountsRequest::LogOut => account("logout", "session".to_owned()),
+                AccountsRequest::ChangePassword { .. } => account("change password", "own".to_owned()),
+                AccountsRequest::SetUser { name, .. } => account("set user", format!("user {name}")),
+                AccountsRequest::DeleteUser { name } => account("delete user", format!("user {name}")),
+                AccountsRequest::SetRole { name, .. } => account("set role", format!("role {name}")),
+                AccountsRequest::DeleteRole { name } => account("delete role", format!("role {name}")),
+                AccountsRequest::CreateApiKey { name, .. } => account("create key", format!("key {name}")),
+                AccountsRequest::DeleteApiKey { name } => account("delete key", format!("key {name}")),
+                AccountsRequest::WhoAmI
+                | AccountsRequest::Users
+                | AccountsRequest::Roles
+                | AccountsRequest::ApiKeys => {
                     return None;
                 }
             },
-            Ask::Backup { to } => account("backup", backup_place::shown(to)),
-            Ask::Databases
-            | Ask::Nodes { .. }
-            | Ask::OpenDatabase { schema: None, .. }
-            | Ask::Request { .. }
-            | Ask::RequestAt { .. }
-            | Ask::Subscribe { .. }
-            | Ask::Snapshot { .. } => return None,
+            ServerRequest::Backup { to } => account("backup", backup_place::shown(to)),
+            ServerRequest::Databases
+            | ServerRequest::Nodes { .. }
+            | ServerRequest::OpenDatabase { schema: None, .. }
+            | ServerRequest::Request { .. }
+            | ServerRequest::RequestAt { .. }
+            | ServerRequest::Subscribe { .. }
+            | ServerRequest::Snapshot { .. } => return None,
         })
     }
 

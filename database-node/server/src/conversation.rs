@@ -8,8 +8,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use pliantdb_core::protocol::{
-    Ask, DatabaseHandle, FromClient, FromServer, Greeting, Hello, MAX_ANSWER, MAX_HELLO, Malformed,
-    PROTOCOL_VERSION, Question, Reply, Welcome, decode, encode,
+    DatabaseHandle, FromClient, FromServer, Greeting, Hello, MAX_HELLO, MAX_SERVER_MESSAGE, Malformed,
+    PROTOCOL_VERSION, Reply, RequestEnvelope, ServerRequest, Welcome, decode, encode,
 };
 use pliantdb_core::{DatabaseName, Error, Request};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -234,7 +234,7 @@ impl Conversation {
         lock(&self.begun)
     }
 
-    async fn ask(&self, question: Question, memory: Reserved) -> Result<(), Error> {
+    async fn ask(&self, question: RequestEnvelope, memory: Reserved) -> Result<(), Error> {
         let Ok(place) = Arc::clone(&self.places).acquire_owned().await else {
             return Err(Error::Closed);
         };
@@ -265,13 +265,13 @@ impl Conversation {
     /// What comes of a question, in the end.
     fn answering(
         &self,
-        question: Question,
+        question: RequestEnvelope,
         memory: Reserved,
     ) -> impl Future<Output = Result<Answered, Error>> + Send + 'static {
         let (app, caller, door) = (Arc::clone(&self.app), self.caller.clone(), self.door);
         let (begun, out) = (Arc::clone(&self.begun), self.out.clone());
         async move {
-            let Question {
+            let RequestEnvelope {
                 number,
                 deadline,
                 request_id,
@@ -280,7 +280,7 @@ impl Conversation {
             } = question;
             // What waits for changes is small, and must not keep the memory from those who do something.
             let mut memory = match &ask {
-                Ask::Request {
+                ServerRequest::Request {
                     request: Request::Changes { .. },
                     ..
                 } => None,
@@ -299,10 +299,13 @@ impl Conversation {
                 result = tracing::field::Empty,
             );
             let dispatcher = app.dispatcher();
-            let is_begun = matches!(ask, Ask::Subscribe { .. } | Ask::Snapshot { .. });
+            let is_begun = matches!(
+                ask,
+                ServerRequest::Subscribe { .. } | ServerRequest::Snapshot { .. }
+            );
             let carry_out = async {
                 match ask {
-                    Ask::Subscribe { database, patterns } => {
+                    ServerRequest::Subscribe { database, patterns } => {
                         lock(&begun).begin(number)?;
                         let subscription = Arc::new(dispatcher.subscribe(&caller, database, patterns).await?);
                         let mut held = lock(&begun);
@@ -312,7 +315,7 @@ impl Conversation {
                         }
                         Ok(Reply::Done.into())
                     }
-                    Ask::Snapshot { database } => {
+                    ServerRequest::Snapshot { database } => {
                         lock(&begun).begin(number)?;
                         let snapshot = dispatcher
                             .snapshot(&caller, database.clone(), consistency)
@@ -329,7 +332,7 @@ impl Conversation {
                         }
                         Ok(Reply::Done.into())
                     }
-                    Ask::RequestAt { snapshot, request } => {
+                    ServerRequest::RequestAt { snapshot, request } => {
                         let (database, snapshot) = lock(&begun).snapshot(snapshot, app.snapshot_lifetime)?;
                         let answer = dispatcher.ask_at(&caller, database, &snapshot, request).await;
                         answer.map(|response| Reply::Response(response).into())
@@ -387,16 +390,19 @@ impl Conversation {
 }
 
 /// What is asked about, if it is one database and the question says which.
-fn database(ask: &Ask) -> Option<&DatabaseName> {
+fn database(ask: &ServerRequest) -> Option<&DatabaseName> {
     match ask {
-        Ask::CreateDatabase { name, .. } | Ask::OpenDatabase { name, .. } | Ask::DeleteDatabase { name } => {
-            Some(name)
-        }
-        Ask::Request { database, .. } | Ask::Subscribe { database, .. } | Ask::Snapshot { database } => {
-            Some(&database.name)
-        }
-        Ask::Nodes { database } => database.as_ref(),
-        Ask::Databases | Ask::RequestAt { .. } | Ask::Accounts(_) | Ask::Backup { .. } => None,
+        ServerRequest::CreateDatabase { name, .. }
+        | ServerRequest::OpenDatabase { name, .. }
+        | ServerRequest::DeleteDatabase { name } => Some(name),
+        ServerRequest::Request { database, .. }
+        | ServerRequest::Subscribe { database, .. }
+        | ServerRequest::Snapshot { database } => Some(&database.name),
+        ServerRequest::Nodes { database } => database.as_ref(),
+        ServerRequest::Databases
+        | ServerRequest::RequestAt { .. }
+        | ServerRequest::Accounts(_)
+        | ServerRequest::Backup { .. } => None,
     }
 }
 
@@ -467,9 +473,9 @@ async fn answer(
     };
     let memory = match bytes.len() {
         ..=SMALL => Ok(None),
-        length @ ..=MAX_ANSWER => app.reserve_memory(length, 1).await.map(Some),
+        length @ ..=MAX_SERVER_MESSAGE => app.reserve_memory(length, 1).await.map(Some),
         length => Err(Error::Invalid(format!(
-            "the answer has {length} bytes, and {MAX_ANSWER} is the most that is sent: ask for less at once"
+            "the answer has {length} bytes, and {MAX_SERVER_MESSAGE} is the most that is sent: ask for less at once"
         ))),
     };
     let (bytes, memory) = match memory {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures::future::Either;
 use pliantdb_core::access::{Action, Need, Resource};
-use pliantdb_core::protocol::{Ask, BackupSummary, DatabaseHandle, Reply, SchemaOffer};
+use pliantdb_core::protocol::{BackupSummary, DatabaseHandle, Reply, SchemaOffer, ServerRequest};
 use pliantdb_core::{
     CollectionName, Consistency, DatabaseName, Document, DocumentId, Error, Message, Position, Request,
     RequestId, Response, SchemaName, TopicPattern,
@@ -71,17 +71,22 @@ impl Dispatcher {
     ///
     /// # Errors
     /// Any [`Error`].
-    pub(crate) async fn ask(&self, caller: &Caller, ask: Ask, terms: Terms) -> Result<Answered, Error> {
+    pub(crate) async fn ask(
+        &self,
+        caller: &Caller,
+        ask: ServerRequest,
+        terms: Terms,
+    ) -> Result<Answered, Error> {
         match &ask {
             // Whoever names the schema that it has already changes nothing.
-            Ask::OpenDatabase {
+            ServerRequest::OpenDatabase {
                 name,
                 schema: Some(schema),
             } if self.has_schema(name, schema).await => {
                 caller.check_need(&Need::Any(name))?;
                 return self.carry_out_all(caller, ask, terms).await;
             }
-            Ask::Request {
+            ServerRequest::Request {
                 database,
                 request: Request::Call { api, .. },
             } if api.as_str() == COLLECTIONS_API => {
@@ -102,12 +107,12 @@ impl Dispatcher {
     pub(crate) fn ask_holding(
         self: &Arc<Self>,
         caller: &Caller,
-        ask: Ask,
+        ask: ServerRequest,
         terms: Terms,
         memory: Option<Reserved>,
     ) -> impl Future<Output = Result<Answered, Error>> + Send + 'static {
         let is_change = match &ask {
-            Ask::Request { request, .. } => {
+            ServerRequest::Request { request, .. } => {
                 request.is_write() || matches!(request, Request::DeleteMatching(_) | Request::Call { .. })
             }
             _ => false,
@@ -124,22 +129,27 @@ impl Dispatcher {
         }
     }
 
-    async fn carry_out_all(&self, caller: &Caller, ask: Ask, terms: Terms) -> Result<Answered, Error> {
+    async fn carry_out_all(
+        &self,
+        caller: &Caller,
+        ask: ServerRequest,
+        terms: Terms,
+    ) -> Result<Answered, Error> {
         match ask {
-            Ask::Accounts(ask) => accounts::carry_out(&self.databases, caller, ask).await,
-            Ask::Databases => self.databases.names().await.map(Reply::Databases),
-            Ask::CreateDatabase { name, schema } => {
+            ServerRequest::Accounts(ask) => accounts::carry_out(&self.databases, caller, ask).await,
+            ServerRequest::Databases => self.databases.names().await.map(Reply::Databases),
+            ServerRequest::CreateDatabase { name, schema } => {
                 // First, so that nothing is created that cannot be opened.
                 self.databases.check(schema.as_ref())?;
                 self.databases.create(&name).await?;
                 self.databases.open(name, schema).await.map(Reply::Database)
             }
-            Ask::OpenDatabase { name, schema } => {
+            ServerRequest::OpenDatabase { name, schema } => {
                 self.databases.check(schema.as_ref())?;
                 self.databases.open(name, schema).await.map(Reply::Database)
             }
-            Ask::DeleteDatabase { name } => self.databases.delete(name).await.map(|()| Reply::Done),
-            Ask::Request { database, request } => {
+            ServerRequest::DeleteDatabase { name } => self.databases.delete(name).await.map(|()| Reply::Done),
+            ServerRequest::Request { database, request } => {
                 idempotency::check_namespace(&request)?;
                 let waits = matches!(request, Request::Changes { .. });
                 let (response, position) = self.databases.request(&database, request, terms).await?;
@@ -151,9 +161,11 @@ impl Dispatcher {
                 let reply = Reply::Response(response);
                 return Ok(Answered { reply, position });
             }
-            Ask::Backup { to } => self.back_up(to).await.map(Reply::Backup),
-            Ask::Nodes { database } => Ok(Reply::Nodes(self.databases.nodes(database.as_ref()))),
-            Ask::Subscribe { .. } | Ask::Snapshot { .. } | Ask::RequestAt { .. } => Err(Error::invalid(
+            ServerRequest::Backup { to } => self.back_up(to).await.map(Reply::Backup),
+            ServerRequest::Nodes { database } => Ok(Reply::Nodes(self.databases.nodes(database.as_ref()))),
+            ServerRequest::Subscribe { .. }
+            | ServerRequest::Snapshot { .. }
+            | ServerRequest::RequestAt { .. } => Err(Error::invalid(
                 "subscriptions and snapshots belong to a connection by QUIC or WebSocket",
             )),
         }
@@ -222,7 +234,7 @@ impl Dispatcher {
         database: DatabaseHandle,
         patterns: Vec<TopicPattern>,
     ) -> Result<Subscription, Error> {
-        let ask = Ask::Subscribe {
+        let ask = ServerRequest::Subscribe {
             database: database.clone(),
             patterns: patterns.clone(),
         };
@@ -251,7 +263,7 @@ impl Dispatcher {
         consistency: Consistency,
     ) -> Result<HeldSnapshot, Error> {
         // First, so that nobody learns which databases there are.
-        let ask = Ask::Snapshot {
+        let ask = ServerRequest::Snapshot {
             database: database.clone(),
         };
         caller.check(&ask)?;
@@ -270,11 +282,11 @@ impl Dispatcher {
         request: Request,
     ) -> Result<Response, Error> {
         idempotency::check_namespace(&request)?;
-        let ask = Ask::Request { database, request };
+        let ask = ServerRequest::Request { database, request };
         caller.check(&ask)?;
         match ask {
-            Ask::Request { request, .. } => snapshot.read(request).await,
-            _ => Err(Error::unexpected_answer()),
+            ServerRequest::Request { request, .. } => snapshot.read(request).await,
+            _ => Err(Error::unexpected_response()),
         }
     }
 
@@ -289,7 +301,7 @@ impl Dispatcher {
 pub(crate) struct Subscription {
     messages: Messages,
     caller: Caller,
-    ask: Ask,
+    ask: ServerRequest,
 }
 
 impl Subscription {

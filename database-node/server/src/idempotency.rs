@@ -158,7 +158,7 @@ impl Claim {
         };
         let (Response::Key(outcome), _) = databases.request(database, request, Terms::default()).await?
         else {
-            return Err(Error::unexpected_answer());
+            return Err(Error::unexpected_response());
         };
         let bound = outcome.current.and_then(|value| value.read().ok());
         bound.ok_or_else(key_reused)

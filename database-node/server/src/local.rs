@@ -7,7 +7,7 @@ use pliantdb_core::protocol::{DatabaseHandle, SchemaOffer};
 use pliantdb_core::{
     CollectionName, Connection, Consistency, DatabaseName, Error, LatestPosition, Message, Position, Request,
     Response, Schema, Schematic, Step, StorageConnection, Subscriber, TakeSnapshot, TopicPattern,
-    converse_async,
+    run_steps_async,
 };
 
 use crate::databases::{Databases, HeldSnapshot, Messages};
@@ -116,7 +116,7 @@ impl Connection for LocalDatabase {
         next: impl FnMut(Result<Response, Error>) -> Step<T> + Send + 'static,
     ) -> Future<T> {
         let database = self.clone();
-        Box::pin(converse_async(first, next, move |request| {
+        Box::pin(run_steps_async(first, next, move |request| {
             let LocalDatabase {
                 databases,
                 handle,
@@ -187,7 +187,7 @@ impl Connection for LocalSnapshot {
         next: impl FnMut(Result<Response, Error>) -> Step<T> + Send + 'static,
     ) -> Future<T> {
         let snapshot = self.0.clone();
-        Box::pin(converse_async(first, next, move |request| {
+        Box::pin(run_steps_async(first, next, move |request| {
             let snapshot = snapshot.clone();
             async move { snapshot.read(request).await }
         }))

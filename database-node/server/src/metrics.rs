@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use pliantdb_core::protocol::Ask;
+use pliantdb_core::protocol::ServerRequest;
 use pliantdb_core::{Error, Request};
 use pliantdb_storage::{Commit, Storage};
 use prometheus_client::collector::Collector;
@@ -339,18 +339,18 @@ impl Drop for InFlight {
 }
 
 /// What is asked, as a label, of which there must not be many.
-pub(crate) fn operation(ask: &Ask) -> &'static str {
+pub(crate) fn operation(ask: &ServerRequest) -> &'static str {
     match ask {
-        Ask::Databases => "databases",
-        Ask::CreateDatabase { .. } => "create_database",
-        Ask::OpenDatabase { .. } => "open_database",
-        Ask::DeleteDatabase { .. } => "delete_database",
-        Ask::Subscribe { .. } => "subscribe",
-        Ask::Snapshot { .. } => "snapshot",
-        Ask::Backup { .. } => "backup",
-        Ask::Nodes { .. } => "nodes",
-        Ask::Accounts(_) => "accounts",
-        Ask::Request { request, .. } | Ask::RequestAt { request, .. } => match request {
+        ServerRequest::Databases => "databases",
+        ServerRequest::CreateDatabase { .. } => "create_database",
+        ServerRequest::OpenDatabase { .. } => "open_database",
+        ServerRequest::DeleteDatabase { .. } => "delete_database",
+        ServerRequest::Subscribe { .. } => "subscribe",
+        ServerRequest::Snapshot { .. } => "snapshot",
+        ServerRequest::Backup { .. } => "backup",
+        ServerRequest::Nodes { .. } => "nodes",
+        ServerRequest::Accounts(_) => "accounts",
+        ServerRequest::Request { request, .. } | ServerRequest::RequestAt { request, .. } => match request {
             Request::Get { .. } => "get",
             Request::List { .. } => "list",
             Request::Count { .. } => "count",

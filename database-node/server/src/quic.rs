@@ -267,7 +267,7 @@ async fn hear(
         tokio::select! {
             chunk = receive.read_chunk(LANE_WINDOW as usize, true) => match chunk {
                 Ok(Some(chunk)) => {
-                    lane.arrived(&chunk.bytes);
+                    lane.push(&chunk.bytes);
                     Box::pin(take_all(&mut lane, conversation)).await?;
                 }
                 // What is in flight is nobody's any more.
@@ -348,7 +348,7 @@ async fn next(lane: &mut Lane, receive: &mut RecvStream) -> Result<Option<Vec<u8
             .await
             .map_err(|error| error.to_string())?;
         match chunk {
-            Some(chunk) => lane.arrived(&chunk.bytes),
+            Some(chunk) => lane.push(&chunk.bytes),
             None => return Ok(None),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use pliantdb_core::admin::Formation;
+use pliantdb_core::admin::Bootstrap;
 use tokio::sync::watch;
 
 /// What a server does that does not serve yet.
@@ -17,7 +17,7 @@ pub(crate) enum Stage {
         has_databases: bool,
     },
     /// It becomes part of one.
-    Forming(Formation),
+    Forming(Bootstrap),
 }
 
 impl fmt::Display for Stage {
@@ -27,8 +27,8 @@ impl fmt::Display for Stage {
             Self::Awaiting { .. } => {
                 "the node waits to be told whether it founds a cluster or joins one: POST /admin/v1/cluster/formation"
             }
-            Self::Forming(Formation::Found) => "the node founds a cluster",
-            Self::Forming(Formation::Join(_)) => "the node joins a cluster",
+            Self::Forming(Bootstrap::Found) => "the node founds a cluster",
+            Self::Forming(Bootstrap::Join(_)) => "the node joins a cluster",
         })
     }
 }
@@ -49,7 +49,7 @@ impl Starting {
     }
 
     /// Waits until the node is told how it becomes part of a cluster.
-    pub(crate) async fn formation(&self, has_databases: bool) -> Formation {
+    pub(crate) async fn formation(&self, has_databases: bool) -> Bootstrap {
         let mut stages = self.0.subscribe();
         self.enter(Stage::Awaiting { has_databases });
         tracing::info!(
@@ -69,11 +69,11 @@ impl Starting {
     ///
     /// # Errors
     /// The stage in which it is and stays.
-    pub(crate) fn tell(&self, formation: Formation) -> Result<(), Stage> {
+    pub(crate) fn tell(&self, formation: Bootstrap) -> Result<(), Stage> {
         let mut told = Ok(());
         self.0.send_if_modified(|stage| {
             let takes_it = match stage {
-                Stage::Awaiting { has_databases } => !*has_databases || formation == Formation::Found,
+                Stage::Awaiting { has_databases } => !*has_databases || formation == Bootstrap::Found,
                 Stage::Opening | Stage::Forming(_) => false,
             };
             match takes_it {
@@ -93,24 +93,24 @@ mod tests {
     #[tokio::test]
     async fn is_told_once_and_only_when_it_waits() {
         let starting = Starting::default();
-        assert_eq!(starting.tell(Formation::Found), Err(Stage::Opening));
+        assert_eq!(starting.tell(Bootstrap::Found), Err(Stage::Opening));
         let awaiting = Stage::Awaiting { has_databases: true };
         let telling = async {
             while starting.stage() != awaiting {
                 tokio::task::yield_now().await;
             }
             assert_eq!(
-                starting.tell(Formation::Join(vec!["a:1".to_owned()])),
+                starting.tell(Bootstrap::Join(vec!["a:1".to_owned()])),
                 Err(awaiting),
                 "it would lose its databases"
             );
-            assert_eq!(starting.tell(Formation::Found), Ok(()));
+            assert_eq!(starting.tell(Bootstrap::Found), Ok(()));
             assert_eq!(
-                starting.tell(Formation::Found),
-                Err(Stage::Forming(Formation::Found))
+                starting.tell(Bootstrap::Found),
+                Err(Stage::Forming(Bootstrap::Found))
             );
         };
         let (told, ()) = tokio::join!(starting.formation(true), telling);
-        assert_eq!(told, Formation::Found);
+        assert_eq!(told, Bootstrap::Found);
     }
 }

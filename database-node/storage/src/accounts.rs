@@ -69,7 +69,7 @@ pub(crate) fn read(snapshot: &impl Snapshot) -> Result<Accounts, StoreError> {
 pub(crate) fn encode(accounts: &Accounts, account: &Account) -> Result<Option<Vec<u8>>, StoreError> {
     match account {
         Account::User(name) => accounts.user(name).map(records::encode_user),
-        Account::Role(name) => accounts.made_role(name).map(records::encode_role),
+        Account::Role(name) => accounts.custom_role(name).map(records::encode_role),
         Account::ApiKey(name) => accounts.key(name).map(records::encode_api_key),
     }
     .transpose()

@@ -13,7 +13,7 @@ use std::time::Instant;
 use pliantdb_core::{
     Change, ChangeAction, CollectionName, Connection, DatabaseName, Document, DocumentId, Error, FeedStart,
     Inbox, Message, Operation, Request, RequestId, Response, Schema, Step, StorageConnection, Subscriber,
-    TopicPattern, converse_async,
+    TopicPattern, run_steps_async,
 };
 use tokio::sync::oneshot;
 
@@ -347,7 +347,7 @@ impl Connection for AsyncDatabase {
         next: impl FnMut(Result<Response, Error>) -> Step<T> + Send + 'static,
     ) -> Future<T> {
         let database = self.clone();
-        Box::pin(converse_async(first, next, move |request| {
+        Box::pin(run_steps_async(first, next, move |request| {
             let database = database.clone();
             async move { database.execute(request).await }
         }))

@@ -7,7 +7,7 @@ use pliantdb_core::protocol::SchemaOffer;
 use pliantdb_core::{
     Body, Change, ChangeAction, ChangeOutcome, CollectionName, Connection, DatabaseName, Document,
     DocumentId, Error, Inbox, Listing, Message, Operation, Outcome, Page, Precondition, Request, RequestId,
-    Response, Revision, Schema, Step, StorageConnection, Subscriber, TopicPattern, converse,
+    Response, Revision, Schema, Step, StorageConnection, Subscriber, TopicPattern, run_steps,
 };
 
 use crate::apis::Apis;
@@ -151,7 +151,7 @@ impl Database {
     /// Answers a request, which writes once however often it is given with this id: a transaction or a change of a key
     /// comes to what it came to the first time. One that failed is tried anew. For who may have missed the answer.
     ///
-    /// The id is remembered for [`pliantdb_core::REQUEST_MEMORY`], beside the first document or key that the request
+    /// The id is remembered for [`pliantdb_core::DEDUPLICATION_WINDOW`], beside the first document or key that the request
     /// names. It must come with the same request each time. For requests of other kinds it means nothing.
     ///
     /// # Errors
@@ -282,7 +282,7 @@ impl Database {
             ChangeOutcome::Written {
                 revision, created, ..
             } => Ok((revision, created)),
-            _ => Err(Error::unexpected_answer()),
+            _ => Err(Error::unexpected_response()),
         }
     }
 
@@ -314,8 +314,8 @@ impl Database {
     fn change(&self, collection: &CollectionName, action: ChangeAction) -> Result<ChangeOutcome, Error> {
         let collection = collection.clone();
         match self.execute(Request::Transact(vec![Change { collection, action }]))? {
-            Response::Transacted(mut outcomes) => outcomes.pop().ok_or_else(Error::unexpected_answer),
-            _ => Err(Error::unexpected_answer()),
+            Response::Transacted(mut outcomes) => outcomes.pop().ok_or_else(Error::unexpected_response),
+            _ => Err(Error::unexpected_response()),
         }
     }
 
@@ -340,7 +340,7 @@ impl Connection for Database {
         first: Result<Request, Error>,
         next: impl FnMut(Result<Response, Error>) -> Step<T> + Send + 'static,
     ) -> Result<T, Error> {
-        converse(first, next, |request| self.execute(request))
+        run_steps(first, next, |request| self.execute(request))
     }
 
     fn subscribe_to(&self, patterns: Result<Vec<TopicPattern>, Error>) -> Result<Subscription, Error> {

@@ -385,7 +385,7 @@ impl<S: OrderedStore> Engine<S> {
                 .reduce(name, query)
                 .map(|group| Response::Groups(vec![group])),
             Request::ReduceGrouped(query) => self.reduce_grouped(name, query).map(Response::Groups),
-            _ => Err(Error::unexpected_answer()),
+            _ => Err(Error::unexpected_response()),
         }
     }
 
@@ -519,7 +519,7 @@ pub(crate) fn answer(outcome: Result<Outcome, StorageError>) -> Result<Response,
     match outcome? {
         Outcome::Transacted(outcomes) => Ok(Response::Transacted(outcomes)),
         Outcome::Key(outcome) => Ok(Response::Key(outcome)),
-        Outcome::Done => Err(Error::unexpected_answer()),
+        Outcome::Done => Err(Error::unexpected_response()),
     }
 }
 

@@ -102,19 +102,19 @@ pub use disk_space::DiskSpace;
 pub use engine::{MAX_CHANGES, MAX_WRITE_BYTES};
 pub use error::StorageError;
 pub use pliantdb_core::{
-    APPLY_VERSION, Answer, Api, ApiName, Body, Change, ChangeAction, ChangeKind, ChangeOutcome,
-    ChangedDocument, ChangesPage, Clock, Collection, CollectionName, CollectionSchema, Collections, Command,
-    CommittedTransaction, Connection, DatabaseName, Document, DocumentAction, DocumentChange, DocumentId,
-    Documents, Emit, Emitted, Error, Expiry, FeedCursor, FeedStart, Freshness, Group, GroupId, GroupOf, Id,
-    IndexedDocument, InvalidBody, InvalidDocumentId, InvalidFeedCursor, InvalidKey, InvalidKeyName,
-    InvalidName, InvalidRequestId, InvalidRevision, InvalidSchema, InvalidSlotCount, InvalidTopic, Key,
-    KeyAction, KeyCondition, KeyList, KeyListing, KeyName, KeyOutcome, KeyPage, KeySelection, KeyStatus,
-    KeyValue, List, Listing, MAX_NESTING, Map, Message, Named, NamespaceName, Number, Operation, Order,
-    Outcome, Page, Precondition, Query, REQUEST_MEMORY, RawRow, Reduce, ReduceFn, Rejection, Request,
-    RequestId, Response, Revision, Row, RowCursor, RowOf, RowWithDocument, Rows, Schema, SchemaName,
-    Schematic, Slot, SlotCount, Step, StorageConnection, Stored, Subscriber, TakeSnapshot, Timestamp, Topic,
-    TopicPattern, Transaction, TypedDocument, View, ViewDefinition, ViewEntry, ViewId, ViewName, ViewPolicy,
-    ViewQuery, ViewSchema, ViewStatus, Views, WriteAction,
+    APPLY_VERSION, Api, ApiName, Body, Change, ChangeAction, ChangeKind, ChangeOutcome, ChangedDocument,
+    ChangesPage, Clock, Collection, CollectionName, CollectionSchema, Collections, Command,
+    CommittedTransaction, Connection, DEDUPLICATION_WINDOW, DatabaseName, Document, DocumentAction,
+    DocumentChange, DocumentId, Documents, Emit, Emitted, Error, Expiry, FeedCursor, FeedStart, Freshness,
+    Group, GroupId, GroupOf, Id, IndexedDocument, InvalidBody, InvalidDocumentId, InvalidFeedCursor,
+    InvalidKey, InvalidKeyName, InvalidName, InvalidRequestId, InvalidRevision, InvalidSchema,
+    InvalidSlotCount, InvalidTopic, Key, KeyAction, KeyCondition, KeyList, KeyListing, KeyName, KeyOutcome,
+    KeyPage, KeySelection, KeyStatus, KeyValue, List, Listing, MAX_NESTING, Map, Message, Named,
+    NamespaceName, Number, Operation, Order, Outcome, Page, Precondition, Query, RawRow, Reduce, ReduceFn,
+    Rejection, Request, RequestId, Response, Revision, Row, RowCursor, RowOf, RowWithDocument, Rows, Schema,
+    SchemaName, Schematic, Slot, SlotCount, Step, StorageConnection, StorageOutput, Stored, Subscriber,
+    TakeSnapshot, Timestamp, Topic, TopicPattern, Transaction, TypedDocument, View, ViewDefinition,
+    ViewEntry, ViewId, ViewName, ViewPolicy, ViewQuery, ViewSchema, ViewStatus, Views, WriteAction,
 };
 pub use proposer::{Done, Proposer};
 pub use reading::Found;

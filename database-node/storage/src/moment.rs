@@ -143,7 +143,7 @@ impl Moment {
                 return self
                     .views
                     .answer(snapshot, request)?
-                    .ok_or_else(Error::unexpected_answer);
+                    .ok_or_else(Error::unexpected_response);
             }
             Request::Transact(_) => return read_only("changing documents"),
             Request::DeleteMatching(_) => return read_only("deleting documents"),

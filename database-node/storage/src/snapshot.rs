@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use pliantdb_core::{
     CollectionName, Connection, Document, DocumentId, Error, Request, Response, Step, TakeSnapshot,
-    TopicPattern, converse, converse_async,
+    TopicPattern, run_steps, run_steps_async,
 };
 use self_cell::self_cell;
 
@@ -96,7 +96,7 @@ impl Connection for DatabaseSnapshot {
         first: Result<Request, Error>,
         next: impl FnMut(Result<Response, Error>) -> Step<T> + Send + 'static,
     ) -> Result<T, Error> {
-        converse(first, next, |request| self.execute(&request))
+        run_steps(first, next, |request| self.execute(&request))
     }
 
     fn subscribe_to(&self, _: Result<Vec<TopicPattern>, Error>) -> Result<Infallible, Error> {
@@ -170,7 +170,7 @@ impl Connection for AsyncDatabaseSnapshot {
         next: impl FnMut(Result<Response, Error>) -> Step<T> + Send + 'static,
     ) -> Future<T> {
         let snapshot = self.clone();
-        Box::pin(converse_async(first, next, move |request| {
+        Box::pin(run_steps_async(first, next, move |request| {
             let snapshot = snapshot.clone();
             async move { snapshot.execute(request).await }
         }))

@@ -15,7 +15,7 @@ use axum::{Json, Router};
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::{Api, Client, ResourceExt};
 use load::Failure;
-use pliantdb_core::admin::{Begun, Promotion};
+use pliantdb_core::admin::{Promotion, StartedSwitch};
 use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
@@ -133,10 +133,10 @@ async fn form(State(node): State<Arc<Node>>) -> StatusCode {
     StatusCode::ACCEPTED
 }
 
-async fn promote(State(node): State<Arc<Node>>, body: Bytes) -> Result<Json<Begun>, StatusCode> {
+async fn promote(State(node): State<Arc<Node>>, body: Bytes) -> Result<Json<StartedSwitch>, StatusCode> {
     let promotion: Promotion = serde_json::from_slice(&body).map_err(|_| StatusCode::BAD_REQUEST)?;
     node.database.promote(promotion.node);
-    Ok(Json(Begun { switch: None }))
+    Ok(Json(StartedSwitch { switch: None }))
 }
 
 /// Takes connections one after the other: only the operator comes.

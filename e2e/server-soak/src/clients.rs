@@ -187,7 +187,7 @@ async fn api(database: &AsyncRemoteDatabase, dice: u64) -> Result<(), Failure> {
 
 /// What must be refused, each question by itself.
 async fn mistakes(database: &AsyncRemoteDatabase, dice: u64) -> Result<(), Failure> {
-    use pliantdb_client::protocol::{Ask, Credentials, Secret};
+    use pliantdb_client::protocol::{Credentials, Secret, ServerRequest};
     let client = database.client();
     let refused = match dice % 4 {
         0 => {
@@ -199,7 +199,7 @@ async fn mistakes(database: &AsyncRemoteDatabase, dice: u64) -> Result<(), Failu
                 collection: "things".parse()?,
                 listing: pliantdb_client::Listing::default(),
             };
-            let ask = Ask::RequestAt {
+            let ask = ServerRequest::RequestAt {
                 snapshot: u64::MAX - dice % 1000,
                 request,
             };

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use pliant_crds::{Consent, PliantCluster};
-use pliantdb_core::admin::{Formation, Mode, Promotion, ReplicationFactor};
+use pliantdb_core::admin::{Bootstrap, Mode, Promotion, ReplicationFactor};
 
 use super::access::Access;
 use super::build;
@@ -70,9 +70,9 @@ impl Nodes {
         let client = &self.client;
         let decides = || self.coordinator(standings);
         match step {
-            Step::Found { node } => client.form(self.address(Some(node))?, &Formation::Found).await,
+            Step::Found { node } => client.form(self.address(Some(node))?, &Bootstrap::Found).await,
             Step::Join { node, seeds } => {
-                let formation = Formation::Join(seeds.clone());
+                let formation = Bootstrap::Join(seeds.clone());
                 client.form(self.address(Some(node))?, &formation).await
             }
             Step::Forget { node } => client.remove(decides()?, node, true).await,

@@ -9,7 +9,9 @@ use hyper::body::Bytes;
 use hyper::header::{AUTHORIZATION, CONNECTION, HOST, HeaderValue};
 use hyper::{Method, Request};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use pliantdb_core::admin::{Begun, Failover, Formation, PATH, Promotion, ReplicationFactor, WantedMode};
+use pliantdb_core::admin::{
+    Bootstrap, DesiredMode, Failover, PATH, Promotion, ReplicationFactor, StartedSwitch,
+};
 use rustls::client::Resumption;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::CertificateDer;
@@ -88,7 +90,7 @@ impl NodeClient {
     ///
     /// # Errors
     /// [`NodeError::Refused`] when it does not wait, or has databases and is to join.
-    pub async fn form(&self, node: &Address, formation: &Formation) -> Result<(), NodeError> {
+    pub async fn form(&self, node: &Address, formation: &Bootstrap) -> Result<(), NodeError> {
         self.change(node, Method::POST, "/formation", Some(formation))
             .await
             .map(drop)
@@ -98,7 +100,7 @@ impl NodeClient {
     ///
     /// # Errors
     /// [`NodeError`].
-    pub async fn set_mode(&self, node: &Address, wanted: &WantedMode) -> Result<Begun, NodeError> {
+    pub async fn set_mode(&self, node: &Address, wanted: &DesiredMode) -> Result<StartedSwitch, NodeError> {
         read(&self.change(node, Method::PUT, "/mode", Some(wanted)).await?)
     }
 
@@ -106,7 +108,7 @@ impl NodeClient {
     ///
     /// # Errors
     /// [`NodeError`].
-    pub async fn promote(&self, node: &Address, promotion: &Promotion) -> Result<Begun, NodeError> {
+    pub async fn promote(&self, node: &Address, promotion: &Promotion) -> Result<StartedSwitch, NodeError> {
         read(
             &self
                 .change(node, Method::POST, "/promote", Some(promotion))

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use pliantdb_core::admin::{
-    ClusterStatus, Failover, FailoverPolicy, Formation, Mode, Promotion, ReplicationFactor, WantedMode,
+    Bootstrap, ClusterStatus, DesiredMode, Failover, FailoverPolicy, Mode, Promotion, ReplicationFactor,
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
@@ -178,7 +178,7 @@ async fn each_change_is_asked_for_as_nodes_understand_it() {
         mut asked,
     } = self::node(&authority, replies).await;
     let client = client(&authority);
-    let wanted = WantedMode {
+    let wanted = DesiredMode {
         mode: Mode::Quorum,
         leader: None,
     };
@@ -194,7 +194,7 @@ async fn each_change_is_asked_for_as_nodes_understand_it() {
         client.promote(&node, &promotion).await.expect("begun").switch,
         Some(7)
     );
-    let formation = Formation::Join(vec!["shop-0.shop-nodes:6482".to_owned()]);
+    let formation = Bootstrap::Join(vec!["shop-0.shop-nodes:6482".to_owned()]);
     let failover = Failover {
         policy: FailoverPolicy::Automatic,
         delay: Some("30s".to_owned()),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pliantdb_core::protocol::{AccountsAsk, Ask};
+use pliantdb_core::protocol::{AccountsRequest, ServerRequest};
 use pliantdb_core::{Consistency, Error, Request, RequestId};
 use web_time::Instant;
 
@@ -17,7 +17,11 @@ impl Shared {
     ///
     /// # Errors
     /// Any [`Error`] but those that a server answered with.
-    pub(crate) async fn ask(self: &Arc<Self>, ask: Ask, consistency: Consistency) -> Result<Answered, Error> {
+    pub(crate) async fn ask(
+        self: &Arc<Self>,
+        ask: ServerRequest,
+        consistency: Consistency,
+    ) -> Result<Answered, Error> {
         let Some(timeout) = self.options.answer_timeout else {
             return self.ask_until(ask, consistency, None).await;
         };
@@ -30,7 +34,7 @@ impl Shared {
 
     async fn ask_until(
         self: &Arc<Self>,
-        ask: Ask,
+        ask: ServerRequest,
         consistency: Consistency,
         deadline: Option<Duration>,
     ) -> Result<Answered, Error> {
@@ -38,7 +42,7 @@ impl Shared {
         // The same for all attempts, so that the servers know them for one.
         let mut request_id: Option<RequestId> = None;
         let mut is_sent = false;
-        let is_write = matches!(&ask, Ask::Request { request, .. } if request.is_write());
+        let is_write = matches!(&ask, ServerRequest::Request { request, .. } if request.is_write());
         // A node that could not do it.
         let mut refused_by: Option<Address> = None;
         // That nobody knew whether it was done.
@@ -116,7 +120,7 @@ impl Shared {
     /// Why there is none.
     async fn session_for(
         self: &Arc<Self>,
-        ask: &Ask,
+        ask: &ServerRequest,
         refused_by: Option<Address>,
     ) -> Result<Arc<Session>, Error> {
         let other = match refused_by {
@@ -136,7 +140,7 @@ impl Shared {
     }
 
     /// Whether what this node answered with is a reason to ask another.
-    fn is_for_another(&self, ask: &Ask, error: &Error, session: &Session) -> bool {
+    fn is_for_another(&self, ask: &ServerRequest, error: &Error, session: &Session) -> bool {
         let mut nodes = lock(&self.nodes);
         match error {
             // Nothing was done, and it does no more.
@@ -147,7 +151,8 @@ impl Shared {
             Error::Unavailable(_) => can_be_repeated(ask),
             // The id keeps it from being made twice.
             Error::UnknownOutcome(_) => {
-                nodes.count() > 1 && matches!(ask, Ask::Request { request, .. } if request.is_write())
+                nodes.count() > 1
+                    && matches!(ask, ServerRequest::Request { request, .. } if request.is_write())
             }
             _ => false,
         }
@@ -191,9 +196,9 @@ fn is_refusal(error: &Error) -> bool {
 }
 
 /// How long a question waits by itself.
-fn waits(ask: &Ask) -> Duration {
+fn waits(ask: &ServerRequest) -> Duration {
     match ask {
-        Ask::Request {
+        ServerRequest::Request {
             request: Request::Changes { wait, .. },
             ..
         } => *wait,
@@ -202,40 +207,47 @@ fn waits(ask: &Ask) -> Duration {
 }
 
 /// Whether it does no harm when the server is asked twice.
-fn can_be_repeated(ask: &Ask) -> bool {
+fn can_be_repeated(ask: &ServerRequest) -> bool {
     match ask {
-        Ask::Databases | Ask::OpenDatabase { .. } | Ask::Nodes { .. } => true,
-        Ask::Request { request, .. } => request.can_be_repeated(),
+        ServerRequest::Databases | ServerRequest::OpenDatabase { .. } | ServerRequest::Nodes { .. } => true,
+        ServerRequest::Request { request, .. } => request.can_be_repeated(),
         // A snapshot ends with its connection.
-        Ask::RequestAt { .. } | Ask::Snapshot { .. } | Ask::Subscribe { .. } => false,
-        Ask::CreateDatabase { .. } | Ask::DeleteDatabase { .. } | Ask::Backup { .. } => false,
-        Ask::Accounts(ask) => match ask {
-            AccountsAsk::WhoAmI | AccountsAsk::Users | AccountsAsk::Roles | AccountsAsk::ApiKeys => true,
+        ServerRequest::RequestAt { .. }
+        | ServerRequest::Snapshot { .. }
+        | ServerRequest::Subscribe { .. } => false,
+        ServerRequest::CreateDatabase { .. }
+        | ServerRequest::DeleteDatabase { .. }
+        | ServerRequest::Backup { .. } => false,
+        ServerRequest::Accounts(ask) => match ask {
+            AccountsRequest::WhoAmI
+            | AccountsRequest::Users
+            | AccountsRequest::Roles
+            | AccountsRequest::ApiKeys => true,
             // They set what is said, whatever was there.
-            AccountsAsk::SetUser { .. } | AccountsAsk::SetRole { .. } => true,
-            AccountsAsk::LogOut
-            | AccountsAsk::ChangePassword { .. }
-            | AccountsAsk::DeleteUser { .. }
-            | AccountsAsk::DeleteRole { .. }
-            | AccountsAsk::CreateApiKey { .. }
-            | AccountsAsk::DeleteApiKey { .. } => false,
+            AccountsRequest::SetUser { .. } | AccountsRequest::SetRole { .. } => true,
+            AccountsRequest::LogOut
+            | AccountsRequest::ChangePassword { .. }
+            | AccountsRequest::DeleteUser { .. }
+            | AccountsRequest::DeleteRole { .. }
+            | AccountsRequest::CreateApiKey { .. }
+            | AccountsRequest::DeleteApiKey { .. } => false,
         },
     }
 }
 
 /// What was asked, for people.
-fn what(ask: &Ask) -> &'static str {
+fn what(ask: &ServerRequest) -> &'static str {
     match ask {
-        Ask::CreateDatabase { .. } => "the creation of the database",
-        Ask::DeleteDatabase { .. } => "the deletion of the database",
-        Ask::Backup { .. } => "the backup",
-        Ask::Request { request, .. } => match request {
+        ServerRequest::CreateDatabase { .. } => "the creation of the database",
+        ServerRequest::DeleteDatabase { .. } => "the deletion of the database",
+        ServerRequest::Backup { .. } => "the backup",
+        ServerRequest::Request { request, .. } => match request {
             Request::Call { .. } => "the call of the API",
             Request::Publish(_) => "the publishing of the message",
             Request::DeleteMatching(_) => "the deletion of the documents",
             _ => "the request",
         },
-        Ask::Accounts(_) => "the change of users, roles or API keys",
+        ServerRequest::Accounts(_) => "the change of users, roles or API keys",
         _ => "the request",
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
-use pliantdb_core::protocol::{Ask, DatabaseHandle};
+use pliantdb_core::protocol::{DatabaseHandle, ServerRequest};
 use pliantdb_core::{Consistency, Error, Inbox, TopicPattern};
 use web_time::Instant;
 
@@ -88,7 +88,7 @@ impl Shared {
             };
             let number = session.number();
             session.deliver(number, Arc::clone(&inbox));
-            let ask = Ask::Subscribe {
+            let ask = ServerRequest::Subscribe {
                 database: database.clone(),
                 patterns: patterns.clone(),
             };
@@ -156,7 +156,7 @@ impl Shared {
             // Nobody counts what was published meanwhile.
             subscribed.inbox.lose(1);
             session.deliver(number, Arc::clone(&subscribed.inbox));
-            let ask = Ask::Subscribe {
+            let ask = ServerRequest::Subscribe {
                 database: subscribed.database.clone(),
                 patterns: subscribed.patterns.clone(),
             };

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pliantdb_core::Error;
-use pliantdb_core::protocol::{ALPN, LANE_MESSAGE, LENGTH, Lane, MAX_ANSWER, framed, length_of, prefix};
+use pliantdb_core::protocol::{
+    ALPN, LANE_MESSAGE, LENGTH, Lane, MAX_SERVER_MESSAGE, framed, length_of, prefix,
+};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{
     ClientConfig, Connection, Endpoint, IdleTimeout, RecvStream, SendStream, TransportConfig, VarInt,
@@ -98,7 +100,7 @@ async fn open(
     let receive = Receive {
         connection,
         stream,
-        lane: Lane::new(MAX_ANSWER),
+        lane: Lane::new(MAX_SERVER_MESSAGE),
         large: JoinSet::new(),
         _endpoint: endpoint,
     };
@@ -116,7 +118,7 @@ impl Receive {
             }
             tokio::select! {
                 chunk = self.stream.read_chunk(WINDOW as usize, true) => match chunk {
-                    Ok(Some(chunk)) => self.lane.arrived(&chunk.bytes),
+                    Ok(Some(chunk)) => self.lane.push(&chunk.bytes),
                     Ok(None) if self.large.is_empty() => return Err(self.why()),
                     Ok(None) => {}
                     Err(_) => return Err(self.why()),
@@ -178,7 +180,7 @@ async fn read_alone(mut stream: RecvStream) -> Result<Vec<u8>, String> {
         .read_exact(&mut length)
         .await
         .map_err(|error| error.to_string())?;
-    let mut message = vec![0; length_of(length, MAX_ANSWER).map_err(|error| error.to_string())?];
+    let mut message = vec![0; length_of(length, MAX_SERVER_MESSAGE).map_err(|error| error.to_string())?];
     stream
         .read_exact(&mut message)
         .await

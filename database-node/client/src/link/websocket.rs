@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::stream::{SplitSink, SplitStream};
 use futures::{SinkExt, StreamExt};
 use pliantdb_core::Error;
-use pliantdb_core::protocol::{MAX_ANSWER, WEBSOCKET_PROTOCOL};
+use pliantdb_core::protocol::{MAX_SERVER_MESSAGE, WEBSOCKET_PROTOCOL};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -66,8 +66,8 @@ pub(super) async fn connect(address: &Address, options: &Options, sending: Sendi
     let protocol = HeaderValue::from_static(WEBSOCKET_PROTOCOL);
     request.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, protocol);
     let config = WebSocketConfig::default()
-        .max_message_size(Some(MAX_ANSWER))
-        .max_frame_size(Some(MAX_ANSWER));
+        .max_message_size(Some(MAX_SERVER_MESSAGE))
+        .max_frame_size(Some(MAX_SERVER_MESSAGE));
     let (socket, _) = client_async_with_config(request, stream, Some(config))
         .await
         .map_err(|error| failed(&error))?;

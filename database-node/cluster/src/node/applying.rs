@@ -358,7 +358,7 @@ impl<L: OrderedStore> Node<L> {
             && let Some(leadership) = group.leadership_mut()
             && !leadership.has_clock()
         {
-            leadership.set_clock(Clock::of_life(timestamp, life));
+            leadership.set_clock(Clock::for_incarnation(timestamp, life));
         }
     }
 

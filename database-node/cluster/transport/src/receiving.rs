@@ -35,7 +35,7 @@ impl Reader {
         bytes: &[u8],
         mut receive: impl FnMut(Envelope, usize),
     ) -> Result<(), Fault> {
-        self.lane.arrived(bytes);
+        self.lane.push(bytes);
         loop {
             let frame = self.lane.message();
             let frame = frame.map_err(|error| (Code::Malformed, error.to_string()))?;

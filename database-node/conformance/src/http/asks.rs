@@ -1,7 +1,7 @@
 //! Everything that can be asked as requests, for what is not about a database that was opened.
 
 use pliantdb_core::access::KeyOwner;
-use pliantdb_core::protocol::{AccountsAsk, Ask};
+use pliantdb_core::protocol::{AccountsRequest, ServerRequest};
 use pliantdb_core::{Error, Request};
 use serde_json::{Value, json};
 
@@ -10,19 +10,21 @@ use super::{Client, Database, Listener, describe};
 impl Client {
     /// Asks, and drops the answer; `None` when HTTP has no route for that: snapshots belong to a connection.
     #[must_use]
-    pub fn ask(&self, ask: &Ask) -> Option<Result<(), Error>> {
+    pub fn ask(&self, ask: &ServerRequest) -> Option<Result<(), Error>> {
         let schema = |schema: &Option<_>| schema.as_ref().map_or_else(|| json!({}), describe);
         Some(match ask {
-            Ask::Databases => self.does("GET", "/v1", None),
-            Ask::CreateDatabase { name, schema: offer } => {
+            ServerRequest::Databases => self.does("GET", "/v1", None),
+            ServerRequest::CreateDatabase { name, schema: offer } => {
                 self.does("PUT", &format!("/v1/{name}"), Some(schema(offer)))
             }
-            Ask::OpenDatabase { name, schema: None } => self.does("GET", &format!("/v1/{name}"), None),
-            Ask::OpenDatabase { name, schema: offer } => {
+            ServerRequest::OpenDatabase { name, schema: None } => {
+                self.does("GET", &format!("/v1/{name}"), None)
+            }
+            ServerRequest::OpenDatabase { name, schema: offer } => {
                 self.does("PUT", &format!("/v1/{name}/_schema"), Some(schema(offer)))
             }
-            Ask::DeleteDatabase { name } => self.does("DELETE", &format!("/v1/{name}"), None),
-            Ask::Request { database, request } => {
+            ServerRequest::DeleteDatabase { name } => self.does("DELETE", &format!("/v1/{name}"), None),
+            ServerRequest::Request { database, request } => {
                 let database = Database {
                     client: self.clone(),
                     name: database.name.clone(),
@@ -30,26 +32,29 @@ impl Client {
                 };
                 database.execute(Request::clone(request)).map(drop)
             }
-            Ask::Subscribe { database, patterns } => {
+            ServerRequest::Subscribe { database, patterns } => {
                 Listener::start(self, &database.name, patterns).map(drop)
             }
-            Ask::Accounts(ask) => self.ask_accounts(ask),
-            Ask::Snapshot { .. } | Ask::RequestAt { .. } | Ask::Backup { .. } | Ask::Nodes { .. } => {
+            ServerRequest::Accounts(ask) => self.ask_accounts(ask),
+            ServerRequest::Snapshot { .. }
+            | ServerRequest::RequestAt { .. }
+            | ServerRequest::Backup { .. }
+            | ServerRequest::Nodes { .. } => {
                 return None;
             }
         })
     }
 
-    fn ask_accounts(&self, ask: &AccountsAsk) -> Result<(), Error> {
+    fn ask_accounts(&self, ask: &AccountsRequest) -> Result<(), Error> {
         match ask {
-            AccountsAsk::WhoAmI => self.does("GET", "/v1/_whoami", None),
-            AccountsAsk::LogOut => self.does("POST", "/v1/_logout", None),
-            AccountsAsk::ChangePassword { old, new } => {
+            AccountsRequest::WhoAmI => self.does("GET", "/v1/_whoami", None),
+            AccountsRequest::LogOut => self.does("POST", "/v1/_logout", None),
+            AccountsRequest::ChangePassword { old, new } => {
                 let body = json!({ "old": old.expose(), "new": new.expose() });
                 self.does("PUT", "/v1/_password", Some(body))
             }
-            AccountsAsk::Users => self.does("GET", "/v1/_users", None),
-            AccountsAsk::SetUser {
+            AccountsRequest::Users => self.does("GET", "/v1/_users", None),
+            AccountsRequest::SetUser {
                 name,
                 password,
                 roles,
@@ -59,15 +64,15 @@ impl Client {
                 let body = json!({ "password": password, "roles": roles, "disabled": is_disabled });
                 self.does("PUT", &format!("/v1/_users/{name}"), Some(body))
             }
-            AccountsAsk::DeleteUser { name } => self.does("DELETE", &format!("/v1/_users/{name}"), None),
-            AccountsAsk::Roles => self.does("GET", "/v1/_roles", None),
-            AccountsAsk::SetRole { name, permissions } => {
+            AccountsRequest::DeleteUser { name } => self.does("DELETE", &format!("/v1/_users/{name}"), None),
+            AccountsRequest::Roles => self.does("GET", "/v1/_roles", None),
+            AccountsRequest::SetRole { name, permissions } => {
                 let body = json!({ "permissions": permissions });
                 self.does("PUT", &format!("/v1/_roles/{name}"), Some(body))
             }
-            AccountsAsk::DeleteRole { name } => self.does("DELETE", &format!("/v1/_roles/{name}"), None),
-            AccountsAsk::ApiKeys => self.does("GET", "/v1/_keys", None),
-            AccountsAsk::CreateApiKey {
+            AccountsRequest::DeleteRole { name } => self.does("DELETE", &format!("/v1/_roles/{name}"), None),
+            AccountsRequest::ApiKeys => self.does("GET", "/v1/_keys", None),
+            AccountsRequest::CreateApiKey {
                 name,
                 owner,
                 lifetime,
@@ -80,7 +85,7 @@ impl Client {
                 let body = json!({ "name": name, "user": user, "roles": roles, "expiresIn": lifetime });
                 self.does("POST", "/v1/_keys", Some(body))
             }
-            AccountsAsk::DeleteApiKey { name } => self.does("DELETE", &format!("/v1/_keys/{name}"), None),
+            AccountsRequest::DeleteApiKey { name } => self.does("DELETE", &format!("/v1/_keys/{name}"), None),
         }
     }
 

@@ -14,7 +14,7 @@ pub use events::Listener;
 use pliantdb_core::protocol::SchemaOffer;
 use pliantdb_core::{
     Connection, DatabaseName, Error, Request, Response, Schema, Schematic, Step, StorageConnection,
-    TakeSnapshot, TopicPattern, converse,
+    TakeSnapshot, TopicPattern, run_steps,
 };
 use serde_json::json;
 
@@ -96,7 +96,7 @@ impl Connection for Database {
         first: Result<Request, Error>,
         next: impl FnMut(Result<Response, Error>) -> Step<T> + Send + 'static,
     ) -> Result<T, Error> {
-        converse(first, next, |request| self.execute(request))
+        run_steps(first, next, |request| self.execute(request))
     }
 
     fn subscribe_to(&self, patterns: Result<Vec<TopicPattern>, Error>) -> Result<Listener, Error> {

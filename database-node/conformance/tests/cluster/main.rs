@@ -19,7 +19,7 @@ use nodes::{Kind, Nodes};
 use pliantdb_client::{AsyncClient, Options};
 use pliantdb_conformance::Door;
 use pliantdb_conformance::http::Client;
-use pliantdb_core::{Answer, Error};
+use pliantdb_core::{Error, StorageOutput};
 use scattered::Scattered;
 
 /// Clusters that no test uses at the moment. To make one takes longer than most tests.
@@ -151,13 +151,13 @@ macro_rules! remote_door {
                 self.0.reopen();
             }
 
-            fn wait<T: Send + 'static>(&self, answer: Answer<Scattered, T>) -> Result<T, Error> {
+            fn wait<T: Send + 'static>(&self, answer: StorageOutput<Scattered, T>) -> Result<T, Error> {
                 self.0.wait(answer)
             }
 
             fn wait_at<T: Send + 'static>(
                 &self,
-                answer: Answer<pliantdb_client::AsyncClient, T>,
+                answer: StorageOutput<pliantdb_client::AsyncClient, T>,
             ) -> Result<T, Error> {
                 self.0.wait(answer)
             }
@@ -194,7 +194,7 @@ macro_rules! door {
                 self.lease.restart();
             }
 
-            fn wait<T: Send + 'static>(&self, answer: Answer<Client, T>) -> Result<T, Error> {
+            fn wait<T: Send + 'static>(&self, answer: StorageOutput<Client, T>) -> Result<T, Error> {
                 answer
             }
 

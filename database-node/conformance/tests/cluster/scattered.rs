@@ -4,10 +4,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use pliantdb_client::{AsyncClient, AsyncRemoteDatabase, AsyncRemoteSnapshot, AsyncRemoteSubscription};
-use pliantdb_core::protocol::Ask;
+use pliantdb_core::protocol::ServerRequest;
 use pliantdb_core::{
-    Answer, Connection, DatabaseName, Error, Message, Request, Response, Schema, Step, StorageConnection,
-    Subscriber, TakeSnapshot, TopicPattern, converse_async,
+    Connection, DatabaseName, Error, Message, Request, Response, Schema, Step, StorageConnection,
+    StorageOutput, Subscriber, TakeSnapshot, TopicPattern, run_steps_async,
 };
 use tokio::runtime::Handle;
 
@@ -44,7 +44,7 @@ impl StorageConnection for Scattered {
         Box::pin(async move { opened.await.map(|opened| scattered.by_all(opened)) })
     }
 
-    fn delete_database(&self, name: &str) -> Answer<Self, ()> {
+    fn delete_database(&self, name: &str) -> StorageOutput<Self, ()> {
         Box::pin(self.any().delete_database(name))
     }
 
@@ -73,7 +73,7 @@ impl Connection for ScatteredDatabase {
         next: impl FnMut(Result<Response, Error>) -> Step<T> + Send + 'static,
     ) -> Future<T> {
         let scattered = self.clone();
-        Box::pin(converse_async(first, next, move |request| {
+        Box::pin(run_steps_async(first, next, move |request| {
             let database = scattered.any();
             async move { database.execute(request).await }
         }))
@@ -112,7 +112,7 @@ impl Drop for Receiving {
         self.messages = None;
         let (client, runtime) = (self.client.clone(), self.runtime.clone());
         // Not on this thread, which may be one of the runtime.
-        let asked = std::thread::spawn(move || runtime.block_on(client.ask(Ask::Databases)));
+        let asked = std::thread::spawn(move || runtime.block_on(client.ask(ServerRequest::Databases)));
         let _ = asked.join();
     }
 }

@@ -8,7 +8,7 @@ mod serving;
 
 use pliantdb_conformance::Door;
 use pliantdb_conformance::http::Client;
-use pliantdb_core::{Answer, Error};
+use pliantdb_core::{Error, StorageOutput};
 use serving::Serving;
 
 /// HTTP.
@@ -39,7 +39,7 @@ impl Door for Http {
         self.serving.restart();
     }
 
-    fn wait<T: Send + 'static>(&self, answer: Answer<Client, T>) -> Result<T, Error> {
+    fn wait<T: Send + 'static>(&self, answer: StorageOutput<Client, T>) -> Result<T, Error> {
         answer
     }
 

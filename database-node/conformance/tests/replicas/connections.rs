@@ -4,8 +4,8 @@
 use std::pin::Pin;
 
 use pliantdb_core::{
-    Answer, Connection, DatabaseName, Error, Message, Request, Response, Schema, Step, StorageConnection,
-    Subscriber, TakeSnapshot, TopicPattern, converse, converse_async,
+    Connection, DatabaseName, Error, Message, Request, Response, Schema, Step, StorageConnection,
+    StorageOutput, Subscriber, TakeSnapshot, TopicPattern, run_steps, run_steps_async,
 };
 use pliantdb_storage::{
     AsyncDatabase, AsyncDatabaseSnapshot, AsyncSubscription, Database, DatabaseSnapshot, Subscription,
@@ -71,7 +71,7 @@ impl Connection for Named {
         first: Result<Request, Error>,
         next: impl FnMut(Result<Response, Error>) -> Step<T> + Send + 'static,
     ) -> Result<T, Error> {
-        converse(first, next, |request| self.find()?.execute(request))
+        run_steps(first, next, |request| self.find()?.execute(request))
     }
 
     fn subscribe_to(
@@ -130,7 +130,7 @@ impl StorageConnection for AsyncReplicas {
         self.run(move |replicas| replicas.database::<S>(&name).map(AsyncNamed))
     }
 
-    fn delete_database(&self, name: &str) -> Answer<Self, ()> {
+    fn delete_database(&self, name: &str) -> StorageOutput<Self, ()> {
         let name = name.to_owned();
         self.run(move |replicas| replicas.delete(&name))
     }
@@ -160,7 +160,7 @@ impl Connection for AsyncNamed {
         next: impl FnMut(Result<Response, Error>) -> Step<T> + Send + 'static,
     ) -> Future<T> {
         let named = self.clone();
-        Box::pin(converse_async(first, next, move |request| {
+        Box::pin(run_steps_async(first, next, move |request| {
             let found = named.find();
             async move { found?.execute(request).await }
         }))

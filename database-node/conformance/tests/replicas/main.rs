@@ -8,7 +8,7 @@ mod storage;
 
 use connections::AsyncReplicas;
 use pliantdb_conformance::Door;
-use pliantdb_core::{Answer, Error};
+use pliantdb_core::{Error, StorageOutput};
 use storage::{Replicas, Running};
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
@@ -54,7 +54,7 @@ impl Door for Blocking {
         self.0.restart();
     }
 
-    fn wait<T: Send + 'static>(&self, answer: Answer<Replicas, T>) -> Result<T, Error> {
+    fn wait<T: Send + 'static>(&self, answer: StorageOutput<Replicas, T>) -> Result<T, Error> {
         answer
     }
 
@@ -95,12 +95,12 @@ impl Door for Asynchronous {
         self.storage = Some(AsyncReplicas(self.node.replicas().clone()));
     }
 
-    fn wait<T: Send + 'static>(&self, answer: Answer<AsyncReplicas, T>) -> Result<T, Error> {
+    fn wait<T: Send + 'static>(&self, answer: StorageOutput<AsyncReplicas, T>) -> Result<T, Error> {
         // On a worker, where everything must be possible without blocking it.
         self.runtime.block_on(self.runtime.spawn(answer)).unwrap()
     }
 
-    fn wait_at<T: Send + 'static>(&self, answer: Answer<AsyncReplicas, T>) -> Result<T, Error> {
+    fn wait_at<T: Send + 'static>(&self, answer: StorageOutput<AsyncReplicas, T>) -> Result<T, Error> {
         self.wait(answer)
     }
 }

@@ -1,4 +1,4 @@
-//! The users, roles and API keys that there are.
+//! Users, roles and API keys.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
@@ -9,46 +9,42 @@ use super::{Permission, Permissions};
 use crate::protocol::Secret;
 use crate::{ApiKeyName, Rejection, RoleName, UserName};
 
-/// Who may do everything.
 const ADMINISTRATOR: &str = "administrator";
-/// Who may read and write everything.
 const WRITER: &str = "writer";
-/// Who may read everything.
 const READER: &str = "reader";
-/// Who gives no credentials.
 const ANONYMOUS: &str = "anonymous";
 
 /// A user.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
-    /// The hash of the password, as a PHC string; without, only an API key lets the user in.
+    /// The password hash, as a PHC string. Without one, the user can authenticate only with an API key.
     pub password: Option<Secret>,
-    /// What the user may do.
+    /// The user's roles.
     pub roles: BTreeSet<RoleName>,
-    /// Whether the user is not let in.
+    /// Whether the user is blocked from authenticating.
     pub is_disabled: bool,
 }
 
 impl User {
-    fn administers(&self) -> bool {
+    fn is_administrator(&self) -> bool {
         !self.is_disabled
             && self.password.is_some()
             && self.roles.iter().any(|role| role.as_str() == ADMINISTRATOR)
     }
 }
 
-/// What is to change of a user; the rest stays, and is nothing of a new one.
+/// A partial update of a user. A `None` field keeps its value, or takes the default for a new user.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserChange {
     /// The hash of the new password, as a PHC string.
     pub password: Option<Secret>,
     /// The new roles.
     pub roles: Option<BTreeSet<RoleName>>,
-    /// Whether the user is not let in.
+    /// Whether the user is blocked from authenticating.
     pub is_disabled: Option<bool>,
 }
 
-/// SHA-256 of an API key. It is not printed.
+/// The SHA-256 hash of an API key. `Debug` does not print it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct KeyHash(pub [u8; 32]);
 
@@ -58,71 +54,71 @@ impl fmt::Debug for KeyHash {
     }
 }
 
-/// Who is let in by an API key.
+/// The identity that an API key authenticates as.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyOwner {
-    /// This user; the key goes when the user does.
+    /// A user. The key is deleted with the user.
     User(UserName),
-    /// Whoever has it, with these roles.
+    /// No user, only these roles.
     Roles(BTreeSet<RoleName>),
 }
 
 /// An API key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiKey {
-    /// Its hash.
+    /// The key's hash.
     pub hash: KeyHash,
-    /// Whom it lets in.
+    /// The identity that it authenticates as.
     pub owner: KeyOwner,
-    /// Until when, in milliseconds since the Unix epoch, by the time of the log; `None` for ever.
+    /// The expiry by the log's time, in milliseconds since the Unix epoch. `None` means never.
     pub expires_ms: Option<u64>,
 }
 
-/// A change of users, roles or API keys. New kinds are added at the end: the position is the encoding.
+/// A change to users, roles or API keys. Add new variants at the end, because they are encoded by position.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccountsChange {
-    /// Makes a user, or changes one.
+    /// Creates or updates a user.
     SetUser {
-        /// The name.
+        /// The user's name.
         name: UserName,
-        /// What is to change.
+        /// The fields to set.
         change: UserChange,
-        /// Whether there must be such a user.
+        /// Whether to reject the change if the user does not exist.
         must_exist: bool,
     },
-    /// Deletes a user, and the API keys that let in as that user.
+    /// Deletes a user and the user's API keys.
     DeleteUser {
-        /// The name.
+        /// The user's name.
         name: UserName,
     },
-    /// Makes a role, or gives one other permissions.
+    /// Creates a role or replaces its permissions.
     SetRole {
-        /// The name.
+        /// The role's name.
         name: RoleName,
-        /// What it is to allow.
+        /// The role's permissions.
         permissions: Vec<Permission>,
     },
-    /// Deletes a role, which nobody may have. That of those without credentials then allows nothing.
+    /// Deletes a role, which must be unassigned. Deleting the anonymous role resets it to no permissions.
     DeleteRole {
-        /// The name.
+        /// The role's name.
         name: RoleName,
     },
-    /// Makes an API key.
+    /// Creates an API key.
     AddApiKey {
-        /// The name, which no other may have.
+        /// The key's name, which must be unused.
         name: ApiKeyName,
         /// The key.
         key: ApiKey,
     },
     /// Deletes an API key.
     DeleteApiKey {
-        /// The name.
+        /// The key's name.
         name: ApiKeyName,
     },
 }
 
 impl AccountsChange {
-    /// About how many bytes it adds to a batch.
+    /// The approximate number of bytes that it adds to a batch.
     #[must_use]
     pub fn size(&self) -> usize {
         match self {
@@ -131,7 +127,7 @@ impl AccountsChange {
         }
     }
 
-    /// Whether it only takes away.
+    /// Whether it only removes data.
     #[must_use]
     pub fn frees(&self) -> bool {
         match self {
@@ -162,7 +158,7 @@ pub struct Accounts {
     by_hash: HashMap<KeyHash, ApiKeyName>,
 }
 
-/// What of [`Accounts`] is not derived from the rest.
+/// The serialized form of [`Accounts`], without the derived index.
 #[derive(Serialize, Deserialize)]
 struct Records {
     users: BTreeMap<UserName, User>,
@@ -210,13 +206,13 @@ pub fn reader() -> RoleName {
     RoleName::new_static(READER)
 }
 
-/// The role of whoever gives no credentials. At first it allows nothing.
+/// The role of callers without credentials. By default it allows nothing.
 #[must_use]
 pub fn anonymous() -> RoleName {
     RoleName::new_static(ANONYMOUS)
 }
 
-/// The permissions of a role that cannot be changed.
+/// The permissions of an immutable built-in role.
 fn built_in(role: &RoleName) -> Option<Permissions> {
     let text = match role.as_str() {
         ADMINISTRATOR => return Some(Permissions::everything()),
@@ -228,7 +224,7 @@ fn built_in(role: &RoleName) -> Option<Permissions> {
 }
 
 impl Accounts {
-    /// The user of that name.
+    /// Looks up a user.
     #[must_use]
     pub fn user(&self, name: &UserName) -> Option<&User> {
         self.users.get(name)
@@ -248,26 +244,26 @@ impl Accounts {
     /// The permissions of a role, if there is such a role.
     #[must_use]
     pub fn role(&self, name: &RoleName) -> Option<Permissions> {
-        let made = || self.roles.get(name).map(|role| role.iter().cloned().collect());
+        let custom = || self.roles.get(name).map(|role| role.iter().cloned().collect());
         built_in(name)
-            .or_else(made)
+            .or_else(custom)
             .or_else(|| (name.as_str() == ANONYMOUS).then(Permissions::default))
     }
 
-    /// The roles with their permissions, by name, those that are built in first.
+    /// The roles with their permissions: the built-in ones first, then the others by name.
     pub fn roles(&self) -> impl Iterator<Item = (RoleName, Permissions)> {
-        let made = self
+        let custom = self
             .roles
             .keys()
             .filter(|name| name.as_str() != ANONYMOUS)
             .cloned();
         [administrator(), writer(), reader(), anonymous()]
             .into_iter()
-            .chain(made)
+            .chain(custom)
             .filter_map(|name| Some((name.clone(), self.role(&name)?)))
     }
 
-    /// All that these roles allow together. One that does not exist allows nothing.
+    /// The union of these roles' permissions. Unknown roles are ignored.
     pub fn permissions<'r>(&self, roles: impl IntoIterator<Item = &'r RoleName>) -> Permissions {
         let of_roles = roles.into_iter().filter_map(|role| self.role(role));
         of_roles
@@ -275,7 +271,7 @@ impl Accounts {
             .collect()
     }
 
-    /// The API key of that name.
+    /// Looks up an API key by name.
     #[must_use]
     pub fn key(&self, name: &ApiKeyName) -> Option<&ApiKey> {
         self.keys.get(name)
@@ -286,16 +282,16 @@ impl Accounts {
         self.keys.iter()
     }
 
-    /// The API key with that hash.
+    /// Looks up an API key by hash.
     #[must_use]
     pub fn key_by_hash(&self, hash: &KeyHash) -> Option<(&ApiKeyName, &ApiKey)> {
         self.keys.get_key_value(self.by_hash.get(hash)?)
     }
 
-    /// Makes a change, and gives what is to be stored anew or removed.
+    /// Applies a change, and returns the accounts that must be stored again or removed.
     ///
     /// # Errors
-    /// A [`Rejection`]; nothing has changed then.
+    /// A [`Rejection`], in which case nothing has changed.
     pub fn change(&mut self, change: &AccountsChange) -> Result<Vec<Account>, Rejection> {
         match change {
             AccountsChange::SetUser {
@@ -326,17 +322,17 @@ impl Accounts {
                 }
                 self.check_administrators(name, None)?;
                 self.users.remove(name);
-                let of_user = self
+                let user_keys = self
                     .keys
                     .iter()
                     .filter(|(_, key)| key.owner == KeyOwner::User(name.clone()));
-                let of_user: Vec<_> = of_user.map(|(key, _)| key.clone()).collect();
-                let mut gone = vec![Account::User(name.clone())];
-                for key in of_user {
+                let user_keys: Vec<_> = user_keys.map(|(key, _)| key.clone()).collect();
+                let mut removed = vec![Account::User(name.clone())];
+                for key in user_keys {
                     self.remove_key(&key);
-                    gone.push(Account::ApiKey(key));
+                    removed.push(Account::ApiKey(key));
                 }
-                Ok(gone)
+                Ok(removed)
             }
             AccountsChange::SetRole { name, permissions } => {
                 if built_in(name).is_some() {
@@ -381,29 +377,36 @@ impl Accounts {
         }
     }
 
-    /// Puts a user there, as it was stored.
+    /// Inserts a user loaded from storage, without validation.
     pub fn insert_user(&mut self, name: UserName, user: User) {
         self.users.insert(name, user);
     }
 
-    /// Puts a role there, as it was stored.
+    /// Inserts a role loaded from storage, without validation.
     pub fn insert_role(&mut self, name: RoleName, permissions: Vec<Permission>) {
         self.roles.insert(name, permissions);
     }
 
-    /// Puts an API key there, as it was stored.
+    /// Inserts an API key loaded from storage, without validation.
     pub fn insert_key(&mut self, name: ApiKeyName, key: ApiKey) {
         self.by_hash.insert(key.hash, name.clone());
         self.keys.insert(name, key);
     }
 
-    /// What a role that was made is made of.
+    /// The stored permissions of a role that is not built in.
     #[must_use]
-    pub fn made_role(&self, name: &RoleName) -> Option<&[Permission]> {
+    pub fn custom_role(&self, name: &RoleName) -> Option<&[Permission]> {
         self.roles.get(name).map(Vec::as_slice)
     }
 
-    /// Everything that there is, in order, but the built-in roles.
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `custom_role`")]
+    #[must_use]
+    pub fn made_role(&self, name: &RoleName) -> Option<&[Permission]> {
+        self.custom_role(name)
+    }
+
+    /// All accounts in order, except the built-in roles.
     pub fn all(&self) -> impl Iterator<Item = Account> {
         let users = self.users.keys().cloned().map(Account::User);
         let roles = self.roles.keys().cloned().map(Account::Role);
@@ -423,7 +426,7 @@ impl Accounts {
         }
     }
 
-    /// Somebody who has a role, in words.
+    /// Describes one user or API key that has the role.
     fn holder(&self, role: &RoleName) -> Option<String> {
         let user = self.users.iter().find(|(_, user)| user.roles.contains(role));
         let key = self
@@ -437,15 +440,15 @@ impl Accounts {
         }
     }
 
-    /// Whether an administrator is left when a user becomes this, or goes; if there was one before.
-    fn check_administrators(&self, name: &UserName, becomes: Option<&User>) -> Result<(), Rejection> {
-        let was = self.users.get(name).is_some_and(User::administers);
+    /// Rejects a change that removes the last administrator. `updated` is `None` if the user is being deleted.
+    fn check_administrators(&self, name: &UserName, updated: Option<&User>) -> Result<(), Rejection> {
+        let was_administrator = self.users.get(name).is_some_and(User::is_administrator);
         let others = || {
             self.users
                 .iter()
-                .any(|(other, user)| other != name && user.administers())
+                .any(|(other, user)| other != name && user.is_administrator())
         };
-        match was && !becomes.is_some_and(User::administers) && !others() {
+        match was_administrator && !updated.is_some_and(User::is_administrator) && !others() {
             true => Err(Rejection::LastAdministrator { user: name.clone() }),
             false => Ok(()),
         }

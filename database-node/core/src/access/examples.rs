@@ -1,18 +1,18 @@
-//! Everything that can be asked, for tests of who may ask it.
+//! An example of every kind of request, for authorization tests.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::collections::BTreeSet;
 
 use super::KeyOwner;
-use crate::protocol::{AccountsAsk, Ask, DatabaseHandle, SchemaOffer, Secret};
+use crate::protocol::{AccountsRequest, DatabaseHandle, SchemaOffer, Secret, ServerRequest};
 use crate::{
     Body, Change, ChangeAction, FeedStart, Freshness, KeyAction, KeyCondition, KeyListing, KeySelection,
     Listing, Message, Number, Order, Precondition, Query, Request,
 };
 
-fn request(request: Request) -> Ask {
-    Ask::Request {
+fn request(request: Request) -> ServerRequest {
+    ServerRequest::Request {
         database: DatabaseHandle::from("shop".parse::<crate::DatabaseName>().unwrap()),
         request,
     }
@@ -37,7 +37,7 @@ fn query() -> Query {
     }
 }
 
-fn keys(action: KeyAction) -> Ask {
+fn keys(action: KeyAction) -> ServerRequest {
     request(Request::ChangeKey {
         namespace: "carts".parse().unwrap(),
         key: "k".parse().unwrap(),
@@ -45,9 +45,9 @@ fn keys(action: KeyAction) -> Ask {
     })
 }
 
-/// Everything that can be asked, of the database `shop`, with the permissions that are just enough.
+/// Every kind of request, on the database `shop`, with the minimal permissions that allow it.
 #[must_use]
-pub fn table() -> Vec<(Ask, &'static [&'static str])> {
+pub fn table() -> Vec<(ServerRequest, &'static [&'static str])> {
     let body = || Body::parse(b"1".to_vec()).unwrap();
     let collection = || "orders".parse().unwrap();
     let id = || "1".parse().unwrap();
@@ -64,51 +64,54 @@ pub fn table() -> Vec<(Ask, &'static [&'static str])> {
         },
     );
     const ADMINISTER: &[&str] = &["administer on server"];
-    let accounts = |ask, needs: &'static [&'static str]| (Ask::Accounts(ask), needs);
+    let accounts = |call, needs: &'static [&'static str]| (ServerRequest::Accounts(call), needs);
     vec![
-        (Ask::Databases, &["list on server"]),
+        (ServerRequest::Databases, &["list on server"]),
         (
-            Ask::CreateDatabase {
+            ServerRequest::CreateDatabase {
                 name: name(),
                 schema: None,
             },
             &["create on database shop"],
         ),
         (
-            Ask::CreateDatabase {
+            ServerRequest::CreateDatabase {
                 name: name(),
                 schema: Some(schema()),
             },
             &["create on database shop"],
         ),
         (
-            Ask::OpenDatabase {
+            ServerRequest::OpenDatabase {
                 name: name(),
                 schema: None,
             },
             &["call on api shop/search"],
         ),
         (
-            Ask::OpenDatabase {
+            ServerRequest::OpenDatabase {
                 name: name(),
                 schema: Some(schema()),
             },
             &["define on database shop"],
         ),
-        (Ask::DeleteDatabase { name: name() }, &["drop on database shop"]),
         (
-            Ask::Subscribe {
+            ServerRequest::DeleteDatabase { name: name() },
+            &["drop on database shop"],
+        ),
+        (
+            ServerRequest::Subscribe {
                 database: database(),
                 patterns: vec!["orders.*".parse().unwrap(), "news".parse().unwrap()],
             },
             &["subscribe on topic shop/orders.*", "subscribe on topic shop/news"],
         ),
         (
-            Ask::Snapshot { database: database() },
+            ServerRequest::Snapshot { database: database() },
             &["read on keys shop/carts"],
         ),
         (
-            Ask::RequestAt {
+            ServerRequest::RequestAt {
                 snapshot: 1,
                 request: Request::Reduce(query()),
             },
@@ -280,18 +283,18 @@ pub fn table() -> Vec<(Ask, &'static [&'static str])> {
             }),
             &["call on api shop/search"],
         ),
-        accounts(AccountsAsk::WhoAmI, &[]),
-        accounts(AccountsAsk::LogOut, &[]),
+        accounts(AccountsRequest::WhoAmI, &[]),
+        accounts(AccountsRequest::LogOut, &[]),
         accounts(
-            AccountsAsk::ChangePassword {
+            AccountsRequest::ChangePassword {
                 old: Secret::new(""),
                 new: Secret::new(""),
             },
             &[],
         ),
-        accounts(AccountsAsk::Users, ADMINISTER),
+        accounts(AccountsRequest::Users, ADMINISTER),
         accounts(
-            AccountsAsk::SetUser {
+            AccountsRequest::SetUser {
                 name: "ada".parse().unwrap(),
                 password: None,
                 roles: None,
@@ -300,28 +303,28 @@ pub fn table() -> Vec<(Ask, &'static [&'static str])> {
             ADMINISTER,
         ),
         accounts(
-            AccountsAsk::DeleteUser {
+            AccountsRequest::DeleteUser {
                 name: "ada".parse().unwrap(),
             },
             ADMINISTER,
         ),
-        accounts(AccountsAsk::Roles, ADMINISTER),
+        accounts(AccountsRequest::Roles, ADMINISTER),
         accounts(
-            AccountsAsk::SetRole {
+            AccountsRequest::SetRole {
                 name: "clerk".parse().unwrap(),
                 permissions: Vec::new(),
             },
             ADMINISTER,
         ),
         accounts(
-            AccountsAsk::DeleteRole {
+            AccountsRequest::DeleteRole {
                 name: "clerk".parse().unwrap(),
             },
             ADMINISTER,
         ),
-        accounts(AccountsAsk::ApiKeys, ADMINISTER),
+        accounts(AccountsRequest::ApiKeys, ADMINISTER),
         accounts(
-            AccountsAsk::CreateApiKey {
+            AccountsRequest::CreateApiKey {
                 name: "ci".parse().unwrap(),
                 owner: KeyOwner::Roles(BTreeSet::new()),
                 lifetime: None,
@@ -329,35 +332,35 @@ pub fn table() -> Vec<(Ask, &'static [&'static str])> {
             ADMINISTER,
         ),
         accounts(
-            AccountsAsk::DeleteApiKey {
+            AccountsRequest::DeleteApiKey {
                 name: "ci".parse().unwrap(),
             },
             ADMINISTER,
         ),
         (
-            Ask::Backup {
+            ServerRequest::Backup {
                 to: "/backups".to_owned(),
             },
             &["backup on server"],
         ),
-        (Ask::Nodes { database: None }, &[]),
+        (ServerRequest::Nodes { database: None }, &[]),
     ]
 }
 
-/// Which kind of ask it is, of [`KINDS`]. One that is added does not compile until it is here, and then the table must
-/// have it.
+/// The index of a request's kind, below [`KINDS`]. The exhaustive match forces every new kind to be added here, and a
+/// test then requires it in the table.
 #[must_use]
-pub fn kind(ask: &Ask) -> usize {
-    match ask {
-        Ask::Databases => 0,
-        Ask::CreateDatabase { .. } => 1,
-        Ask::OpenDatabase { schema: None, .. } => 2,
-        Ask::OpenDatabase { schema: Some(_), .. } => 3,
-        Ask::DeleteDatabase { .. } => 4,
-        Ask::Subscribe { .. } => 5,
-        Ask::Snapshot { .. } => 6,
-        Ask::RequestAt { .. } => 7,
-        Ask::Request { request, .. } => match request {
+pub fn kind(call: &ServerRequest) -> usize {
+    match call {
+        ServerRequest::Databases => 0,
+        ServerRequest::CreateDatabase { .. } => 1,
+        ServerRequest::OpenDatabase { schema: None, .. } => 2,
+        ServerRequest::OpenDatabase { schema: Some(_), .. } => 3,
+        ServerRequest::DeleteDatabase { .. } => 4,
+        ServerRequest::Subscribe { .. } => 5,
+        ServerRequest::Snapshot { .. } => 6,
+        ServerRequest::RequestAt { .. } => 7,
+        ServerRequest::Request { request, .. } => match request {
             Request::Get { .. } => 8,
             Request::List { .. } => 9,
             Request::Count { .. } => 10,
@@ -385,24 +388,24 @@ pub fn kind(ask: &Ask) -> usize {
             Request::Changes { .. } => 25,
             Request::Call { .. } => 26,
         },
-        Ask::Accounts(ask) => match ask {
-            AccountsAsk::WhoAmI => 27,
-            AccountsAsk::LogOut => 28,
-            AccountsAsk::ChangePassword { .. } => 29,
-            AccountsAsk::Users => 30,
-            AccountsAsk::SetUser { .. } => 31,
-            AccountsAsk::DeleteUser { .. } => 32,
-            AccountsAsk::Roles => 33,
-            AccountsAsk::SetRole { .. } => 34,
-            AccountsAsk::DeleteRole { .. } => 35,
-            AccountsAsk::ApiKeys => 36,
-            AccountsAsk::CreateApiKey { .. } => 37,
-            AccountsAsk::DeleteApiKey { .. } => 38,
+        ServerRequest::Accounts(call) => match call {
+            AccountsRequest::WhoAmI => 27,
+            AccountsRequest::LogOut => 28,
+            AccountsRequest::ChangePassword { .. } => 29,
+            AccountsRequest::Users => 30,
+            AccountsRequest::SetUser { .. } => 31,
+            AccountsRequest::DeleteUser { .. } => 32,
+            AccountsRequest::Roles => 33,
+            AccountsRequest::SetRole { .. } => 34,
+            AccountsRequest::DeleteRole { .. } => 35,
+            AccountsRequest::ApiKeys => 36,
+            AccountsRequest::CreateApiKey { .. } => 37,
+            AccountsRequest::DeleteApiKey { .. } => 38,
         },
-        Ask::Backup { .. } => 39,
-        Ask::Nodes { .. } => 40,
+        ServerRequest::Backup { .. } => 39,
+        ServerRequest::Nodes { .. } => 40,
     }
 }
 
-/// How many kinds there are.
+/// The number of kinds.
 pub const KINDS: usize = 41;

@@ -1,10 +1,10 @@
-//! Users, roles and what they may do. Nothing here knows who somebody is; it says what a request needs, and whether
-//! permissions have it.
+//! Authorization: users, roles and permissions. This module does no authentication. It determines which permissions a
+//! request needs, and whether a caller has them.
 //!
-//! - [`Permission`]: a text such as `read,write on collection shop/orders`
-//! - [`Permissions`]: what somebody may do, of all their roles
-//! - [`needed`]: what a request needs, of every kind of request there is
-//! - [`Accounts`]: the users, roles and API keys that there are, and how they change
+//! - [`Permission`]: a grant such as `read,write on collection shop/orders`
+//! - [`Permissions`]: the combined permissions of a caller's roles
+//! - [`needed`]: the permissions that each kind of request needs
+//! - [`Accounts`]: all users, roles and API keys, and the rules for changing them
 
 mod accounts;
 #[cfg(any(test, feature = "examples"))]

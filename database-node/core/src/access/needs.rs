@@ -1,15 +1,15 @@
-//! What each request needs.
+//! The permissions that each request needs.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use super::Action;
-use crate::protocol::{AccountsAsk, Ask};
+use crate::protocol::{AccountsRequest, ServerRequest};
 use crate::{
     ApiName, ChangeAction, CollectionName, DatabaseName, KeyAction, NamespaceName, Query, Request, ViewName,
 };
 
-/// Something that belongs to a server.
+/// A resource that permissions apply to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resource<'a> {
     /// The server itself.
@@ -29,7 +29,7 @@ pub enum Resource<'a> {
 }
 
 impl<'a> Resource<'a> {
-    /// The database that it is, or is in.
+    /// The database that contains the resource, or that is the resource.
     #[must_use]
     pub fn database(&self) -> Option<&'a DatabaseName> {
         match self {
@@ -45,7 +45,7 @@ impl<'a> Resource<'a> {
 }
 
 impl fmt::Display for Resource<'_> {
-    /// As permissions are written.
+    /// Uses the syntax of permissions.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Server => f.write_str("server"),
@@ -59,44 +59,44 @@ impl fmt::Display for Resource<'_> {
     }
 }
 
-/// What somebody must have for a request.
+/// One authorization requirement of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Need<'a> {
-    /// Leave to do this.
+    /// Permission for this action on this resource.
     Action(Action, Resource<'a>),
-    /// Leave to do anything in this database, whatever it is.
+    /// Any permission at all in this database.
     Any(&'a DatabaseName),
 }
 
 impl fmt::Display for Need<'_> {
-    /// The permission that would do.
+    /// The permission that would satisfy the requirement.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Action(action, resource) => write!(f, "{action} on {resource}"),
-            Self::Any(database) => write!(f, "any in the database {database}"),
+            Self::Any(database) => write!(f, "any permission in the database {database}"),
         }
     }
 }
 
-/// What must be had for a request: all of it. Nothing is needed for what everybody may ask about themselves.
+/// The requirements of a request, all of which must be met. Requests about the caller's own account have none.
 #[must_use]
-pub fn needed(ask: &Ask) -> Vec<Need<'_>> {
+pub fn needed(call: &ServerRequest) -> Vec<Need<'_>> {
     let on_server = |action| vec![Need::Action(action, Resource::Server)];
-    match ask {
-        Ask::Databases => on_server(Action::List),
-        Ask::CreateDatabase { name, schema: _ } => {
+    match call {
+        ServerRequest::Databases => on_server(Action::List),
+        ServerRequest::CreateDatabase { name, schema: _ } => {
             vec![Need::Action(Action::Create, Resource::Database(name))]
         }
-        Ask::OpenDatabase { name, schema: None } => vec![Need::Any(name)],
-        Ask::OpenDatabase {
+        ServerRequest::OpenDatabase { name, schema: None } => vec![Need::Any(name)],
+        ServerRequest::OpenDatabase {
             name,
             schema: Some(_),
         } => {
             vec![Need::Action(Action::Define, Resource::Database(name))]
         }
-        Ask::DeleteDatabase { name } => vec![Need::Action(Action::Drop, Resource::Database(name))],
-        Ask::Request { database, request } => in_database(&database.name, request),
-        Ask::Subscribe { database, patterns } => patterns
+        ServerRequest::DeleteDatabase { name } => vec![Need::Action(Action::Drop, Resource::Database(name))],
+        ServerRequest::Request { database, request } => in_database(&database.name, request),
+        ServerRequest::Subscribe { database, patterns } => patterns
             .iter()
             .map(|pattern| {
                 let topics = Resource::Topics(&database.name, pattern.as_str());
@@ -104,25 +104,27 @@ pub fn needed(ask: &Ask) -> Vec<Need<'_>> {
             })
             .chain(patterns.is_empty().then_some(Need::Any(&database.name)))
             .collect(),
-        // What is then read from it is looked at each time.
-        Ask::Snapshot { database } => vec![Need::Any(&database.name)],
-        // Only the connection knows of which database the snapshot is, and asks about that ([`Ask::Request`]). If it should
-        // ever forget, nobody else gets through.
-        Ask::RequestAt { .. } => on_server(Action::Administer),
-        Ask::Backup { .. } => on_server(Action::BackUp),
-        // Whoever may ask anything may know whom to ask.
-        Ask::Nodes { .. } => Vec::new(),
-        Ask::Accounts(ask) => match ask {
-            AccountsAsk::WhoAmI | AccountsAsk::LogOut | AccountsAsk::ChangePassword { .. } => Vec::new(),
-            AccountsAsk::Users
-            | AccountsAsk::SetUser { .. }
-            | AccountsAsk::DeleteUser { .. }
-            | AccountsAsk::Roles
-            | AccountsAsk::SetRole { .. }
-            | AccountsAsk::DeleteRole { .. }
-            | AccountsAsk::ApiKeys
-            | AccountsAsk::CreateApiKey { .. }
-            | AccountsAsk::DeleteApiKey { .. } => on_server(Action::Administer),
+        // Each read from the snapshot is authorized separately.
+        ServerRequest::Snapshot { database } => vec![Need::Any(&database.name)],
+        // Only the connection knows the snapshot's database, so it authorizes the read as a `Request` on that database.
+        // If it ever fails to, this admits only administrators.
+        ServerRequest::RequestAt { .. } => on_server(Action::Administer),
+        ServerRequest::Backup { .. } => on_server(Action::BackUp),
+        // Every client may discover the nodes.
+        ServerRequest::Nodes { .. } => Vec::new(),
+        ServerRequest::Accounts(call) => match call {
+            AccountsRequest::WhoAmI | AccountsRequest::LogOut | AccountsRequest::ChangePassword { .. } => {
+                Vec::new()
+            }
+            AccountsRequest::Users
+            | AccountsRequest::SetUser { .. }
+            | AccountsRequest::DeleteUser { .. }
+            | AccountsRequest::Roles
+            | AccountsRequest::SetRole { .. }
+            | AccountsRequest::DeleteRole { .. }
+            | AccountsRequest::ApiKeys
+            | AccountsRequest::CreateApiKey { .. }
+            | AccountsRequest::DeleteApiKey { .. } => on_server(Action::Administer),
         },
     }
 }
@@ -139,7 +141,7 @@ fn in_database<'a>(database: &'a DatabaseName, request: &'a Request) -> Vec<Need
         | Request::List { collection: name, .. }
         | Request::Count { collection: name, .. } => vec![collection(Action::Read, name)],
         Request::Transact(changes) => {
-            // Many changes are mostly of few collections, and must not be compared with each other if they are not.
+            // Deduplicate in better than quadratic time. Consecutive changes usually share a collection.
             let (mut needs, mut seen) = (Vec::new(), BTreeSet::new());
             for change in changes {
                 let action = match &change.action {
@@ -175,7 +177,7 @@ fn in_database<'a>(database: &'a DatabaseName, request: &'a Request) -> Vec<Need
         Request::GetKey { namespace, .. } | Request::ListKeys { namespace, .. } => {
             vec![keys(Action::Read, namespace)]
         }
-        // The answer has the value before and after.
+        // The response contains the old and new values.
         Request::ChangeKey {
             namespace, action, ..
         } => {
@@ -191,7 +193,7 @@ fn in_database<'a>(database: &'a DatabaseName, request: &'a Request) -> Vec<Need
             let topic = Resource::Topics(database, message.topic.as_str());
             vec![Need::Action(Action::Publish, topic)]
         }
-        // Of all collections.
+        // The feed covers all collections.
         Request::Changes { .. } => vec![Need::Action(Action::Read, Resource::Database(database))],
         Request::Call { api, .. } => vec![Need::Action(Action::Call, Resource::Api(database, api))],
     }

@@ -5,10 +5,10 @@ use std::str::FromStr;
 
 use smol_str::SmolStr;
 
-use crate::name::begins_name;
+use crate::name::is_name_prefix;
 use crate::shorten;
 
-/// Which names are meant: one (`orders`), those that begin with something (`tenant-*`), or all (`*`).
+/// Matches one name (`orders`), names with a prefix (`tenant-*`), or all names (`*`).
 ///
 /// ```
 /// use pliantdb_core::access::NamePattern;
@@ -20,19 +20,17 @@ use crate::shorten;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NamePattern(SmolStr);
 
-/// A text that is not a pattern of names.
+/// The error for a string that is not a [`NamePattern`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "{0:?} is not a name or a pattern of names: write a name, the beginning of one followed by '*', or '*' for all"
-)]
+#[error("{0:?} is not a name or a name pattern; use a name, a prefix followed by '*', or '*' for all names")]
 pub struct InvalidPattern(pub String);
 
 impl NamePattern {
-    /// Whether a name is one of them.
+    /// Whether the pattern matches a name.
     #[must_use]
     pub fn matches(&self, name: &str) -> bool {
         match self.0.strip_suffix('*') {
-            Some(beginning) => name.starts_with(beginning),
+            Some(prefix) => name.starts_with(prefix),
             None => self.0 == name,
         }
     }
@@ -43,7 +41,7 @@ impl FromStr for NamePattern {
 
     fn from_str(text: &str) -> Result<Self, InvalidPattern> {
         let name = text.strip_suffix('*').unwrap_or(text);
-        match !text.is_empty() && begins_name(name) {
+        match !text.is_empty() && is_name_prefix(name) {
             true => Ok(Self(SmolStr::new(text))),
             false => Err(InvalidPattern(shorten(text).into_owned())),
         }

@@ -1,4 +1,4 @@
-//! Permissions: who has one may do something to something.
+//! Permissions: actions that are allowed on a scope.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use super::{NamePattern, Need, Resource};
 use crate::{DatabaseName, TopicPattern, shorten};
 
-/// What can be done.
+/// An action that a permission can allow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Action {
-    /// Reading documents, views, keys, and (of a database) the feed of changes.
+    /// Reading documents, views and keys. On a database, also its change feed.
     Read,
     /// Writing documents and keys.
     Write,
@@ -27,11 +27,11 @@ pub enum Action {
     Create,
     /// Deleting a database.
     Drop,
-    /// Giving a database a schema.
+    /// Setting a database's schema.
     Define,
-    /// Seeing the names of all databases.
+    /// Listing the names of all databases.
     List,
-    /// Seeing and changing users, roles and API keys: whoever may do that can give themselves everything else.
+    /// Viewing and changing users, roles and API keys. A caller with this action can grant itself all others.
     Administer,
     /// Making backups.
     BackUp,
@@ -40,7 +40,7 @@ pub enum Action {
 }
 
 impl Action {
-    /// All there are.
+    /// All actions.
     pub const ALL: [Self; 13] = [
         Self::Read,
         Self::Write,
@@ -57,7 +57,7 @@ impl Action {
         Self::Monitor,
     ];
 
-    /// As it is written.
+    /// The action's name in the syntax of permissions.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -84,7 +84,7 @@ impl fmt::Display for Action {
     }
 }
 
-/// Some of the actions.
+/// A set of actions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Actions(u16);
 
@@ -102,25 +102,25 @@ impl Actions {
     ];
     const ON_SERVER: [Action; 4] = [Action::List, Action::Administer, Action::BackUp, Action::Monitor];
 
-    /// These.
+    /// Creates a set.
     #[must_use]
     pub fn of(actions: &[Action]) -> Self {
         Self(actions.iter().fold(0, |bits, action| bits | Self::bit(*action)))
     }
 
-    /// Whether it is one of them.
+    /// Whether the set contains an action.
     #[must_use]
     pub fn contain(self, action: Action) -> bool {
         self.0 & Self::bit(action) != 0
     }
 
-    /// Whether it is none.
+    /// Whether the set is empty.
     #[must_use]
     pub fn is_empty(self) -> bool {
         self.0 == 0
     }
 
-    /// They, in order.
+    /// The actions, in the order of [`Action::ALL`].
     pub fn iter(self) -> impl Iterator<Item = Action> {
         Action::ALL
             .into_iter()
@@ -131,19 +131,19 @@ impl Actions {
         1 << action as u16
     }
 
-    fn and(self, other: Self) -> Self {
+    fn intersection(self, other: Self) -> Self {
         Self(self.0 & other.0)
     }
 }
 
-/// What a permission is for. What has parts includes them: a database everything in it, a collection its views.
+/// The resources that a permission applies to. A database includes its contents, and a collection its views.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Scope {
     /// `everything`
     Everything,
-    /// `server`: what belongs to no database
+    /// `server`: resources outside any database
     Server,
-    /// `database SHOP`, and all in it
+    /// `database SHOP`, and everything in it
     Database(NamePattern),
     /// `collection SHOP/ORDERS`, and its views
     Collection(NamePattern, NamePattern),
@@ -151,14 +151,14 @@ pub enum Scope {
     View(NamePattern, NamePattern, NamePattern),
     /// `keys SHOP/CARTS`: a namespace of the key-value store
     Keys(NamePattern, NamePattern),
-    /// `topic SHOP/ORDERS.*`, a pattern as subscribers write them
+    /// `topic SHOP/ORDERS.*`, with the same wildcards as subscriptions
     Topic(NamePattern, TopicPattern),
     /// `api SHOP/SEARCH`
     Api(NamePattern, NamePattern),
 }
 
 impl Scope {
-    /// What can be done to it.
+    /// The actions that apply to this scope.
     #[must_use]
     pub fn actions(&self) -> Actions {
         match self {
@@ -202,8 +202,8 @@ impl Scope {
         }
     }
 
-    /// Whether it, or something in it, is of a database.
-    fn reaches(&self, name: &DatabaseName) -> bool {
+    /// Whether the scope includes any part of a database.
+    fn overlaps_database(&self, name: &DatabaseName) -> bool {
         match self {
             Self::Everything => true,
             Self::Server => false,
@@ -232,17 +232,17 @@ impl fmt::Display for Scope {
     }
 }
 
-/// A text that is not a permission.
+/// The error for a string that is not a permission.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a permission: {reason}")]
 pub struct InvalidPermission {
-    /// The text, shortened.
+    /// The string, truncated.
     pub text: String,
-    /// What is wrong with it, and what would be right.
+    /// What is wrong, and the fix.
     pub reason: String,
 }
 
-/// Leave to do something to something. It is read and written as a text: actions, `on`, and what they are for.
+/// A set of actions that are allowed on a scope. Its string form is `ACTIONS on SCOPE`.
 ///
 /// ```
 /// use pliantdb_core::access::Permission;
@@ -272,7 +272,7 @@ pub struct Permission {
 }
 
 impl Permission {
-    /// Leave for everything.
+    /// All actions on all resources.
     #[must_use]
     pub fn everything() -> Self {
         Self {
@@ -281,26 +281,26 @@ impl Permission {
         }
     }
 
-    /// What may be done.
+    /// The allowed actions.
     #[must_use]
     pub fn actions(&self) -> Actions {
         self.actions
     }
 
-    /// To what.
+    /// The resources that they are allowed on.
     #[must_use]
     pub fn scope(&self) -> &Scope {
         &self.scope
     }
 
-    /// Whether it is all that is needed.
+    /// Whether this permission satisfies a requirement.
     #[must_use]
     pub fn gives(&self, need: &Need<'_>) -> bool {
         match need {
             Need::Action(action, resource) => self.actions.contain(*action) && self.scope.includes(resource),
             Need::Any(database) => {
-                let in_database = self.actions.and(Actions::of(&Actions::IN_DATABASE));
-                !in_database.is_empty() && self.scope.reaches(database)
+                let in_database = self.actions.intersection(Actions::of(&Actions::IN_DATABASE));
+                !in_database.is_empty() && self.scope.overlaps_database(database)
             }
         }
     }
@@ -314,12 +314,14 @@ impl FromStr for Permission {
             text: shorten(text).into_owned(),
             reason,
         };
-        let (actions, scope) = text
-            .split_once(" on ")
-            .ok_or_else(|| invalid("write it as in \"read,write on collection shop/orders\"".to_owned()))?;
+        let (actions, scope) = text.split_once(" on ").ok_or_else(|| {
+            invalid(
+                "expected ACTIONS on SCOPE, for example \"read,write on collection shop/orders\"".to_owned(),
+            )
+        })?;
         let scope = parse_scope(scope.trim()).map_err(invalid)?;
         let possible = scope.actions();
-        let mut taken = Actions::default();
+        let mut granted = Actions::default();
         for word in actions.split(',').map(str::trim) {
             let found = match word {
                 "all" => possible,
@@ -331,23 +333,23 @@ impl FromStr for Permission {
                 ),
             };
             if found.is_empty() {
-                let right: Vec<_> = possible.iter().map(Action::as_str).collect();
+                let valid: Vec<_> = possible.iter().map(Action::as_str).collect();
                 let (word, kind) = (shorten(word), kind(&scope));
                 return Err(invalid(format!(
-                    "{word:?} is not an action on {kind}; write {}, or all",
-                    right.join(", ")
+                    "{word:?} is not an action on {kind}; use {}, or all",
+                    valid.join(", ")
                 )));
             }
-            taken = Actions(taken.0 | found.0);
+            granted = Actions(granted.0 | found.0);
         }
         Ok(Self {
-            actions: taken,
+            actions: granted,
             scope,
         })
     }
 }
 
-/// What a scope is of, in words.
+/// Describes the kind of a scope, for messages.
 fn kind(scope: &Scope) -> &'static str {
     match scope {
         Scope::Everything => "everything",
@@ -365,47 +367,49 @@ fn parse_scope(text: &str) -> Result<Scope, String> {
     let (kind, path) = text.split_once(' ').unwrap_or((text, ""));
     let path = path.trim();
     let name = |text: &str| text.parse::<NamePattern>().map_err(|error| error.to_string());
-    let two = |right: &str| match path.split_once('/') {
+    let split_path = |syntax: &str| match path.split_once('/') {
         Some((database, rest)) => Ok((name(database)?, rest)),
-        None => Err(format!("{:?} is not possible here; write {right}", shorten(path))),
+        None => Err(format!(
+            "the path {:?} is incomplete; use {syntax}",
+            shorten(path)
+        )),
     };
     match kind {
         "everything" | "server" if !path.is_empty() => {
-            Err(format!("nothing can follow {kind}, and {:?} does", shorten(path)))
+            Err(format!("nothing can follow {kind}; remove {:?}", shorten(path)))
         }
         "everything" => Ok(Scope::Everything),
         "server" => Ok(Scope::Server),
         "database" => name(path).map(Scope::Database),
         "collection" => {
-            let (database, collection) = two("collection DATABASE/COLLECTION")?;
+            let (database, collection) = split_path("collection DATABASE/COLLECTION")?;
             Ok(Scope::Collection(database, name(collection)?))
         }
         "view" => {
-            const RIGHT: &str = "view DATABASE/COLLECTION/VIEW";
-            let (database, rest) = two(RIGHT)?;
+            const SYNTAX: &str = "view DATABASE/COLLECTION/VIEW";
+            let (database, rest) = split_path(SYNTAX)?;
             let (collection, view) = rest
                 .split_once('/')
-                .ok_or_else(|| format!("{:?} is not possible here; write {RIGHT}", shorten(path)))?;
+                .ok_or_else(|| format!("the path {:?} is incomplete; use {SYNTAX}", shorten(path)))?;
             Ok(Scope::View(database, name(collection)?, name(view)?))
         }
         "keys" => {
-            let (database, namespace) = two("keys DATABASE/NAMESPACE")?;
+            let (database, namespace) = split_path("keys DATABASE/NAMESPACE")?;
             Ok(Scope::Keys(database, name(namespace)?))
         }
         "topic" => {
-            let (database, topics) = two("topic DATABASE/TOPIC")?;
+            let (database, topics) = split_path("topic DATABASE/TOPIC")?;
             let topics = topics
                 .parse::<TopicPattern>()
                 .map_err(|error| error.to_string())?;
             Ok(Scope::Topic(database, topics))
         }
         "api" => {
-            let (database, api) = two("api DATABASE/API")?;
+            let (database, api) = split_path("api DATABASE/API")?;
             Ok(Scope::Api(database, name(api)?))
         }
         kind => Err(format!(
-            "{:?} is nothing that permissions are for; write everything, server, database, collection, view, keys, topic \
-             or api",
+            "unknown scope {:?}; use everything, server, database, collection, view, keys, topic or api",
             shorten(kind)
         )),
     }
@@ -439,30 +443,30 @@ impl From<Permission> for String {
     }
 }
 
-/// What somebody may do.
+/// A set of permissions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Permissions(Vec<Permission>);
 
 impl Permissions {
-    /// Everything.
+    /// The set that allows everything.
     #[must_use]
     pub fn everything() -> Self {
         Self(vec![Permission::everything()])
     }
 
-    /// Whether what is needed is among them.
+    /// Whether any of the permissions satisfies a requirement.
     #[must_use]
     pub fn allow(&self, need: &Need<'_>) -> bool {
         self.0.iter().any(|permission| permission.gives(need))
     }
 
-    /// Whether there are none.
+    /// Whether the set is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// They.
+    /// Iterates over the permissions.
     pub fn iter(&self) -> impl Iterator<Item = &Permission> {
         self.0.iter()
     }

@@ -1,4 +1,4 @@
-//! What everything that can be asked needs, and that nothing else gives it.
+//! Every request is allowed by exactly the permissions that it needs.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::examples::{KINDS, kind, table};
 use super::*;
-use crate::protocol::{Ask, Secret};
+use crate::protocol::{Secret, ServerRequest};
 use crate::{Rejection, Request, RoleName};
 
 fn permissions(texts: &[&str]) -> Permissions {
@@ -16,16 +16,19 @@ fn permissions(texts: &[&str]) -> Permissions {
         .collect()
 }
 
-fn allows(permissions: &Permissions, ask: &Ask) -> bool {
-    needed(ask).iter().all(|need| permissions.allow(need))
+fn allows(permissions: &Permissions, call: &ServerRequest) -> bool {
+    needed(call).iter().all(|need| permissions.allow(need))
 }
 
 #[test]
-fn everything_needs_just_its_permissions() {
+fn each_request_needs_exactly_its_permissions() {
     let table = table();
-    let kinds: BTreeSet<_> = table.iter().map(|(ask, _)| kind(ask)).collect();
-    assert!(kinds.iter().copied().eq(0..KINDS), "one is missing: {kinds:?}");
-    let neighbours: Vec<_> = [
+    let kinds: BTreeSet<_> = table.iter().map(|(call, _)| kind(call)).collect();
+    assert!(
+        kinds.iter().copied().eq(0..KINDS),
+        "the table lacks a kind: {kinds:?}"
+    );
+    let unrelated: Vec<_> = [
         "all on database other",
         "all on collection */other",
         "all on collection other/*",
@@ -35,64 +38,70 @@ fn everything_needs_just_its_permissions() {
         "all on api */other",
     ]
     .into();
-    for (ask, enough) in &table {
-        assert!(allows(&Permissions::everything(), ask), "{ask:?}");
-        assert!(allows(&permissions(enough), ask), "{ask:?} with {enough:?}");
-        if enough.is_empty() {
+    for (call, sufficient) in &table {
+        assert!(allows(&Permissions::everything(), call), "{call:?}");
+        assert!(
+            allows(&permissions(sufficient), call),
+            "{call:?} with {sufficient:?}"
+        );
+        if sufficient.is_empty() {
             continue;
         }
-        assert!(!allows(&Permissions::default(), ask), "{ask:?} with nothing");
-        for left_out in 0..enough.len() {
-            let mut fewer = enough.to_vec();
+        assert!(!allows(&Permissions::default(), call), "{call:?} with nothing");
+        for left_out in 0..sufficient.len() {
+            let mut fewer = sufficient.to_vec();
             fewer.remove(left_out);
-            assert!(!allows(&permissions(&fewer), ask), "{ask:?} with only {fewer:?}");
+            assert!(
+                !allows(&permissions(&fewer), call),
+                "{call:?} with only {fewer:?}"
+            );
         }
-        // Everything that anybody can do, but for what is needed; and all of what is beside it.
-        for need in needed(ask) {
+        // Neither all other actions nor all actions on unrelated resources suffice.
+        for need in needed(call) {
             let Need::Action(needed, _) = need else { continue };
             let others = Action::ALL.into_iter().filter(|action| *action != needed);
             let others: Permissions = others
                 .map(|action| format!("{action} on everything").parse::<Permission>().unwrap())
                 .chain(
-                    neighbours
+                    unrelated
                         .iter()
                         .map(|text| text.parse().unwrap())
                         .filter(|permission: &Permission| !permission.gives(&need)),
                 )
                 .collect();
-            assert!(!allows(&others, ask), "{ask:?} without {need}");
+            assert!(!allows(&others, call), "{call:?} without {need}");
         }
     }
-    // What is beside it does not give it, but where it is any of the database.
-    for (ask, _) in &table {
-        let is_any = needed(ask).iter().all(|need| matches!(need, Need::Any(_)));
-        assert!(is_any || !allows(&permissions(&neighbours), ask), "{ask:?}");
+    // Permissions on unrelated resources suffice only for `Need::Any`.
+    for (call, _) in &table {
+        let is_any = needed(call).iter().all(|need| matches!(need, Need::Any(_)));
+        assert!(is_any || !allows(&permissions(&unrelated), call), "{call:?}");
     }
 }
 
 #[test]
-fn what_is_in_something_is_included() {
+fn scopes_include_nested_resources() {
     let (all_of_shop, orders) = (
         permissions(&["all on database shop"]),
         permissions(&["read on collection shop/orders"]),
     );
-    for (ask, _) in table() {
-        let is_in_database = needed(&ask)
+    for (call, _) in table() {
+        let is_in_database = needed(&call)
             .iter()
             .all(|need| !matches!(need, Need::Action(_, Resource::Server)));
-        assert_eq!(allows(&all_of_shop, &ask), is_in_database, "{ask:?}");
-        if let Ask::Request {
+        assert_eq!(allows(&all_of_shop, &call), is_in_database, "{call:?}");
+        if let ServerRequest::Request {
             request: Request::Query { .. } | Request::Reduce(_),
             ..
-        } = ask
+        } = call
         {
-            assert!(allows(&orders, &ask), "{ask:?}");
+            assert!(allows(&orders, &call), "{call:?}");
         }
     }
 }
 
 #[test]
-fn texts_that_are_no_permissions_say_what_would_be_right() {
+fn invalid_permissions_suggest_the_fix() {
     for (text, parts) in [
         ("", &["read,write on collection shop/orders"][..]),
         ("read", &["read,write on"]),
@@ -127,11 +136,11 @@ fn texts_that_are_no_permissions_say_what_would_be_right() {
     assert_eq!(written("write,read on keys a/b"), "read,write on keys a/b");
 }
 
-fn changed(accounts: &mut Accounts, change: AccountsChange) -> Result<Vec<Account>, Rejection> {
+fn apply(accounts: &mut Accounts, change: AccountsChange) -> Result<Vec<Account>, Rejection> {
     let before = accounts.clone();
     let result = accounts.change(&change);
     if result.is_err() {
-        assert_eq!(*accounts, before, "nothing has changed");
+        assert_eq!(*accounts, before, "a rejected change has no effect");
     }
     result
 }
@@ -149,12 +158,12 @@ fn set_user(name: &str, roles: &[&str], password: Option<&str>) -> AccountsChang
 }
 
 #[test]
-fn accounts_keep_to_their_rules() {
+fn account_changes_enforce_invariants() {
     let mut accounts = Accounts::default();
     let role = |name: &str| -> RoleName { name.parse().unwrap() };
     assert!(accounts.has_no_users());
     assert_eq!(
-        changed(
+        apply(
             &mut accounts,
             set_user("ada", &["administrator", "clerk"], Some("hash"))
         ),
@@ -164,25 +173,25 @@ fn accounts_keep_to_their_rules() {
         name: role(name),
         permissions: vec![permission.parse().unwrap()],
     };
-    changed(&mut accounts, set_role("clerk", "read on collection shop/orders")).unwrap();
+    apply(&mut accounts, set_role("clerk", "read on collection shop/orders")).unwrap();
     for built_in in ["administrator", "writer", "reader"] {
-        let refused = changed(&mut accounts, set_role(built_in, "all on everything"));
+        let refused = apply(&mut accounts, set_role(built_in, "all on everything"));
         assert_eq!(refused, Err(Rejection::BuiltInRole { role: role(built_in) }));
     }
-    changed(
+    apply(
         &mut accounts,
         set_user("ada", &["administrator", "clerk"], Some("hash")),
     )
     .unwrap();
-    changed(&mut accounts, set_user("alan", &["clerk", "reader"], None)).unwrap();
+    apply(&mut accounts, set_user("alan", &["clerk", "reader"], None)).unwrap();
     let Err(Rejection::RoleInUse { holder, .. }) =
-        changed(&mut accounts, AccountsChange::DeleteRole { name: role("clerk") })
+        apply(&mut accounts, AccountsChange::DeleteRole { name: role("clerk") })
     else {
         panic!("it is in use");
     };
     assert_eq!(holder, "the user \"ada\"");
 
-    // An administrator is left, who can come in.
+    // One administrator who can log in must remain.
     let last = Err(Rejection::LastAdministrator {
         user: "ada".parse().unwrap(),
     });
@@ -197,27 +206,27 @@ fn accounts_keep_to_their_rules() {
     let delete = |name: &str| AccountsChange::DeleteUser {
         name: name.parse().unwrap(),
     };
-    changed(&mut accounts, set_user("alan", &["administrator"], None)).unwrap();
-    assert_eq!(changed(&mut accounts, delete("ada")), last);
-    assert_eq!(changed(&mut accounts, disable("ada", true)), last);
-    assert_eq!(changed(&mut accounts, set_user("ada", &[], None)), last);
-    changed(&mut accounts, set_user("alan", &["administrator"], Some("hash"))).unwrap();
-    changed(&mut accounts, disable("ada", true)).unwrap();
-    assert!(changed(&mut accounts, delete("alan")).is_err());
+    apply(&mut accounts, set_user("alan", &["administrator"], None)).unwrap();
+    assert_eq!(apply(&mut accounts, delete("ada")), last);
+    assert_eq!(apply(&mut accounts, disable("ada", true)), last);
+    assert_eq!(apply(&mut accounts, set_user("ada", &[], None)), last);
+    apply(&mut accounts, set_user("alan", &["administrator"], Some("hash"))).unwrap();
+    apply(&mut accounts, disable("ada", true)).unwrap();
+    assert!(apply(&mut accounts, delete("alan")).is_err());
     assert!(
-        changed(&mut accounts, disable("grace", true)).is_err(),
-        "there must be one"
+        apply(&mut accounts, disable("grace", true)).is_err(),
+        "the user must exist"
     );
 
-    // What is left out stays.
-    changed(&mut accounts, disable("ada", false)).unwrap();
+    // Omitted fields keep their values.
+    apply(&mut accounts, disable("ada", false)).unwrap();
     let ada = accounts.user(&"ada".parse().unwrap()).unwrap();
     assert_eq!(
         (ada.password.as_ref().unwrap().expose(), ada.roles.len()),
         ("hash", 2)
     );
 
-    // Keys go with their user.
+    // API keys are deleted with their user.
     let key = |owner, byte| ApiKey {
         hash: KeyHash([byte; 32]),
         owner,
@@ -227,56 +236,56 @@ fn accounts_keep_to_their_rules() {
         name: name.parse().unwrap(),
         key,
     };
-    changed(
+    apply(
         &mut accounts,
         add("own", key(KeyOwner::User("ada".parse().unwrap()), 1)),
     )
     .unwrap();
-    changed(
+    apply(
         &mut accounts,
         add("ci", key(KeyOwner::Roles([role("clerk")].into()), 2)),
     )
     .unwrap();
     assert!(matches!(
-        changed(&mut accounts, add("ci", key(KeyOwner::Roles(BTreeSet::new()), 3))),
+        apply(&mut accounts, add("ci", key(KeyOwner::Roles(BTreeSet::new()), 3))),
         Err(Rejection::ApiKeyExists { .. })
     ));
     assert!(
-        changed(
+        apply(
             &mut accounts,
             add("x", key(KeyOwner::User("nobody".parse().unwrap()), 3))
         )
         .is_err()
     );
     assert!(
-        changed(
+        apply(
             &mut accounts,
             add("x", key(KeyOwner::Roles([role("nothing")].into()), 3))
         )
         .is_err()
     );
     assert_eq!(accounts.key_by_hash(&KeyHash([2; 32])).unwrap().0.as_str(), "ci");
-    assert_eq!(changed(&mut accounts, delete("ada")).unwrap().len(), 2);
+    assert_eq!(apply(&mut accounts, delete("ada")).unwrap().len(), 2);
     assert!(accounts.key_by_hash(&KeyHash([1; 32])).is_none());
     let Err(Rejection::RoleInUse { holder, .. }) =
-        changed(&mut accounts, AccountsChange::DeleteRole { name: role("clerk") })
+        apply(&mut accounts, AccountsChange::DeleteRole { name: role("clerk") })
     else {
         panic!("it is in use");
     };
     assert_eq!(holder, "the API key \"ci\"");
-    changed(
+    apply(
         &mut accounts,
         AccountsChange::DeleteApiKey {
             name: "ci".parse().unwrap(),
         },
     )
     .unwrap();
-    changed(&mut accounts, AccountsChange::DeleteRole { name: role("clerk") }).unwrap();
-    assert!(changed(&mut accounts, AccountsChange::DeleteRole { name: role("clerk") }).is_err());
+    apply(&mut accounts, AccountsChange::DeleteRole { name: role("clerk") }).unwrap();
+    assert!(apply(&mut accounts, AccountsChange::DeleteRole { name: role("clerk") }).is_err());
 
-    // That of those without credentials is there, and allows nothing until it is told to.
+    // The anonymous role always exists, and allows nothing by default.
     assert_eq!(accounts.role(&anonymous()), Some(Permissions::default()));
-    changed(&mut accounts, set_role("anonymous", "call on api shop/search")).unwrap();
+    apply(&mut accounts, set_role("anonymous", "call on api shop/search")).unwrap();
     assert!(!accounts.role(&anonymous()).unwrap().is_empty());
     assert_eq!(accounts.roles().count(), 4);
     assert!(
@@ -286,26 +295,26 @@ fn accounts_keep_to_their_rules() {
 }
 
 #[test]
-fn built_in_roles_do_what_they_say() {
+fn built_in_roles_allow_the_documented_requests() {
     let accounts = Accounts::default();
-    for (ask, _) in table() {
-        let allowed = |role: RoleName| allows(&accounts.permissions([&role]), &ask);
-        assert!(allowed(administrator()), "{ask:?}");
-        let changes_data = matches!(&ask, Ask::Request { request, .. } if request.is_write())
-            || matches!(kind(&ask), 16 | 24 | 26);
-        let is_higher = matches!(kind(&ask), 1 | 3 | 4 | 7 | 30..=39);
-        assert_eq!(allowed(writer()), !is_higher, "{ask:?}");
-        assert_eq!(allowed(reader()), !is_higher && !changes_data, "{ask:?}");
+    for (call, _) in table() {
+        let allowed = |role: RoleName| allows(&accounts.permissions([&role]), &call);
+        assert!(allowed(administrator()), "{call:?}");
+        let changes_data = matches!(&call, ServerRequest::Request { request, .. } if request.is_write())
+            || matches!(kind(&call), 16 | 24 | 26);
+        let is_privileged = matches!(kind(&call), 1 | 3 | 4 | 7 | 30..=39);
+        assert_eq!(allowed(writer()), !is_privileged, "{call:?}");
+        assert_eq!(allowed(reader()), !is_privileged && !changes_data, "{call:?}");
     }
 }
 
-/// Whether a permission gives leave, by looking at the texts only.
-fn by_the_texts(permission: &str, action: &str, resource: &str) -> bool {
+/// A reference implementation that decides from the strings alone.
+fn model_allows(permission: &str, action: &str, resource: &str) -> bool {
     let (actions, scope) = permission.split_once(" on ").unwrap();
     let (kind, path) = scope.split_once(' ').unwrap_or((scope, ""));
     let (of_kind, of_path) = resource.split_once(' ').unwrap_or((resource, ""));
     let matches = |pattern: &str, name: &str| match pattern.strip_suffix('*') {
-        Some(beginning) => name.starts_with(beginning),
+        Some(prefix) => name.starts_with(prefix),
         None => pattern == name,
     };
     let (parts, names): (Vec<_>, Vec<_>) = (path.split('/').collect(), of_path.split('/').collect());
@@ -325,7 +334,7 @@ fn by_the_texts(permission: &str, action: &str, resource: &str) -> bool {
 
 proptest! {
     #[test]
-    fn nothing_is_allowed_that_no_permission_names(
+    fn authorization_matches_the_reference_model(
         scopes in proptest::collection::vec(
             ("everything|server|database|collection|view|keys|api", proptest::array::uniform3("\\*|a\\*?|ab\\*?|b"), any::<u16>()),
             0..4,
@@ -359,9 +368,9 @@ proptest! {
         let action = Action::ALL[action];
         let allowed = permissions(&texts).allow(&Need::Action(action, resource));
         let is_named = texts.iter().any(|text| {
-            // What cannot be done to it is not named by "all" of what it is in.
+            // "all" covers only the actions that apply to the scope.
             let possible = text.parse::<Permission>().unwrap().actions().contain(action);
-            possible && by_the_texts(text, action.as_str(), &resource.to_string())
+            possible && model_allows(text, action.as_str(), &resource.to_string())
         });
         prop_assert_eq!(allowed, is_named, "{:?} {} on {}", texts, action, resource);
         for text in texts {

@@ -1,14 +1,14 @@
-//! What is asked of a node's admin listener about its cluster, and what it answers: under `/admin/v1/cluster`, as JSON.
+//! The JSON types of the cluster admin API, which a node's admin listener serves under `/admin/v1/cluster`.
 //!
-//! | | | takes | gives |
+//! | Method | Path | Request | Response |
 //! |---|---|---|---|
 //! | `GET` | `/admin/v1/cluster` | | [`ClusterStatus`] |
-//! | `POST` | `…/formation` | [`Formation`] | |
+//! | `POST` | `…/formation` | [`Bootstrap`] | |
 //! | `POST` | `…/join-tokens` | [`NewJoinToken`] | [`JoinToken`] |
 //! | `POST` | `…/nodes/{name}/drain`, `…/undrain` | | |
 //! | `DELETE` | `…/nodes/{name}` (`?lost=true`) | | |
-//! | `PUT` | `…/mode` | [`WantedMode`] | [`Begun`] |
-//! | `POST` | `…/promote` | [`Promotion`] | [`Begun`] |
+//! | `PUT` | `…/mode` | [`DesiredMode`] | [`StartedSwitch`] |
+//! | `POST` | `…/promote` | [`Promotion`] | [`StartedSwitch`] |
 //! | `PUT` | `…/failover` | [`Failover`] | |
 //! | `PUT` | `…/replication-factor` | [`ReplicationFactor`] | |
 //! | `GET` | `…/lost-writes` (`?after=PLACE`) | | [`LostWrites`] |
@@ -28,39 +28,42 @@ use serde_json::value::RawValue;
 
 use crate::{CollectionName, DatabaseName, DocumentId, KeyName, NamespaceName};
 
-/// Where all of it is.
+/// The path prefix of all routes.
 pub const PATH: &str = "/admin/v1/cluster";
 
-/// How a cluster is, as one of its nodes knows it.
+#[doc(hidden)]
+pub use self::{Bootstrap as Formation, DesiredMode as WantedMode, StartedSwitch as Begun};
+
+/// The state of a cluster, as seen by one node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterStatus {
-    /// Its number, as 32 hexadecimal digits.
+    /// The cluster ID, as 32 hexadecimal digits.
     pub cluster: String,
-    /// The node that was asked; `None` while it joins.
+    /// The responding node, or `None` while it is joining.
     pub node: Option<String>,
-    /// Who acknowledges writes.
+    /// The replication mode.
     pub mode: Mode,
-    /// The node that does, with one leader.
+    /// The leader, in one-leader mode.
     pub leader: Option<String>,
     /// Whether an acknowledged write survives the loss of any minority of its voters.
     pub survives_minorities: bool,
-    /// Whether a node that most of the meta group's voters follow has answered: without it nothing is known of how the
-    /// others are, and nothing can be changed.
+    /// Whether a meta leader with a majority responded. Without one, the other nodes' state is unknown and the cluster
+    /// cannot be reconfigured.
     pub supervised: bool,
-    /// The change of mode or leader that is under way.
+    /// The mode or leader change in progress.
     pub switch: Option<Switch>,
-    /// How many groups there are: one for each database, and the one that knows about the cluster.
+    /// The number of consensus groups: one per database, plus the meta group.
     pub groups: usize,
-    /// How many of them are where they are to be. A change of mode or leader has ended when all are.
+    /// The number of groups that have their desired members and leader. A switch ends when all do.
     pub settled: usize,
-    /// What happens when the leader is gone.
+    /// The failover policy.
     pub failover: Failover,
-    /// On how many nodes the data is in quorum mode.
+    /// The number of replicas per database in quorum mode.
     pub replication_factor: u8,
-    /// The version of commands that the cluster writes.
+    /// The apply version of the commands that the cluster writes.
     pub apply_version: u16,
-    /// Whether the node that was asked refuses writes, for its disk is nearly full. Earlier versions do not say so.
+    /// Whether the responding node rejects writes because its disk is nearly full. Earlier versions omit this field.
     #[serde(default)]
     pub disk_full: bool,
     /// The nodes.
@@ -69,156 +72,157 @@ pub struct ClusterStatus {
     pub databases: Vec<DatabaseStatus>,
 }
 
-/// Who acknowledges writes.
+/// The replication mode, which determines when a write is acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Mode {
-    /// One node, after its own sync.
+    /// The leader acknowledges a write after its own sync.
     OneLeader,
-    /// A majority of the voters.
+    /// A write is acknowledged once a majority of the voters has it.
     Quorum,
 }
 
-/// A change of mode or leader that is under way.
+/// A mode or leader change in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Switch {
-    /// Which attempt it is.
+    /// The switch's ID.
     pub id: u64,
-    /// Where it leads, or was to lead.
+    /// The target mode.
     pub to: Mode,
-    /// The node that is to lead, with one leader.
+    /// The target leader, if the target mode is one-leader mode.
     pub leader: Option<String>,
-    /// How it is.
+    /// Whether the switch is proceeding or being rolled back.
     pub phase: SwitchPhase,
 }
 
-/// How a change of mode or leader is.
+/// The phase of a mode or leader change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SwitchPhase {
-    /// It goes on.
+    /// The switch is proceeding.
     Running,
-    /// It was given up, and everything goes back to where it was.
+    /// The switch was aborted and is being rolled back.
     Aborting,
 }
 
-/// How a node is.
+/// The state of a node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeStatus {
-    /// Its number, which no other node ever has.
+    /// The node ID, which is never reused.
     pub id: String,
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// What it does for the cluster.
+    /// The node's role in replication.
     pub role: Role,
-    /// Whether it is to hold data.
+    /// Whether the node is active or draining.
     pub state: NodeState,
-    /// Where other nodes reach it, as `host:port`.
+    /// The address for other nodes, as `host:port`.
     pub address: Option<String>,
-    /// Where clients reach it by HTTP.
+    /// The HTTP address for clients.
     pub http: Option<String>,
-    /// Where clients reach it by QUIC, as `host:port`.
+    /// The QUIC address for clients, as `host:port`.
     pub quic: Option<String>,
-    /// The SHA-256 of the certificate that it shows clients.
+    /// The SHA-256 fingerprint of the certificate that it presents to clients.
     pub fingerprint: Option<String>,
     /// The version of PliantDB that it runs.
     pub version: Option<String>,
-    /// What its owner says of it, such as its zone.
+    /// Attributes set by the administrator, such as the zone.
     pub attributes: BTreeMap<String, String>,
-    /// For how long it was not heard, in seconds; `None` while nobody can say so. Of one that was never heard by whoever
-    /// leads the cluster, that is how long this one has known of it.
+    /// The seconds since the meta leader's last contact with the node, or `None` if unknown. If there has been no
+    /// contact, this counts from when the meta leader learned of the node.
     pub silent_seconds: Option<f64>,
-    /// How many groups it leads.
+    /// The number of groups that it leads.
     pub leads: usize,
-    /// Of how many databases it is to have a replica.
+    /// The number of databases of which it should have a replica.
     pub holds: usize,
-    /// By how many entries the furthest of its replicas is behind the leader's.
+    /// The largest lag of its replicas behind their leaders, in log entries.
     pub lag: Option<u64>,
-    /// Replicas of it that have stopped.
+    /// Its replicas that have halted.
     pub halted: Vec<Halted>,
 }
 
-/// What a node does for the cluster.
+/// A node's role in replication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Role {
-    /// It alone acknowledges writes, or is to.
+    /// It is the current or designated leader in one-leader mode.
     Leader,
-    /// It votes on what is acknowledged, of some database at least.
+    /// It is a voter of at least one database.
     Voter,
-    /// It follows.
+    /// It replicates without voting.
     Replica,
 }
 
-/// Whether a node is to hold data.
+/// Whether a node should hold data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeState {
-    /// It is.
+    /// The node holds data normally.
     Active,
-    /// It goes on serving until others hold what it holds.
+    /// The node keeps serving until its replicas have moved to other nodes.
     Draining,
 }
 
-/// A replica that has stopped.
+/// A replica that has halted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Halted {
-    /// Of which database; `None` for the group that knows about the cluster.
+    /// The database, or `None` for the meta group.
     pub database: Option<DatabaseName>,
-    /// Why.
+    /// Why it halted.
     pub reason: String,
 }
 
-/// How a database is spread.
+/// The replication state of a database.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabaseStatus {
-    /// Its name.
+    /// The database's name.
     pub name: DatabaseName,
-    /// The node that leads it, or is to.
+    /// The current or designated leader.
     pub leader: String,
-    /// The nodes that vote.
+    /// The nodes with voting replicas.
     pub voters: Vec<String>,
-    /// The nodes that follow.
+    /// The nodes with non-voting replicas (learners).
     pub replicas: Vec<String>,
-    /// Whether it is where it is to be.
+    /// Whether the database has its desired members and leader.
     pub settled: bool,
-    /// How often it went on without what only nodes had that were gone: by force, or as `failover` says.
+    /// The number of forced failovers, manual or automatic. Each may have lost unreplicated writes.
     #[serde(default)]
     pub forced: u32,
-    /// Whether it is about to: nobody is answered yet, and if a node comes back that has more, it goes on with that.
+    /// Whether a forced failover is awaiting confirmation. The database serves no requests yet. If a node with a longer
+    /// log returns meanwhile, the database continues from that log.
     #[serde(default)]
     pub forcing: bool,
 }
 
-/// How a node that waits for it (`awaitFormation`) becomes part of a cluster: `"found"`, or `{"join": ["db-1:6482"]}`.
+/// Tells a node started with `awaitFormation` how to enter a cluster: `"found"`, or `{"join": ["db-1:6482"]}`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Formation {
-    /// It founds one, with the databases that it has.
+pub enum Bootstrap {
+    /// Bootstrap a new cluster with the node's existing databases.
     Found,
-    /// It joins the one that has nodes there, as `host:port`; one at least.
+    /// Join an existing cluster through these seed nodes, given as `host:port`. At least one is required.
     Join(Vec<String>),
 }
 
-/// A token to be made.
+/// A request for a join token.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewJoinToken {
-    /// For how long it is good, as in `30m`; an hour by default, and at most `168h`.
+    /// How long the token is valid, such as `30m`. The default is one hour, and the maximum is `168h`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lifetime: Option<String>,
 }
 
-/// A token with which one node can join.
+/// A token that lets one node join.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinToken {
-    /// Its text: a secret.
+    /// The secret token.
     pub token: String,
-    /// Where the new node is to ask, as `host:port`; the first is the node that knows the token.
+    /// The seed nodes, as `host:port`. The first is the node that knows the token.
     pub seeds: Vec<String>,
-    /// Until when it is good (RFC 3339).
+    /// When the token expires (RFC 3339).
     pub expires: String,
 }
 
-/// Without the secret.
+/// Omits the secret.
 impl std::fmt::Debug for JoinToken {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("JoinToken")
@@ -228,100 +232,100 @@ impl std::fmt::Debug for JoinToken {
     }
 }
 
-/// The mode that the cluster is to be in. That of before gives up a change that is under way.
+/// A request to change the mode. Requesting the previous mode aborts a switch in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct WantedMode {
-    /// The mode.
+pub struct DesiredMode {
+    /// The desired mode.
     pub mode: Mode,
-    /// With one leader, the node; by default the one that leads now.
+    /// The desired leader in one-leader mode. Defaults to the current leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
 }
 
-/// Another leader, with one leader. In quorum mode it is only forced: databases of which most voters are gone go on with
-/// the longest log that is there.
+/// A request to change the leader in one-leader mode. In quorum mode it must be forced: each database that has lost a
+/// majority of its voters then continues from the longest surviving log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Promotion {
-    /// The node that is to lead; `None` in quorum mode.
+    /// The new leader, or `None` in quorum mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// Whether the leader is not waited for: what only it has is lost. It needs one of the two that follow.
+    /// Do not wait for the old leader. Its unreplicated writes are lost. Requires one of the next two fields.
     #[serde(default)]
     pub force: bool,
-    /// To force: the process of the old leader is gone, and is kept from starting until this has ended.
+    /// Confirms that the old leader's process has stopped, and will not restart until the failover has finished.
     #[serde(default)]
     pub old_leader_is_gone: bool,
-    /// To force: it is accepted that the old leader may go on acknowledging writes, which are lost.
+    /// Accepts that the old leader may keep acknowledging writes, which will be lost.
     #[serde(default)]
     pub accept_split_brain: bool,
-    /// To force when most of those that decide about the cluster are gone: the node goes on alone. It is to be asked
-    /// itself.
+    /// Unsafe recovery after a majority of the meta group is permanently lost: the node continues on its own. Send the
+    /// request directly to that node.
     #[serde(default)]
     pub alone: bool,
 }
 
-/// What was begun.
+/// The response to a mode change or promotion.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Begun {
-    /// The change that is under way by now, [`Switch::id`]; `None` when the cluster is as wanted.
+pub struct StartedSwitch {
+    /// The [`Switch::id`] of the switch in progress, or `None` if the cluster is already in the desired state.
     pub switch: Option<u64>,
 }
 
-/// What happens when the leader is gone, with one leader.
+/// The failover settings for one-leader mode.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Failover {
-    /// Who decides.
+    /// Whether failover is manual or automatic.
     pub policy: FailoverPolicy,
-    /// How long it is waited for, as in `30s`, when it is replaced automatically.
+    /// How long the leader must be unreachable before an automatic failover, such as `30s`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delay: Option<String>,
 }
 
-/// Who decides that another node leads.
+/// How an unreachable leader is replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FailoverPolicy {
-    /// Somebody promotes one.
+    /// An administrator promotes another node.
     Manual,
-    /// The others, after a delay.
+    /// The other nodes replace it after a delay.
     Automatic,
 }
 
-/// On how many nodes the data is to be in quorum mode.
+/// The number of replicas per database in quorum mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ReplicationFactor {
-    /// So many: 3, 5 or 7.
+    /// 3, 5 or 7.
     pub replication_factor: u8,
 }
 
-/// Writes that only the node that is asked had when their databases went on without it, as after a forced promotion. It keeps
-/// them until it is told not to. Some may have been refused, or never acknowledged.
+/// Unreplicated writes that the responding node held when a forced failover discarded them. The node keeps them until
+/// they are deleted. Some may have been rejected or never acknowledged.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct LostWrites {
-    /// Some of them, database by database, in the order in which they were made; none when there are no more.
+    /// One page of writes, grouped by database and in write order. Empty if there are no more.
     pub writes: Vec<LostWrite>,
 }
 
-/// A write that is lost.
+/// A write that a forced failover discarded.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct LostWrite {
-    /// Its place among those of the node; changes of one transaction have the same.
+    /// Its position among the node's lost writes, for `after` and `until`. Changes of one transaction share a position.
     pub place: String,
     /// The database.
     pub database: DatabaseName,
-    /// When it was made (RFC 3339).
+    /// The time of the write (RFC 3339).
     pub time: String,
-    /// What had to hold; if it did not, nothing was changed.
+    /// The write's precondition. If it did not hold, the write changed nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub condition: Option<String>,
-    /// What it was to do.
+    /// The change.
     pub change: LostChange,
 }
 
-/// What a lost write was to do.
+/// The change that a lost write requested.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum LostChange {
@@ -331,7 +335,7 @@ pub enum LostChange {
         collection: CollectionName,
         /// The document's id.
         id: DocumentId,
-        /// What it wrote.
+        /// The document's contents.
         contents: Box<RawValue>,
     },
     /// It deleted a document.
@@ -349,33 +353,33 @@ pub enum LostChange {
         key: KeyName,
         /// The value.
         value: Box<RawValue>,
-        /// After how many seconds it was to expire; `None` for never, or when the one before would have.
+        /// The TTL in seconds, or `None` if the write set no expiry or kept the previous one.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         seconds: Option<f64>,
     },
-    /// It removed a key.
+    /// It deleted a key.
     DeletedKey {
         /// The namespace.
         namespace: NamespaceName,
         /// The key.
         key: KeyName,
     },
-    /// It set when a key expires.
+    /// It set a key's expiry.
     Expiry {
         /// The namespace.
         namespace: NamespaceName,
         /// The key.
         key: KeyName,
-        /// After how many seconds; `None` for never.
+        /// The TTL in seconds, or `None` for no expiry.
         seconds: Option<f64>,
     },
-    /// It added to the number of a key.
+    /// It incremented a key.
     Increment {
         /// The namespace.
         namespace: NamespaceName,
         /// The key.
         key: KeyName,
-        /// What it added: a number.
+        /// The amount, as a JSON number.
         by: Box<RawValue>,
     },
 }
@@ -385,27 +389,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn is_read_as_it_is_written() {
+    fn json_format_is_stable() {
         let promotion: Promotion =
             serde_json::from_str(r#"{"node": "b", "acceptSplitBrain": true}"#).unwrap();
         assert!(promotion.accept_split_brain && !promotion.force);
         let unknown = serde_json::from_str::<Promotion>(r#"{"node": "b", "split": true}"#).unwrap_err();
         assert!(unknown.to_string().contains("acceptSplitBrain"), "{unknown}");
-        let wanted: WantedMode = serde_json::from_str(r#"{"mode": "Quorum"}"#).unwrap();
+        let wanted: DesiredMode = serde_json::from_str(r#"{"mode": "Quorum"}"#).unwrap();
         assert_eq!(
             wanted,
-            WantedMode {
+            DesiredMode {
                 mode: Mode::Quorum,
                 leader: None
             }
         );
-        let mode = serde_json::from_str::<WantedMode>(r#"{"mode": "quorum"}"#).unwrap_err();
+        let mode = serde_json::from_str::<DesiredMode>(r#"{"mode": "quorum"}"#).unwrap_err();
         assert!(mode.to_string().contains("`OneLeader` or `Quorum`"), "{mode}");
-        let join = Formation::Join(vec!["db-1:6482".to_owned()]);
+        let join = Bootstrap::Join(vec!["db-1:6482".to_owned()]);
         assert_eq!(serde_json::to_string(&join).unwrap(), r#"{"join":["db-1:6482"]}"#);
         assert_eq!(
-            serde_json::from_str::<Formation>(r#""found""#).unwrap(),
-            Formation::Found
+            serde_json::from_str::<Bootstrap>(r#""found""#).unwrap(),
+            Bootstrap::Found
         );
         let failover = Failover {
             policy: FailoverPolicy::Automatic,
@@ -416,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_not_shown_by_accident() {
+    fn debug_output_hides_the_join_token() {
         let token = JoinToken {
             token: "secret".to_owned(),
             seeds: vec!["a:1".to_owned()],

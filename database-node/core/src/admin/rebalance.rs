@@ -186,7 +186,7 @@ pub struct Move {
     pub from: Option<String>,
     /// The node that receives it.
     pub to: Option<String>,
-    /// Why.
+    /// Why the move is needed.
     pub reason: MoveReason,
     /// How far the move is.
     pub state: MoveState,

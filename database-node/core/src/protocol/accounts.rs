@@ -1,4 +1,4 @@
-//! What can be asked about users, roles and API keys.
+//! Requests for users, roles and API keys.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,125 +9,125 @@ use super::Secret;
 use crate::access::{KeyOwner, Permission};
 use crate::{ApiKeyName, RoleName, UserName};
 
-/// Something about users, roles and API keys.
+/// A request for users, roles or API keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum AccountsAsk {
-    /// Who asks, and what they may do. [`AccountsReply::WhoAmI`].
+pub enum AccountsRequest {
+    /// Reports the caller's identity and permissions. Returns [`AccountsReply::WhoAmI`].
     WhoAmI,
-    /// Ends the session that asks. [`super::Reply::Done`].
+    /// Ends the caller's session. Returns [`super::Reply::Done`].
     LogOut,
-    /// Gives the user who asks another password, which ends all sessions of the user. [`super::Reply::Done`].
+    /// Changes the caller's password and ends all of the user's sessions. Returns [`super::Reply::Done`].
     ChangePassword {
-        /// The one of now.
+        /// The current password.
         old: Secret,
-        /// The one from now on.
+        /// The new password.
         new: Secret,
     },
-    /// All users. [`AccountsReply::Users`].
+    /// Lists all users. Returns [`AccountsReply::Users`].
     Users,
-    /// Makes a user, or changes one. [`super::Reply::Done`].
+    /// Creates or updates a user. Returns [`super::Reply::Done`].
     SetUser {
-        /// The name.
+        /// The user's name.
         name: UserName,
-        /// The password; `None` leaves it as it is.
+        /// The password, or `None` to keep it.
         password: Option<Secret>,
-        /// The roles; `None` leaves them as they are.
+        /// The roles, or `None` to keep them.
         roles: Option<BTreeSet<RoleName>>,
-        /// Whether the user is not let in; `None` leaves it as it is.
+        /// Whether the user is blocked from authenticating, or `None` to keep the setting.
         is_disabled: Option<bool>,
     },
-    /// Deletes a user, whose sessions and API keys end. [`super::Reply::Done`].
+    /// Deletes a user with the user's sessions and API keys. Returns [`super::Reply::Done`].
     DeleteUser {
-        /// The name.
+        /// The user's name.
         name: UserName,
     },
-    /// All roles. [`AccountsReply::Roles`].
+    /// Lists all roles. Returns [`AccountsReply::Roles`].
     Roles,
-    /// Makes a role, or gives one other permissions. [`super::Reply::Done`].
+    /// Creates a role or replaces its permissions. Returns [`super::Reply::Done`].
     SetRole {
-        /// The name.
+        /// The role's name.
         name: RoleName,
-        /// What it is to allow.
+        /// The role's permissions.
         permissions: Vec<Permission>,
     },
-    /// Deletes a role. [`super::Reply::Done`].
+    /// Deletes a role. Returns [`super::Reply::Done`].
     DeleteRole {
-        /// The name.
+        /// The role's name.
         name: RoleName,
     },
-    /// All API keys. [`AccountsReply::ApiKeys`].
+    /// Lists all API keys. Returns [`AccountsReply::ApiKeys`].
     ApiKeys,
-    /// Makes an API key. [`AccountsReply::ApiKey`].
+    /// Creates an API key. Returns [`AccountsReply::ApiKey`].
     CreateApiKey {
-        /// The name.
+        /// The key's name.
         name: ApiKeyName,
-        /// Whom it lets in.
+        /// The identity that it authenticates as.
         owner: KeyOwner,
-        /// For how long; `None` for ever.
+        /// How long it is valid, or `None` for no expiry.
         lifetime: Option<Duration>,
     },
-    /// Deletes an API key. [`super::Reply::Done`].
+    /// Deletes an API key. Returns [`super::Reply::Done`].
     DeleteApiKey {
-        /// The name.
+        /// The key's name.
         name: ApiKeyName,
     },
 }
 
-/// What comes of an [`AccountsAsk`]. It never has a password or its hash.
+/// The response to an [`AccountsRequest`]. It never contains a password or its hash.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccountsReply {
-    /// Who asked.
+    /// The caller's identity.
     WhoAmI(WhoAmI),
     /// All users, by name.
     Users(Vec<UserInfo>),
-    /// All roles, by name, those that are built in first.
+    /// All roles: the built-in ones first, then the others by name.
     Roles(Vec<RoleInfo>),
     /// All API keys, by name.
     ApiKeys(Vec<ApiKeyInfo>),
-    /// A new API key. Nobody can see it again.
+    /// A new API key. It cannot be retrieved again.
     ApiKey(Secret),
 }
 
-/// Who asks.
+/// The caller's identity and permissions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WhoAmI {
-    /// A name for people.
+    /// A display name.
     pub name: String,
-    /// The user, if it is one.
+    /// The user, if the caller is one.
     pub user: Option<UserName>,
-    /// What they may do.
+    /// The caller's permissions.
     pub permissions: Vec<Permission>,
 }
 
-/// What is told of a user.
+/// A user, without secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserInfo {
-    /// The name.
+    /// The user's name.
     pub name: UserName,
-    /// The roles.
+    /// The user's roles.
     pub roles: BTreeSet<RoleName>,
-    /// Whether the user is not let in.
+    /// Whether the user is blocked from authenticating.
     pub is_disabled: bool,
-    /// Whether there is a password.
+    /// Whether the user has a password.
     pub has_password: bool,
 }
 
-/// What is told of a role.
+/// A role with its permissions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoleInfo {
-    /// The name.
+    /// The role's name.
     pub name: RoleName,
-    /// What it allows.
+    /// The role's permissions.
     pub permissions: Vec<Permission>,
 }
 
-/// What is told of an API key.
+/// An API key, without its secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiKeyInfo {
-    /// The name.
+    /// The key's name.
     pub name: ApiKeyName,
-    /// Whom it lets in.
+    /// The identity that it authenticates as.
     pub owner: KeyOwner,
-    /// Until when, in milliseconds since the Unix epoch; `None` for ever.
+    /// The expiry, in milliseconds since the Unix epoch. `None` means never.
     pub expires_ms: Option<u64>,
 }

@@ -1,28 +1,28 @@
-//! Messages as bytes.
+//! The MessagePack encoding of protocol messages.
 
 use rmp_serde::config::BytesMode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Ask, FromClient, FromServer, Greeting, Hello, Question};
+use super::{FromClient, FromServer, Greeting, Hello, RequestEnvelope, ServerRequest};
 use crate::{Change, ChangeAction, Error, InvalidBody, KeyAction, KeyCondition, Request};
 
-/// How deep what is sent can be nested; nothing that is sent comes near. Bodies are texts.
+/// The maximum nesting depth, far above that of any valid message. Bodies are strings and add no depth.
 const MAX_DEPTH: usize = 64;
 
-/// Bytes that are not a message.
+/// The error for bytes that are not a valid message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    /// They are not of the form.
-    #[error("the message is not one of the protocol, version {version}: {reason}", version = super::PROTOCOL_VERSION)]
+    /// The bytes do not decode as a message.
+    #[error("the message is not valid in protocol version {version}: {reason}", version = super::PROTOCOL_VERSION)]
     Form {
         /// What is wrong.
         reason: String,
     },
-    /// A question that could be read, but for a body in it.
+    /// The request decodes, but contains a body that is not valid JSON.
     #[error("{error}")]
     Body {
-        /// The question's number.
+        /// The request's number.
         number: u64,
         /// What is wrong with the body.
         error: InvalidBody,
@@ -35,9 +35,9 @@ impl From<Malformed> for Error {
     }
 }
 
-/// What is sent: the messages of this module.
-pub trait Sent: Serialize + DeserializeOwned {
-    /// Looks at what decoding takes as it is.
+/// A top-level protocol message.
+pub trait WireMessage: Serialize + DeserializeOwned {
+    /// Validates the bodies, which deserialization does not check.
     ///
     /// # Errors
     /// [`Malformed::Body`].
@@ -46,17 +46,20 @@ pub trait Sent: Serialize + DeserializeOwned {
     }
 }
 
-impl Sent for Hello {}
-impl Sent for Greeting {}
-// What a server sends was checked when it came in.
-impl Sent for FromServer {}
+impl WireMessage for Hello {}
+impl WireMessage for Greeting {}
+// The server validated these bodies when it received them.
+impl WireMessage for FromServer {}
 
-impl Sent for FromClient {
+impl WireMessage for FromClient {
     fn check(&self) -> Result<(), Malformed> {
-        let Self::Ask(Question { number, ask, .. }) = self else {
+        let Self::Ask(RequestEnvelope {
+            number, ask: call, ..
+        }) = self
+        else {
             return Ok(());
         };
-        let (Ask::Request { request, .. } | Ask::RequestAt { request, .. }) = ask else {
+        let (ServerRequest::Request { request, .. } | ServerRequest::RequestAt { request, .. }) = call else {
             return Ok(());
         };
         check_bodies(request).map_err(|error| Malformed::Body {
@@ -79,9 +82,11 @@ fn check_bodies(request: &Request) -> Result<(), InvalidBody> {
             };
             match action {
                 KeyAction::Set {
-                    value, condition: is, ..
-                } => value.check().and_then(|()| condition(is)),
-                KeyAction::Delete { condition: is } => condition(is),
+                    value,
+                    condition: expected,
+                    ..
+                } => value.check().and_then(|()| condition(expected)),
+                KeyAction::Delete { condition: expected } => condition(expected),
                 KeyAction::Increment { .. } | KeyAction::Expire { .. } => Ok(()),
             }
         }
@@ -91,29 +96,29 @@ fn check_bodies(request: &Request) -> Result<(), InvalidBody> {
     }
 }
 
-/// A message as bytes.
+/// Encodes a message.
 ///
 /// # Errors
-/// [`Error::Invalid`] when it cannot be written, which no message of this module does.
-pub fn encode<T: Sent>(message: &T) -> Result<Vec<u8>, Error> {
+/// [`Error::Invalid`] if serialization fails, which cannot happen for this module's messages.
+pub fn encode<T: WireMessage>(message: &T) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::with_capacity(512);
     let mut serializer = rmp_serde::Serializer::new(&mut bytes).with_bytes(BytesMode::ForceAll);
     message.serialize(&mut serializer).map_err(Error::invalid)?;
     Ok(bytes)
 }
 
-/// A message of bytes.
+/// Decodes and validates a message.
 ///
 /// # Errors
-/// [`Malformed`]: what is wrong, and of a question whose body is not JSON, its number.
-pub fn decode<T: Sent>(bytes: &[u8]) -> Result<T, Malformed> {
+/// [`Malformed`], which includes the request's number if only a body is invalid.
+pub fn decode<T: WireMessage>(bytes: &[u8]) -> Result<T, Malformed> {
     let malformed = |reason: String| Malformed::Form { reason };
     let mut rest = bytes;
     let mut deserializer = rmp_serde::Deserializer::new(&mut rest);
     deserializer.set_max_depth(MAX_DEPTH);
     let message = T::deserialize(&mut deserializer).map_err(|error| malformed(error.to_string()))?;
     if !rest.is_empty() {
-        return Err(malformed("something follows it".to_owned()));
+        return Err(malformed("trailing bytes follow the message".to_owned()));
     }
     message.check()?;
     Ok(message)

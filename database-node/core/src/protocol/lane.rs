@@ -1,25 +1,25 @@
-//! Messages on a stream of bytes.
+//! Length-prefixed framing of messages on a byte stream.
 
-/// The longest message, in bytes, that travels on the lane; a longer one has a stream of its own.
+/// The maximum size of a message on the lane, in bytes. A larger message uses its own stream.
 pub const LANE_MESSAGE: usize = 64 << 10;
 
-/// The bytes of a length.
+/// The size of the length prefix, in bytes.
 pub const LENGTH: usize = 4;
 
-/// A message that is longer than is taken.
+/// The error for a message that exceeds the size limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the message has {length} bytes, and {most} is the most that is taken")]
+#[error("the message is {length} bytes long, and the maximum is {most}")]
 pub struct TooLong {
-    /// Its length, in bytes.
+    /// The message's size, in bytes.
     pub length: usize,
-    /// The longest that is taken, in bytes.
+    /// The limit, in bytes.
     pub most: usize,
 }
 
-/// What stands before a message: its length (u32, big-endian).
+/// Encodes a message's length prefix, a big-endian `u32`.
 ///
 /// # Errors
-/// [`TooLong`] for one of 4 GiB or more.
+/// [`TooLong`] for a message of 4 GiB or more.
 pub fn prefix(message: &[u8]) -> Result<[u8; LENGTH], TooLong> {
     let length = u32::try_from(message.len()).map_err(|_| TooLong {
         length: message.len(),
@@ -28,30 +28,30 @@ pub fn prefix(message: &[u8]) -> Result<[u8; LENGTH], TooLong> {
     Ok(length.to_be_bytes())
 }
 
-/// The length that stands before a message.
+/// Decodes a length prefix.
 ///
 /// # Errors
-/// [`TooLong`] when it is more than `most`.
-pub fn length_of(prefix: [u8; LENGTH], most: usize) -> Result<usize, TooLong> {
+/// [`TooLong`] if the length exceeds `limit`.
+pub fn length_of(prefix: [u8; LENGTH], limit: usize) -> Result<usize, TooLong> {
     let length = u32::from_be_bytes(prefix) as usize;
-    match length <= most {
+    match length <= limit {
         true => Ok(length),
-        false => Err(TooLong { length, most }),
+        false => Err(TooLong { length, most: limit }),
     }
 }
 
-/// Appends a message with its [`prefix`] before it.
+/// Appends a message, preceded by its [`prefix`].
 ///
 /// # Errors
-/// [`TooLong`] for one of 4 GiB or more.
+/// [`TooLong`] for a message of 4 GiB or more.
 pub fn framed(message: &[u8], to: &mut Vec<u8>) -> Result<(), TooLong> {
     to.extend_from_slice(&prefix(message)?);
     to.extend_from_slice(message);
     Ok(())
 }
 
-/// Cuts what arrives on a stream into messages. It never holds more than one message of the greatest length and what
-/// arrived with its end.
+/// Splits a byte stream into messages. It buffers at most one message of the maximum size, plus the bytes that arrived
+/// with that message's end.
 ///
 /// ```
 /// use pliantdb_core::protocol::{Lane, framed};
@@ -62,7 +62,7 @@ pub fn framed(message: &[u8], to: &mut Vec<u8>) -> Result<(), TooLong> {
 /// let mut lane = Lane::new(100);
 /// let mut got = Vec::new();
 /// for bytes in sent.chunks(5) {
-///     lane.arrived(bytes);
+///     lane.push(bytes);
 ///     while let Some(message) = lane.message().unwrap() {
 ///         got.push(message.to_vec());
 ///     }
@@ -72,48 +72,48 @@ pub fn framed(message: &[u8], to: &mut Vec<u8>) -> Result<(), TooLong> {
 #[derive(Debug)]
 pub struct Lane {
     bytes: Vec<u8>,
-    /// Where the first message that was not given yet begins.
+    /// The offset of the first message that has not been returned yet.
     start: usize,
-    most: usize,
+    limit: usize,
 }
 
 impl Lane {
-    /// For messages of at most `most` bytes.
+    /// Creates a decoder for messages of at most `limit` bytes.
     #[must_use]
-    pub fn new(most: usize) -> Self {
+    pub fn new(limit: usize) -> Self {
         Self {
             bytes: Vec::new(),
             start: 0,
-            most,
+            limit,
         }
     }
 
-    /// From now on, messages can have `most` bytes.
-    pub fn allow(&mut self, most: usize) {
-        self.most = most;
+    /// Changes the size limit.
+    pub fn allow(&mut self, limit: usize) {
+        self.limit = limit;
     }
 
-    /// Takes what arrived.
-    pub fn arrived(&mut self, bytes: &[u8]) {
+    /// Appends bytes received from the stream.
+    pub fn push(&mut self, bytes: &[u8]) {
         if self.start > 0 {
             self.bytes.drain(..self.start);
             self.start = 0;
-            // One large message must not hold its memory for as long as the connection lives.
+            // Release a large message's memory instead of holding it for the life of the connection.
             self.bytes.shrink_to(2 * LANE_MESSAGE);
         }
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// The next message, if all of it has arrived.
+    /// The next message, if it is complete.
     ///
     /// # Errors
-    /// [`TooLong`], as soon as its length is known. Nothing can be read after it.
+    /// [`TooLong`] as soon as an oversized length prefix arrives. The stream is unusable afterwards.
     pub fn message(&mut self) -> Result<Option<&[u8]>, TooLong> {
         let rest = self.bytes.get(self.start..).unwrap_or_default();
         let Some((length, rest)) = rest.split_first_chunk::<LENGTH>() else {
             return Ok(None);
         };
-        let length = length_of(*length, self.most)?;
+        let length = length_of(*length, self.limit)?;
         let Some(message) = rest.get(..length) else {
             return Ok(None);
         };
@@ -121,10 +121,23 @@ impl Lane {
         Ok(Some(message))
     }
 
-    /// Whether part of a message has arrived.
+    /// Whether an incomplete message is buffered.
+    #[must_use]
+    pub fn has_partial_message(&self) -> bool {
+        self.start < self.bytes.len()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `push`")]
+    pub fn arrived(&mut self, bytes: &[u8]) {
+        self.push(bytes);
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `has_partial_message`")]
     #[must_use]
     pub fn is_amid(&self) -> bool {
-        self.start < self.bytes.len()
+        self.has_partial_message()
     }
 }
 
@@ -135,15 +148,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tells_of_one_that_is_too_long_before_it_came() {
+    fn rejects_an_oversized_message_by_its_prefix() {
         let mut lane = Lane::new(10);
-        lane.arrived(&11_u32.to_be_bytes());
+        lane.push(&11_u32.to_be_bytes());
         assert_eq!(lane.message(), Err(TooLong { length: 11, most: 10 }));
     }
 
     proptest! {
         #[test]
-        fn gives_what_was_sent_however_it_arrives(
+        fn framing_is_independent_of_chunking(
             messages in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..200), 0..20),
             cut in 1_usize..300,
         ) {
@@ -153,13 +166,13 @@ mod tests {
             }
             let (mut lane, mut got) = (Lane::new(200), Vec::new());
             for bytes in sent.chunks(cut) {
-                lane.arrived(bytes);
+                lane.push(bytes);
                 while let Some(message) = lane.message().unwrap() {
                     got.push(message.to_vec());
                 }
             }
             prop_assert_eq!(got, messages);
-            prop_assert!(!lane.is_amid());
+            prop_assert!(!lane.has_partial_message());
         }
     }
 }

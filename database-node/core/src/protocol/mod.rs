@@ -1,12 +1,14 @@
-//! What clients and servers say to each other, the same over QUIC and WebSocket.
+//! The client-server wire protocol, which is the same over QUIC and WebSocket.
 //!
-//! A client opens with a [`Hello`], the server answers with a [`Greeting`]. From then on the client sends [`FromClient`]
-//! and the server [`FromServer`], in any order: each [`Question`] has a number of the client's choice, and whatever comes
-//! of it carries that number. Messages are [`encode`]d as MessagePack; how they are told apart is the transport's matter:
-//! - WebSocket: each is one binary message.
-//! - QUIC: the client opens one bidirectional stream, on which each follows its length ([`Lane`]). A message of more than
-//!   [`LANE_MESSAGE`] bytes travels on a unidirectional stream of its own, alone, and follows its length there too, so that
-//!   small ones need not wait for it and whoever reads it has room for it before. Only messages to subscribers, whose order counts, stay on the lane whatever their size.
+//! The client opens with a [`Hello`], and the server responds with a [`Greeting`]. After that the client sends
+//! [`FromClient`] and the server sends [`FromServer`] messages, in any order. The client numbers each
+//! [`RequestEnvelope`], and all messages that result from it carry that number. Messages are [`encode`]d as
+//! MessagePack. Framing depends on the transport:
+//! - WebSocket: each message is one binary WebSocket message.
+//! - QUIC: the client opens one bidirectional stream of length-prefixed messages, the [`Lane`]. A message of more than
+//!   [`LANE_MESSAGE`] bytes uses its own unidirectional stream, so that it does not block small ones. It is
+//!   length-prefixed there too, so that the receiver can reserve memory first. Messages to subscribers must stay in
+//!   order, so they use the lane whatever their size.
 
 mod accounts;
 mod encoding;
@@ -22,15 +24,15 @@ use crate::{
     TopicPattern, ViewDefinition,
 };
 
-pub use accounts::{AccountsAsk, AccountsReply, ApiKeyInfo, RoleInfo, UserInfo, WhoAmI};
-pub use encoding::{Malformed, Sent, decode, encode};
+pub use accounts::{AccountsReply, AccountsRequest, ApiKeyInfo, RoleInfo, UserInfo, WhoAmI};
+pub use encoding::{Malformed, WireMessage, decode, encode};
 pub use lane::{LANE_MESSAGE, LENGTH, Lane, TooLong, framed, length_of, prefix};
 pub use secret::Secret;
 
-/// The version of what is said here that this build speaks.
+/// The protocol version of this build.
 pub const PROTOCOL_VERSION: u16 = 3;
 
-/// What QUIC connections agree on (RFC 7301).
+/// The ALPN protocol ID of QUIC connections (RFC 7301).
 pub const ALPN: &[u8] = b"pliantdb";
 
 /// The subprotocol of WebSocket connections (RFC 6455).
@@ -39,224 +41,232 @@ pub const WEBSOCKET_PROTOCOL: &str = "pliantdb";
 /// The path of WebSocket connections.
 pub const WEBSOCKET_PATH: &str = "/v1/_websocket";
 
-/// The longest first message of a client, in bytes: whoever sends it is not known yet.
+/// The maximum size of a client's first message, in bytes. It is small because the client is not authenticated yet.
 pub const MAX_HELLO: usize = 16 << 10;
 
-/// The longest message of a server, in bytes.
-pub const MAX_ANSWER: usize = 256 << 20;
+/// The maximum size of a server's message, in bytes.
+pub const MAX_SERVER_MESSAGE: usize = 256 << 20;
+
+#[doc(hidden)]
+pub use self::{
+    AccountsRequest as AccountsAsk, MAX_SERVER_MESSAGE as MAX_ANSWER, RequestEnvelope as Question,
+    ServerRequest as Ask, WireMessage as Sent,
+};
 
 /// A client's first message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// The oldest version that the client speaks.
+    /// The oldest protocol version that the client supports.
     pub oldest: u16,
-    /// The newest.
+    /// The newest protocol version that the client supports.
     pub newest: u16,
-    /// Who it is; without, whoever is nobody in particular.
+    /// The client's credentials, or `None` for an anonymous client.
     pub credentials: Option<Credentials>,
-    /// What program it is, for logs.
+    /// The client's program name, for logs.
     pub agent: String,
 }
 
-/// Who somebody is, and the proof.
+/// A client's credentials.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Credentials {
-    /// A bearer token: a session's, an API key, or a JWT.
+    /// A bearer token: a session token, an API key or a JWT.
     Token(Secret),
     /// A user's name and password.
     Password {
-        /// The name.
+        /// The user's name.
         user: String,
         /// The password.
         password: Secret,
     },
 }
 
-/// The server's answer to [`Hello`].
+/// The server's response to [`Hello`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Greeting {
-    /// The client may ask.
+    /// The connection is accepted.
     Welcome(Welcome),
-    /// It may not, and why; the connection ends.
+    /// The connection is refused, and then closed.
     Refused(Error),
 }
 
-/// What a client needs to know of a server.
+/// The parameters of an accepted connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {
-    /// The version to speak: the newest that both know.
+    /// The negotiated protocol version: the newest that both sides support.
     pub version: u16,
-    /// The time by the server's clock, in milliseconds since the Unix epoch: [`RequestId`]s are made by it.
+    /// The server's time in milliseconds since the Unix epoch. The client bases its [`RequestId`]s on it.
     pub now_ms: u64,
-    /// The longest message that the server takes, in bytes.
+    /// The maximum size of a client's message, in bytes.
     pub max_message: u64,
-    /// How many questions may wait for their answers at once; the server reads on when there are fewer.
+    /// The maximum number of requests in flight. At this limit the server stops reading until one completes.
     pub max_in_flight: u32,
-    /// A token to come back with, when a password was given.
+    /// A session token for reconnecting, if the client sent a password.
     pub session: Option<Secret>,
-    /// What program the server is, for logs.
+    /// The server's program name, for logs.
     pub agent: String,
 }
 
-/// What a client sends.
+/// A message from a client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(
     clippy::large_enum_variant,
-    reason = "nearly all are questions, which a box would only make slower"
+    reason = "nearly all messages are requests, so boxing would only add cost"
 )]
 pub enum FromClient {
-    /// Something to answer.
-    Ask(Question),
-    /// Ends what a question began: an answer is no longer waited for, a subscription or a snapshot no longer needed. One
-    /// that is not known has ended by itself.
+    /// A request.
+    Ask(RequestEnvelope),
+    /// Cancels the request, subscription or snapshot with this number. An unknown number is ignored, because it has
+    /// already ended.
     Stop(u64),
 }
 
-/// Something to answer.
+/// A request with its number and options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Question {
-    /// Its number, which no other question of the connection has.
+pub struct RequestEnvelope {
+    /// The request's number, unique within the connection.
     pub number: u64,
-    /// How long the answer is waited for.
+    /// How long the client waits for the response.
     pub deadline: Option<Duration>,
-    /// For a write: what tells it from every other, so that it is made once however often it is sent.
+    /// For a write, the ID that makes retries idempotent.
     pub request_id: Option<RequestId>,
-    /// How fresh what is read has to be.
+    /// The consistency level of a read.
     pub consistency: Consistency,
-    /// What is asked.
-    pub ask: Ask,
+    /// The request.
+    pub ask: ServerRequest,
 }
 
-/// What can be asked of a server.
+/// A request to a server. Each variant names its [`Reply`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Ask {
-    /// The names of all databases. [`Reply::Databases`].
+pub enum ServerRequest {
+    /// Lists the names of all databases. Returns [`Reply::Databases`].
     Databases,
-    /// Creates a database. [`Reply::Database`].
+    /// Creates a database. Returns [`Reply::Database`].
     CreateDatabase {
-        /// Its name.
+        /// The database's name.
         name: DatabaseName,
-        /// The schema that it is to have, if any.
+        /// The database's schema, if any.
         schema: Option<SchemaOffer>,
     },
-    /// Opens a database. [`Reply::Database`].
+    /// Opens a database. Returns [`Reply::Database`].
     OpenDatabase {
-        /// Its name.
+        /// The database's name.
         name: DatabaseName,
-        /// The schema that it is to have; `None` for the one it has.
+        /// The schema to apply, or `None` to keep the current one.
         schema: Option<SchemaOffer>,
     },
-    /// Deletes a database with everything in it. [`Reply::Done`].
+    /// Deletes a database with everything in it. Returns [`Reply::Done`].
     DeleteDatabase {
-        /// Its name.
+        /// The database's name.
         name: DatabaseName,
     },
-    /// Does something in a database. [`Reply::Response`].
+    /// Runs an operation on a database. Returns [`Reply::Response`].
     Request {
-        /// Which.
+        /// The database.
         database: DatabaseHandle,
-        /// What.
+        /// The operation.
         request: Request,
     },
-    /// Subscribes to messages. [`Reply::Done`], and [`FromServer::Message`]s under the question's number, of which the
-    /// first may come before it, until [`FromClient::Stop`].
+    /// Subscribes to topics. Returns [`Reply::Done`]. [`FromServer::Message`]s with the request's number follow until
+    /// [`FromClient::Stop`], and the first may arrive before the reply.
     Subscribe {
-        /// Of which database.
+        /// The database.
         database: DatabaseHandle,
-        /// To which topics.
+        /// The topic patterns.
         patterns: Vec<TopicPattern>,
     },
-    /// Takes a snapshot, which has the question's number. [`Reply::Done`]; it is there until [`FromClient::Stop`].
+    /// Takes a snapshot, identified by the request's number. Returns [`Reply::Done`]. The snapshot lasts until
+    /// [`FromClient::Stop`].
     Snapshot {
-        /// Of which database.
+        /// The database.
         database: DatabaseHandle,
     },
-    /// Reads from a snapshot. [`Reply::Response`].
+    /// Reads from a snapshot. Returns [`Reply::Response`].
     RequestAt {
-        /// Its number.
+        /// The snapshot's number.
         snapshot: u64,
-        /// What.
+        /// The read.
         request: Request,
     },
-    /// Something about users, roles and API keys. [`Reply::Accounts`], or [`Reply::Done`].
-    Accounts(AccountsAsk),
-    /// Backs everything up, while reads and writes go on. [`Reply::Backup`].
+    /// Manages users, roles and API keys. Returns [`Reply::Accounts`] or [`Reply::Done`].
+    Accounts(AccountsRequest),
+    /// Backs up all databases while reads and writes continue. Returns [`Reply::Backup`].
     Backup {
-        /// The place, as the server sees it: a directory, or the URL of an object store. The server's settings must allow
+        /// The destination: a directory on the server, or the URL of an object store. The server's settings must allow
         /// it.
         to: String,
     },
-    /// The nodes that can be asked, alike, and which of them leads a database: it needs to ask no other. [`Reply::Nodes`].
+    /// Lists the cluster's nodes and a database's leader. Every node accepts every request, but the leader needs no
+    /// forwarding. Returns [`Reply::Nodes`].
     Nodes {
-        /// The database.
+        /// The database whose leader to report.
         database: Option<DatabaseName>,
     },
 }
 
-/// The nodes of a cluster. A server alone names none.
+/// The nodes of a cluster. A standalone server reports none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Nodes {
-    /// They, in the order of their names.
+    /// The nodes, sorted by name.
     pub nodes: Vec<NodeAddress>,
-    /// The name of the one that leads the database, as far as is known.
+    /// The name of the database's leader, if known.
     pub leader: Option<String>,
 }
 
-/// Where clients reach a node of a cluster.
+/// The client addresses of a cluster node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeAddress {
-    /// Its name.
+    /// The node's name.
     pub name: String,
     /// Its address for HTTP and WebSocket, as `http://host:port`.
     pub http: Option<String>,
     /// Its address for QUIC, as `host:port`.
     pub quic: Option<String>,
-    /// The SHA-256 of the certificate that it made for itself, in hexadecimal digits; `None` for one of an authority.
+    /// The SHA-256 fingerprint of its self-signed certificate, in hexadecimal. `None` if a CA issued the certificate.
     pub fingerprint: Option<String>,
 }
 
-/// What a backup came to.
+/// The result of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupSummary {
-    /// Its name.
+    /// The backup's ID.
     pub id: String,
-    /// How many files it has.
+    /// The number of files in the backup.
     pub files: u64,
-    /// Their bytes.
+    /// Their total size.
     pub bytes: u64,
-    /// How many of them the place did not have yet.
+    /// The number of files that the destination did not have yet.
     pub sent_files: u64,
-    /// The bytes of those.
+    /// The total size of those files.
     pub sent_bytes: u64,
 }
 
-/// Which database is meant.
+/// Identifies a database.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DatabaseHandle {
-    /// Its name.
+    /// The database's name.
     pub name: DatabaseName,
-    /// Which one of that name, if there were several over time; `None` for the one of now.
+    /// Distinguishes databases that have had the same name. `None` means the current one.
     pub number: Option<u32>,
 }
 
 impl From<DatabaseName> for DatabaseHandle {
-    /// The one of that name that is there now.
+    /// Refers to the current database with this name.
     fn from(name: DatabaseName) -> Self {
         Self { name, number: None }
     }
 }
 
-/// A schema as a client knows it: without the code of its views, which the server has.
+/// A client's description of a schema. It omits the views' code, which the server must have.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SchemaOffer {
-    /// Its name.
+    /// The schema's name.
     pub name: SchemaName,
-    /// Its views.
+    /// The definitions of its views.
     pub views: Vec<ViewDefinition>,
 }
 
 impl SchemaOffer {
-    /// That of a schema; `None` for that of `()`, which asks for nothing.
+    /// Describes a schema, or returns `None` for the empty schema `()`.
     #[must_use]
     pub fn of(schematic: &Schematic) -> Option<Self> {
         let views = schematic.views().map(|view| view.definition().clone());
@@ -267,53 +277,52 @@ impl SchemaOffer {
     }
 }
 
-/// What a server sends.
+/// A message from a server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FromServer {
-    /// What came of a question.
+    /// The response to a request.
     Answer {
-        /// The question's number.
+        /// The request's number.
         number: u64,
-        /// What came of it.
+        /// The result.
         result: Result<Reply, Error>,
-        /// How far the database had come, where it has several replicas: to be given back as
-        /// [`Consistency::AtLeast`] by whoever wants to see at least that.
+        /// The log position of a replicated database. Pass it as [`Consistency::AtLeast`] to read at least this state.
         position: Option<Position>,
     },
-    /// A message to a subscriber: [`Error::Lagged`] when some were dropped, and [`Error::Closed`], the last one, when the
-    /// database is closed.
+    /// A message for a subscriber. [`Error::Lagged`] reports dropped messages, and a final [`Error::Closed`] reports
+    /// that the database was closed.
     Message {
-        /// The number of the question that subscribed.
+        /// The number of the subscribe request.
         number: u64,
         /// The message.
         message: Result<Message, Error>,
     },
-    /// The server stops: it answers what it has, and takes no more questions.
+    /// The server is shutting down. It completes the requests in flight and accepts no new ones.
     Leaving,
 }
 
-/// What comes of an [`Ask`].
+/// The result of a successful [`ServerRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// It is done.
+    /// The request succeeded and has no further result.
     Done,
     /// The names of all databases, in order.
     Databases(Vec<DatabaseName>),
     /// A database.
     Database(DatabaseHandle),
-    /// What came of a request.
+    /// The response to a database operation.
     Response(Response),
     /// Users, roles or API keys.
     Accounts(AccountsReply),
-    /// A backup was made.
+    /// A completed backup.
     Backup(BackupSummary),
     /// The nodes of the cluster.
     Nodes(Nodes),
 }
 
 impl Request {
-    /// Whether it may be made again when nobody knows whether it was made: it changes nothing, or is a write that a
-    /// [`RequestId`] keeps from being made twice.
+    /// Whether it is safe to retry after an unknown outcome: it is a read, or a write that a [`RequestId`]
+    /// deduplicates.
     #[must_use]
     pub fn can_be_repeated(&self) -> bool {
         !matches!(

@@ -1,4 +1,4 @@
-//! What must not be shown.
+//! A wrapper that keeps credentials out of logs.
 
 use std::fmt;
 
@@ -16,12 +16,12 @@ use serde::{Deserialize, Serialize};
 pub struct Secret(String);
 
 impl Secret {
-    /// A text, to be kept secret.
+    /// Wraps a secret string.
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }
 
-    /// The text. What compares it must take the same time wherever it differs.
+    /// The secret string. Compare it only in constant time.
     #[must_use]
     pub fn expose(&self) -> &str {
         &self.0

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use pliantdb_core::access::{KeyHash, KeyOwner, Need, Permission, Permissions, needed};
-use pliantdb_core::protocol::{Ask, Secret, WhoAmI};
+use pliantdb_core::protocol::{Secret, ServerRequest, WhoAmI};
 use pliantdb_core::{ApiKeyName, Error, UserName};
 
 use super::Access;
@@ -67,7 +67,7 @@ impl Caller {
     /// # Errors
     /// [`Error::Denied`], which says what is missing; [`Error::Unauthenticated`] when their credentials count no longer, or
     /// they have none.
-    pub(crate) fn check(&self, ask: &Ask) -> Result<(), Error> {
+    pub(crate) fn check(&self, ask: &ServerRequest) -> Result<(), Error> {
         let permissions = self.permissions()?;
         match needed(ask).into_iter().find(|need| !permissions.allow(need)) {
             None => Ok(()),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::Subcommand;
 use jiff::SignedDuration;
 use pliantdb_core::access::{KeyOwner, Permission};
-use pliantdb_core::protocol::{AccountsAsk, AccountsReply, ApiKeyInfo, Ask, Reply, Secret};
+use pliantdb_core::protocol::{AccountsReply, AccountsRequest, ApiKeyInfo, Reply, Secret, ServerRequest};
 use pliantdb_core::{ApiKeyName, Error, RoleName, UserName};
 use serde_json::json;
 
@@ -153,29 +153,29 @@ pub(crate) struct CreateKeyArgs {
     target: TargetArgs,
 }
 
-fn ask(target: &TargetArgs, ask: AccountsAsk) -> Result<Reply, Failure> {
+fn ask(target: &TargetArgs, ask: AccountsRequest) -> Result<Reply, Failure> {
     if target.data.is_some() {
         return Err(Failure::usage(
             "users, roles and API keys are looked after at a running node: name it with --server instead of --data",
         ));
     }
     match target.open()? {
-        Target::Server(client) => Ok(client.ask(Ask::Accounts(ask))?),
-        Target::Directory(_) => Err(Error::unexpected_answer().into()),
+        Target::Server(client) => Ok(client.ask(ServerRequest::Accounts(ask))?),
+        Target::Directory(_) => Err(Error::unexpected_response().into()),
     }
 }
 
 /// Has something done that has no answer but that it is.
 fn carry_out(
     target: &TargetArgs,
-    asked: AccountsAsk,
+    asked: AccountsRequest,
     done: &str,
     name: &str,
     out: Output,
 ) -> Result<(), Failure> {
     match ask(target, asked)? {
         Reply::Done => out.result(&format!("{done} {name}"), &json!({"done": done, "name": name})),
-        _ => Err(Error::unexpected_answer().into()),
+        _ => Err(Error::unexpected_response().into()),
     }
 }
 
@@ -206,8 +206,8 @@ fn new_password() -> Result<Secret, Failure> {
 pub(crate) fn user(command: &UserCommand, out: Output) -> Result<(), Failure> {
     match command {
         UserCommand::List { target } => {
-            let Reply::Accounts(AccountsReply::Users(users)) = ask(target, AccountsAsk::Users)? else {
-                return Err(Error::unexpected_answer().into());
+            let Reply::Accounts(AccountsReply::Users(users)) = ask(target, AccountsRequest::Users)? else {
+                return Err(Error::unexpected_response().into());
             };
             let rows = users.iter().map(|user| {
                 let roles = names(&user.roles);
@@ -227,7 +227,7 @@ pub(crate) fn user(command: &UserCommand, out: Output) -> Result<(), Failure> {
                     .map(|role| role.parse::<RoleName>())
                     .collect::<Result<BTreeSet<_>, _>>()
             });
-            let set = AccountsAsk::SetUser {
+            let set = AccountsRequest::SetUser {
                 name: args.name.clone(),
                 password: args.password.then(new_password).transpose()?,
                 roles: roles.transpose().map_err(Failure::usage)?,
@@ -236,7 +236,7 @@ pub(crate) fn user(command: &UserCommand, out: Output) -> Result<(), Failure> {
             carry_out(&args.target, set, "set", args.name.as_str(), out)
         }
         UserCommand::Delete { name, target } => {
-            let delete = AccountsAsk::DeleteUser { name: name.clone() };
+            let delete = AccountsRequest::DeleteUser { name: name.clone() };
             carry_out(target, delete, "deleted", name.as_str(), out)
         }
         UserCommand::Password { target } => {
@@ -248,15 +248,15 @@ pub(crate) fn user(command: &UserCommand, out: Output) -> Result<(), Failure> {
             let new = new_password()?;
             carry_out(
                 &known,
-                AccountsAsk::ChangePassword { old, new },
+                AccountsRequest::ChangePassword { old, new },
                 "changed the password of",
                 user,
                 out,
             )
         }
         UserCommand::Whoami { target } => {
-            let Reply::Accounts(AccountsReply::WhoAmI(who)) = ask(target, AccountsAsk::WhoAmI)? else {
-                return Err(Error::unexpected_answer().into());
+            let Reply::Accounts(AccountsReply::WhoAmI(who)) = ask(target, AccountsRequest::WhoAmI)? else {
+                return Err(Error::unexpected_response().into());
             };
             let permissions = texts(&who.permissions);
             let text = match permissions.as_slice() {
@@ -279,8 +279,8 @@ pub(crate) fn user(command: &UserCommand, out: Output) -> Result<(), Failure> {
 pub(crate) fn role(command: &RoleCommand, out: Output) -> Result<(), Failure> {
     match command {
         RoleCommand::List { target } => {
-            let Reply::Accounts(AccountsReply::Roles(roles)) = ask(target, AccountsAsk::Roles)? else {
-                return Err(Error::unexpected_answer().into());
+            let Reply::Accounts(AccountsReply::Roles(roles)) = ask(target, AccountsRequest::Roles)? else {
+                return Err(Error::unexpected_response().into());
             };
             let rows = roles.iter().map(|role| {
                 let permissions = texts(&role.permissions);
@@ -297,14 +297,14 @@ pub(crate) fn role(command: &RoleCommand, out: Output) -> Result<(), Failure> {
             permissions,
             target,
         } => {
-            let set = AccountsAsk::SetRole {
+            let set = AccountsRequest::SetRole {
                 name: name.clone(),
                 permissions: permissions.clone(),
             };
             carry_out(target, set, "set", name.as_str(), out)
         }
         RoleCommand::Delete { name, target } => {
-            let delete = AccountsAsk::DeleteRole { name: name.clone() };
+            let delete = AccountsRequest::DeleteRole { name: name.clone() };
             carry_out(target, delete, "deleted", name.as_str(), out)
         }
     }
@@ -317,8 +317,8 @@ pub(crate) fn role(command: &RoleCommand, out: Output) -> Result<(), Failure> {
 pub(crate) fn api_key(command: &ApiKeyCommand, out: Output) -> Result<(), Failure> {
     match command {
         ApiKeyCommand::List { target } => {
-            let Reply::Accounts(AccountsReply::ApiKeys(keys)) = ask(target, AccountsAsk::ApiKeys)? else {
-                return Err(Error::unexpected_answer().into());
+            let Reply::Accounts(AccountsReply::ApiKeys(keys)) = ask(target, AccountsRequest::ApiKeys)? else {
+                return Err(Error::unexpected_response().into());
             };
             out.rows(
                 ["KEY", "OF", "UNTIL"],
@@ -330,7 +330,7 @@ pub(crate) fn api_key(command: &ApiKeyCommand, out: Output) -> Result<(), Failur
                 Some(user) => KeyOwner::User(user.clone()),
                 None => KeyOwner::Roles(args.roles.iter().flatten().cloned().collect()),
             };
-            let create = AccountsAsk::CreateApiKey {
+            let create = AccountsRequest::CreateApiKey {
                 name: args.name.clone(),
                 owner,
                 lifetime: args.lifetime.as_deref().map(lifetime).transpose()?,
@@ -341,11 +341,11 @@ pub(crate) fn api_key(command: &ApiKeyCommand, out: Output) -> Result<(), Failur
                     key.expose(),
                     &json!({"name": args.name.as_str(), "key": key.expose()}),
                 ),
-                _ => Err(Error::unexpected_answer().into()),
+                _ => Err(Error::unexpected_response().into()),
             }
         }
         ApiKeyCommand::Delete { name, target } => {
-            let delete = AccountsAsk::DeleteApiKey { name: name.clone() };
+            let delete = AccountsRequest::DeleteApiKey { name: name.clone() };
             carry_out(target, delete, "deleted", name.as_str(), out)
         }
     }

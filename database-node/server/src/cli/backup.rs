@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::backup_place;
 use pliantdb_core::Error;
-use pliantdb_core::protocol::{Ask, BackupSummary, Reply};
+use pliantdb_core::protocol::{BackupSummary, Reply, ServerRequest};
 use pliantdb_storage::backup;
 use serde_json::json;
 
@@ -66,7 +66,7 @@ pub(crate) fn backup(args: &BackupArgs, out: Output) -> Result<(), Failure> {
             let place = backup_place::open(&args.to).map_err(anyhow::Error::from)?;
             let target = args.target.open()?;
             let Target::Directory(storage) = &target else {
-                return Err(Error::unexpected_answer().into());
+                return Err(Error::unexpected_response().into());
             };
             let report = backup::backup(storage, &place).map_err(anyhow::Error::from)?;
             target.close()?;
@@ -75,11 +75,11 @@ pub(crate) fn backup(args: &BackupArgs, out: Output) -> Result<(), Failure> {
         None => {
             // It takes as long as it takes.
             let Target::Server(client) = args.target.open_with(None)? else {
-                return Err(Error::unexpected_answer().into());
+                return Err(Error::unexpected_response().into());
             };
-            match client.ask(Ask::Backup { to: args.to.clone() })? {
+            match client.ask(ServerRequest::Backup { to: args.to.clone() })? {
                 Reply::Backup(summary) => summary,
-                _ => return Err(Error::unexpected_answer().into()),
+                _ => return Err(Error::unexpected_response().into()),
             }
         }
     };

@@ -245,7 +245,7 @@ where
             };
             let page = match execute(&self.connection, request) {
                 Ok(Response::Page(page)) => page,
-                Ok(_) => return Err(Error::unexpected_answer().into()),
+                Ok(_) => return Err(Error::unexpected_response().into()),
                 Err(error) => {
                     let failure = Failure::from(error);
                     return Err(match &listing.after {

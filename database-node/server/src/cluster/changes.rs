@@ -115,7 +115,7 @@ impl Cluster {
     }
 
     /// Brings the cluster into a mode, or back into that of before.
-    pub(crate) async fn set_mode(&self, wanted: admin::WantedMode) -> Done<admin::Begun> {
+    pub(crate) async fn set_mode(&self, wanted: admin::DesiredMode) -> Done<admin::StartedSwitch> {
         let meta = self.meta()?;
         let to = match (wanted.mode, wanted.leader) {
             (admin::Mode::Quorum, None) => Mode::Quorum,
@@ -175,7 +175,7 @@ impl Cluster {
     }
 
     /// Lets another node lead.
-    pub(crate) async fn promote(&self, asked: admin::Promotion) -> Done<admin::Begun> {
+    pub(crate) async fn promote(&self, asked: admin::Promotion) -> Done<admin::StartedSwitch> {
         let meta = self.meta()?;
         let node = asked.node.as_deref().map(|name| named(&meta, name)).transpose()?;
         let is_quorum = meta.mode() == Mode::Quorum;
@@ -206,7 +206,12 @@ impl Cluster {
         }
     }
 
-    async fn force(&self, asked: &admin::Promotion, node: Option<NodeId>, meta: &Meta) -> Done<admin::Begun> {
+    async fn force(
+        &self,
+        asked: &admin::Promotion,
+        node: Option<NodeId>,
+        meta: &Meta,
+    ) -> Done<admin::StartedSwitch> {
         let consent = match (asked.old_leader_is_gone, asked.accept_split_brain) {
             (true, false) => Consent::ProcessGone,
             (false, true) => Consent::AcceptSplitBrain,
@@ -242,7 +247,7 @@ impl Cluster {
         {
             self.recover_remote_databases(own, consent).await;
         }
-        Ok(admin::Begun { switch: None })
+        Ok(admin::StartedSwitch { switch: None })
     }
 
     /// After the meta group was recovered on this node, recovers the databases that only other surviving nodes hold.
@@ -289,13 +294,13 @@ impl Cluster {
         Ok(())
     }
 
-    async fn begin(&self, to: Mode) -> Done<admin::Begun> {
+    async fn begin(&self, to: Mode) -> Done<admin::StartedSwitch> {
         match self.change(MetaCommand::Switch { to }).await? {
-            MetaOutcome::Switch(id) => Ok(admin::Begun {
+            MetaOutcome::Switch(id) => Ok(admin::StartedSwitch {
                 switch: Some(id.get()),
             }),
             MetaOutcome::Done | MetaOutcome::Node(_) | MetaOutcome::Group(_) => {
-                Ok(admin::Begun { switch: None })
+                Ok(admin::StartedSwitch { switch: None })
             }
         }
     }
@@ -340,8 +345,8 @@ fn refuse_without(gone: &[&str]) -> Done {
     }
 }
 
-fn begun(meta: &Meta) -> admin::Begun {
-    admin::Begun {
+fn begun(meta: &Meta) -> admin::StartedSwitch {
+    admin::StartedSwitch {
         switch: meta.switch().map(|switch| switch.id.get()),
     }
 }

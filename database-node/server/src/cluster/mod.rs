@@ -305,10 +305,10 @@ fn formation(settings: &Settings, clustering: &Clustering) -> Result<Formation, 
 async fn form(opening: &mut Opening, forming: &Forming, starting: &Starting) {
     match forming {
         Forming::Found => {}
-        Forming::Join(seeds) => starting.enter(Stage::Forming(admin::Formation::Join(seeds.clone()))),
+        Forming::Join(seeds) => starting.enter(Stage::Forming(admin::Bootstrap::Join(seeds.clone()))),
         Forming::Await => match starting.formation(opening.has_databases()).await {
-            admin::Formation::Found => {}
-            admin::Formation::Join(seeds) => opening.set_formation(Formation::Join { seeds, token: None }),
+            admin::Bootstrap::Found => {}
+            admin::Bootstrap::Join(seeds) => opening.set_formation(Formation::Join { seeds, token: None }),
         },
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use pliantdb_core::access::{Action, Need, Resource};
-use pliantdb_core::protocol::{Ask, DatabaseHandle, Reply};
+use pliantdb_core::protocol::{DatabaseHandle, Reply, ServerRequest};
 use pliantdb_core::{Error, RequestId};
 
 use super::{Answered, Dispatcher, Terms};
@@ -95,11 +95,11 @@ fn authorize(caller: &Caller, database: &DatabaseHandle, write: Write) -> Result
         Write::Request(request) => {
             idempotency::check_namespace(&request)?;
             let database = database.clone();
-            let ask = Ask::Request { database, request };
+            let ask = ServerRequest::Request { database, request };
             caller.check(&ask)?;
             match ask {
-                Ask::Request { request, .. } => Ok(Write::Request(request)),
-                _ => Err(Error::unexpected_answer()),
+                ServerRequest::Request { request, .. } => Ok(Write::Request(request)),
+                _ => Err(Error::unexpected_response()),
             }
         }
         // The result and its errors depend on the stored content, so a patch needs both permissions.

@@ -11,7 +11,9 @@ use axum::routing::{delete, get, post, put};
 use axum::{Extension, Json};
 use jiff::SignedDuration;
 use pliantdb_core::access::{KeyOwner, Permission};
-use pliantdb_core::protocol::{AccountsAsk, AccountsReply, ApiKeyInfo, Ask, Credentials, Reply, Secret};
+use pliantdb_core::protocol::{
+    AccountsReply, AccountsRequest, ApiKeyInfo, Credentials, Reply, Secret, ServerRequest,
+};
 use pliantdb_core::{ApiKeyName, Body, Error, RoleName, UserName};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -221,7 +223,7 @@ async fn log_out(
     State(app): State<Arc<App>>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Response, Problem> {
-    done(&app, &caller, AccountsAsk::LogOut).await
+    done(&app, &caller, AccountsRequest::LogOut).await
 }
 
 /// `GET /v1/_whoami`
@@ -229,9 +231,9 @@ async fn who_am_i(
     State(app): State<Arc<App>>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Response, Problem> {
-    match ask(&app, &caller, AccountsAsk::WhoAmI).await? {
+    match ask(&app, &caller, AccountsRequest::WhoAmI).await? {
         Reply::Accounts(AccountsReply::WhoAmI(me)) => Ok(Json(me).into_response()),
-        _ => Err(Error::unexpected_answer().into()),
+        _ => Err(Error::unexpected_response().into()),
     }
 }
 
@@ -250,7 +252,7 @@ async fn change_password(
     request: Request,
 ) -> Result<Response, Problem> {
     let ChangePassword { old, new } = read(&app, request).await?;
-    done(&app, &caller, AccountsAsk::ChangePassword { old, new }).await
+    done(&app, &caller, AccountsRequest::ChangePassword { old, new }).await
 }
 
 /// `GET /v1/_users`
@@ -258,8 +260,9 @@ async fn users(
     State(app): State<Arc<App>>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Response, Problem> {
-    let Reply::Accounts(AccountsReply::Users(users)) = ask(&app, &caller, AccountsAsk::Users).await? else {
-        return Err(Error::unexpected_answer().into());
+    let Reply::Accounts(AccountsReply::Users(users)) = ask(&app, &caller, AccountsRequest::Users).await?
+    else {
+        return Err(Error::unexpected_response().into());
     };
     let users: Vec<_> = users
         .into_iter()
@@ -297,7 +300,7 @@ async fn set_user(
         roles,
         disabled,
     } = read(&app, request).await?;
-    let ask = AccountsAsk::SetUser {
+    let ask = AccountsRequest::SetUser {
         name,
         password,
         roles,
@@ -313,7 +316,7 @@ async fn delete_user(
     Path(name): Path<String>,
 ) -> Result<Response, Problem> {
     let name = parse("user", name)?;
-    done(&app, &caller, AccountsAsk::DeleteUser { name }).await
+    done(&app, &caller, AccountsRequest::DeleteUser { name }).await
 }
 
 /// `GET /v1/_roles`
@@ -321,9 +324,9 @@ async fn roles(
     State(app): State<Arc<App>>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Response, Problem> {
-    match ask(&app, &caller, AccountsAsk::Roles).await? {
+    match ask(&app, &caller, AccountsRequest::Roles).await? {
         Reply::Accounts(AccountsReply::Roles(roles)) => Ok(Json(json!({ "roles": roles })).into_response()),
-        _ => Err(Error::unexpected_answer().into()),
+        _ => Err(Error::unexpected_response().into()),
     }
 }
 
@@ -343,7 +346,7 @@ async fn set_role(
 ) -> Result<Response, Problem> {
     let name = parse("role", name)?;
     let SetRole { permissions } = read(&app, request).await?;
-    done(&app, &caller, AccountsAsk::SetRole { name, permissions }).await
+    done(&app, &caller, AccountsRequest::SetRole { name, permissions }).await
 }
 
 /// `DELETE /v1/_roles/{name}`
@@ -353,7 +356,7 @@ async fn delete_role(
     Path(name): Path<String>,
 ) -> Result<Response, Problem> {
     let name = parse("role", name)?;
-    done(&app, &caller, AccountsAsk::DeleteRole { name }).await
+    done(&app, &caller, AccountsRequest::DeleteRole { name }).await
 }
 
 /// An API key as it is shown.
@@ -392,12 +395,12 @@ async fn keys(
     State(app): State<Arc<App>>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Response, Problem> {
-    match ask(&app, &caller, AccountsAsk::ApiKeys).await? {
+    match ask(&app, &caller, AccountsRequest::ApiKeys).await? {
         Reply::Accounts(AccountsReply::ApiKeys(keys)) => {
             let keys: Vec<_> = keys.into_iter().map(ShownKey::from).collect();
             Ok(Json(json!({ "keys": keys })).into_response())
         }
-        _ => Err(Error::unexpected_answer().into()),
+        _ => Err(Error::unexpected_response().into()),
     }
 }
 
@@ -432,7 +435,7 @@ async fn create_key(
         }
     };
     let lifetime = expires_in.map(lifetime).transpose()?;
-    let create = AccountsAsk::CreateApiKey {
+    let create = AccountsRequest::CreateApiKey {
         name: name.clone(),
         owner,
         lifetime,
@@ -442,7 +445,7 @@ async fn create_key(
             let created = json!({ "name": name, "key": key.expose() });
             Ok((StatusCode::CREATED, Json(created)).into_response())
         }
-        _ => Err(Error::unexpected_answer().into()),
+        _ => Err(Error::unexpected_response().into()),
     }
 }
 
@@ -462,17 +465,17 @@ async fn delete_key(
     Path(name): Path<String>,
 ) -> Result<Response, Problem> {
     let name = parse("key", name)?;
-    done(&app, &caller, AccountsAsk::DeleteApiKey { name }).await
+    done(&app, &caller, AccountsRequest::DeleteApiKey { name }).await
 }
 
-async fn ask(app: &App, caller: &Caller, ask: AccountsAsk) -> Result<Reply, Problem> {
-    let ask = Ask::Accounts(ask);
+async fn ask(app: &App, caller: &Caller, ask: AccountsRequest) -> Result<Reply, Problem> {
+    let ask = ServerRequest::Accounts(ask);
     let asked = app.metrics.asked(Door::Http, metrics::operation(&ask));
     let asking = app.dispatcher().ask(caller, ask, Terms::default());
     Ok(asked.when(asking).await?.reply)
 }
 
-async fn done(app: &App, caller: &Caller, of: AccountsAsk) -> Result<Response, Problem> {
+async fn done(app: &App, caller: &Caller, of: AccountsRequest) -> Result<Response, Problem> {
     ask(app, caller, of).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

@@ -39,7 +39,9 @@ pub(super) async fn identify(State(access): State<Access>, mut request: Request,
 pub(super) async fn may_monitor(request: Request, next: Next) -> Response {
     let caller = request.extensions().get::<Caller>();
     let need = Need::Action(Action::Monitor, Resource::Server);
-    match caller.map_or(Err(Error::unexpected_answer()), |caller| caller.check_need(&need)) {
+    match caller.map_or(Err(Error::unexpected_response()), |caller| {
+        caller.check_need(&need)
+    }) {
         Ok(()) => next.run(request).await,
         Err(error) => Problem::from(error).into_response(),
     }

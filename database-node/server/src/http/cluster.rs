@@ -11,7 +11,7 @@ use axum::routing::{delete, get, post, put};
 use axum::{Extension, Json, Router};
 use pliantdb_core::Error;
 use pliantdb_core::access::{Action, Need, Resource};
-use pliantdb_core::admin::Begun;
+use pliantdb_core::admin::StartedSwitch;
 use serde::Deserialize;
 
 use super::accounts::read;
@@ -239,7 +239,7 @@ pub(super) fn query<T>(
     })
 }
 
-fn begun(begun: Begun) -> Response {
+fn begun(begun: StartedSwitch) -> Response {
     let status = match begun.switch {
         Some(_) => StatusCode::ACCEPTED,
         None => StatusCode::OK,

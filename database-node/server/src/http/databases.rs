@@ -7,7 +7,7 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use pliantdb_core::access::{Action, Need, Resource};
-use pliantdb_core::protocol::{Ask, DatabaseHandle, Reply, SchemaOffer};
+use pliantdb_core::protocol::{DatabaseHandle, Reply, SchemaOffer, ServerRequest};
 use pliantdb_core::{
     CollectionName, Request as DatabaseRequest, Response as DatabaseResponse, SchemaName, ViewDefinition,
     ViewPolicy,
@@ -20,7 +20,7 @@ use super::{Problem, body, views};
 
 /// `GET /v1`
 pub(super) async fn list(exchange: Exchange) -> Result<Response, Problem> {
-    match exchange.ask(Ask::Databases).await? {
+    match exchange.ask(ServerRequest::Databases).await? {
         Reply::Databases(databases) => Ok(Json(json!({ "databases": databases })).into_response()),
         _ => Err(unexpected()),
     }
@@ -33,7 +33,9 @@ pub(super) async fn create(exchange: Exchange, request: Request) -> Result<Respo
     let mut asked = Object::of_body(&text)?;
     let schema = schema(&exchange, &mut asked)?;
     asked.end()?;
-    let created = exchange.ask(Ask::CreateDatabase { name, schema }).await?;
+    let created = exchange
+        .ask(ServerRequest::CreateDatabase { name, schema })
+        .await?;
     opened(StatusCode::CREATED, created)
 }
 
@@ -45,14 +47,14 @@ pub(super) async fn define(exchange: Exchange, request: Request) -> Result<Respo
     let schema = schema(&exchange, &mut asked)?;
     let schema = Some(asked.required("schema", schema)?);
     asked.end()?;
-    let opened_with = exchange.ask(Ask::OpenDatabase { name, schema }).await?;
+    let opened_with = exchange.ask(ServerRequest::OpenDatabase { name, schema }).await?;
     opened(StatusCode::OK, opened_with)
 }
 
 /// `DELETE /v1/{db}`
 pub(super) async fn delete(exchange: Exchange) -> Result<StatusCode, Problem> {
     let name = exchange.database_name()?;
-    exchange.ask(Ask::DeleteDatabase { name }).await?;
+    exchange.ask(ServerRequest::DeleteDatabase { name }).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -60,7 +62,7 @@ pub(super) async fn delete(exchange: Exchange) -> Result<StatusCode, Problem> {
 pub(super) async fn describe(exchange: Exchange) -> Result<Response, Problem> {
     let name = exchange.database_name()?;
     let schema = None;
-    let Reply::Database(database) = exchange.ask(Ask::OpenDatabase { name, schema }).await? else {
+    let Reply::Database(database) = exchange.ask(ServerRequest::OpenDatabase { name, schema }).await? else {
         return Err(unexpected());
     };
     let schema = exchange.app.dispatcher().schema_of(&database.name).await?;

@@ -8,7 +8,7 @@ use axum::extract::rejection::PathRejection;
 use axum::extract::{FromRequestParts, Path};
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
-use pliantdb_core::protocol::{Ask, DatabaseHandle, Reply};
+use pliantdb_core::protocol::{DatabaseHandle, Reply, ServerRequest};
 use pliantdb_core::{
     ApiName, CollectionName, Consistency, DatabaseName, Document, DocumentId, Error, KeyName, NamespaceName,
     Rejection, Request, Response, Topic, ViewName,
@@ -53,7 +53,7 @@ impl FromRequestParts<Arc<App>> for Exchange {
         let segments = Path::<Vec<(String, String)>>::from_request_parts(parts, app).await;
         let Path(segments) = segments.map_err(|error| unreadable(parts, &error))?;
         let caller = Extension::<Caller>::from_request_parts(parts, app).await;
-        let Extension(caller) = caller.map_err(|_| Problem::from(Error::unexpected_answer()))?;
+        let Extension(caller) = caller.map_err(|_| Problem::from(Error::unexpected_response()))?;
         Ok(Self {
             app: Arc::clone(app),
             caller,
@@ -158,7 +158,7 @@ impl Exchange {
     }
 
     /// Asks the server, for as long as a request may take.
-    pub(super) async fn ask(&self, ask: Ask) -> Result<Reply, Problem> {
+    pub(super) async fn ask(&self, ask: ServerRequest) -> Result<Reply, Problem> {
         self.refuse_key()?;
         let asked = self.asked(metrics::operation(&ask));
         let asking = asked.when(self.app.dispatcher().ask(&self.caller, ask, self.terms()));
@@ -182,7 +182,7 @@ impl Exchange {
         database: DatabaseHandle,
         request: Request,
     ) -> Result<Response, Problem> {
-        let ask = Ask::Request { database, request };
+        let ask = ServerRequest::Request { database, request };
         let asked = self.asked(metrics::operation(&ask));
         let asking = asked.when(self.app.dispatcher().ask(&self.caller, ask, self.terms()));
         match tokio::time::timeout(timeout, asking).await {
@@ -223,10 +223,10 @@ impl Exchange {
         if !request.is_write() {
             self.refuse_key()?;
         }
-        let ask = Ask::Request { database, request };
+        let ask = ServerRequest::Request { database, request };
         let asked = self.asked(metrics::operation(&ask));
         let ask = match ask {
-            Ask::Request { database, request } if self.key.is_some() => {
+            ServerRequest::Request { database, request } if self.key.is_some() => {
                 return self
                     .commit(asked, database, Write::Request(request), memory)
                     .await;
@@ -373,5 +373,5 @@ fn response(reply: Reply) -> Result<Response, Problem> {
 
 /// An answer of another kind than was asked for, which is a fault of this program.
 pub(super) fn unexpected() -> Problem {
-    Error::unexpected_answer().into()
+    Error::unexpected_response().into()
 }

@@ -10,7 +10,7 @@ use axum::middleware::from_fn_with_state;
 use axum::routing::{get, post};
 use axum::{Extension, Router};
 use pliantdb_core::access::{Action, Need, Resource};
-use pliantdb_core::admin::Formation;
+use pliantdb_core::admin::Bootstrap;
 
 use super::accounts::read_body;
 use super::cluster::{may_change, recorded};
@@ -75,18 +75,18 @@ async fn form(
         return Err(not_yet(&stage));
     }
     let formation = match read_body(&body::small_document(request, PATIENCE).await?)? {
-        Formation::Found => Formation::Found,
+        Bootstrap::Found => Bootstrap::Found,
         // To nobody: that would be another cluster.
-        Formation::Join(seeds) if seeds.is_empty() => return Err(Problem::invalid("join", "[]", SEED)),
-        Formation::Join(seeds) => {
+        Bootstrap::Join(seeds) if seeds.is_empty() => return Err(Problem::invalid("join", "[]", SEED)),
+        Bootstrap::Join(seeds) => {
             let wrong = |value: &String| Problem::invalid("join", value, SEED);
             let seeds = seeds.iter().map(|value| seed(value).ok_or_else(|| wrong(value)));
-            Formation::Join(seeds.collect::<Result<_, _>>()?)
+            Bootstrap::Join(seeds.collect::<Result<_, _>>()?)
         }
     };
     let action = match formation {
-        Formation::Found => "found cluster",
-        Formation::Join(_) => "join cluster",
+        Bootstrap::Found => "found cluster",
+        Bootstrap::Join(_) => "join cluster",
     };
     let telling = async { starting.tell(formation).map_err(refusal) };
     recorded(&caller, action, None, telling).await?;

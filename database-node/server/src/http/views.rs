@@ -260,11 +260,11 @@ fn selection(parameters: &Parameters) -> Result<KeySelection, Problem> {
         (None, None) => Ok(KeySelection::All),
         (start, end) => {
             let end = match end {
-                Some(end) if end_inclusive => key::behind(end),
+                Some(end) if end_inclusive => key::prefix_end(end),
                 end => end,
             };
             match start {
-                Some(start) if parameters.flag("start_exclusive")? => Ok(match key::behind(start) {
+                Some(start) if parameters.flag("start_exclusive")? => Ok(match key::prefix_end(start) {
                     Some(start) => KeySelection::Range(start, end),
                     None => KeySelection::These(Vec::new()),
                 }),

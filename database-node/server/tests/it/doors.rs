@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use futures::{SinkExt, StreamExt};
 use pliantdb_client::{AsyncClient, Client, Options};
 use pliantdb_core::protocol::{
-    Ask, FromClient, FromServer, Greeting, Hello, PROTOCOL_VERSION, Question, Reply, WEBSOCKET_PATH,
-    WEBSOCKET_PROTOCOL, decode, encode,
+    FromClient, FromServer, Greeting, Hello, PROTOCOL_VERSION, Reply, RequestEnvelope, ServerRequest,
+    WEBSOCKET_PATH, WEBSOCKET_PROTOCOL, decode, encode,
 };
 use pliantdb_core::{
     Body, Collection, Connection, Consistency, Error, FeedStart, KeyAction, NamespaceName, Number, Request,
@@ -70,7 +70,7 @@ impl Raw {
     }
 
     /// The next message; `None` when the connection is closed.
-    async fn hear<T: pliantdb_core::protocol::Sent>(&mut self) -> Option<T> {
+    async fn hear<T: pliantdb_core::protocol::WireMessage>(&mut self) -> Option<T> {
         loop {
             match tokio::time::timeout(Duration::from_secs(20), self.0.next())
                 .await
@@ -93,8 +93,8 @@ fn hello() -> Hello {
     }
 }
 
-fn question(number: u64, ask: Ask) -> FromClient {
-    FromClient::Ask(Question {
+fn question(number: u64, ask: ServerRequest) -> FromClient {
+    FromClient::Ask(RequestEnvelope {
         number,
         deadline: None,
         request_id: None,
@@ -111,8 +111,8 @@ fn increment() -> Request {
     }
 }
 
-fn in_default(request: Request) -> Ask {
-    Ask::Request {
+fn in_default(request: Request) -> ServerRequest {
+    ServerRequest::Request {
         database: "default".parse::<pliantdb_core::DatabaseName>().unwrap().into(),
         request,
     }
@@ -193,9 +193,9 @@ fn write_in(message: &Message) -> Option<u64> {
         return None;
     };
     match decode(bytes).ok()? {
-        FromClient::Ask(Question {
+        FromClient::Ask(RequestEnvelope {
             number,
-            ask: Ask::Request { request, .. },
+            ask: ServerRequest::Request { request, .. },
             ..
         }) if request.is_write() => Some(number),
         _ => None,
@@ -314,7 +314,7 @@ fn a_request_id_counts_once_over_connections_and_expires() {
         let id = |millis: u128| RequestId::new(u64::try_from(millis).unwrap(), 77);
         for request_id in [id(now.as_millis()), id(now.as_millis()), id(1_000)] {
             let mut raw = Raw::welcomed(node.address).await;
-            let asked = FromClient::Ask(Question {
+            let asked = FromClient::Ask(RequestEnvelope {
                 number: 1,
                 deadline: None,
                 request_id: Some(request_id),
@@ -413,7 +413,8 @@ fn refuse_what_is_not_the_protocol() {
             }) => assert!(reason.contains("line 1"), "{reason}"),
             other => panic!("{other:?}"),
         }
-        raw.send(encode(&question(6, Ask::Databases)).unwrap()).await;
+        raw.send(encode(&question(6, ServerRequest::Databases)).unwrap())
+            .await;
         assert!(matches!(
             raw.hear::<FromServer>().await,
             Some(FromServer::Answer {
@@ -440,7 +441,7 @@ fn what_is_stopped_is_not_answered_and_deadlines_are_kept() {
     runtime().block_on(async {
         let mut raw = Raw::welcomed(node.address).await;
         raw.send(encode(&question(1, waiting(60))).unwrap()).await;
-        let asked = FromClient::Ask(Question {
+        let asked = FromClient::Ask(RequestEnvelope {
             number: 2,
             deadline: Some(Duration::from_millis(300)),
             request_id: None,
@@ -450,7 +451,8 @@ fn what_is_stopped_is_not_answered_and_deadlines_are_kept() {
         raw.send(encode(&asked).unwrap()).await;
         raw.send(encode(&FromClient::Stop(1)).unwrap()).await;
         // There is no place for a third until one of them ends.
-        raw.send(encode(&question(3, Ask::Databases)).unwrap()).await;
+        raw.send(encode(&question(3, ServerRequest::Databases)).unwrap())
+            .await;
         let mut heard = Vec::new();
         for _ in 0..2 {
             match raw.hear::<FromServer>().await {

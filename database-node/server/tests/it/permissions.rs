@@ -10,7 +10,7 @@ use pliantdb_client::{
 };
 use pliantdb_conformance::http;
 use pliantdb_core::access::{Action, Need, Permission, administrator, examples, needed};
-use pliantdb_core::protocol::{AccountsAsk, Ask, Credentials, Reply};
+use pliantdb_core::protocol::{AccountsRequest, Credentials, Reply, ServerRequest};
 use pliantdb_core::{DatabaseName, Request, UserName};
 
 use crate::node::Node;
@@ -38,7 +38,7 @@ enum Asking {
 
 impl Asking {
     /// `None` when the door has no way to ask that.
-    fn ask(&self, asked: Ask) -> Option<Result<(), Error>> {
+    fn ask(&self, asked: ServerRequest) -> Option<Result<(), Error>> {
         match self {
             Self::Connected(client) => Some(ask(client, asked)),
             Self::Http(client) => client.ask(&asked),
@@ -61,19 +61,19 @@ fn doors(node: &Node) -> [String; 2] {
 
 fn set_user(client: &Client, name: &str, role: Option<&str>) {
     let roles: BTreeSet<_> = role.map(|role| role.parse().unwrap()).into_iter().collect();
-    let set = AccountsAsk::SetUser {
+    let set = AccountsRequest::SetUser {
         name: name.parse().unwrap(),
         password: Some(Secret::new(PASSWORD)),
         roles: Some(roles),
         is_disabled: None,
     };
-    assert_eq!(client.ask(Ask::Accounts(set)), Ok(Reply::Done));
+    assert_eq!(client.ask(ServerRequest::Accounts(set)), Ok(Reply::Done));
 }
 
 fn set_role(client: &Client, name: &str, permissions: Vec<Permission>) {
     let name = name.parse().unwrap();
-    let set = AccountsAsk::SetRole { name, permissions };
-    assert_eq!(client.ask(Ask::Accounts(set)), Ok(Reply::Done));
+    let set = AccountsRequest::SetRole { name, permissions };
+    assert_eq!(client.ask(ServerRequest::Accounts(set)), Ok(Reply::Done));
 }
 
 /// A connection of the first user, an administrator.
@@ -94,19 +94,19 @@ fn permissions(texts: &[&str]) -> Vec<Permission> {
 }
 
 /// Asks by way of a door, also for what the client has methods of its own for.
-fn ask(client: &Client, ask: Ask) -> Result<(), Error> {
+fn ask(client: &Client, ask: ServerRequest) -> Result<(), Error> {
     match ask {
         // Of the client's own, which it takes first.
-        Ask::RequestAt { request, .. } => {
+        ServerRequest::RequestAt { request, .. } => {
             let database = client.database::<()>("shop")?.snapshot()?;
             match request {
                 Request::Reduce(_) => database.collection::<Order>().list().all().map(drop),
                 _ => panic!("the example is another"),
             }
         }
-        Ask::Request { database, request } => {
+        ServerRequest::Request { database, request } => {
             let database = DatabaseName::clone(&database.name);
-            let ask = Ask::Request {
+            let ask = ServerRequest::Request {
                 database: database.into(),
                 request,
             };
@@ -145,14 +145,16 @@ fn everything_asks_for_its_permission_at_every_door() {
             }
             // What only a connection knows the database of needs just what it would without a snapshot.
             let enough = match &asked {
-                Ask::RequestAt { .. } => &["read on collection shop/orders"],
+                ServerRequest::RequestAt { .. } => &["read on collection shop/orders"],
                 _ => enough,
             };
             set_role(&root, "with", permissions(enough));
             let Some(result) = with.ask(asked.clone()) else {
                 let belongs = matches!(
                     asked,
-                    Ask::Snapshot { .. } | Ask::RequestAt { .. } | Ask::Backup { .. }
+                    ServerRequest::Snapshot { .. }
+                        | ServerRequest::RequestAt { .. }
+                        | ServerRequest::Backup { .. }
                 );
                 assert!(belongs && door == "HTTP", "{door} has no way to ask {asked:?}");
                 continue;
@@ -165,7 +167,9 @@ fn everything_asks_for_its_permission_at_every_door() {
                 let lacking = match need {
                     // Any would do, so there is none.
                     Need::Any(_) => vec!["all on server".parse().unwrap()],
-                    _ if matches!(asked, Ask::RequestAt { .. }) => permissions(&["all on keys shop/*"]),
+                    _ if matches!(asked, ServerRequest::RequestAt { .. }) => {
+                        permissions(&["all on keys shop/*"])
+                    }
                     Need::Action(needed, _) => Action::ALL
                         .into_iter()
                         .filter(|action| *action != needed)
@@ -173,7 +177,7 @@ fn everything_asks_for_its_permission_at_every_door() {
                         .collect(),
                 };
                 set_role(&root, "without", lacking);
-                if matches!(asked, Ask::OpenDatabase { schema: Some(_), .. }) {
+                if matches!(asked, ServerRequest::OpenDatabase { schema: Some(_), .. }) {
                     // The schema that it has anyway would be no change.
                     root.delete_database("shop").unwrap();
                     drop(root.create_database::<()>("shop").unwrap());
@@ -208,7 +212,7 @@ fn who_is_disabled_loses_what_they_have_at_once() {
             };
             let database: DatabaseName = "default".parse().unwrap();
             let request = Request::Publish(message);
-            root.ask(Ask::Request {
+            root.ask(ServerRequest::Request {
                 database: database.into(),
                 request,
             })
@@ -221,13 +225,13 @@ fn who_is_disabled_loses_what_they_have_at_once() {
 
         let name: UserName = "ada".parse().unwrap();
         let disable = |is_disabled| {
-            let set = AccountsAsk::SetUser {
+            let set = AccountsRequest::SetUser {
                 name: name.clone(),
                 password: None,
                 roles: None,
                 is_disabled: Some(is_disabled),
             };
-            assert_eq!(root.ask(Ask::Accounts(set)), Ok(Reply::Done));
+            assert_eq!(root.ask(ServerRequest::Accounts(set)), Ok(Reply::Done));
         };
         disable(true);
         let refused = |error: Error| assert!(matches!(error, Error::Unauthenticated(_)), "{error}");

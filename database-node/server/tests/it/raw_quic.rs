@@ -54,7 +54,7 @@ impl RawQuic {
                 break decode::<Greeting>(message).unwrap();
             }
             let chunk = receive.read_chunk(MAX_HELLO, true).await.unwrap().unwrap();
-            lane.arrived(&chunk.bytes);
+            lane.push(&chunk.bytes);
         };
         assert!(matches!(greeting, Greeting::Welcome(_)), "{greeting:?}");
         Self {

@@ -1,6 +1,8 @@
 //! Writes that are made once, however often they are asked for.
 
-use pliantdb_core::{DatabaseName, Outcome, REQUEST_MEMORY, Rejection, RequestId, Timestamp, WriteAction};
+use pliantdb_core::{
+    DEDUPLICATION_WINDOW, DatabaseName, Outcome, Rejection, RequestId, Timestamp, WriteAction,
+};
 
 use super::Applying;
 use crate::error::StorageError;
@@ -8,7 +10,7 @@ use crate::store::OrderedStore;
 use crate::{keys, records};
 
 /// How long requests are remembered, in milliseconds.
-pub(crate) const MEMORY_MS: u64 = REQUEST_MEMORY.as_millis() as u64;
+pub(crate) const MEMORY_MS: u64 = DEDUPLICATION_WINDOW.as_millis() as u64;
 
 impl<S: OrderedStore> Applying<'_, S> {
     /// Makes a write of a request, unless it was made before; gives what came of it then or now.

@@ -120,7 +120,7 @@ impl<S: OrderedStore> Engine<S> {
             },
         )? {
             Response::Rows(rows) => Ok(rows),
-            _ => Err(Error::unexpected_answer()),
+            _ => Err(Error::unexpected_response()),
         }
     }
 
@@ -144,7 +144,7 @@ impl<S: OrderedStore> Engine<S> {
                 Err(Error::Rejected(
                     Rejection::PreconditionFailed { .. } | Rejection::UnknownDocument { .. },
                 )) => Ok(0),
-                Ok(_) => Err(Error::unexpected_answer()),
+                Ok(_) => Err(Error::unexpected_response()),
                 Err(error) => Err(error),
             }
         };

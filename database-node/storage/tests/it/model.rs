@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pliantdb_core::{
-    APPLY_VERSION, Body, ChangeOutcome, Command, DatabaseName, DocumentAction, DocumentChange, Operation,
-    Outcome, Precondition, REQUEST_MEMORY, Rejection, RequestId, Revision, Slot, SlotCount, Timestamp,
-    WriteAction,
+    APPLY_VERSION, Body, ChangeOutcome, Command, DEDUPLICATION_WINDOW, DatabaseName, DocumentAction,
+    DocumentChange, Operation, Outcome, Precondition, Rejection, RequestId, Revision, Slot, SlotCount,
+    Timestamp, WriteAction,
 };
 use pliantdb_storage::StorageError;
 use pliantdb_storage::machine::{CommandResult, StateMachine};
@@ -172,7 +172,7 @@ impl Model {
                 let slot = slots().slot_of(changes[0].id.as_str().as_bytes());
                 let place = (database.clone(), slot, id);
                 let now = revision.timestamp().millis();
-                let is_expired = u128::from(now.abs_diff(id.millis())) > REQUEST_MEMORY.as_millis();
+                let is_expired = u128::from(now.abs_diff(id.millis())) > DEDUPLICATION_WINDOW.as_millis();
                 let (result, is_made) = match (result, self.remembered.get(&place)) {
                     (Err(unknown @ Rejection::UnknownDatabase { .. }), _) => (Err(unknown), false),
                     _ if is_expired => (Err(Rejection::RequestExpired { id, now }), false),

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use pliantdb_core::{
-    Body, Change, ChangeAction, ChangeOutcome, Document, DocumentId, Error, KeyAction, KeyCondition,
-    KeyOutcome, Listing, Number, Precondition, REQUEST_MEMORY, Rejection, Request, RequestId, Response,
+    Body, Change, ChangeAction, ChangeOutcome, DEDUPLICATION_WINDOW, Document, DocumentId, Error, KeyAction,
+    KeyCondition, KeyOutcome, Listing, Number, Precondition, Rejection, Request, RequestId, Response,
 };
 use pliantdb_storage::{AsyncDatabase, Database, DatabaseName, Storage};
 
@@ -154,7 +154,7 @@ fn an_expired_request_is_an_error_and_changes_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let storage = Storage::open(directory.path()).unwrap();
     let database = default(&storage);
-    let memory = REQUEST_MEMORY.as_millis() as u64;
+    let memory = DEDUPLICATION_WINDOW.as_millis() as u64;
     let set = || {
         change_key(KeyAction::Set {
             value: body("1"),

@@ -126,7 +126,7 @@ pub enum Step {
         node: String,
     },
     /// To change the mode, or to go back to that of before.
-    Mode(admin::WantedMode),
+    Mode(admin::DesiredMode),
     /// To let another node lead, which has everything first.
     Promote {
         /// The node.

@@ -54,7 +54,7 @@ impl Change {
 
     /// The step that begins it.
     pub(super) fn next(&self) -> Option<Next> {
-        let wanted = admin::WantedMode {
+        let wanted = admin::DesiredMode {
             mode: self.wanted,
             leader: None,
         };
@@ -166,7 +166,7 @@ pub(super) fn under_way(situation: &Situation<'_>, status: &ClusterStatus) -> Op
 
 /// Gives a change up: the mode and the leader are to be those of before.
 pub(super) fn back(status: &ClusterStatus) -> Step {
-    Step::Mode(admin::WantedMode {
+    Step::Mode(admin::DesiredMode {
         mode: status.mode,
         leader: status.leader.clone(),
     })

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
-use pliantdb_core::admin::{Failover, Formation, Promotion, ReplicationFactor, WantedMode};
+use pliantdb_core::admin::{Bootstrap, DesiredMode, Failover, Promotion, ReplicationFactor};
 use proptest::prelude::*;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -340,13 +340,13 @@ fn step(method: &str, path: &str, body: &str, pod: &str) -> Step {
     };
     match (method, path) {
         ("POST", "/formation") => match read(body) {
-            Formation::Found => Step::Found { node: pod.to_owned() },
-            Formation::Join(seeds) => Step::Join {
+            Bootstrap::Found => Step::Found { node: pod.to_owned() },
+            Bootstrap::Join(seeds) => Step::Join {
                 node: pod.to_owned(),
                 seeds,
             },
         },
-        ("PUT", "/mode") => Step::Mode(read::<WantedMode>(body)),
+        ("PUT", "/mode") => Step::Mode(read::<DesiredMode>(body)),
         ("PUT", "/failover") => Step::Failover(read::<Failover>(body)),
         ("PUT", "/replication-factor") => {
             Step::ReplicationFactor(read::<ReplicationFactor>(body).replication_factor)

@@ -12,8 +12,8 @@ use std::time::Duration;
 use clap::Subcommand;
 use jiff::SignedDuration;
 use pliantdb_core::admin::{
-    Begun, ClusterStatus, Failover, FailoverPolicy, LostWrite, LostWrites, Mode, Promotion,
-    ReplicationFactor, WantedMode,
+    ClusterStatus, DesiredMode, Failover, FailoverPolicy, LostWrite, LostWrites, Mode, Promotion,
+    ReplicationFactor, StartedSwitch,
 };
 use serde_json::json;
 
@@ -383,7 +383,7 @@ fn switch(args: &SwitchArgs, out: Output) -> Result<(), Failure> {
         WantedKind::Quorum => Mode::Quorum,
         WantedKind::OneLeader => Mode::OneLeader,
     };
-    let wanted = WantedMode {
+    let wanted = DesiredMode {
         mode,
         leader: args.leader.clone(),
     };
@@ -444,7 +444,7 @@ fn lost(admin: &connection::Admin, forgets: bool, out: Output) -> Result<(), Fai
 /// Waits until a change of mode or leader has come to its end.
 fn finish(
     waiting: &mut Waiting<'_>,
-    begun: Begun,
+    begun: StartedSwitch,
     wanted: Option<(Mode, Option<&str>)>,
     has_ended: impl Fn(&ClusterStatus) -> bool,
 ) -> Result<(), Failure> {

@@ -58,7 +58,7 @@ impl Writer {
                     _ => Outcome::Replaced,
                 }));
             }
-            (Ok(_), _) => return Err(Error::unexpected_answer()),
+            (Ok(_), _) => return Err(Error::unexpected_response()),
             (Err(error), _) if !is_caused_by_data(&error) => return Err(error),
             (Err(error), [(_, document)]) => outcomes.push(self.refused(document, &error)?),
             (Err(_), _) => {
@@ -95,7 +95,7 @@ impl Writer {
         };
         match execute(&self.database, request)? {
             Response::Documents(found) => Ok(found.first().is_some_and(|found| found.body == document.body)),
-            _ => Err(Error::unexpected_answer()),
+            _ => Err(Error::unexpected_response()),
         }
     }
 }

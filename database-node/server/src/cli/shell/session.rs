@@ -169,7 +169,7 @@ impl Session {
                     let collection = collection.clone();
                     match execute(&database, Request::List { collection, listing })? {
                         Response::Page(page) => Ok(page),
-                        _ => Err(Error::unexpected_answer()),
+                        _ => Err(Error::unexpected_response()),
                     }
                 };
                 self.list(listing.clone(), pages)
@@ -183,7 +183,7 @@ impl Session {
                         listing: asked,
                     };
                     let Response::Keys(page) = execute(&database, request)? else {
-                        return Err(Error::unexpected_answer().into());
+                        return Err(Error::unexpected_response().into());
                     };
                     answers::keys(&page, out)?;
                     listing.limit = listing.limit.saturating_sub(page.keys.len());
@@ -244,7 +244,7 @@ impl Session {
                 with_documents,
             };
             let Response::Rows(rows) = execute(database, request)? else {
-                return Err(Error::unexpected_answer().into());
+                return Err(Error::unexpected_response().into());
             };
             answers::entries(&rows, self.out)?;
             query.limit = query.limit.map(|limit| limit.saturating_sub(rows.len()));
@@ -313,8 +313,8 @@ fn collections(database: &TargetDatabase) -> Result<Vec<CollectionName>, Error> 
         body: Body::of(&()).map_err(Error::invalid)?,
     };
     match execute(database, request) {
-        Ok(Response::Called(Ok(names))) => names.read().map_err(|_| Error::unexpected_answer()),
-        Ok(_) => Err(Error::unexpected_answer()),
+        Ok(Response::Called(Ok(names))) => names.read().map_err(|_| Error::unexpected_response()),
+        Ok(_) => Err(Error::unexpected_response()),
         Err(Error::UnknownApi(_)) => Err(Error::Unavailable(
             "the server runs an older version, which cannot list collections; upgrade it".to_owned(),
         )),

@@ -206,7 +206,7 @@ fn accepted(response: Told) -> Result<Told, String> {
 }
 
 fn unexpected_response() -> TransferError {
-    TransferError::Source(Error::unexpected_answer().to_string())
+    TransferError::Source(Error::unexpected_response().to_string())
 }
 
 /// `reasons` has the last failure of each node, by name.

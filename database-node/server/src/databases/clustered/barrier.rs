@@ -267,7 +267,7 @@ impl Clustered {
                 )))
             }
             Ok(Told::Later(reason)) => Err(NotDone::Later(reason)),
-            Ok(_) => Err(NotDone::Error(Error::unexpected_answer())),
+            Ok(_) => Err(NotDone::Error(Error::unexpected_response())),
             Err(error) => {
                 group.heard.set_leader(None);
                 Err(NotDone::Later(error.to_string()))
@@ -291,7 +291,7 @@ impl Clustered {
                 Ok(Ok(at))
             }
             Ok(Answer::Refused(refusal)) => Ok(Err(refusal)),
-            Ok(_) => Err(NotDone::Error(Error::unexpected_answer())),
+            Ok(_) => Err(NotDone::Error(Error::unexpected_response())),
             Err(stopped) => Err(NotDone::Error(Error::Unavailable(stopped.to_string()))),
         }
     }

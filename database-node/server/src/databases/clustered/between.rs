@@ -294,7 +294,7 @@ mod tests {
     use expect_test::expect_file;
     use pliantdb_core::DatabaseName;
     use pliantdb_core::access::examples;
-    use pliantdb_core::protocol::Ask;
+    use pliantdb_core::protocol::ServerRequest;
     use pliantdb_fuzzing::lines;
 
     use super::*;
@@ -435,7 +435,7 @@ mod tests {
     fn every_request_comes_as_it_was_sent() {
         let mut requests = 0;
         for (ask, _) in examples::table() {
-            let Ask::Request { request, .. } = ask else {
+            let ServerRequest::Request { request, .. } = ask else {
                 continue;
             };
             let errand = Errand {

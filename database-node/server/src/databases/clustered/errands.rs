@@ -55,7 +55,7 @@ impl Clustered {
             .await?
         {
             (Product::Response(response), position) => Ok((response, position)),
-            _ => Err(Error::unexpected_answer()),
+            _ => Err(Error::unexpected_response()),
         }
     }
 
@@ -91,7 +91,7 @@ impl Clustered {
             .await?
         {
             (Product::Schema(schema), _) => Ok(schema),
-            _ => Err(Error::unexpected_answer()),
+            _ => Err(Error::unexpected_response()),
         }
     }
 
@@ -111,7 +111,7 @@ impl Clustered {
         };
         match self.have_done(database, &group, Work::Collections, terms).await? {
             (Product::Collections(names), position) => Ok((names, position)),
-            _ => Err(Error::unexpected_answer()),
+            _ => Err(Error::unexpected_response()),
         }
     }
 
@@ -181,7 +181,7 @@ impl Clustered {
         let work = Work::Request(Request::Get { collection, ids });
         match self.have_done(database, group, work, terms).await? {
             (Product::Response(Response::Documents(documents)), position) => Ok((documents, position)),
-            _ => Err(Error::unexpected_answer()),
+            _ => Err(Error::unexpected_response()),
         }
     }
 
@@ -213,7 +213,7 @@ impl Clustered {
                 let borrowed = Borrowed::new(Arc::clone(self), node, number).await?;
                 Ok(HeldSnapshot::Elsewhere(Arc::new(borrowed)))
             }
-            _ => Err(Error::unexpected_answer()),
+            _ => Err(Error::unexpected_response()),
         }
     }
 
@@ -443,7 +443,7 @@ impl Clustered {
                 group.heard.set_leader(Some(node));
                 Ok((product, position))
             }
-            Ok(_) => Err(NotDone::Error(Error::unexpected_answer())),
+            Ok(_) => Err(NotDone::Error(Error::unexpected_response())),
             Err(NotDone::Later(reason)) if has_fallback && reason.starts_with(UNKNOWN_REQUEST) => {
                 Err(NotDone::Error(outdated_node()))
             }

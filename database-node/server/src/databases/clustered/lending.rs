@@ -167,7 +167,7 @@ impl Borrowed {
             Ok(Told::Done(Ok(Product::Response(response)), _)) => Ok(response),
             Ok(Told::Done(Err(error), _)) => Err(error),
             Ok(Told::Later(reason)) => Err(gone(&reason)),
-            Ok(_) => Err(Error::unexpected_answer()),
+            Ok(_) => Err(Error::unexpected_response()),
             Err(error @ RequestError::TooLarge { .. }) => Err(Error::invalid(error)),
             Err(RequestError::AnswerTooLarge { length, .. }) => Err(answer_too_large(length)),
             Err(error) => Err(gone(&error.to_string())),

@@ -32,7 +32,7 @@ impl Clustered {
             .await
         {
             Ok((Product::Response(response), position)) => Ok((response, position)),
-            Ok(_) => Err(Error::unexpected_answer()),
+            Ok(_) => Err(Error::unexpected_response()),
             Err(error) if error == outdated_node() => self.patch_remotely(database, patch, terms).await,
             Err(error) => Err(error),
         }

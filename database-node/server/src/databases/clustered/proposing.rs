@@ -181,7 +181,7 @@ impl Clustered {
         };
         match self.ask_in(node, group, &question).await? {
             Told::Proposed(result) => result.map_err(|rejection| NotDone::Error(rejection.into())),
-            _ => Err(NotDone::Error(Error::unexpected_answer())),
+            _ => Err(NotDone::Error(Error::unexpected_response())),
         }
     }
 }
