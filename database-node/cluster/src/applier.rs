@@ -495,7 +495,7 @@ impl<S: OrderedStore> Applier<S> {
 
     /// Answers a request to read; `None` when there is no such shard.
     pub fn answer(&self, group: GroupId, request: &Request) -> Option<Result<Response, Error>> {
-        self.states.get(&group).map(|state| state.answer(request))
+        self.states.get(&group).map(|state| state.handle_read(request))
     }
 
     /// A shard as it is now, to be read in chunks; `None` when there is no such shard.
@@ -591,7 +591,7 @@ impl<S: OrderedStore> Applier<S> {
             read,
             applied: state.map_or(0, |state| state.position().index),
             result: match state {
-                Some(state) => state.answer(request),
+                Some(state) => state.handle_read(request),
                 None => Err(StorageError::Closed.into()),
             },
         }

@@ -1,11 +1,11 @@
-//! A chat room without blocking: messages to everyone who listens, and a custom API that counts them.
+//! An async chat room: publish/subscribe, and a custom API that counts each user's messages.
 //!
 //! `cargo run -p pliantdb-storage --example chat`
 
 use pliantdb_storage::{Api, Apis, AsyncDatabase, Connection, Database, Number, Options, Subscriber};
 use serde::{Deserialize, Serialize};
 
-/// Says something to all.
+/// Sends a message to the room.
 #[derive(Debug, Serialize, Deserialize, Api)]
 #[api(name = "say", response = i64, error = String)]
 struct Say {
@@ -13,7 +13,7 @@ struct Say {
     what: String,
 }
 
-/// Sends it, and gives how often they have spoken.
+/// Publishes the message and returns how many the user has sent.
 fn say(database: &Database, request: Say) -> Result<i64, String> {
     let Say { who, what } = request;
     let text = format!("{who}: {what}");
@@ -22,13 +22,13 @@ fn say(database: &Database, request: Say) -> Result<i64, String> {
         .map_err(|error| error.to_string())?;
     match database.key_value("spoken").increment(&who, 1) {
         Ok(Number::Integer(times)) => Ok(times),
-        Ok(Number::Float(_)) => Err("the count is not a whole number".to_owned()),
+        Ok(Number::Float(_)) => Err("the count is not an integer".to_owned()),
         Err(error) => Err(error.to_string()),
     }
 }
 
 #[tokio::main]
-#[allow(clippy::print_stdout, reason = "an example shows what it does")]
+#[allow(clippy::print_stdout, reason = "the example prints its results")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let directory = tempfile::tempdir()?;
     let options = Options {

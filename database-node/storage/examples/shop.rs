@@ -1,4 +1,4 @@
-//! A shop in one process: typed collections, a view, a transaction, and the feed of changes.
+//! An embedded shop: typed collections, a view, a transaction and the change feed.
 //!
 //! `cargo run -p pliantdb-storage --example shop`
 
@@ -24,7 +24,7 @@ struct Order {
     pieces: u64,
 }
 
-/// How many pieces of each product were ordered.
+/// Units ordered per product.
 #[derive(View)]
 #[view(collection = Order, name = "sold-by-product", key = String, value = u64, reduce)]
 struct SoldByProduct;
@@ -45,7 +45,7 @@ impl Reduce for SoldByProduct {
 #[schema(name = "shop", collections = [Product, Order])]
 struct Shop;
 
-/// Takes pieces out of the stock and notes the order, both or neither.
+/// Reduces the stock and records the order, atomically.
 fn order(database: &Database, product: &str, pieces: u32) -> Result<bool, Error> {
     loop {
         let Some(mut found) = database.collection::<Product>().get(&product.to_owned())? else {
@@ -61,14 +61,14 @@ fn order(database: &Database, product: &str, pieces: u32) -> Result<bool, Error>
         };
         match Transaction::new().update(&found).insert(&order).apply(database) {
             Ok(_) => return Ok(true),
-            // Someone else has ordered meanwhile: look again.
+            // A concurrent order changed the product: retry.
             Err(Error::Rejected(_)) => {}
             Err(error) => return Err(error),
         }
     }
 }
 
-#[allow(clippy::print_stdout, reason = "an example shows what it does")]
+#[allow(clippy::print_stdout, reason = "the example prints its results")]
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let directory = tempfile::tempdir()?;
     let database = Database::open::<Shop>(directory.path())?;

@@ -1,4 +1,4 @@
-//! The users, roles and API keys of a storage, as they are now.
+//! The current users, roles and API keys of a storage.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -10,8 +10,8 @@ use crate::keys;
 use crate::records::{self, corrupt};
 use crate::store::{Cursor, KeyRange, Snapshot, StoreError};
 
-/// The users, roles and API keys of a storage. They change as commands are applied; whoever has looked at them can tell
-/// cheaply whether they have changed since.
+/// The users, roles and API keys of a storage. Applying commands changes them. Readers can detect a change cheaply by
+/// comparing [`Self::version`].
 #[derive(Debug, Default)]
 pub struct SharedAccounts {
     version: AtomicU64,
@@ -19,7 +19,7 @@ pub struct SharedAccounts {
 }
 
 impl SharedAccounts {
-    /// They, as of version 0.
+    /// Wraps `accounts` as version 0.
     #[must_use]
     pub fn new(accounts: Accounts) -> Self {
         Self {
@@ -28,20 +28,20 @@ impl SharedAccounts {
         }
     }
 
-    /// How often they have changed since the storage was opened.
+    /// The number of changes since the storage was opened.
     #[must_use]
     pub fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
     }
 
-    /// They as they are now, and of which version that is.
+    /// Returns the current version and accounts.
     #[must_use]
     pub fn current(&self) -> (u64, Arc<Accounts>) {
         let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
         (self.version(), Arc::clone(&current))
     }
 
-    /// Puts others in their place: for whoever keeps a copy of those that are decided on elsewhere.
+    /// Replaces the accounts and increments the version. Use it to mirror accounts that are managed elsewhere.
     pub fn replace(&self, accounts: Accounts) {
         let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
         *current = Arc::new(accounts);
@@ -49,7 +49,7 @@ impl SharedAccounts {
     }
 }
 
-/// Reads them all.
+/// Reads all accounts.
 pub(crate) fn read(snapshot: &impl Snapshot) -> Result<Accounts, StoreError> {
     let mut accounts = Accounts::default();
     let mut cursor = snapshot.scan(KeyRange::prefixed(&keys::ACCOUNTS), Order::Ascending)?;
@@ -65,7 +65,7 @@ pub(crate) fn read(snapshot: &impl Snapshot) -> Result<Accounts, StoreError> {
     Ok(accounts)
 }
 
-/// What is stored of an account; `None` when it is to be removed.
+/// Encodes an account's record. Returns `None` if the account no longer exists.
 pub(crate) fn encode(accounts: &Accounts, account: &Account) -> Result<Option<Vec<u8>>, StoreError> {
     match account {
         Account::User(name) => accounts.user(name).map(records::encode_user),
@@ -75,18 +75,17 @@ pub(crate) fn encode(accounts: &Accounts, account: &Account) -> Result<Option<Ve
     .transpose()
 }
 
-/// An account as it is stored.
 pub(crate) enum Record {
     User(pliantdb_core::UserName, User),
     Role(RoleName, Vec<Permission>),
     ApiKey(pliantdb_core::ApiKeyName, ApiKey),
 }
 
-/// An account, from its record and what follows the prefix in its key.
+/// Decodes an account from its key (without the prefix) and its record.
 pub(crate) fn decode(rest: &[u8], value: &[u8]) -> Result<Record, StoreError> {
     let (kind, name) = rest
         .split_first()
-        .ok_or_else(|| corrupt("account", "its key is cut short"))?;
+        .ok_or_else(|| corrupt("account", "its key is truncated"))?;
     let name = str::from_utf8(name).map_err(|error| corrupt("account", error))?;
     let invalid = |error| corrupt("account", error);
     match *kind {
@@ -102,6 +101,6 @@ pub(crate) fn decode(rest: &[u8], value: &[u8]) -> Result<Record, StoreError> {
             name.parse().map_err(invalid)?,
             records::decode_api_key(value)?,
         )),
-        kind => Err(corrupt("account", format_args!("there is no kind {kind}"))),
+        kind => Err(corrupt("account", format_args!("unknown account kind {kind}"))),
     }
 }

@@ -1,4 +1,4 @@
-//! Who answers the custom APIs.
+//! The registry of custom API handlers.
 
 use std::collections::HashMap;
 
@@ -13,12 +13,12 @@ type Handler = Box<dyn Fn(&Database, &Body) -> Result<Result<Body, Body>, Error>
 #[derive(Default)]
 pub struct Apis {
     handlers: HashMap<ApiName, Handler>,
-    /// What is wrong with one that was added.
-    fault: Option<StorageError>,
+    /// The last registration error, which [`Apis::check`] reports.
+    registration_error: Option<StorageError>,
 }
 
 impl Apis {
-    /// Answers calls of the custom API `A`, of every database, with `handler`. It may block.
+    /// Registers `handler` for the custom API `A` on every database. The handler may block.
     #[must_use]
     pub fn with<A: Api>(
         mut self,
@@ -27,41 +27,45 @@ impl Apis {
         let name: ApiName = match A::NAME.parse() {
             Ok(name) => name,
             Err(error) => {
-                self.fault = Some(StorageError::InvalidApi(format!("{error}")));
+                self.registration_error = Some(StorageError::InvalidApi(format!("{error}")));
                 return self;
             }
         };
         let api = name.clone();
-        let answer = move |database: &Database, request: &Body| {
+        let erased_handler = move |database: &Database, request: &Body| {
             let failed = |reason: String| Error::Api {
                 api: api.clone(),
                 reason,
             };
             let request = request.read().map_err(|error| {
                 Error::Invalid(format!(
-                    "the request of the API {api} is not of its type: {error}"
+                    "the request does not match the request type of the API {api}: {error}"
                 ))
             })?;
-            let written = match handler(database, request) {
+            let serialized = match handler(database, request) {
                 Ok(response) => Body::of(&response).map(Ok),
                 Err(error) => Body::of(&error).map(Err),
             };
-            written.map_err(|error| failed(format!("its answer cannot be written: {error}")))
+            serialized.map_err(|error| failed(format!("cannot serialize its response: {error}")))
         };
-        if self.handlers.insert(name.clone(), Box::new(answer)).is_some() {
-            self.fault = Some(StorageError::InvalidApi(format!(
-                "there are two handlers of the API {name}"
+        if self
+            .handlers
+            .insert(name.clone(), Box::new(erased_handler))
+            .is_some()
+        {
+            self.registration_error = Some(StorageError::InvalidApi(format!(
+                "the API {name} has two handlers"
             )));
         }
         self
     }
 
-    /// Whether all could be added.
+    /// Checks that all handlers were registered successfully.
     ///
     /// # Errors
     /// [`StorageError::InvalidApi`].
     pub fn check(&self) -> Result<(), StorageError> {
-        self.fault.clone().map_or(Ok(()), Err)
+        self.registration_error.clone().map_or(Ok(()), Err)
     }
 
     pub(crate) fn call(

@@ -1,8 +1,7 @@
-//! The embedded storage for asynchronous programs: the same, and no call blocks the thread.
+//! The async interface of the embedded storage. No call blocks the calling thread.
 //!
-//! A read that is answered from memory is answered at once; what has to wait for the disk does so on a thread that tokio
-//! keeps for such things. Writes wait for the group commit without a thread, feeds for changes, and whatever needs a view
-//! that is being built, for that. A future that is dropped waits no longer.
+//! Reads that hit the cache complete inline. Reads that need the disk run on tokio's blocking pool. Waiting for a group
+//! commit, for changes or for a view build occupies no thread. Dropping a future ends its wait.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -18,18 +17,18 @@ use pliantdb_core::{
 use tokio::sync::oneshot;
 
 use crate::database::Database;
-use crate::engine::answer;
+use crate::engine::into_response;
 use crate::error::StorageError;
 use crate::reading::{self, Found};
-use crate::retry::{LOOK_AGAIN, Retry};
+use crate::retry::{POLL_INTERVAL, Retry};
 use crate::storage::{Options, Storage};
 
-/// Up to so many changes and bytes, a write's entries for eager views are made on the caller's thread: handing it to another
-/// would cost more. A larger one would hold up the runtime, and with it the heartbeats of a node.
+/// A write within these limits computes its eager view entries on the caller's thread, which is cheaper than a handoff.
+/// A larger write would stall the runtime, and with it the node's heartbeats.
 const SMALL_WRITE_CHANGES: usize = 128;
 const SMALL_WRITE_BYTES: usize = 64 << 10;
 
-/// What asynchronous calls give.
+/// The future that async calls return.
 pub(crate) type Future<T> = Pin<Box<dyn std::future::Future<Output = Result<T, Error>> + Send>>;
 
 /// A [`Storage`] for asynchronous programs. It must be used within a tokio runtime.
@@ -37,7 +36,7 @@ pub(crate) type Future<T> = Pin<Box<dyn std::future::Future<Output = Result<T, E
 pub struct AsyncStorage(Storage);
 
 impl AsyncStorage {
-    /// As [`Storage::open`].
+    /// Async version of [`Storage::open`].
     ///
     /// # Errors
     /// As [`Storage::open`].
@@ -45,7 +44,7 @@ impl AsyncStorage {
         Self::open_with(path, Options::default()).await
     }
 
-    /// As [`Storage::open_with`].
+    /// Async version of [`Storage::open_with`].
     ///
     /// # Errors
     /// As [`Storage::open_with`].
@@ -54,13 +53,13 @@ impl AsyncStorage {
         blocking(move || Ok(Self(Storage::open_with(path, options)?))).await
     }
 
-    /// The same storage, blocking.
+    /// Returns the blocking interface of this storage.
     #[must_use]
     pub fn blocking(&self) -> &Storage {
         &self.0
     }
 
-    /// The database of that name, as [`Storage::get`].
+    /// Returns the database `name`, like [`Storage::get`].
     ///
     /// # Errors
     /// [`Error::UnknownDatabase`].
@@ -68,7 +67,7 @@ impl AsyncStorage {
         Ok(AsyncDatabase(self.0.get(name)?))
     }
 
-    /// Does something with the blocking storage, on a thread that may wait for the disk.
+    /// Runs a closure with the blocking storage on tokio's blocking pool.
     pub fn run<T: Send + 'static>(
         &self,
         run: impl FnOnce(&Storage) -> Result<T, Error> + Send + 'static,
@@ -112,7 +111,7 @@ impl StorageConnection for AsyncStorage {
 pub struct AsyncDatabase(Database);
 
 impl AsyncDatabase {
-    /// As [`Database::open`].
+    /// Async version of [`Database::open`].
     ///
     /// # Errors
     /// As [`Database::open`].
@@ -120,7 +119,7 @@ impl AsyncDatabase {
         Self::open_with::<S>(path, Options::default()).await
     }
 
-    /// As [`Database::open_with`].
+    /// Async version of [`Database::open_with`].
     ///
     /// # Errors
     /// As [`Database::open_with`].
@@ -129,19 +128,19 @@ impl AsyncDatabase {
         blocking(move || Database::open_with::<S>(path, options).map(Self)).await
     }
 
-    /// The same database, blocking.
+    /// Returns the blocking interface of this database.
     #[must_use]
     pub fn blocking(&self) -> &Database {
         &self.0
     }
 
-    /// As [`Database::number`].
+    /// See [`Database::number`].
     #[must_use]
     pub fn number(&self) -> u32 {
         self.0.number()
     }
 
-    /// Does something with the blocking database, on a thread that may wait: as giving it a schema.
+    /// Runs a closure with the blocking database on tokio's blocking pool, for example to define a schema.
     pub fn run<T: Send + 'static>(
         &self,
         run: impl FnOnce(&Database) -> Result<T, Error> + Send + 'static,
@@ -150,23 +149,23 @@ impl AsyncDatabase {
         Box::pin(blocking(move || run(&database)))
     }
 
-    /// Answers a request.
+    /// Executes a request.
     ///
     /// # Errors
     /// Any [`Error`].
     pub async fn execute(&self, request: Request) -> Result<Response, Error> {
-        self.answer(request, None).await
+        self.dispatch(request, None).await
     }
 
-    /// Answers a request, which writes once however often it is given with this id: as [`Database::execute_once`].
+    /// Executes a request at most once per `id`. See [`Database::execute_once`].
     ///
     /// # Errors
     /// As [`Database::execute_once`].
     pub async fn execute_once(&self, id: RequestId, request: Request) -> Result<Response, Error> {
-        self.answer(request, Some(id)).await
+        self.dispatch(request, Some(id)).await
     }
 
-    /// As [`Database::get_within`].
+    /// Async version of [`Database::get_within`].
     ///
     /// # Errors
     /// As [`Database::get_within`].
@@ -174,18 +173,18 @@ impl AsyncDatabase {
         &self,
         collection: &CollectionName,
         id: &DocumentId,
-        most: usize,
+        max_bytes: usize,
     ) -> Result<Found, Error> {
         let (entry, store) = (self.0.entry()?, self.0.engine.store.as_ref());
-        let cached = || reading::get_within_cached(store, entry, collection, id, most);
+        let cached = || reading::get_within_cached(store, entry, collection, id, max_bytes);
         if let Some(found) = self.0.engine.read(cached)? {
             return Ok(found);
         }
         let (database, collection, id) = (self.0.clone(), collection.clone(), id.clone());
-        blocking(move || Ok(database.get_within(&collection, &id, most)?)).await
+        blocking(move || Ok(database.get_within(&collection, &id, max_bytes)?)).await
     }
 
-    /// As [`Database::get_multiple_within`].
+    /// Async version of [`Database::get_multiple_within`].
     ///
     /// # Errors
     /// As [`Database::get_multiple_within`].
@@ -193,13 +192,13 @@ impl AsyncDatabase {
         &self,
         collection: CollectionName,
         ids: Vec<DocumentId>,
-        most: usize,
+        max_bytes: usize,
     ) -> Result<Option<Vec<Document>>, Error> {
         let database = self.0.clone();
-        blocking(move || Ok(database.get_multiple_within(&collection, &ids, most)?)).await
+        blocking(move || Ok(database.get_multiple_within(&collection, &ids, max_bytes)?)).await
     }
 
-    async fn answer(&self, request: Request, id: Option<RequestId>) -> Result<Response, Error> {
+    async fn dispatch(&self, request: Request, id: Option<RequestId>) -> Result<Response, Error> {
         let engine = &self.0.engine;
         let entry = self.0.entry()?;
         match request {
@@ -209,13 +208,13 @@ impl AsyncDatabase {
                 {
                     return Ok(Response::Documents(found.into_iter().collect()));
                 }
-                self.wait_for(Request::Get { collection, ids }).await
+                self.execute_blocking(Request::Get { collection, ids }).await
             }
             Request::GetKey { namespace, key } => {
                 if let Some(value) = engine.get_key_cached(entry, &namespace, &key)? {
                     return Ok(Response::Value(value));
                 }
-                self.wait_for(Request::GetKey { namespace, key }).await
+                self.execute_blocking(Request::GetKey { namespace, key }).await
             }
             Request::Transact(_) | Request::ChangeKey { .. } => self.write(request, id).await,
             Request::Publish(message) => Ok(Response::Count(engine.publish(self.0.name(), &message)?)),
@@ -229,9 +228,9 @@ impl AsyncDatabase {
                 let mut watch = engine.progress.watch(self.0.name());
                 loop {
                     let page = read(from).await?;
-                    let left = wait.saturating_sub(start.elapsed());
-                    // What was applied may have changed no document.
-                    if !page.transactions.is_empty() || !watch.wait_async(left).await {
+                    let remaining = wait.saturating_sub(start.elapsed());
+                    // The applied commands may not have changed any document.
+                    if !page.transactions.is_empty() || !watch.wait_async(remaining).await {
                         engine.check_open()?;
                         return Ok(Response::Changes(page));
                     }
@@ -251,19 +250,19 @@ impl AsyncDatabase {
                     return Ok(Response::Rows(rows));
                 }
                 let request = Arc::new(request);
-                // It waits for the disk on a thread, and for a view that is being built without one.
-                let answer = || {
+                // Disk reads use the blocking pool. Waiting for a view build occupies no thread.
+                let attempt = || {
                     let (database, request) = (self.0.clone(), Arc::clone(&request));
-                    blocking(move || database.engine.answer(database.name(), &request))
+                    blocking(move || database.engine.handle_read(database.name(), &request))
                 };
-                self.when_built(answer).await
+                self.retry_while_building(attempt).await
             }
-            request => self.wait_for(request).await,
+            request => self.execute_blocking(request).await,
         }
     }
 
-    /// Makes an attempt, again and again while a view is being built.
-    async fn when_built<T, F: std::future::Future<Output = Result<T, Error>> + Send>(
+    /// Retries `attempt` while a view is being built.
+    async fn retry_while_building<T, F: std::future::Future<Output = Result<T, Error>> + Send>(
         &self,
         mut attempt: impl FnMut() -> F,
     ) -> Result<T, Error> {
@@ -273,25 +272,25 @@ impl AsyncDatabase {
                 ControlFlow::Break(done) => return done,
                 ControlFlow::Continue(None) => {}
                 ControlFlow::Continue(Some(watch)) => {
-                    watch.wait_async(LOOK_AGAIN).await;
+                    watch.wait_async(POLL_INTERVAL).await;
                 }
             }
         }
     }
 
-    /// Has a request answered by a thread that may wait for the disk.
-    async fn wait_for(&self, request: Request) -> Result<Response, Error> {
+    /// Executes a request on the blocking pool.
+    async fn execute_blocking(&self, request: Request) -> Result<Response, Error> {
         let database = self.0.clone();
         blocking(move || database.execute(request)).await
     }
 
     async fn write(&self, request: Request, id: Option<RequestId>) -> Result<Response, Error> {
         let (engine, name) = (&self.0.engine, self.0.name());
-        // Kept only where entries of views can turn out to be outdated, for bodies can be large.
+        // Bodies can be large, so clone the request for retries only if its view entries can become stale.
         if !engine.has_eager_views(name)? {
             return self.submit(engine.operation(name, request, id)?).await;
         }
-        self.when_built(|| async {
+        self.retry_while_building(|| async {
             let request = request.clone();
             let operation = match &request {
                 Request::Transact(changes) if !is_small(changes) => {
@@ -300,7 +299,7 @@ impl AsyncDatabase {
                 }
                 _ => engine.operation(name, request, id),
             };
-            // It may have been deleted meanwhile, and another have its name.
+            // The database may have been deleted meanwhile, and its name reused.
             self.0.entry()?;
             self.submit(operation?).await
         })
@@ -315,11 +314,11 @@ impl AsyncDatabase {
             let _ = done.send(result);
         });
         if let Err((operation, done)) = engine.try_submit(operation, done)? {
-            // The queue is full: a thread waits for room in it.
+            // The queue is full: wait for capacity on the blocking pool.
             let database = self.0.clone();
             blocking(move || Ok(database.engine.submit(operation, done)?)).await?;
         }
-        answer(outcome.await.unwrap_or(Err(StorageError::Closed)))
+        into_response(outcome.await.unwrap_or(Err(StorageError::Closed)))
     }
 }
 
@@ -366,7 +365,7 @@ impl Connection for AsyncDatabase {
 pub struct AsyncSubscription(Arc<Inbox>);
 
 impl AsyncSubscription {
-    /// Ends it, also for those who wait for a message: from now on it counts as no receiver.
+    /// Closes the subscription and wakes pending receivers. It no longer counts as a subscriber.
     pub fn end(&self) {
         self.0.close();
     }
@@ -383,12 +382,12 @@ impl Subscriber<AsyncDatabase> for AsyncSubscription {
     }
 }
 
-/// Runs what may wait for the disk on a thread that is kept for that.
+/// Runs `run` on tokio's blocking pool.
 pub(crate) async fn blocking<T: Send + 'static>(
     run: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
     match tokio::task::spawn_blocking(run).await {
         Ok(result) => result,
-        Err(error) => Err(Error::Storage(format!("the request was not finished: {error}"))),
+        Err(error) => Err(Error::Storage(format!("the request did not complete: {error}"))),
     }
 }

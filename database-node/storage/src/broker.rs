@@ -1,4 +1,4 @@
-//! PubSub: who hears of which topics. Messages are not stored: who does not listen does not hear.
+//! Publish/subscribe. Messages are not stored: only current subscribers receive them.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,17 +8,17 @@ use pliantdb_core::{Inbox, Message, TopicPattern};
 
 use crate::catalog::DatabaseId;
 
-/// The subscribers of all databases: those that a process has beside the ones of its [`crate::Database`]s, as a node has
-/// them for databases of which it has no replica.
+/// The subscribers of all databases. Each engine has a broker. A cluster node keeps another one for databases of which
+/// it has no replica.
 #[derive(Default)]
 pub struct Broker {
     subscribers: Mutex<HashMap<DatabaseId, Vec<Subscription>>>,
-    /// Whether no message will come any more, to anyone.
+    /// Set when the whole broker is closed.
     is_closed: AtomicBool,
 }
 
 impl Broker {
-    /// An inbox for what is published on these topics from now on. It is forgotten when it is dropped.
+    /// Returns an inbox for future messages on matching topics. Dropping the inbox unsubscribes.
     pub fn subscribe(&self, database: DatabaseId, patterns: Vec<TopicPattern>) -> Arc<Inbox> {
         let inbox = Arc::<Inbox>::default();
         let mut subscribers = self.subscribers.lock().unwrap_or_else(PoisonError::into_inner);
@@ -34,7 +34,7 @@ impl Broker {
         inbox
     }
 
-    /// Puts a message into every inbox that is for it, and gives how many they are.
+    /// Delivers a message to every matching inbox and returns their count.
     pub fn publish(&self, database: DatabaseId, message: &Message) -> u64 {
         let inboxes = self.inboxes(database, |subscription| {
             let mut patterns = subscription.patterns.iter();
@@ -43,26 +43,31 @@ impl Broker {
         inboxes.iter().filter(|inbox| inbox.put(message.clone())).count() as u64
     }
 
-    /// Tells all who subscribe to messages of a database that so many did not come here, of which some may have been for
-    /// them; gives how many they are.
-    pub fn lose(&self, database: DatabaseId, count: u64) -> u64 {
+    /// Notifies all subscribers of a database that `count` messages, possibly for them, did not reach this node.
+    /// Returns the number of subscribers.
+    pub fn notify_lost(&self, database: DatabaseId, count: u64) -> u64 {
         let inboxes = self.inboxes(database, |_| true);
         inboxes.iter().for_each(|inbox| inbox.lose(count));
         inboxes.len() as u64
     }
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `notify_lost`")]
+    pub fn lose(&self, database: DatabaseId, count: u64) -> u64 {
+        self.notify_lost(database, count)
+    }
 
-    /// Those of a database that somebody still receives from. Nothing is locked then: whoever is woken may subscribe or
-    /// publish at once.
-    fn inboxes(&self, database: DatabaseId, is_meant: impl Fn(&Subscription) -> bool) -> Vec<Arc<Inbox>> {
+    /// Returns the live inboxes of the matching subscriptions. The lock is released on return, so that a woken receiver
+    /// can subscribe or publish immediately.
+    fn inboxes(&self, database: DatabaseId, is_selected: impl Fn(&Subscription) -> bool) -> Vec<Arc<Inbox>> {
         let subscribers = self.subscribers.lock().unwrap_or_else(PoisonError::into_inner);
         let subscriptions = subscribers.get(&database).into_iter().flatten();
-        let meant = subscriptions.filter(|subscription| is_meant(subscription));
-        meant
+        let selected = subscriptions.filter(|subscription| is_selected(subscription));
+        selected
             .filter_map(|subscription| subscription.inbox.upgrade())
             .collect()
     }
 
-    /// How many subscriptions there are.
+    /// The number of live subscriptions.
     pub fn subscriptions(&self) -> u64 {
         let subscribers = self.subscribers.lock().unwrap_or_else(PoisonError::into_inner);
         let all = subscribers.values().flatten();
@@ -70,12 +75,12 @@ impl Broker {
             .count() as u64
     }
 
-    /// Closes the inboxes of a database; of all when there is none.
+    /// Closes the inboxes of one database, or of all if `database` is `None`.
     pub fn close(&self, database: Option<DatabaseId>) {
         let mut subscribers = self.subscribers.lock().unwrap_or_else(PoisonError::into_inner);
         self.is_closed.fetch_or(database.is_none(), Ordering::Release);
-        let is_meant = |id: &DatabaseId| database.is_none_or(|database| database == *id);
-        let ended: Vec<_> = subscribers.extract_if(|id, _| is_meant(id)).collect();
+        let is_selected = |id: &DatabaseId| database.is_none_or(|database| database == *id);
+        let ended: Vec<_> = subscribers.extract_if(|id, _| is_selected(id)).collect();
         drop(subscribers);
         let ended = ended.iter().flat_map(|(_, subscriptions)| subscriptions);
         ended
@@ -85,15 +90,14 @@ impl Broker {
 }
 
 impl Drop for Broker {
-    /// Nobody waits for messages of a database that nobody can publish in.
+    /// Wakes all receivers, because no more messages can be published.
     fn drop(&mut self) {
         self.close(None);
     }
 }
 
-/// Who hears of which topics.
 struct Subscription {
     patterns: Vec<TopicPattern>,
-    /// Gone when nobody receives from it any more.
+    /// Dangling once the subscriber is dropped.
     inbox: Weak<Inbox>,
 }

@@ -1,4 +1,4 @@
-//! Which databases exist, and what they are made of.
+//! The catalog of databases, with their schemas and views.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,15 +9,15 @@ use pliantdb_core::{
 };
 use serde::{Deserialize, Serialize};
 
-/// The number that stands for a database in keys, from 1; never given to another.
+/// The number that identifies a database in keys. Ids start at 1 and are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct DatabaseId(u32);
 
 impl DatabaseId {
-    /// The first database's; 0 is the meta range.
+    /// The id of the first database. 0 is the meta range.
     pub const FIRST: Self = Self(1);
 
-    /// The database of this number; `None` of 0, which is the meta range.
+    /// Returns the id `number`, or `None` for 0, which is the meta range.
     #[must_use]
     pub const fn new(number: u32) -> Option<Self> {
         match number {
@@ -26,13 +26,13 @@ impl DatabaseId {
         }
     }
 
-    /// The number.
+    /// Returns the id as a number.
     #[must_use]
     pub const fn get(self) -> u32 {
         self.0
     }
 
-    /// The next one.
+    /// Returns the following id.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
@@ -45,30 +45,30 @@ impl From<u32> for DatabaseId {
     }
 }
 
-/// What keys need to know of a database.
+/// The properties of a database that determine its keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabaseEntry {
-    /// Its number.
+    /// The database id.
     pub id: DatabaseId,
-    /// Its slots.
+    /// The number of slots.
     pub slots: SlotCount,
 }
 
-/// What a database is made of besides its data.
+/// A database's schema, views and change log horizon.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Makeup {
-    /// The name of its schema, once it has one.
+pub struct DatabaseMetadata {
+    /// The schema name, if a schema has been defined.
     pub schema: Option<SchemaName>,
-    /// Its views.
+    /// The views of the schema.
     pub views: Vec<ViewRecord>,
-    /// The highest id that a view of it ever had.
+    /// The highest view id ever assigned in this database.
     pub last_view: Option<ViewId>,
-    /// Changes committed before this are no longer kept.
+    /// Changes committed before this timestamp have been trimmed.
     pub changes_from: Timestamp,
 }
 
-impl Makeup {
-    /// The view of that name.
+impl DatabaseMetadata {
+    /// Looks up a view by collection and name.
     #[must_use]
     pub fn view(&self, collection: &CollectionName, name: &ViewName) -> Option<&ViewRecord> {
         self.views
@@ -76,7 +76,7 @@ impl Makeup {
             .find(|view| view.definition.collection == *collection && view.definition.name == *name)
     }
 
-    /// The views of a collection that change with its documents.
+    /// Returns the views of a collection that are updated with each write, except failed ones.
     pub fn eager_views(&self, collection: &CollectionName) -> impl Iterator<Item = &ViewRecord> {
         self.views.iter().filter(move |view| {
             view.definition.policy != ViewPolicy::Lazy
@@ -89,57 +89,57 @@ impl Makeup {
 /// One version of a view.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ViewRecord {
-    /// Its number.
+    /// The id of this version.
     pub id: ViewId,
-    /// What it is.
+    /// The view's definition.
     pub definition: ViewDefinition,
-    /// How far it is.
+    /// The build state.
     pub state: ViewState,
-    /// The version before, which answers until this one is built.
+    /// The previous version, which serves queries until this one is built.
     pub previous: Option<ViewId>,
 }
 
-/// How far a view is.
+/// The build state of a view.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ViewState {
-    /// It is being built.
+    /// The view is being built.
     Building,
-    /// It has every document (a lazy one: as of when it was last queried).
+    /// The view covers every document. A lazy view does so as of its last query.
     Ready,
-    /// It cannot be built, and why.
+    /// The build failed for the given reason.
     Failed(String),
 }
 
-/// A database.
+/// A database in the catalog.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DatabaseState {
-    /// Its number and slots.
+    /// The id and slot count.
     pub entry: DatabaseEntry,
-    /// Its schema and views.
-    pub makeup: Arc<Makeup>,
+    /// The schema and views.
+    pub makeup: Arc<DatabaseMetadata>,
 }
 
 /// All databases by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Catalog {
     databases: BTreeMap<DatabaseName, DatabaseState>,
-    /// The highest id that a database ever had.
+    /// The highest database id ever assigned.
     last_id: Option<DatabaseId>,
 }
 
 impl Catalog {
-    /// The database of that name.
+    /// Looks up a database by name.
     #[must_use]
     pub fn get(&self, name: &DatabaseName) -> Option<&DatabaseState> {
         self.databases.get(name)
     }
 
-    /// The databases with their names, in order.
+    /// Iterates over the databases in name order.
     pub fn databases(&self) -> impl Iterator<Item = (&DatabaseName, &DatabaseState)> {
         self.databases.iter()
     }
 
-    /// Whether a version of a view is in use, or was and answers until the next one is built.
+    /// Whether a view version is current, or still serves queries while its successor is built.
     pub(crate) fn has_view(&self, database: DatabaseId, view: ViewId) -> bool {
         let of_database = self.databases.values().filter(|state| state.entry.id == database);
         let mut views = of_database.flat_map(|state| &state.makeup.views);
@@ -155,11 +155,10 @@ impl Catalog {
         self.databases.remove(name);
     }
 
-    pub(crate) fn was_given(&mut self, id: DatabaseId) {
+    pub(crate) fn record_assigned_id(&mut self, id: DatabaseId) {
         self.last_id = self.last_id.max(Some(id));
     }
 
-    /// The number for the next database.
     pub(crate) fn next_id(&self) -> DatabaseId {
         self.last_id.map_or(DatabaseId::FIRST, DatabaseId::next)
     }

@@ -1,4 +1,4 @@
-//! One database, blocking.
+//! The blocking interface of one database.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,35 +18,34 @@ use crate::reading::{self, Found};
 use crate::storage::{Inner, Options, StateStore, Storage, generate_document_id};
 use crate::store::OrderedStore;
 
-/// One database: of a [`Storage`], or as a replica of its group has it ([`crate::group::GroupState::database`]). Every call
-/// blocks until it is done: writes, until they are on disk, or the group has committed them and they are applied.
+/// A database of a [`Storage`], or a group replica's database ([`crate::group::GroupState::database`]). Every call
+/// blocks. A write returns once it is on disk or, on a replica, once it is committed and applied.
 ///
-/// What is typed comes from [`Connection`]; the methods here take any JSON.
+/// [`Connection`] provides the typed interface. The methods here take untyped JSON.
 #[derive(Clone)]
 pub struct Database {
     pub(crate) engine: Arc<Engine<StateStore>>,
     apis: Arc<Apis>,
-    /// The storage that it is in, which it keeps open.
-    home: Option<Arc<Inner>>,
+    /// Keeps the owning storage open. `None` on a replica.
+    owner: Option<Arc<Inner>>,
     name: DatabaseName,
-    /// Which one of that name, if there were several over time.
+    /// Distinguishes this database from earlier or later ones with the same name.
     id: DatabaseId,
 }
 
 impl Database {
-    /// A database of a storage.
     pub(crate) fn new(inner: Arc<Inner>, name: DatabaseName, id: DatabaseId) -> Self {
         Self {
             engine: Arc::clone(&inner.engine),
             apis: Arc::clone(&inner.apis),
-            home: Some(inner),
+            owner: Some(inner),
             name,
             id,
         }
     }
 
-    /// A database that is in no storage.
-    pub(crate) fn alone(
+    /// Creates a handle that has no owning storage, for a replica.
+    pub(crate) fn without_storage(
         engine: Arc<Engine<StateStore>>,
         apis: Arc<Apis>,
         name: DatabaseName,
@@ -55,17 +54,16 @@ impl Database {
         Self {
             engine,
             apis,
-            home: None,
+            owner: None,
             name,
             id,
         }
     }
 
-    /// Opens the database `default` of the data directory at `path`, which is created if there is none, with the schema
-    /// `S`.
+    /// Opens the database `default` with the schema `S`. Creates the data directory at `path` if it does not exist.
     ///
     /// # Errors
-    /// As [`Storage::open`], and [`Error::Invalid`] for a schema that contradicts itself.
+    /// As [`Storage::open`], and [`Error::Invalid`] for an inconsistent schema.
     pub fn open<S: Schema>(path: impl AsRef<Path>) -> Result<Self, Error> {
         Self::open_with::<S>(path, Options::default())
     }
@@ -78,90 +76,90 @@ impl Database {
         Storage::open_with(path, options)?.database::<S>(DatabaseName::default_database().as_str())
     }
 
-    /// Its name.
+    /// The database name.
     #[must_use]
     pub fn name(&self) -> &DatabaseName {
         &self.name
     }
 
-    /// Its number, which tells it from others that had its name before, or will.
+    /// The database id, which distinguishes it from earlier or later databases with the same name.
     #[must_use]
     pub fn number(&self) -> u32 {
         self.id.get()
     }
 
-    /// The storage that it is in; `None` of a replica's, which lies beside others in a store of its node.
+    /// The owning storage. `None` for a replica's database, which lives in its node's shared store.
     #[must_use]
     pub fn storage(&self) -> Option<Storage> {
-        self.home.clone().map(Storage::of)
+        self.owner.clone().map(Storage::from_inner)
     }
 
-    /// What time it is for the database, in milliseconds since the Unix epoch: [`Storage::now_ms`]. A replica's is not
-    /// behind the last command that it has applied.
+    /// The database's time in milliseconds since the Unix epoch; see [`Storage::now_ms`]. On a replica it is never
+    /// earlier than the last applied command.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
         self.engine.log_clock.now_ms()
     }
 
-    /// The schema that it has, if any: its name and views.
+    /// Returns the name and views of the database's schema, if it has one.
     ///
     /// # Errors
-    /// [`Error::UnknownDatabase`], and [`Error::Closed`] of a replica that is gone.
+    /// [`Error::UnknownDatabase`], and [`Error::Closed`] if the replica was removed.
     pub fn schema(&self) -> Result<Option<SchemaOffer>, Error> {
         self.entry()?;
         self.engine.schema(&self.name)
     }
 
-    /// Gives it the schema `S`, and lets it be used with that; views that are new or have changed are built by and by. `()`
-    /// changes nothing.
+    /// Defines `S` as the database's schema and registers its code. New and changed views are built in the background.
+    /// The schema `()` changes nothing.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for a schema that contradicts itself, [`pliantdb_core::Rejection::OtherSchema`] when it has a
-    /// schema of another name, and whatever a write comes to.
+    /// [`Error::Invalid`] for an inconsistent schema, [`pliantdb_core::Rejection::OtherSchema`] if the database has a
+    /// schema with another name, and any write error.
     pub fn define_schema<S: Schema>(&self) -> Result<(), Error> {
         self.entry()?;
         if self.engine.define_schema::<S>(&self.name)?
-            && let Some(home) = &self.home
+            && let Some(owner) = &self.owner
         {
-            home.wake_housekeeper();
+            owner.wake_housekeeper();
         }
         Ok(())
     }
 
-    /// Lets it be used with the schema `S` as soon as it has that, and writes nothing: for a node that has the code of
-    /// schemas, of which another node gives the database one, now or later. Several versions can be learnt. Gives whether
-    /// it has one that this process knows.
+    /// Registers the code of the schema `S` without writing anything. The code is used once the database has that
+    /// schema, which another node may define now or later. Several versions can be registered. Returns whether this
+    /// process has the code of the database's current schema.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for a schema that contradicts itself, [`Error::UnknownDatabase`], and [`Error::Closed`] of a
-    /// replica that is gone.
+    /// [`Error::Invalid`] for an inconsistent schema, [`Error::UnknownDatabase`], and [`Error::Closed`] if the replica
+    /// was removed.
     pub fn learn_schema<S: Schema>(&self) -> Result<bool, Error> {
         self.entry()?;
         self.engine.learn_schema::<S>(&self.name)
     }
 
-    /// Answers a request.
+    /// Executes a request.
     ///
     /// # Errors
     /// Any [`Error`].
     pub fn execute(&self, request: Request) -> Result<Response, Error> {
-        self.answer(request, None)
+        self.dispatch(request, None)
     }
 
-    /// Answers a request, which writes once however often it is given with this id: a transaction or a change of a key
-    /// comes to what it came to the first time. One that failed is tried anew. For who may have missed the answer.
+    /// Executes a request at most once per `id`, so that a caller can retry after a lost response. Repeating a
+    /// transaction or key change returns its original result. A request that failed is executed again.
     ///
-    /// The id is remembered for [`pliantdb_core::DEDUPLICATION_WINDOW`], beside the first document or key that the request
-    /// names. It must come with the same request each time. For requests of other kinds it means nothing.
+    /// The id is remembered for [`pliantdb_core::DEDUPLICATION_WINDOW`], in the slot of the request's first document or key.
+    /// Always send the same request with the same id. Other kinds of request ignore the id.
     ///
     /// # Errors
-    /// Any [`Error`]; [`pliantdb_core::Rejection::RequestExpired`] when the id is too old, or too far ahead of
-    /// [`Storage::now_ms`], to tell whether the write was made.
+    /// Any [`Error`]. [`pliantdb_core::Rejection::RequestExpired`] if the id is too old, or too far ahead of
+    /// [`Storage::now_ms`], to determine whether the write was applied.
     pub fn execute_once(&self, id: RequestId, request: Request) -> Result<Response, Error> {
-        self.answer(request, Some(id))
+        self.dispatch(request, Some(id))
     }
 
-    pub(crate) fn answer(&self, request: Request, id: Option<RequestId>) -> Result<Response, Error> {
+    pub(crate) fn dispatch(&self, request: Request, id: Option<RequestId>) -> Result<Response, Error> {
         self.entry()?;
         match request {
             Request::Call { api, body } => self.apis.call(self, &api, &body).map(Response::Called),
@@ -169,26 +167,26 @@ impl Database {
         }
     }
 
-    /// The operation that a request to write asks for, for [`Storage::submit`].
+    /// Converts a write request into an operation for [`Storage::submit`].
     ///
     /// # Errors
-    /// [`Error::OtherType`], [`Error::View`] and [`Error::Invalid`] when it cannot be one.
+    /// [`Error::OtherType`], [`Error::View`] or [`Error::Invalid`] if the request is not a valid write.
     pub fn operation(&self, request: Request) -> Result<Operation, Error> {
         self.entry()?;
         self.engine.operation(&self.name, request, None)
     }
 
-    /// Has an operation of this database carried out, and waits for what it comes to, as [`Storage::execute`]: a schema
-    /// without views, for one.
+    /// Proposes an operation on this database, such as defining a schema without views, and waits for its outcome like
+    /// [`Storage::execute`].
     ///
     /// # Errors
-    /// As [`Storage::execute`]; [`StorageError::Closed`] also of a replica that is gone.
+    /// As [`Storage::execute`], and [`StorageError::Closed`] if the replica was removed.
     pub fn propose(&self, operation: Operation) -> Result<Outcome, StorageError> {
         self.entry()?;
         self.engine.propose(operation)
     }
 
-    /// Reads a document; `None` when there is none.
+    /// Reads a document. Returns `None` if it does not exist.
     ///
     /// # Errors
     /// [`StorageError::Store`] and [`StorageError::UnknownDatabase`].
@@ -202,7 +200,8 @@ impl Database {
             .read(|| reading::get(self.engine.store.as_ref(), entry, collection, id))
     }
 
-    /// Reads a document if its body has at most `most` bytes; else tells its size. For who must have room before.
+    /// Reads a document if its body has at most `max_bytes` bytes, and otherwise returns its size, so that the caller
+    /// can reserve memory first.
     ///
     /// # Errors
     /// As [`Database::get`].
@@ -210,15 +209,15 @@ impl Database {
         &self,
         collection: &CollectionName,
         id: &DocumentId,
-        most: usize,
+        max_bytes: usize,
     ) -> Result<Found, StorageError> {
         let entry = self.entry()?;
         self.engine
-            .read(|| reading::get_within(self.engine.store.as_ref(), entry, collection, id, most))
+            .read(|| reading::get_within(self.engine.store.as_ref(), entry, collection, id, max_bytes))
     }
 
-    /// Reads documents from one moment: those that exist, in the order of the ids; `None` when their bodies have more than
-    /// `most` bytes together, of which no more is held than that and one of them.
+    /// Reads the existing documents among `ids`, in that order, from one snapshot. Returns `None` if their bodies
+    /// exceed `max_bytes` in total. Holds at most `max_bytes` plus one document in memory.
     ///
     /// # Errors
     /// As [`Database::get`].
@@ -226,16 +225,16 @@ impl Database {
         &self,
         collection: &CollectionName,
         ids: &[DocumentId],
-        most: usize,
+        max_bytes: usize,
     ) -> Result<Option<Vec<Document>>, StorageError> {
         let entry = self.entry()?;
         let snapshot = self
             .engine
             .read(|| Ok::<_, StorageError>(self.engine.store.snapshot()))?;
-        Ok(reading::get_all_at(&snapshot, entry, collection, ids, most)?)
+        Ok(reading::get_all_at(&snapshot, entry, collection, ids, max_bytes)?)
     }
 
-    /// Reads one page of a collection, in the order of ids.
+    /// Reads one page of a collection in id order.
     ///
     /// # Errors
     /// As [`Database::get`].
@@ -259,10 +258,11 @@ impl Database {
         Ok(reading::collections(&snapshot, entry)?.into_iter().collect())
     }
 
-    /// Writes a document if `precondition` holds; returns its revision, and whether it is new.
+    /// Writes a document if `precondition` holds. Returns its revision and whether it was created.
     ///
     /// # Errors
-    /// [`Error::Rejected`] when it does not hold, [`Error::OtherType`] when the body is not of the collection's type.
+    /// [`Error::Rejected`] if the precondition fails, [`Error::OtherType`] if the body does not match the collection's
+    /// type.
     pub fn put(
         &self,
         collection: &CollectionName,
@@ -286,7 +286,7 @@ impl Database {
         }
     }
 
-    /// Inserts a document under an id made for it.
+    /// Inserts a document under a generated id.
     ///
     /// # Errors
     /// As [`Database::put`].
@@ -299,7 +299,7 @@ impl Database {
     /// Deletes a document if `precondition` holds.
     ///
     /// # Errors
-    /// [`Error::Rejected`], also when there is no such document.
+    /// [`Error::Rejected`] if the precondition fails or the document does not exist.
     pub fn delete(
         &self,
         collection: &CollectionName,
@@ -319,7 +319,7 @@ impl Database {
         }
     }
 
-    /// Its number and slots, as long as it is there: another database of its name is not this one.
+    /// Returns the catalog entry. Fails if the database was deleted, even if its name has been reused.
     pub(crate) fn entry(&self) -> Result<DatabaseEntry, StorageError> {
         self.engine.check_open()?;
         let found = self

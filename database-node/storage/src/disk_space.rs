@@ -1,4 +1,4 @@
-//! Refusing writes before the disk is full.
+//! Rejects writes before the disk fills up.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,37 +8,36 @@ use crate::memory::MemoryPlan;
 
 const MIB: u64 = 1 << 20;
 
-/// Bytes of a file system.
+/// The size of a file system, in bytes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Space {
-    /// Free for this process.
+    /// Available to this process.
     pub(crate) free: u64,
-    /// All of it.
     pub(crate) total: u64,
 }
 
-/// Watches the room on the disk under a data directory.
+/// Guards the free space on a data directory's disk.
 ///
-/// RocksDB itself needs room to start, to flush memtables and to compact; a disk that is truly full stops it. So:
+/// RocksDB needs free space to start, flush memtables and compact, so a completely full disk stops it. The rules are:
 ///
-/// - A write needs `reserve + unflushed + 2 × its bytes` free: it goes to the log, and is flushed to a table later. So
-///   whatever is in the log can be flushed, when the node runs and when it starts after a crash. On a node of a cluster
-///   it is 3 times: the consensus log is flushed to tables of its own.
-/// - The reserve, unless set, is 5 % of the file system, at least 64 MiB and at most 1 GiB, but never less than four
-///   write buffers; a write buffer is at most 1/64 of the file system ([`crate::memory::MemoryPlan::on_disk`]).
-/// - Deletes need no more than a quarter of the reserve: still a write buffer, which is what RocksDB sets
-///   aside for a new log.
+/// - A write needs `reserve + unflushed + 2 × its size` free, because it goes to the WAL and later to a table. The WAL
+///   can therefore always be flushed, both at run time and in crash recovery. On a cluster node the factor is 3,
+///   because the Raft log is flushed to its own tables.
+/// - The default reserve is 5 % of the file system, clamped to between 64 MiB and 1 GiB, but never less than four write
+///   buffers. A write buffer is at most 1/64 of the file system ([`crate::memory::MemoryPlan::on_disk`]).
+/// - Deletes need only a quarter of the reserve. That is still one write buffer, which RocksDB preallocates for a new
+///   WAL file.
 pub struct DiskSpace {
     path: PathBuf,
     reserve: Option<u64>,
     write_buffer: u64,
-    /// How often a write is written to the disk.
+    /// How many times each write reaches the disk.
     copies: u64,
     measure: Box<dyn Fn() -> io::Result<Space> + Send + Sync>,
 }
 
 impl DiskSpace {
-    pub(crate) fn of(path: PathBuf, reserve: Option<u64>, memory: MemoryPlan) -> Self {
+    pub(crate) fn new(path: PathBuf, reserve: Option<u64>, memory: MemoryPlan) -> Self {
         let measured = path.clone();
         let measure = Box::new(move || {
             let stat = rustix::fs::statvfs(&measured)?;
@@ -57,76 +56,76 @@ impl DiskSpace {
         }
     }
 
-    /// Of the directory of a node of a cluster, which has two stores.
-    pub(crate) fn of_node(path: PathBuf, reserve: Option<u64>, memory: MemoryPlan) -> Self {
+    /// Creates the guard for a cluster node's directory, which has two stores.
+    pub(crate) fn for_node(path: PathBuf, reserve: Option<u64>, memory: MemoryPlan) -> Self {
         Self {
             copies: 3,
-            ..Self::of(path, reserve, memory)
+            ..Self::new(path, reserve, memory)
         }
     }
 
-    /// All bytes of the file system at `path`.
+    /// Returns the size in bytes of the file system at `path`.
     pub(crate) fn total(path: &Path) -> Result<u64, StorageError> {
         let measured = rustix::fs::statvfs(path);
-        let stat = measured.map_err(|error| StorageError::io("measure the disk under", path, error))?;
+        let stat = measured.map_err(|error| StorageError::io("measure the free space of", path, error))?;
         Ok(stat.f_blocks.saturating_mul(stat.f_frsize))
     }
 
-    /// Free bytes and the reserve.
+    /// Returns the free bytes and the reserve.
     ///
     /// # Errors
     /// [`StorageError::Io`].
     pub fn measure(&self) -> Result<(u64, u64), StorageError> {
         let space = (self.measure)()
-            .map_err(|error| StorageError::io("measure the disk under", &self.path, error))?;
+            .map_err(|error| StorageError::io("measure the free space of", &self.path, error))?;
         let reserve = self
             .reserve
             .unwrap_or_else(|| default_reserve(space.total, self.write_buffer));
         Ok((space.free, reserve))
     }
 
-    /// What there is now, to try several writes on.
-    pub(crate) fn room(&self, unflushed: u64) -> Result<Room<'_>, StorageError> {
+    /// Measures the disk once, so that several writes can be checked against the result.
+    pub(crate) fn budget(&self, unflushed: u64) -> Result<SpaceBudget<'_>, StorageError> {
         let (free, reserve) = self.measure()?;
-        Ok(Room {
+        Ok(SpaceBudget {
             disk: self,
             free,
             reserve,
-            taken: unflushed,
+            charged: unflushed,
         })
     }
 
-    /// Whether there is room for writes at all.
+    /// Checks that there is enough free space to accept any write.
     pub(crate) fn check(&self, unflushed: u64) -> Result<(), StorageError> {
         self.check_write(unflushed, 0, false)
     }
 
-    /// Whether there is room for a write of so many bytes, while `unflushed` have yet to be written to tables. With `frees`
-    /// for one that deletes.
+    /// Checks that a write of `bytes` fits while `unflushed` bytes still await a flush. Set `is_delete` for a write
+    /// that frees space.
     ///
     /// # Errors
-    /// [`StorageError::DiskFull`], and [`StorageError::Io`] when the disk cannot be asked.
-    pub fn check_write(&self, unflushed: u64, bytes: usize, frees: bool) -> Result<(), StorageError> {
-        self.room(unflushed)?.take(bytes, frees)
+    /// [`StorageError::DiskFull`], or [`StorageError::Io`] if the free space cannot be measured.
+    pub fn check_write(&self, unflushed: u64, bytes: usize, is_delete: bool) -> Result<(), StorageError> {
+        self.budget(unflushed)?.charge(bytes, is_delete)
     }
 }
 
-/// The room on a disk at one moment.
-pub(crate) struct Room<'a> {
+/// One measurement of free space, against which writes are charged.
+pub(crate) struct SpaceBudget<'a> {
     disk: &'a DiskSpace,
     free: u64,
     reserve: u64,
-    /// What has yet to be flushed, and what the writes so far take.
-    taken: u64,
+    /// Unflushed bytes, plus the writes charged so far.
+    charged: u64,
 }
 
-impl Room<'_> {
-    /// Takes room for a write of so many bytes, or, with `frees`, for a delete: it needs a little room to make more,
-    /// so it may use up three quarters of the reserve.
-    pub(crate) fn take(&mut self, bytes: usize, frees: bool) -> Result<(), StorageError> {
-        let reserve = if frees { self.reserve / 4 } else { self.reserve };
-        let taken = self.taken.saturating_add(self.disk.copies * bytes as u64);
-        let needed = reserve.saturating_add(taken);
+impl SpaceBudget<'_> {
+    /// Charges a write of `bytes`. A delete needs some space before it frees any, so it may use three quarters of the
+    /// reserve.
+    pub(crate) fn charge(&mut self, bytes: usize, is_delete: bool) -> Result<(), StorageError> {
+        let reserve = if is_delete { self.reserve / 4 } else { self.reserve };
+        let charged = self.charged.saturating_add(self.disk.copies * bytes as u64);
+        let needed = reserve.saturating_add(charged);
         if self.free < needed {
             return Err(StorageError::DiskFull {
                 path: self.disk.path.clone(),
@@ -134,7 +133,7 @@ impl Room<'_> {
                 needed,
             });
         }
-        self.taken = taken;
+        self.charged = charged;
         Ok(())
     }
 }
@@ -157,8 +156,12 @@ mod tests {
         }
     }
 
-    fn check(free: u64, total: u64, reserve: Option<u64>, frees: bool) -> bool {
-        disk(free, total, reserve).room(0).unwrap().take(0, frees).is_ok()
+    fn check(free: u64, total: u64, reserve: Option<u64>, is_delete: bool) -> bool {
+        disk(free, total, reserve)
+            .budget(0)
+            .unwrap()
+            .charge(0, is_delete)
+            .is_ok()
     }
 
     #[test]
@@ -178,19 +181,31 @@ mod tests {
     }
 
     #[test]
-    fn counts_what_is_written_and_what_is_yet_to_be_flushed() {
+    fn counts_charged_and_unflushed_bytes() {
         let disk = disk(100, 1000, Some(10));
         assert!(disk.check(90).is_ok() && disk.check(91).is_err());
-        let mut room = disk.room(50).unwrap();
-        assert!(room.take(21, false).is_err(), "once to the log, once to a table");
-        assert_eq!((room.take(15, false), room.take(5, false)), (Ok(()), Ok(())));
-        assert!(room.take(1, false).is_err(), "the writes before it count");
+        let mut budget = disk.budget(50).unwrap();
+        assert!(
+            budget.charge(21, false).is_err(),
+            "counted once for the WAL and once for a table"
+        );
+        assert_eq!(
+            (budget.charge(15, false), budget.charge(5, false)),
+            (Ok(()), Ok(()))
+        );
+        assert!(budget.charge(1, false).is_err(), "earlier writes count");
     }
 
     #[test]
-    fn lets_deletes_use_some_of_it() {
+    fn deletes_may_use_part_of_the_reserve() {
         assert!(check(16 * MIB, 500 * MIB, None, true));
         assert!(!check(16 * MIB - 1, 500 * MIB, None, true));
-        assert!(disk(100, 1000, Some(80)).room(81).unwrap().take(0, true).is_err());
+        assert!(
+            disk(100, 1000, Some(80))
+                .budget(81)
+                .unwrap()
+                .charge(0, true)
+                .is_err()
+        );
     }
 }

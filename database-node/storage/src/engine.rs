@@ -1,4 +1,4 @@
-//! The engine: every request, on any store.
+//! The engine, which executes requests on any store.
 
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Instant;
@@ -23,15 +23,15 @@ use crate::store::{Batch, OrderedStore};
 use crate::views::ViewRuntimes;
 use crate::{feed, reading, values};
 
-/// The most bytes that the bodies of a transaction, or a value of the key-value store, can have together.
+/// Maximum total size in bytes of the bodies in a transaction, or of a value in the key-value store.
 pub const MAX_WRITE_BYTES: usize = 64 << 20;
-/// The most changes of a transaction.
+/// Maximum number of changes in a transaction.
 pub const MAX_CHANGES: usize = 100_000;
 
-/// Databases on a store: reads, views, messages, and what is proposed.
+/// Serves the databases in a store: reads, views, messages and write proposals.
 pub(crate) struct Engine<S> {
     pub(crate) store: Arc<S>,
-    /// Whose log the operations are of.
+    /// Which log the operations belong to.
     pub(crate) scope: Scope,
     proposer: Arc<dyn Proposer>,
     local: Arc<dyn LocalWriter>,
@@ -43,8 +43,8 @@ pub(crate) struct Engine<S> {
     pub(crate) schemas: Schemas,
 }
 
-/// What an engine stands on.
-pub(crate) struct Foundation<S> {
+/// The components that an engine is built from.
+pub(crate) struct EngineParts<S> {
     pub(crate) store: Arc<S>,
     pub(crate) scope: Scope,
     pub(crate) proposer: Arc<dyn Proposer>,
@@ -55,8 +55,8 @@ pub(crate) struct Foundation<S> {
 }
 
 impl<S: OrderedStore> Engine<S> {
-    pub(crate) fn on(foundation: Foundation<S>) -> Self {
-        let Foundation {
+    pub(crate) fn new(parts: EngineParts<S>) -> Self {
+        let EngineParts {
             store,
             scope,
             proposer,
@@ -64,7 +64,7 @@ impl<S: OrderedStore> Engine<S> {
             catalog,
             progress,
             log_clock,
-        } = foundation;
+        } = parts;
         Self {
             store,
             scope,
@@ -79,19 +79,18 @@ impl<S: OrderedStore> Engine<S> {
         }
     }
 
-    /// Ends all subscriptions, and lets nobody wait any longer.
+    /// Ends all subscriptions and wakes all waiters.
     pub(crate) fn close(&self) {
         self.progress.close();
         self.broker.close(None);
     }
 
-    /// Writes what this node makes for itself and can make anew.
+    /// Writes node-local data that can be rebuilt.
     pub(crate) fn write_local(&self, batch: Batch) -> Result<(), StorageError> {
         self.proposer.check_room(batch.size())?;
         self.local.write_local(batch)
     }
 
-    /// The database of that name.
     pub(crate) fn state(&self, name: &DatabaseName) -> Result<DatabaseState, Error> {
         let catalog = self.catalog.read().unwrap_or_else(PoisonError::into_inner);
         catalog
@@ -100,7 +99,7 @@ impl<S: OrderedStore> Engine<S> {
             .ok_or_else(|| Error::UnknownDatabase(name.clone()))
     }
 
-    /// The databases as they are now, by name.
+    /// Returns the current databases in name order.
     pub(crate) fn databases(&self) -> Vec<(DatabaseName, DatabaseState)> {
         let catalog = self.catalog.read().unwrap_or_else(PoisonError::into_inner);
         let databases = catalog.databases();
@@ -109,7 +108,6 @@ impl<S: OrderedStore> Engine<S> {
             .collect()
     }
 
-    /// The number and slots of the database of that name.
     pub(crate) fn entry(&self, name: &DatabaseName) -> Result<DatabaseEntry, Error> {
         let catalog = self.catalog.read().unwrap_or_else(PoisonError::into_inner);
         let state = catalog
@@ -118,7 +116,6 @@ impl<S: OrderedStore> Engine<S> {
         Ok(state.entry)
     }
 
-    /// Whether a database has views that change with its documents.
     pub(crate) fn has_eager_views(&self, name: &DatabaseName) -> Result<bool, Error> {
         let catalog = self.catalog.read().unwrap_or_else(PoisonError::into_inner);
         let state = catalog
@@ -131,21 +128,18 @@ impl<S: OrderedStore> Engine<S> {
             .any(|view| view.definition.policy != ViewPolicy::Lazy))
     }
 
-    /// A database, and the schema that its views are of.
+    /// Returns a database and the schema code that matches its views.
     pub(crate) fn state_and_schematic(
         &self,
         name: &DatabaseName,
     ) -> Result<(DatabaseState, Arc<Schematic>), Error> {
-        // First, for a schema is known before the database has it.
+        // Read the state first: schema code is always registered before the database gets that schema.
         let state = self.state(name)?;
         let schematic = self.schemas.current(state.entry.id, &state.makeup);
         Ok((state, schematic))
     }
 
-    /// Whether what it stands on is there: a replica can be removed, or replaced by a snapshot.
-    ///
-    /// # Errors
-    /// [`StorageError::Closed`].
+    /// Fails if the replica has been removed or replaced by a snapshot.
     pub(crate) fn check_open(&self) -> Result<(), StorageError> {
         match self.scope.is_shard() && self.progress.is_closed() {
             true => Err(StorageError::Closed),
@@ -153,7 +147,7 @@ impl<S: OrderedStore> Engine<S> {
         }
     }
 
-    /// Reads something of the store. What was read while the replica went may be of the next one, and is not given.
+    /// Runs a read. Discards the result if the replica closed meanwhile, because the data may belong to its successor.
     pub(crate) fn read<T, E: From<StorageError>>(&self, read: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
         self.check_open()?;
         let found = read();
@@ -161,14 +155,14 @@ impl<S: OrderedStore> Engine<S> {
         found
     }
 
-    /// Has an operation carried out, and waits for what it comes to.
+    /// Proposes an operation and waits for its outcome.
     pub(crate) fn propose(&self, operation: Operation) -> Result<Outcome, StorageError> {
-        // Whatever it was made of is of this replica.
+        // Ensures that the operation was built from this replica's data.
         self.check_open()?;
         self.proposer.execute(operation)
     }
 
-    /// Hands an operation on without waiting, as [`Proposer::try_submit`].
+    /// See [`Proposer::try_submit`].
     pub(crate) fn try_submit(
         &self,
         operation: Operation,
@@ -178,13 +172,12 @@ impl<S: OrderedStore> Engine<S> {
         self.proposer.try_submit(operation, done)
     }
 
-    /// Hands an operation on, waiting for room, as [`Proposer::submit`].
+    /// See [`Proposer::submit`].
     pub(crate) fn submit(&self, operation: Operation, done: Done) -> Result<(), StorageError> {
         self.check_open()?;
         self.proposer.submit(operation, done)
     }
 
-    /// Creates a database.
     pub(crate) fn create_database(&self, name: &DatabaseName, slots: SlotCount) -> Result<(), StorageError> {
         let name = name.clone();
         self.propose(Operation::CreateDatabase { name, slots })
@@ -201,30 +194,31 @@ impl<S: OrderedStore> Engine<S> {
         Ok(())
     }
 
-    /// Lets a database be used with the schema `X`; gives whether there may be views to build. `()` changes nothing.
+    /// Defines `X` as a database's schema and returns whether views may need building. `()` changes nothing.
     pub(crate) fn define_schema<X: Schema>(&self, name: &DatabaseName) -> Result<bool, Error> {
         let schematic = Schematic::of::<X>().map_err(Error::invalid)?;
         let Some(schema) = schematic.name().cloned() else {
             return self.entry(name).map(|_| false);
         };
-        let _defining = self.schemas.defining();
+        let _defining = self.schemas.lock_definitions();
         let state = self.state(name)?;
-        let before = self.schemas.of(state.entry.id);
+        let before = self.schemas.versions(state.entry.id);
         let views: Vec<_> = schematic.views().map(|view| view.definition().clone()).collect();
-        // A view that failed is tried again once in each process.
-        let tries_again = !before.was_opened();
+        // A failed view is retried once per process.
+        let retry_failed_views = !before.was_opened();
         let is_known = |view: &ViewDefinition| {
             let known = state.makeup.view(&view.collection, &view.name);
             known.is_some_and(|known| {
-                known.definition == *view && !(tries_again && matches!(known.state, ViewState::Failed(_)))
+                known.definition == *view
+                    && !(retry_failed_views && matches!(known.state, ViewState::Failed(_)))
             })
         };
         let is_current = state.makeup.schema.as_ref() == Some(&schema)
             && views.len() == state.makeup.views.len()
             && views.iter().all(is_known);
-        // First, so that nobody finds the views without their code.
+        // Register first, so that no reader sees the views without their code.
         let schematic = Arc::new(schematic);
-        self.schemas.learn(state.entry.id, &schematic);
+        self.schemas.register(state.entry.id, &schematic);
         if !is_current {
             let database = name.clone();
             let defined = self.propose(Operation::DefineSchema {
@@ -234,37 +228,41 @@ impl<S: OrderedStore> Engine<S> {
             });
             if let Err(error) = defined {
                 if !matches!(error, StorageError::Commit(_)) {
-                    self.schemas.go_back(state.entry.id, before);
+                    self.schemas.roll_back(state.entry.id, before);
                 }
                 return Err(error.into());
             }
         }
         self.schemas.open(state.entry.id, &schematic);
-        Ok(!is_current || tries_again)
+        Ok(!is_current || retry_failed_views)
     }
 
-    /// Lets a database be used with the schema `X` if it has it, or is given it later, without giving it to the database.
-    /// Gives whether the schema that it has is known now.
+    /// Registers the code of the schema `X` without defining it in the database. Returns whether the code of the
+    /// database's current schema is registered.
     pub(crate) fn learn_schema<X: Schema>(&self, name: &DatabaseName) -> Result<bool, Error> {
         let schematic = Schematic::of::<X>().map_err(Error::invalid)?;
-        let _defining = self.schemas.defining();
+        let _defining = self.schemas.lock_definitions();
         let state = self.state(name)?;
         if schematic.name().is_some() {
-            self.schemas.learn(state.entry.id, &Arc::new(schematic));
+            self.schemas.register(state.entry.id, &Arc::new(schematic));
         }
-        Ok(self.schemas.of(state.entry.id).has(&state.makeup))
+        Ok(self.schemas.versions(state.entry.id).has(&state.makeup))
     }
 
-    /// The schema that a database has, if any: its name and views.
+    /// Returns the name and views of a database's schema, if it has one.
     pub(crate) fn schema(&self, name: &DatabaseName) -> Result<Option<SchemaOffer>, Error> {
-        let makeup = self.state(name)?.makeup;
-        Ok(makeup.schema.clone().map(|name| SchemaOffer {
+        let metadata = self.state(name)?.makeup;
+        Ok(metadata.schema.clone().map(|name| SchemaOffer {
             name,
-            views: makeup.views.iter().map(|view| view.definition.clone()).collect(),
+            views: metadata
+                .views
+                .iter()
+                .map(|view| view.definition.clone())
+                .collect(),
         }))
     }
 
-    /// Answers a request, waiting as long as it takes. One to write is carried out once if it has an id.
+    /// Executes a request, blocking for as long as needed. A write with an id is applied at most once.
     pub(crate) fn execute(
         &self,
         name: &DatabaseName,
@@ -273,18 +271,20 @@ impl<S: OrderedStore> Engine<S> {
     ) -> Result<Response, Error> {
         match request {
             Request::Transact(_) | Request::ChangeKey { .. } => {
-                // Kept only where entries of views can turn out to be outdated, for bodies can be large.
+                // Bodies can be large, so clone the request for retries only if its view entries can become stale.
                 if !self.has_eager_views(name)? {
-                    return answer(self.propose(self.operation(name, request, id)?));
+                    return into_response(self.propose(self.operation(name, request, id)?));
                 }
-                self.when_built(name, || {
-                    answer(self.propose(self.operation(name, request.clone(), id)?))
+                self.retry_while_building(name, || {
+                    into_response(self.propose(self.operation(name, request.clone(), id)?))
                 })
             }
             Request::Query { .. }
             | Request::Reduce(_)
             | Request::ReduceGrouped(_)
-            | Request::DeleteMatching(_) => self.when_built(name, || self.answer(name, &request)),
+            | Request::DeleteMatching(_) => {
+                self.retry_while_building(name, || self.handle_read(name, &request))
+            }
             Request::Changes {
                 mut from,
                 limit,
@@ -294,31 +294,31 @@ impl<S: OrderedStore> Engine<S> {
                 let mut watch = self.progress.watch(name);
                 loop {
                     let page = self.changes(name, &from, limit)?;
-                    let left = wait.saturating_sub(start.elapsed());
-                    // What was applied may have changed no document.
-                    if !page.transactions.is_empty() || !watch.wait(left) {
+                    let remaining = wait.saturating_sub(start.elapsed());
+                    // The applied commands may not have changed any document.
+                    if !page.transactions.is_empty() || !watch.wait(remaining) {
                         self.check_open()?;
                         return Ok(Response::Changes(page));
                     }
                     from = FeedStart::After(page.next);
                 }
             }
-            request => self.answer(name, &request),
+            request => self.handle_read(name, &request),
         }
     }
 
-    /// Answers a request to read, waiting for the disk only: [`pliantdb_core::Rejection::ViewBuilding`] when it would have to wait for a
-    /// view, and for no change.
-    pub(crate) fn answer(&self, name: &DatabaseName, request: &Request) -> Result<Response, Error> {
+    /// Handles a read request, blocking only on the disk. It does not wait for new changes, and returns
+    /// [`pliantdb_core::Rejection::ViewBuilding`] instead of waiting for a view.
+    pub(crate) fn handle_read(&self, name: &DatabaseName, request: &Request) -> Result<Response, Error> {
         match request {
-            // Whatever it reads and writes looks by itself whether the replica is there.
+            // Its reads and writes each check that the replica is open.
             Request::DeleteMatching(query) => self.delete_matching(name, query.clone()).map(Response::Count),
             Request::Publish(message) => Ok(Response::Count(self.publish(name, message)?)),
-            request => self.read(|| self.answer_open(name, request)),
+            request => self.read(|| self.handle_read_unchecked(name, request)),
         }
     }
 
-    fn answer_open(&self, name: &DatabaseName, request: &Request) -> Result<Response, Error> {
+    fn handle_read_unchecked(&self, name: &DatabaseName, request: &Request) -> Result<Response, Error> {
         match request {
             Request::Get { collection, ids } => {
                 let entry = self.entry(name)?;
@@ -326,7 +326,7 @@ impl<S: OrderedStore> Engine<S> {
                     let found = reading::get(self.store.as_ref(), entry, collection, id)?;
                     return Ok(Response::Documents(found.into_iter().collect()));
                 }
-                // All from the same moment, or a transaction could be seen by half.
+                // Use one snapshot, or the result could include part of a transaction.
                 let found = reading::get_all_at(&self.store.snapshot(), entry, collection, ids, usize::MAX);
                 Ok(Response::Documents(
                     found.map_err(StorageError::from)?.unwrap_or_default(),
@@ -343,10 +343,12 @@ impl<S: OrderedStore> Engine<S> {
                 Ok(Response::Count(count.map_err(StorageError::from)?))
             }
             Request::Query { .. } | Request::Reduce(_) | Request::ReduceGrouped(_) => {
-                match self.answer_from_view(name, request) {
-                    // It has entries to store, and there is no room left: they may fit into memory.
-                    Err(full @ Error::DiskFull(_)) => self.answer_unstored(name, request).map_err(|_| full),
-                    answer => answer,
+                match self.read_view(name, request) {
+                    // The disk is too full to store the view's new entries, but they may fit in memory.
+                    Err(full @ Error::DiskFull(_)) => {
+                        self.read_view_in_memory(name, request).map_err(|_| full)
+                    }
+                    response => response,
                 }
             }
             Request::ViewStatus { collection, view } => {
@@ -364,18 +366,18 @@ impl<S: OrderedStore> Engine<S> {
                 Ok(Response::Keys(page.map_err(StorageError::from)?))
             }
             Request::Changes { from, limit, .. } => {
-                self.changes_open(name, from, *limit).map(Response::Changes)
+                self.changes_unchecked(name, from, *limit).map(Response::Changes)
             }
-            // Whoever holds the handlers answers these.
+            // `Database` holds the handlers and dispatches these calls.
             Request::Call { api, .. } => Err(Error::UnknownApi(api.clone())),
             Request::Transact(_)
             | Request::ChangeKey { .. }
             | Request::DeleteMatching(_)
-            | Request::Publish(_) => Err(Error::invalid("the request is not one to read")),
+            | Request::Publish(_) => Err(Error::invalid("the request is not a read")),
         }
     }
 
-    fn answer_from_view(&self, name: &DatabaseName, request: &Request) -> Result<Response, Error> {
+    fn read_view(&self, name: &DatabaseName, request: &Request) -> Result<Response, Error> {
         match request {
             Request::Query {
                 query,
@@ -389,7 +391,7 @@ impl<S: OrderedStore> Engine<S> {
         }
     }
 
-    /// Reads one document if that needs no disk; `None` when it would have to wait for one.
+    /// Reads a document from the cache. Returns `None` if that would need disk I/O.
     pub(crate) fn get_cached(
         &self,
         entry: DatabaseEntry,
@@ -399,7 +401,7 @@ impl<S: OrderedStore> Engine<S> {
         self.read(|| Ok(reading::get_cached(self.store.as_ref(), entry, collection, id)?))
     }
 
-    /// The same for a key.
+    /// Like [`Self::get_cached`], for the key-value store.
     pub(crate) fn get_key_cached(
         &self,
         entry: DatabaseEntry,
@@ -413,54 +415,54 @@ impl<S: OrderedStore> Engine<S> {
         })
     }
 
-    /// Sends a message; gives how many subscribers it is for.
+    /// Publishes a message and returns the number of subscribers on all nodes.
     pub(crate) fn publish(&self, name: &DatabaseName, message: &Message) -> Result<u64, Error> {
         let count = self.deliver(name, message)?;
         Ok(count + self.proposer.publish_elsewhere(message))
     }
 
-    /// Gives a message to the subscribers of this node, and gives how many they are.
+    /// Delivers a message to this node's subscribers and returns their count.
     pub(crate) fn deliver(&self, name: &DatabaseName, message: &Message) -> Result<u64, Error> {
         self.check_open()?;
         Ok(self.broker.publish(self.entry(name)?.id, message))
     }
 
-    /// Tells the subscribers of this node that so many messages did not come here, and gives how many they are.
-    pub(crate) fn lose_messages(&self, name: &DatabaseName, count: u64) -> Result<u64, Error> {
+    /// Notifies this node's subscribers that `count` messages were lost. Returns the number of subscribers.
+    pub(crate) fn notify_messages_lost(&self, name: &DatabaseName, count: u64) -> Result<u64, Error> {
         self.check_open()?;
-        Ok(self.broker.lose(self.entry(name)?.id, count))
+        Ok(self.broker.notify_lost(self.entry(name)?.id, count))
     }
 
-    /// Changes, without waiting for any.
+    /// Reads a page of the change feed without waiting.
     pub(crate) fn changes(
         &self,
         name: &DatabaseName,
         from: &FeedStart,
         limit: usize,
     ) -> Result<ChangesPage, Error> {
-        self.read(|| self.changes_open(name, from, limit))
+        self.read(|| self.changes_unchecked(name, from, limit))
     }
 
-    fn changes_open(
+    fn changes_unchecked(
         &self,
         name: &DatabaseName,
         from: &FeedStart,
         limit: usize,
     ) -> Result<ChangesPage, Error> {
         let entry = self.entry(name)?;
-        // Taken first, so that the snapshot has everything up to it. What a crash can take back is not in it, or a cursor
-        // could lie behind what is committed after the crash.
+        // Read this first, so that the snapshot includes everything up to it. It covers only durable commits. Otherwise
+        // a cursor could skip commits that are made after a crash.
         let now = self.progress.applied();
         let snapshot = self.store.snapshot();
-        // From the snapshot too, for changes may have been trimmed since.
-        let makeup = self
+        // Also read from the snapshot, because changes may have been trimmed since.
+        let metadata = self
             .scope
-            .makeup_at(&snapshot, entry)
+            .metadata_at(&snapshot, entry)
             .map_err(StorageError::from)?;
-        feed::read(&snapshot, name, entry, &makeup, from, now, limit)
+        feed::read(&snapshot, name, entry, &metadata, from, now, limit)
     }
 
-    /// The operation that a request to write asks for, to be carried out once if it has an id.
+    /// Calls [`operation`] with the database's current state and schema.
     pub(crate) fn operation(
         &self,
         name: &DatabaseName,
@@ -472,8 +474,8 @@ impl<S: OrderedStore> Engine<S> {
     }
 }
 
-/// The operation that a request to write a database asks for, to be carried out once if it has an id. `schematic` is
-/// the schema that the database is used with.
+/// Converts a write request into an operation, which is deduplicated if it has an id. `schematic` is the database's
+/// current schema.
 pub(crate) fn operation(
     name: &DatabaseName,
     state: &DatabaseState,
@@ -485,7 +487,7 @@ pub(crate) fn operation(
         Request::Transact(changes) => {
             if changes.len() > MAX_CHANGES {
                 let count = changes.len();
-                let reason = format!("the transaction has {count} changes, and {MAX_CHANGES} is the most");
+                let reason = format!("the transaction has {count} changes, but the maximum is {MAX_CHANGES}");
                 return Err(Error::Invalid(reason));
             }
             let change = |(number, change)| {
@@ -504,18 +506,17 @@ pub(crate) fn operation(
             key,
             action,
         },
-        _ => return Err(Error::invalid("the request is not one to write")),
+        _ => return Err(Error::invalid("the request is not a write")),
     };
     match write.size() {
         size if size > MAX_WRITE_BYTES => Err(Error::Invalid(format!(
-            "the write has about {size} bytes, and {MAX_WRITE_BYTES} is the most; split it"
+            "the write is about {size} bytes, but the maximum is {MAX_WRITE_BYTES}; split it"
         ))),
         _ => Ok(Operation::write(name.clone(), write, id)),
     }
 }
 
-/// What a write came to, as an answer.
-pub(crate) fn answer(outcome: Result<Outcome, StorageError>) -> Result<Response, Error> {
+pub(crate) fn into_response(outcome: Result<Outcome, StorageError>) -> Result<Response, Error> {
     match outcome? {
         Outcome::Transacted(outcomes) => Ok(Response::Transacted(outcomes)),
         Outcome::Key(outcome) => Ok(Response::Key(outcome)),
@@ -523,8 +524,9 @@ pub(crate) fn answer(outcome: Result<Outcome, StorageError>) -> Result<Response,
     }
 }
 
-/// A change with all that applying it needs: its id, and what the document emits. An insert without an id gets the one
-/// given, which is then looked up, for it is only as good as whoever made it; else one that nobody has.
+/// Resolves a change's document id and view entries. An insert without an id uses `generated`, which derives from the
+/// caller's request id and so must be checked for collisions. Without that, it gets a fresh unique id that needs no
+/// lookup.
 fn document_change(
     state: &DatabaseState,
     schematic: &Schematic,
@@ -532,7 +534,7 @@ fn document_change(
     generated: Option<DocumentId>,
 ) -> Result<DocumentChange, Error> {
     let Change { collection, action } = change;
-    let is_unheard_of = generated.is_none() && matches!(action, ChangeAction::Insert { id: None, .. });
+    let has_fresh_id = generated.is_none() && matches!(action, ChangeAction::Insert { id: None, .. });
     let (id, precondition, body) = match action {
         ChangeAction::Insert { id, body } => {
             let id = id
@@ -570,7 +572,7 @@ fn document_change(
         body,
     };
     if let Some(schema) = schematic.collection(&collection) {
-        // Also without a view: nothing gets into a typed collection that is not of its type.
+        // Validate even without views: a typed collection only accepts documents of its type.
         let typed = schema.admit(&document)?;
         for record in state.makeup.eager_views(&collection) {
             let Some(view) = schema
@@ -595,7 +597,7 @@ fn document_change(
         collection,
         id: document.id,
         precondition,
-        action: match is_unheard_of {
+        action: match has_fresh_id {
             true => DocumentAction::Create { body, emitted },
             false => DocumentAction::Put { body, emitted },
         },

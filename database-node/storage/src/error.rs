@@ -1,4 +1,4 @@
-//! Everything that can go wrong with stored data.
+//! Storage errors.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -8,22 +8,22 @@ use pliantdb_core::{DatabaseName, Error, GroupId, Rejection, Timestamp};
 use crate::encryption::EncryptionError;
 use crate::store::StoreError;
 
-/// Why the storage could not do what it was asked.
+/// An error from a storage operation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StorageError {
-    /// The command was carried out and changed nothing, for this reason.
+    /// The state machine rejected the command and changed nothing.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// No database of that name.
-    #[error("there is no database {0:?}")]
+    /// The database does not exist.
+    #[error("database {0:?} does not exist")]
     UnknownDatabase(DatabaseName),
-    /// Another process, or another `Storage` of this one, has the directory open.
-    #[error("the data directory {} is in use by another process; stop that one or choose another directory", .path.display())]
+    /// Another process, or another `Storage` in this process, has the directory open.
+    #[error("the data directory {} is in use by another process; stop that process or choose another directory", .path.display())]
     DirectoryInUse {
         /// The data directory.
         path: PathBuf,
     },
-    /// The directory holds something, but not a PliantDB database.
+    /// The directory is not empty and is not a PliantDB data directory.
     #[error(
         "{} is not empty and not a PliantDB data directory (it holds {found:?}); choose an empty or new directory",
         .path.display()
@@ -36,55 +36,54 @@ pub enum StorageError {
     },
     /// A later version of PliantDB wrote the directory.
     #[error(
-        "the data directory {} has format {found}, and this version knows formats up to {supported}; run the version \
-         that wrote it, or a later one",
+        "the data directory {} has format {found}, but this version supports formats up to {supported}; run \
+         the version that wrote it, or a later one",
         .path.display()
     )]
     NewerFormat {
         /// The data directory.
         path: PathBuf,
-        /// Its format.
+        /// The directory's format version.
         found: u32,
         /// The newest format this build reads.
         supported: u32,
     },
-    /// The directory belongs to a node of a cluster, or is becoming one of it. Nothing was touched.
+    /// The directory belongs to a cluster node, or is being converted into one. Nothing was changed.
     #[error(
-        "the data directory {} belongs to a node of a cluster: its data is the cluster's, and only that node opens it; \
-         start the node with its cluster's settings, or choose another directory",
+        "the data directory {} belongs to a node of a cluster and cannot be opened standalone; start the \
+         node with its cluster configuration, or choose another directory",
         .path.display()
     )]
     OfNode {
         /// The data directory.
         path: PathBuf,
     },
-    /// The directory has databases of a storage, and cannot become a node of a cluster that is there already. Nothing was
-    /// touched.
+    /// The directory holds standalone databases, so it cannot join an existing cluster. Nothing was changed.
     #[error(
-        "the data directory {} has databases of its own: it can found a cluster, which other nodes join, and cannot join \
-         one; choose an empty directory for a node that joins",
+        "the data directory {} has databases of its own, so it can bootstrap a new cluster but cannot join \
+         an existing one; use an empty directory for a joining node",
         .path.display()
     )]
     HasDatabases {
         /// The data directory.
         path: PathBuf,
     },
-    /// A part of a directory that was once whole is gone. Nothing was touched.
+    /// Part of a previously complete directory is missing. Nothing was changed.
     #[error(
-        "the data directory {} is incomplete: {} is missing or empty; nothing in it was touched: put the file back, \
-         or restore the whole directory from a backup",
+        "the data directory {} is incomplete: {} is missing or empty; nothing was changed; put the file \
+         back, or restore the whole directory from a backup",
         .path.display(), .missing.display()
     )]
     Incomplete {
         /// The data directory.
         path: PathBuf,
-        /// What is missing.
+        /// The missing file or directory.
         missing: PathBuf,
     },
-    /// There is too little room for the write, so it was refused. Reads go on, and writes do again when there is room.
+    /// The write was rejected for lack of free space. Reads continue, and writes resume once space is available.
     #[error(
-        "the disk under {} is nearly full: {free} bytes are free, and {needed} must be (the reserve, what is yet to \
-         be written to tables, and the write twice); make room or enlarge the volume",
+        "the disk under {} is nearly full: {free} bytes are free, but {needed} are needed (for the reserve, \
+         unflushed data and this write); free up space or enlarge the volume",
         .path.display()
     )]
     DiskFull {
@@ -92,97 +91,98 @@ pub enum StorageError {
         path: PathBuf,
         /// Bytes free.
         free: u64,
-        /// Bytes that must be free for it.
+        /// Free bytes that the write requires.
         needed: u64,
     },
-    /// A file or directory could not be used.
+    /// A file system operation failed.
     #[error("cannot {action} {}: {reason}", .path.display())]
     Io {
-        /// What was tried, as a verb.
+        /// The failed operation, as a verb.
         action: &'static str,
-        /// On what.
+        /// The file or directory.
         path: PathBuf,
-        /// What the operating system said.
+        /// The operating system's error message.
         reason: String,
     },
-    /// The directory's encryption and the master key do not fit. Nothing was touched.
+    /// The master key does not match the directory's encryption. Nothing was changed.
     #[error(transparent)]
     Encryption(#[from] EncryptionError),
-    /// The store failed, or holds what cannot be.
+    /// The store failed or is corrupt.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// A commit failed while it was written: it is not visible, but after a restart it may turn out to have been
-    /// made. Read before trying again.
-    #[error("the commit failed, and may or may not have been made: {0}")]
+    /// A commit failed during the write. It is not visible, but may reappear after a restart. Read the data before
+    /// retrying.
+    #[error("the commit failed, and may or may not have been applied: {0}")]
     Commit(StoreError),
-    /// An earlier commit failed such that only recovery can tell what is stored: the storage takes no more writes
-    /// until it is opened again. Nothing was written.
-    #[error("the storage failed and takes no more writes until it is opened again: {0}")]
+    /// An earlier commit failed, and only recovery can determine what is stored. The storage rejects writes until it is
+    /// reopened. Nothing was written.
+    #[error("the storage failed and rejects writes until it is reopened: {0}")]
     Failed(StoreError),
-    /// A command by rules that this build does not know. Nothing of its batch was applied.
+    /// The command's apply version is newer than this build supports. No command of its batch was applied.
     #[error(
-        "the command has apply version {found}, and this build knows versions up to {supported}; upgrade this node"
+        "the command has apply version {found}, but this build supports versions up to {supported}; upgrade \
+         this node"
     )]
     UnknownApplyVersion {
         /// The command's version.
         found: u16,
-        /// The newest known.
+        /// The newest supported version.
         supported: u16,
     },
-    /// A command that is not later than the last one applied. Nothing of its batch was applied.
-    #[error("the command's timestamp {found:?} is not after {last:?}, the last one applied")]
+    /// The command is not later than the last applied one. No command of its batch was applied.
+    #[error("the command's timestamp {found:?} is not after the last applied timestamp {last:?}")]
     TimestampOrder {
         /// The command's timestamp.
         found: Timestamp,
-        /// The last one applied.
+        /// The last applied timestamp.
         last: Timestamp,
     },
-    /// A log entry that does not follow on the last one applied. Nothing of its batch was applied.
-    #[error("the log entry has index {found}, and {expected} is the next to be applied")]
+    /// The log entry does not directly follow the last applied one. No entry of its batch was applied.
+    #[error("the log entry has index {found}, but the next index to apply is {expected}")]
     EntryOrder {
         /// The entry's index.
         found: u64,
-        /// The index that follows on the position.
+        /// The next index to apply.
         expected: u64,
     },
-    /// A shard that cannot be, and why.
+    /// The shard is invalid for the given reason.
     #[error("{0}")]
     InvalidShard(String),
-    /// The group has a replica in the store already.
-    #[error("the store has a replica of the group {0} already; destroy it first")]
+    /// The store already has a replica of the group.
+    #[error("the store already has a replica of group {0}; destroy it first")]
     GroupExists(GroupId),
-    /// Another group of the store has some of the slots that a group was to have. Nothing was changed.
+    /// The group's slots overlap those of another group in the store. Nothing was changed.
     #[error(
-        "the group {group} cannot have slots that the group {by} of the same store has; destroy that replica first"
+        "the slots of group {group} overlap those of group {by} in the same store; destroy that replica first"
     )]
     SlotsTaken {
-        /// The group that was to have them.
+        /// The group that requested the slots.
         group: GroupId,
-        /// The group that has them.
+        /// The group that owns them.
         by: GroupId,
     },
-    /// A chunk of a snapshot that is not the one that was to come. Nothing was changed.
-    #[error("a chunk of a snapshot of the group {group} cannot be used: {reason}")]
+    /// A snapshot chunk is corrupt or out of sequence. Nothing was changed.
+    #[error("invalid snapshot chunk for group {group}: {reason}")]
     InvalidChunk {
-        /// The group that it was for.
+        /// The receiving group.
         group: GroupId,
-        /// Why.
+        /// What is wrong with the chunk.
         reason: String,
     },
     /// No complete snapshot is staged for the group. Nothing was changed.
-    #[error("no complete snapshot of the group {0} is staged")]
+    #[error("no complete snapshot is staged for group {0}")]
     NothingStaged(GroupId),
-    /// A snapshot of the group is being installed: what is staged is needed for that. Nothing was changed.
-    #[error("a snapshot of the group {0} is being installed; finish that, or destroy the replica")]
+    /// The group's staged snapshot is in use by an installation. Nothing was changed.
+    #[error("a snapshot of group {0} is being installed; finish the installation or destroy the replica")]
     Installing(GroupId),
-    /// A view was replaced, or its database deleted, while it was brought up to date.
-    #[error("the view was replaced or its database deleted meanwhile")]
+    /// A view was replaced, or its database deleted, while the view was being updated.
+    #[error("the view was replaced or its database was deleted during the operation")]
     ViewGone,
-    /// A custom API that cannot be registered, and why.
-    #[error("a custom API cannot be registered: {0}")]
+    /// A custom API cannot be registered, for the given reason.
+    #[error("cannot register a custom API: {0}")]
     InvalidApi(String),
-    /// More writes are waiting than the queue holds. Nothing was written; try again.
-    #[error("too many writes are waiting; try again in a moment")]
+    /// The write queue is full. Nothing was written; retry.
+    #[error("too many writes are queued; retry shortly")]
     Busy,
     /// The storage was closed. Nothing was written.
     #[error("the storage is closed")]

@@ -1,11 +1,11 @@
-//! Which slots of a database are meant.
+//! Ranges of slots.
 
 use pliantdb_core::{Rejection, Slot};
 
 use crate::catalog::DatabaseEntry;
 use crate::store::KeyRange;
 
-/// Slots of a database that lie beside each other: all of them, or those of a shard.
+/// A contiguous range of a database's slots: all of them, or one shard's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Extent {
     pub(crate) database: DatabaseEntry,
@@ -15,17 +15,16 @@ pub(crate) struct Extent {
 
 impl From<DatabaseEntry> for Extent {
     fn from(database: DatabaseEntry) -> Self {
-        Self::of(database, 0, database.slots.get())
+        Self::new(database, 0, database.slots.get())
     }
 }
 
 impl Extent {
-    /// The slots from `first` up to, not including, `end`.
-    pub(crate) fn of(database: DatabaseEntry, first: u16, end: u16) -> Self {
+    /// The slots `first..end`.
+    pub(crate) fn new(database: DatabaseEntry, first: u16, end: u16) -> Self {
         Self { database, first, end }
     }
 
-    /// The slots, in order.
     pub(crate) fn slots(self) -> impl Iterator<Item = Slot> {
         let all = self.database.slots.slots().take(self.end.into());
         all.skip(self.first.into())
@@ -46,13 +45,13 @@ impl Extent {
         self.database.id == other.database.id && self.first < other.end && other.first < self.end
     }
 
-    /// Refuses a key of the database that lies in another slot.
+    /// Rejects a key whose slot is outside this range.
     pub(crate) fn check(self, key: &[u8]) -> Result<(), Rejection> {
         let slot = key.get(4..).and_then(<[u8]>::first_chunk);
         self.check_slot(slot.map_or(u16::MAX, |slot| u16::from_be_bytes(*slot)))
     }
 
-    /// Refuses another slot.
+    /// Rejects a slot outside this range.
     pub(crate) fn check_slot(self, slot: u16) -> Result<(), Rejection> {
         match (self.first..self.end).contains(&slot) {
             true => Ok(()),
@@ -74,12 +73,12 @@ mod tests {
     use crate::keys;
 
     #[test]
-    fn has_its_slots_and_their_keys_only() {
+    fn contains_only_its_slots_and_their_keys() {
         let database = DatabaseEntry {
             id: DatabaseId::FIRST,
             slots: SlotCount::default(),
         };
-        let part = Extent::of(database, 3, 5);
+        let part = Extent::new(database, 3, 5);
         assert_eq!(part.slots().map(Slot::get).collect::<Vec<_>>(), [3, 4]);
         assert_eq!(Extent::from(database).slots().count(), 16);
         let range = part.keys();

@@ -1,4 +1,4 @@
-//! Everything here that reads stored bytes or texts from outside, on what nobody has written: docs/testing.md.
+//! Fuzz tests for the decoders of stored bytes and external input. See docs/testing.md.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::group::{self, Chunk, GroupState, Position, Shard};
 use crate::store::{Batch, Durability, MemoryStore, OrderedStore, StoreError};
 use crate::{inspect, keys, records};
 
-/// Stored bytes that cannot be read are corrupt, or from a later version, and nothing else.
+/// Asserts that decoding fails only with `Corrupt` or `NewerRecord`.
 fn decodes<T>(decoded: Result<T, StoreError>) -> Option<T> {
     match decoded {
         Ok(value) => Some(value),
@@ -61,7 +61,7 @@ fn stored_records() {
             decodes(records::decode_emitted(&bytes));
             decodes(records::decode_outcome(&bytes));
             decodes(records::decode_partial(&bytes));
-            decodes(records::decode_makeup(&bytes));
+            decodes(records::decode_metadata(&bytes));
             decodes(records::decode_last_database(&bytes));
             decodes(records::decode_lazy_view(&bytes));
             if let Some(applied) = decodes(records::decode_applied(&bytes)) {
@@ -97,7 +97,7 @@ fn stored_keys() {
         .with_type::<Input>()
         .for_each(|input| {
             let bytes = bytes(input, &seeds);
-            let _ = inspect::Place::of(&bytes);
+            let _ = inspect::ParsedKey::parse(&bytes);
             if let Some((key, id)) = keys::split_entry(&bytes) {
                 assert_eq!(encoded_length(key), Some(key.len()));
                 assert!(bytes.starts_with(key) && bytes[key.len()..].starts_with(id));
@@ -105,7 +105,7 @@ fn stored_keys() {
         });
 }
 
-/// Bytes with the checksum that they would have: without, hardly any would be looked at.
+/// Fixes up the checksum. Otherwise almost every input would be rejected before it is parsed.
 fn with_checksum(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes.truncate(bytes.len().saturating_sub(4));
     let checksum = crc32c::crc32c(&bytes);
@@ -114,7 +114,7 @@ fn with_checksum(mut bytes: Vec<u8>) -> Vec<u8> {
 }
 
 #[test]
-fn chunks_of_snapshots() {
+fn snapshot_chunks() {
     let (group, store) = (GroupId::new(7), Arc::new(MemoryStore::default()));
     let shard = Shard {
         database: "shop".parse().unwrap(),
@@ -153,7 +153,7 @@ fn chunks_of_snapshots() {
                     .iter()
                     .all(|(key, value)| key.len() + value.len() < bytes.len())
             );
-            // Whatever it says, it is written where it belongs, or not at all.
+            // Any chunk is either staged in the right place or rejected.
             let receiver = Arc::new(MemoryStore::default());
             group::stage(receiver.as_ref(), group, 1, 0, &first).unwrap();
             for number in [1, 0] {

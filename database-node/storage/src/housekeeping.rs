@@ -1,5 +1,4 @@
-//! What a storage does by itself: builds views, removes values that have expired and changes that are old enough, and
-//! forgets requests.
+//! Background maintenance: builds views, and removes expired values, old changes and old request ids.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
@@ -14,22 +13,22 @@ use crate::engine::Engine;
 use crate::error::StorageError;
 use crate::feed::Changes;
 use crate::keys;
-use crate::machine::MEMORY_MS;
+use crate::machine::DEDUP_WINDOW_MS;
 use crate::store::{Cursor, OrderedStore, Snapshot};
 use crate::values;
 
-/// How often it looks for what has expired.
-const INTERVAL: Duration = Duration::from_secs(10);
-/// How often it forgets requests.
-const FORGETTING: Duration = Duration::from_secs(60);
-/// How many parts of their retention changes are removed in: it is exact to one such part.
-const PARTS: u32 = 24;
-/// At most so many values of a slot are removed by one command.
-const EXPIRED: usize = 1000;
-/// At most so many such commands at a time: the rest is removed the next time, and is not shown meanwhile.
-const ROUNDS: usize = 100;
+/// Interval between scans for expired values.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval between purges of old request ids.
+const REQUEST_PURGE_INTERVAL: Duration = Duration::from_secs(60);
+/// The change log is trimmed this many times per retention period, which sets the retention's granularity.
+const TRIMS_PER_RETENTION: u32 = 24;
+/// Maximum number of values per slot that one command removes.
+const EXPIRY_BATCH: usize = 1000;
+/// Maximum number of such commands per scan. Remaining values stay invisible until the next scan removes them.
+const MAX_EXPIRY_BATCHES: usize = 100;
 
-/// The thread that does it.
+/// The maintenance thread.
 pub(crate) struct Housekeeper {
     wake: SyncSender<()>,
     is_stopped: Arc<AtomicBool>,
@@ -41,12 +40,12 @@ impl Housekeeper {
         engine: Arc<Engine<S>>,
         retention: Duration,
     ) -> std::io::Result<Self> {
-        let (wake, woken) = sync_channel(1);
+        let (wake, wakeups) = sync_channel(1);
         let is_stopped = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&is_stopped);
         let thread = std::thread::Builder::new()
             .name("housekeeper".to_owned())
-            .spawn(move || run(&engine, retention, &woken, &stopped))?;
+            .spawn(move || run(&engine, retention, &wakeups, &stopped))?;
         Ok(Self {
             wake,
             is_stopped,
@@ -54,21 +53,21 @@ impl Housekeeper {
         })
     }
 
-    /// Lets it look for views to build.
+    /// Wakes the thread to check for views to build.
     pub(crate) fn wake(&self) {
-        // It is awake already, or stopped.
+        // Fails only if a wakeup is already pending or the thread has stopped.
         let _ = self.wake.try_send(());
     }
 
-    /// Lets the thread end after the step that it is at.
-    pub(crate) fn tell_to_stop(&self) {
+    /// Tells the thread to exit after its current step.
+    pub(crate) fn request_stop(&self) {
         self.is_stopped.store(true, Ordering::Release);
         self.wake();
     }
 
-    /// Ends the thread, which finishes the step that it is at.
+    /// Stops the thread and waits for its current step to finish.
     pub(crate) fn stop(&self) {
-        self.tell_to_stop();
+        self.request_stop();
         let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(thread) = thread
             && thread.join().is_err()
@@ -81,55 +80,55 @@ impl Housekeeper {
 fn run<S: OrderedStore>(
     engine: &Engine<S>,
     retention: Duration,
-    woken: &Receiver<()>,
+    wakeups: &Receiver<()>,
     is_stopped: &AtomicBool,
 ) {
-    let is_wanted = || !is_stopped.load(Ordering::Acquire);
-    let trimming = (retention / PARTS).max(Duration::from_millis(10));
-    let interval = INTERVAL.min(trimming);
-    let (mut expired, mut trimmed, mut forgotten) = (Instant::now(), Instant::now(), Instant::now());
-    while is_wanted() {
-        engine.build_views(&is_wanted);
-        match woken.recv_timeout(interval) {
+    let keep_running = || !is_stopped.load(Ordering::Acquire);
+    let trim_interval = (retention / TRIMS_PER_RETENTION).max(Duration::from_millis(10));
+    let interval = EXPIRY_INTERVAL.min(trim_interval);
+    let (mut expired, mut trimmed, mut purged) = (Instant::now(), Instant::now(), Instant::now());
+    while keep_running() {
+        engine.build_views(&keep_running);
+        match wakeups.recv_timeout(interval) {
             Ok(()) | Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }
-        let tidy =
-            |is_due: bool, tidy: &dyn Fn(&DatabaseName, &DatabaseState) -> Result<(), StorageError>| {
+        let run_if_due =
+            |is_due: bool, task: &dyn Fn(&DatabaseName, &DatabaseState) -> Result<(), StorageError>| {
                 for (name, state) in is_due.then(|| engine.databases()).into_iter().flatten() {
-                    match tidy(&name, &state) {
-                        // It was deleted meanwhile, or writes are not taken; there will be another time.
+                    match task(&name, &state) {
+                        // The database was deleted, or writes are being rejected. The next run retries.
                         Ok(())
                         | Err(
                             StorageError::Rejected(_) | StorageError::Closed | StorageError::DiskFull { .. },
                         ) => {}
                         Err(error) => {
-                            tracing::warn!(database = %name, %error, "what has expired was not removed");
+                            tracing::warn!(database = %name, %error, "failed to remove expired data");
                         }
                     }
                 }
                 is_due
             };
-        if tidy(expired.elapsed() >= INTERVAL, &|name, state| {
+        if run_if_due(expired.elapsed() >= EXPIRY_INTERVAL, &|name, state| {
             engine.refresh_eager_views(state);
             remove_expired(engine, name, state)
         }) {
             expired = Instant::now();
         }
-        if tidy(trimmed.elapsed() >= trimming, &|name, state| {
+        if run_if_due(trimmed.elapsed() >= trim_interval, &|name, state| {
             trim(engine, name, state, retention)
         }) {
             trimmed = Instant::now();
         }
-        if tidy(forgotten.elapsed() >= FORGETTING, &|name, state| {
-            forget(engine, name, state)
+        if run_if_due(purged.elapsed() >= REQUEST_PURGE_INTERVAL, &|name, state| {
+            purge_request_ids(engine, name, state)
         }) {
-            forgotten = Instant::now();
+            purged = Instant::now();
         }
     }
 }
 
-/// Proposes the removal of all that is due.
+/// Proposes the removal of expired values, old changes and old request ids.
 pub(crate) fn propose_due<S: OrderedStore>(
     engine: &Engine<S>,
     name: &DatabaseName,
@@ -138,7 +137,7 @@ pub(crate) fn propose_due<S: OrderedStore>(
 ) -> Result<(), StorageError> {
     remove_expired(engine, name, state)?;
     trim(engine, name, state, retention)?;
-    forget(engine, name, state)
+    purge_request_ids(engine, name, state)
 }
 
 fn remove_expired<S: OrderedStore>(
@@ -146,26 +145,26 @@ fn remove_expired<S: OrderedStore>(
     name: &DatabaseName,
     state: &DatabaseState,
 ) -> Result<(), StorageError> {
-    for _ in 0..ROUNDS {
+    for _ in 0..MAX_EXPIRY_BATCHES {
         let keys = values::expired(
             &engine.store.snapshot(),
             state.entry,
             engine.log_clock.now_ms(),
-            EXPIRED,
+            EXPIRY_BATCH,
         )?;
         let count = keys.len();
         if count > 0 {
             let database = name.clone();
             engine.propose(Operation::ExpireKeys { database, keys })?;
         }
-        if count < EXPIRED {
+        if count < EXPIRY_BATCH {
             break;
         }
     }
     Ok(())
 }
 
-/// Removes the changes that are older than they must be kept, if there are any.
+/// Trims changes that are older than `retention`, if there are any.
 fn trim<S: OrderedStore>(
     engine: &Engine<S>,
     name: &DatabaseName,
@@ -174,13 +173,13 @@ fn trim<S: OrderedStore>(
 ) -> Result<(), StorageError> {
     let retention = u64::try_from(retention.as_millis()).unwrap_or(u64::MAX);
     let before = Timestamp::at_millis(engine.log_clock.now_ms().saturating_sub(retention));
-    // Not over those that were removed, whose place may still be there to be stepped over.
+    // Start after the trimmed changes, to avoid scanning their tombstones.
     let before_first = Timestamp::from_bits(state.makeup.changes_from.bits().saturating_sub(1));
     let snapshot = engine.store.snapshot();
-    let oldest = Changes::between(&snapshot, state.entry, before_first)?.next()?;
+    let oldest = Changes::after(&snapshot, state.entry, before_first)?.next()?;
     drop(snapshot);
     if oldest.is_some_and(|oldest| oldest.timestamp < before) {
-        // Or those that were not queried for so long would have to be built anew.
+        // Otherwise a lazy view that was not queried within the retention period would need a rebuild.
         engine.update_lazy_views(name, state);
         let database = name.clone();
         engine.propose(Operation::TrimChanges { database, before })?;
@@ -188,13 +187,13 @@ fn trim<S: OrderedStore>(
     Ok(())
 }
 
-/// Forgets the requests that are refused by now, if there are any.
-fn forget<S: OrderedStore>(
+/// Purges the ids of requests that are old enough to be rejected as expired, if there are any.
+fn purge_request_ids<S: OrderedStore>(
     engine: &Engine<S>,
     name: &DatabaseName,
     state: &DatabaseState,
 ) -> Result<(), StorageError> {
-    let before = engine.log_clock.now_ms().saturating_sub(MEMORY_MS);
+    let before = engine.log_clock.now_ms().saturating_sub(DEDUP_WINDOW_MS);
     let snapshot = engine.store.snapshot();
     for slot in state.entry.slots.slots() {
         let range = keys::requests_before(state.entry.id, slot, before);
@@ -224,20 +223,20 @@ mod tests {
     use crate::standalone::Standalone;
     use crate::store::MemoryStore;
 
-    /// A day ahead of any wall that the tests will see.
-    const AHEAD: u64 = 24 * 60 * 60 * 1000;
+    /// How far ahead of the wall clock the tests stamp commits: one day.
+    const SKEW_MS: u64 = 24 * 60 * 60 * 1000;
 
     fn start(store: &Arc<MemoryStore>) -> Arc<Engine<MemoryStore>> {
-        let disk = DiskSpace::of(std::env::temp_dir(), Some(0), MemoryPlan::for_limit(0));
+        let disk = DiskSpace::new(std::env::temp_dir(), Some(0), MemoryPlan::for_limit(0));
         let (observer, on_failure) = (Box::new(|_| {}), Box::new(|_| {}));
         let standalone = Standalone::start(Arc::clone(store), disk, observer, on_failure);
         standalone.unwrap().engine
     }
 
     #[test]
-    fn forgets_requests_in_time_and_writes_nothing_when_there_are_none() {
+    fn purges_old_request_ids_and_writes_nothing_when_idle() {
         let (name, store) = (DatabaseName::default_database(), Arc::new(MemoryStore::default()));
-        let wall = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
+        let wall_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
         let mut machine = StateMachine::open(Arc::clone(&store)).unwrap();
         let mut apply = |millis, operation| {
             let command = Command::new(Timestamp::at_millis(millis), operation);
@@ -247,8 +246,8 @@ mod tests {
             name: name.clone(),
             slots: SlotCount::default(),
         };
-        apply(wall, create);
-        for millis in [wall + 1, wall + 2, wall + MEMORY_MS + 60_000] {
+        apply(wall_ms, create);
+        for millis in [wall_ms + 1, wall_ms + 2, wall_ms + DEDUP_WINDOW_MS + 60_000] {
             let write = WriteAction::ChangeKey {
                 namespace: "n".parse().unwrap(),
                 key: format!("k{millis}").parse().unwrap(),
@@ -277,32 +276,32 @@ mod tests {
         };
         assert_eq!((remembered(), commands()), (3, 4));
         for _ in 0..2 {
-            forget(&engine, &name, &state).unwrap();
+            purge_request_ids(&engine, &name, &state).unwrap();
             assert_eq!(
                 (remembered(), commands()),
                 (1, 5),
-                "the second time there is nothing to do"
+                "the second purge proposes nothing"
             );
         }
         engine.close();
     }
 
     #[test]
-    fn what_expires_does_so_after_a_wall_that_was_ahead() {
+    fn expiry_works_after_the_wall_clock_was_ahead() {
         let name = DatabaseName::default_database();
         let store = Arc::new(MemoryStore::default());
         let create = Operation::CreateDatabase {
             name: name.clone(),
             slots: SlotCount::default(),
         };
-        let wall = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
-        let ahead = Timestamp::at_millis(wall + AHEAD);
+        let wall_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
+        let ahead = Timestamp::at_millis(wall_ms + SKEW_MS);
         let mut machine = StateMachine::open(Arc::clone(&store)).unwrap();
         machine.apply(&[Command::new(ahead, create)]).unwrap()[0]
             .clone()
             .unwrap();
         let engine = start(&store);
-        let ask = |request: Request| engine.execute(&name, request, None);
+        let execute = |request: Request| engine.execute(&name, request, None);
         let (namespace, key) = ("n".parse().unwrap(), "k".parse().unwrap());
         let set = Request::ChangeKey {
             namespace,
@@ -327,9 +326,9 @@ mod tests {
             let far = values::expired(&store.snapshot(), state.entry, u64::MAX, 10);
             far.unwrap().len()
         };
-        ask(insert()).unwrap();
+        execute(insert()).unwrap();
         let page = |from| {
-            ask(Request::Changes {
+            execute(Request::Changes {
                 from,
                 limit: 10,
                 wait: Duration::ZERO,
@@ -338,23 +337,26 @@ mod tests {
         let Ok(Response::Changes(first)) = page(FeedStart::Now) else {
             panic!()
         };
-        ask(set).unwrap();
-        assert!(matches!(ask(get()), Ok(Response::Value(Some(_)))));
+        execute(set).unwrap();
+        assert!(matches!(execute(get()), Ok(Response::Value(Some(_)))));
         sleep(Duration::from_millis(400));
-        assert!(matches!(ask(get()), Ok(Response::Value(None))), "it has expired");
-        let tidy = |retention| {
+        assert!(
+            matches!(execute(get()), Ok(Response::Value(None))),
+            "the value has expired"
+        );
+        let clean_up = |retention| {
             let state = engine.state(&name).unwrap();
             remove_expired(&engine, &name, &state).unwrap();
             trim(&engine, &name, &state, retention).unwrap();
         };
         assert_eq!(stored_values(), 1);
-        tidy(Duration::from_secs(60));
-        assert_eq!(stored_values(), 0, "it is removed");
+        clean_up(Duration::from_secs(60));
+        assert_eq!(stored_values(), 0, "the value is removed");
         assert!(
             page(FeedStart::After(first.next)).is_ok(),
-            "younger than it must be kept"
+            "still within the retention period"
         );
-        tidy(Duration::from_millis(100));
+        clean_up(Duration::from_millis(100));
         assert_eq!(page(FeedStart::After(first.next)), Err(Error::CursorExpired));
         engine.close();
     }

@@ -1,4 +1,4 @@
-//! What a key of the store stands for, for those who read all of them.
+//! Parses raw keys, for code that scans the whole store.
 
 use pliantdb_core::{DatabaseName, Order};
 
@@ -8,12 +8,11 @@ use crate::keys::{self, Space};
 use crate::records;
 use crate::store::{Cursor, KeyRange, Snapshot, StoreError};
 
-/// What a key stands for. The parts are as they are stored, unchecked.
+/// A key split into its parts, which are not validated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place<'a> {
-    /// A record of the meta range, of that kind.
+pub(crate) enum ParsedKey<'a> {
+    /// A record in the meta range.
     Meta { kind: u8, rest: &'a [u8] },
-    /// A document.
     Document {
         slot: u16,
         collection: &'a [u8],
@@ -25,13 +24,13 @@ pub(crate) enum Place<'a> {
         namespace: &'a [u8],
         key: &'a [u8],
     },
-    /// Something else of a database.
+    /// Any other key of a database.
     Other { space: u8 },
 }
 
-impl<'a> Place<'a> {
-    /// The database of a key, 0 for the meta range, and what it stands for; `None` when it is no key of ours.
-    pub(crate) fn of(key: &'a [u8]) -> Option<(u32, Self)> {
+impl<'a> ParsedKey<'a> {
+    /// Returns the key's database id (0 for the meta range) and its parts, or `None` if the key is malformed.
+    pub(crate) fn parse(key: &'a [u8]) -> Option<(u32, Self)> {
         let (database, rest) = key.split_first_chunk::<4>()?;
         let database = u32::from_be_bytes(*database);
         if database == 0 {
@@ -41,26 +40,26 @@ impl<'a> Place<'a> {
         let (slot, rest) = rest.split_first_chunk::<2>()?;
         let slot = u16::from_be_bytes(*slot);
         let (space, rest) = rest.split_first()?;
-        let named = || {
+        let split_name = || {
             let end = rest.iter().position(|byte| *byte == 0)?;
             Some((rest.get(..end)?, rest.get(end + 1..)?))
         };
-        let place = match *space {
+        let parsed = match *space {
             space if space == Space::Documents as u8 => {
-                let (collection, id) = named()?;
+                let (collection, id) = split_name()?;
                 Self::Document { slot, collection, id }
             }
             space if space == Space::Values as u8 => {
-                let (namespace, key) = named()?;
+                let (namespace, key) = split_name()?;
                 Self::Value { slot, namespace, key }
             }
             space => Self::Other { space },
         };
-        Some((database, place))
+        Some((database, parsed))
     }
 }
 
-/// The databases in a snapshot, by name.
+/// Returns the databases in a snapshot, in name order.
 pub(crate) fn databases(
     snapshot: &impl Snapshot,
 ) -> Result<Vec<(DatabaseName, DatabaseEntry)>, StorageError> {
@@ -76,7 +75,7 @@ pub(crate) fn databases(
     Ok(found)
 }
 
-/// A database, from its record and the name in its key.
+/// Decodes a database from the name in its key and its record.
 pub(crate) fn database(name: &[u8], record: &[u8]) -> Result<(DatabaseName, DatabaseEntry), StoreError> {
     let name = str::from_utf8(name).map_err(|error| records::corrupt("database", error))?;
     let name = name
@@ -89,12 +88,12 @@ pub(crate) fn database(name: &[u8], record: &[u8]) -> Result<(DatabaseName, Data
 mod tests {
     use proptest::prelude::*;
 
-    use super::Place;
+    use super::ParsedKey;
 
     proptest! {
         #[test]
-        fn any_key_can_be_looked_at(key in prop::collection::vec(prop_oneof![Just(0u8), Just(1), Just(9), any::<u8>()], 0..12)) {
-            let _ = Place::of(&key);
+        fn parsing_any_key_does_not_panic(key in prop::collection::vec(prop_oneof![Just(0u8), Just(1), Just(9), any::<u8>()], 0..12)) {
+            let _ = ParsedKey::parse(&key);
         }
     }
 }

@@ -1,45 +1,45 @@
-//! How keys are laid out. Stored data depends on every line of it.
+//! The key layout. Stored data depends on every detail of it.
 //!
 //! ```text
 //! database id   u32, big-endian     0 for the meta range
-//! slot          u16, big-endian     65,535, which no database has, for what is local to the node
-//! space         u8                  what kind of thing:
+//! slot          u16, big-endian     65,535 (never a real slot) for node-local data
+//! space         u8                  the kind of data:
 //!
 //!   1 documents   collection 00 id
 //!   2 changes     commit timestamp u64 | number in the transaction u32
 //!   3 history     reserved for before-images
-//!   4 entries     view u32 | key | id, and for the n-th of the same key and id: 00 | n u16
-//!   5 emitted     view u32 | id                          which keys a document has in a view
-//!   6 owners      view u32 | key                         which document has a key of a unique view
-//!   7 partials    view u32 | level u8 | first entry      reduced values of runs of entries; local, can be made anew
-//!   8 stale       view u32 | timestamp u64 | entry       entries that partials do not count yet; local
+//!   4 entries     view u32 | key | id; the n-th repeat of the same key and id appends 00 | n u16
+//!   5 emitted     view u32 | id                          the keys that a document has in a view
+//!   6 owners      view u32 | key                         the document that owns a key of a unique view
+//!   7 partials    view u32 | level u8 | first entry      reduced values of runs of entries; local, rebuildable
+//!   8 stale       view u32 | timestamp u64 | entry       entries that partials do not include yet; local
 //!   9 values      namespace 00 key                       the key-value store
-//!  10 expiries    milliseconds u64 | namespace 00 key    when its values expire
-//!  11 requests    request id (16 bytes)                 what came of a write, so that it is made once
+//!  10 expiries    milliseconds u64 | namespace 00 key    its expiry index
+//!  11 requests    request id (16 bytes)                  the outcome of a write, for deduplication
 //!
 //! 0 | 1                             the applied record of the embedded database
 //! 0 | 2 | name                      a database
-//! 0 | 3 | group u64 | kind u8        a record of a consensus group: 1 its shard, 2 what its part of the database is made
-//!                                   of, 3 how far it has applied its log, 4 that a snapshot is being installed,
-//!                                   5 which snapshot is being received, 6 | number u32 a chunk of that
-//! 0 | 4 | database id | key id u16  a data key, wrapped; only the encrypting store sees it
-//! 0 | 5 | database id               what a database is made of
-//! 0 | 6                             the highest database id ever given
-//! 0 | 7 | database id | view u32    how far a lazy view has read the changes; local
+//! 0 | 3 | group u64 | kind u8       a consensus group's record: 1 its shard, 2 its database metadata,
+//!                                   3 its applied log position, 4 the marker of a snapshot installation,
+//!                                   5 the snapshot being received, 6 | number u32 a chunk of that snapshot
+//! 0 | 4 | database id | key id u16  a wrapped data key; visible only to the encrypting store
+//! 0 | 5 | database id               database metadata
+//! 0 | 6                             the highest database id ever assigned
+//! 0 | 7 | database id | view u32    a lazy view's position in the change log; local
 //! 0 | 8 | kind u8 | name            an account: 1 a user, 2 a role, 3 an API key
 //! ```
-//! - Names are ASCII and are ended by a 00. Ids and keys of the key-value store are UTF-8 without control characters, to
-//!   the end. Keys of views end by themselves ([`pliantdb_core::Key`]).
-//! - A document and what it emits lie in the slot of its id. What it emits to a lazy view lies in the local slot, for all
-//!   slots together (`docs/decisions/0007`); until format 2 of the record of how far the view is, it lay in slots too.
-//! - A unique key lies in the slot of its bytes, after its view's number; a key-value pair in that of its namespace and
-//!   key. Numbers are big-endian.
-//! - What came of a write lies in the slot of the first document or key that it names, and goes with it to another shard.
-//!   A request id begins with its time.
-//! - An id in text never holds a byte below 0x20. So these are free, for ever: a first byte below 0x20 of an id is a tag
-//!   that says of which other kind it is, each of which must end by itself; and a 0x00 after an id begins a suffix.
+//! - Names are ASCII, terminated by 00. Ids and key-value keys are UTF-8 without control characters, and extend to the
+//!   end of the key. View keys are self-delimiting ([`pliantdb_core::Key`]).
+//! - A document and its view entries are stored in the slot of its id. Lazy view entries of all slots are stored in the
+//!   local slot (`docs/decisions/0007`). Before version 2 of the lazy view record, they were in the document's slot.
+//! - A unique key's slot is derived from its view id followed by its bytes. A key-value pair's slot is derived from its
+//!   namespace and key. Numbers are big-endian.
+//! - A write's outcome is stored in the slot of its first document or key, and moves with that slot to another shard. A
+//!   request id starts with its timestamp.
+//! - A string id never contains a byte below 0x20, which permanently reserves two extensions. A first byte below 0x20
+//!   is a tag for another kind of id, which must be self-delimiting. A 0x00 after an id starts a suffix.
 //!
-//! So a database, a range of its slots (a shard), and a collection in a slot are each one range of keys.
+//! As a result, a database, a range of its slots (a shard), and a collection in a slot are each one key range.
 
 use pliantdb_core::access::Account;
 use pliantdb_core::{
@@ -50,7 +50,7 @@ use pliantdb_core::{
 use crate::catalog::{DatabaseEntry, DatabaseId};
 use crate::store::KeyRange;
 
-/// What kind of thing a key is of.
+/// The kind of data stored under a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Space {
@@ -66,7 +66,7 @@ pub(crate) enum Space {
     Requests = 11,
 }
 
-/// The spaces whose keys begin with a view.
+/// The spaces whose keys start with a view id.
 const VIEW_SPACES: [Space; 5] = [
     Space::Entries,
     Space::Emitted,
@@ -75,52 +75,48 @@ const VIEW_SPACES: [Space; 5] = [
     Space::Stale,
 ];
 
-/// Where the applied record lies.
+/// Key of the applied record.
 pub(crate) const APPLIED: [u8; 5] = [0, 0, 0, 0, 1];
 
-/// What the key of every database record begins with.
+/// Prefix of database records.
 pub(crate) const DATABASES: [u8; 5] = [0, 0, 0, 0, 2];
 
-/// What the keys of all records of groups begin with.
+/// Prefix of group records.
 pub(crate) const GROUPS: [u8; 5] = [0, 0, 0, 0, 3];
 
-/// What the key of every wrapped data key begins with.
+/// Prefix of wrapped data keys.
 pub(crate) const DATA_KEYS: [u8; 5] = [0, 0, 0, 0, 4];
 
-/// What the key of every makeup record begins with.
-pub(crate) const MAKEUPS: [u8; 5] = [0, 0, 0, 0, 5];
+/// Prefix of database metadata records.
+pub(crate) const METADATA: [u8; 5] = [0, 0, 0, 0, 5];
 
-/// Where the highest database id lies.
+/// Key of the highest assigned database id.
 pub(crate) const LAST_DATABASE: [u8; 5] = [0, 0, 0, 0, 6];
 
-/// What the key of every lazy view's progress begins with.
+/// Prefix of lazy view positions.
 pub(crate) const LAZY_VIEWS: [u8; 5] = [0, 0, 0, 0, 7];
 
-/// What the key of every account begins with, before its kind and name.
+/// Prefix of accounts, followed by one of the kinds below and the name.
 pub(crate) const ACCOUNTS: [u8; 5] = [0, 0, 0, 0, 8];
 
-/// The kind of users.
 pub(crate) const USER: u8 = 1;
 
-/// The kind of roles.
 pub(crate) const ROLE: u8 = 2;
 
-/// The kind of API keys.
 pub(crate) const API_KEY: u8 = 3;
 
-/// What a record of a group is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum GroupRecord {
     Shard = 1,
-    Makeup = 2,
+    Metadata = 2,
     Position = 3,
     Installing = 4,
     Staged = 5,
     Chunk = 6,
 }
 
-/// What the keys of all records of a group begin with.
+/// The prefix of all records of a group.
 pub(crate) fn group(group: GroupId) -> [u8; 13] {
     let mut key = [0; 13];
     key[..5].copy_from_slice(&GROUPS);
@@ -128,28 +124,27 @@ pub(crate) fn group(group: GroupId) -> [u8; 13] {
     key
 }
 
-/// The key of a record of a group, or what the keys of its chunks begin with.
-pub(crate) fn group_record(of: GroupId, record: GroupRecord) -> [u8; 14] {
+/// The key of a group record, or the prefix of the group's chunks.
+pub(crate) fn group_record(group_id: GroupId, record: GroupRecord) -> [u8; 14] {
     let mut key = [record as u8; 14];
-    key[..13].copy_from_slice(&group(of));
+    key[..13].copy_from_slice(&group(group_id));
     key
 }
 
 /// The key of a chunk of the snapshot that a group is receiving.
-pub(crate) fn group_chunk(of: GroupId, number: u32) -> [u8; 18] {
+pub(crate) fn group_chunk(group_id: GroupId, number: u32) -> [u8; 18] {
     let mut key = [0; 18];
-    key[..14].copy_from_slice(&group_record(of, GroupRecord::Chunk));
+    key[..14].copy_from_slice(&group_record(group_id, GroupRecord::Chunk));
     key[14..].copy_from_slice(&number.to_be_bytes());
     key
 }
 
-/// The group that a key is a record of; `None` if it is none.
+/// Returns the group that a key belongs to, or `None` if the key is not a group record.
 pub(crate) fn group_of(key: &[u8]) -> Option<GroupId> {
     let group = key.strip_prefix(&GROUPS)?.first_chunk()?;
     Some(GroupId::new(u64::from_be_bytes(*group)))
 }
 
-/// The key of an account.
 pub(crate) fn account(account: &Account) -> Vec<u8> {
     let (kind, name) = match account {
         Account::User(name) => (USER, name.as_str()),
@@ -159,17 +154,15 @@ pub(crate) fn account(account: &Account) -> Vec<u8> {
     [&ACCOUNTS[..], &[kind], name.as_bytes()].concat()
 }
 
-/// The key of a database record.
 pub(crate) fn database(name: &DatabaseName) -> Vec<u8> {
     [&DATABASES, name.as_str().as_bytes()].concat()
 }
 
-/// The key of what a database is made of.
-pub(crate) fn makeup(database: DatabaseId) -> Vec<u8> {
-    [&MAKEUPS[..], &database.get().to_be_bytes()].concat()
+pub(crate) fn metadata(database: DatabaseId) -> Vec<u8> {
+    [&METADATA[..], &database.get().to_be_bytes()].concat()
 }
 
-/// The key of how far a lazy view is.
+/// The key of a lazy view's position in the change log.
 pub(crate) fn lazy_view(database: DatabaseId, view: ViewId) -> Vec<u8> {
     [
         &LAZY_VIEWS[..],
@@ -179,50 +172,49 @@ pub(crate) fn lazy_view(database: DatabaseId, view: ViewId) -> Vec<u8> {
     .concat()
 }
 
-/// The keys of how far the lazy views of a database are.
+/// The range of a database's lazy view positions.
 pub(crate) fn lazy_views(database: DatabaseId) -> KeyRange {
     KeyRange::prefixed(&[&LAZY_VIEWS[..], &database.get().to_be_bytes()].concat())
 }
 
-/// All keys of a database but its meta records.
-pub(crate) fn everything(database: DatabaseId) -> KeyRange {
+/// All keys of a database except its meta records.
+pub(crate) fn database_range(database: DatabaseId) -> KeyRange {
     KeyRange::prefixed(&database.get().to_be_bytes())
 }
 
 /// All keys of a slot of a database.
-pub(crate) fn everything_in(database: DatabaseId, slot: Slot) -> KeyRange {
+pub(crate) fn slot_range(database: DatabaseId, slot: Slot) -> KeyRange {
     KeyRange::prefixed(&[&database.get().to_be_bytes()[..], &slot.get().to_be_bytes()].concat())
 }
 
-/// What every key of a space in a slot begins with; `room` is how many bytes are to follow.
-pub(crate) fn space(database: DatabaseId, slot: Slot, space: Space, room: usize) -> Vec<u8> {
-    let mut key = Vec::with_capacity(7 + room);
+/// The prefix of a space in a slot, with capacity for `extra_capacity` more bytes.
+pub(crate) fn space(database: DatabaseId, slot: Slot, space: Space, extra_capacity: usize) -> Vec<u8> {
+    let mut key = Vec::with_capacity(7 + extra_capacity);
     key.extend_from_slice(&database.get().to_be_bytes());
     key.extend_from_slice(&slot.get().to_be_bytes());
     key.push(space as u8);
     key
 }
 
-/// What the key of every document of a collection in one slot begins with.
+/// The prefix of a collection's documents in one slot.
 pub(crate) fn collection(
     database: DatabaseId,
     slot: Slot,
     collection: &CollectionName,
-    room: usize,
+    extra_capacity: usize,
 ) -> Vec<u8> {
     let name = collection.as_str().as_bytes();
-    let mut key = space(database, slot, Space::Documents, name.len() + 1 + room);
+    let mut key = space(database, slot, Space::Documents, name.len() + 1 + extra_capacity);
     key.extend_from_slice(name);
     key.push(0);
     key
 }
 
-/// The slot of a document, and of what it emits. Its shard key, which picks the slot, is its id.
+/// The slot of a document and its view entries. The document's id is its shard key.
 pub(crate) fn slot_of(database: DatabaseEntry, id: &DocumentId) -> Slot {
     database.slots.slot_of(id.as_str().as_bytes())
 }
 
-/// The key of a document.
 pub(crate) fn document(database: DatabaseEntry, in_collection: &CollectionName, id: &DocumentId) -> Vec<u8> {
     let mut key = collection(
         database.id,
@@ -245,9 +237,15 @@ pub(crate) fn change(database: DatabaseId, slot: Slot, timestamp: Timestamp, num
     key
 }
 
-/// What every key of a view in one of its spaces in a slot begins with.
-pub(crate) fn view(database: DatabaseId, slot: Slot, in_space: Space, view: ViewId, room: usize) -> Vec<u8> {
-    let mut key = space(database, slot, in_space, 4 + room);
+/// The prefix of a view's keys in one space of a slot.
+pub(crate) fn view(
+    database: DatabaseId,
+    slot: Slot,
+    in_space: Space,
+    view: ViewId,
+    extra_capacity: usize,
+) -> Vec<u8> {
+    let mut key = space(database, slot, in_space, 4 + extra_capacity);
     key.extend_from_slice(&view.get().to_be_bytes());
     key
 }
@@ -256,21 +254,21 @@ pub(crate) fn view(database: DatabaseId, slot: Slot, in_space: Space, view: View
 pub(crate) fn view_ranges(
     database: DatabaseId,
     slot: Slot,
-    of_view: ViewId,
+    view_id: ViewId,
 ) -> impl Iterator<Item = KeyRange> {
-    let prefix = move |space| view(database, slot, space, of_view, 0);
+    let prefix = move |space| view(database, slot, space, view_id, 0);
     VIEW_SPACES
         .into_iter()
         .map(move |space| KeyRange::prefixed(&prefix(space)))
 }
 
-/// Whether a key in a slot of a database is of what every replica has, and not of what a node makes for itself.
+/// Whether a key in a database slot holds replicated data, as opposed to node-local data.
 pub(crate) fn is_replicated(key: &[u8]) -> bool {
     let is_local = |space: &u8| *space == Space::Partials as u8 || *space == Space::Stale as u8;
     key.get(6).is_some_and(|space| !is_local(space))
 }
 
-/// Which version of a view a key belongs to, of those that are local to a node.
+/// Returns the view version that a node-local key belongs to.
 pub(crate) fn view_of(key: &[u8]) -> Option<(DatabaseId, ViewId)> {
     let number = |at: usize| {
         key.get(at..)?
@@ -286,51 +284,51 @@ pub(crate) fn view_of(key: &[u8]) -> Option<(DatabaseId, ViewId)> {
     }
 }
 
-/// An entry without what comes before it: its key, its document, and a number if the document has emitted the key
-/// before.
-pub(crate) fn entry(key: &[u8], id: &DocumentId, times_before: u16) -> Vec<u8> {
+/// The key suffix of a view entry: the view key, the document id, and a counter if the document has already emitted
+/// that key.
+pub(crate) fn entry(key: &[u8], id: &DocumentId, repeats: u16) -> Vec<u8> {
     let id = id.as_str().as_bytes();
     let mut entry = Vec::with_capacity(key.len() + id.len() + 3);
     entry.extend_from_slice(key);
     entry.extend_from_slice(id);
-    if times_before > 0 {
+    if repeats > 0 {
         entry.push(0);
-        entry.extend_from_slice(&times_before.to_be_bytes());
+        entry.extend_from_slice(&repeats.to_be_bytes());
     }
     entry
 }
 
-/// The key and the document's id of an entry; `None` if it is none.
+/// Splits an entry into its view key and document id. Returns `None` if it is malformed.
 pub(crate) fn split_entry(entry: &[u8]) -> Option<(&[u8], &[u8])> {
     let (key, id) = entry.split_at(pliantdb_core::key::encoded_length(entry)?);
     Some((
         key,
         match id {
-            // No id has a zero in it.
+            // An id never contains a zero byte.
             [id @ .., 0, _, _] => id,
             id => id,
         },
     ))
 }
 
-/// The key of which document has a key of a unique view.
-pub(crate) fn owner(database: DatabaseEntry, of_view: ViewId, key: &[u8]) -> Vec<u8> {
+/// The key that records which document owns a key of a unique view.
+pub(crate) fn owner(database: DatabaseEntry, view_id: ViewId, key: &[u8]) -> Vec<u8> {
     let slot = database
         .slots
-        .slot_of(&[&of_view.get().to_be_bytes(), key].concat());
-    let mut owner = view(database.id, slot, Space::Owners, of_view, key.len());
+        .slot_of(&[&view_id.get().to_be_bytes(), key].concat());
+    let mut owner = view(database.id, slot, Space::Owners, view_id, key.len());
     owner.extend_from_slice(key);
     owner
 }
 
-/// A namespace and key of the key-value store, without what comes before them.
-pub(crate) fn name_in(namespace: &NamespaceName, key: &str) -> Vec<u8> {
+/// The key suffix of a key-value pair.
+pub(crate) fn namespaced(namespace: &NamespaceName, key: &str) -> Vec<u8> {
     [namespace.as_str().as_bytes(), &[0], key.as_bytes()].concat()
 }
 
 /// The key of a value of the key-value store.
 pub(crate) fn value(database: DatabaseEntry, namespace: &NamespaceName, key: &KeyName) -> Vec<u8> {
-    let name = name_in(namespace, key.as_str());
+    let name = namespaced(namespace, key.as_str());
     let mut value = space(
         database.id,
         database.slots.slot_of(&name),
@@ -341,14 +339,14 @@ pub(crate) fn value(database: DatabaseEntry, namespace: &NamespaceName, key: &Ke
     value
 }
 
-/// The key of when a value expires.
+/// The key of a value in the expiry index.
 pub(crate) fn expiry(
     database: DatabaseEntry,
     namespace: &NamespaceName,
     key: &KeyName,
     millis: u64,
 ) -> Vec<u8> {
-    let name = name_in(namespace, key.as_str());
+    let name = namespaced(namespace, key.as_str());
     let mut expiry = space(
         database.id,
         database.slots.slot_of(&name),
@@ -360,12 +358,12 @@ pub(crate) fn expiry(
     expiry
 }
 
-/// The key of what came of a write; `None` for a transaction without a change.
+/// The key of a write's outcome. `None` for an empty transaction.
 pub(crate) fn request(database: DatabaseEntry, id: RequestId, write: &WriteAction) -> Option<Vec<u8>> {
     let slot = match write {
         WriteAction::Transact(changes) => slot_of(database, &changes.first()?.id),
         WriteAction::ChangeKey { namespace, key, .. } => {
-            database.slots.slot_of(&name_in(namespace, key.as_str()))
+            database.slots.slot_of(&namespaced(namespace, key.as_str()))
         }
     };
     let mut request = space(database.id, slot, Space::Requests, 16);
@@ -373,11 +371,10 @@ pub(crate) fn request(database: DatabaseEntry, id: RequestId, write: &WriteActio
     Some(request)
 }
 
-/// The keys, in a slot, of what came of the writes that were asked for before a time in milliseconds since the Unix
-/// epoch.
+/// The range of a slot's outcomes whose request ids are older than `millis` since the Unix epoch.
 pub(crate) fn requests_before(database: DatabaseId, slot: Slot, millis: u64) -> KeyRange {
     let start = space(database, slot, Space::Requests, 0);
-    // The first six bytes of an id are its time.
+    // The first six bytes of a request id are its timestamp.
     let [time @ .., _, _] = Timestamp::at_millis(millis).bits().to_be_bytes();
     let end = Some([&start[..], &time].concat());
     KeyRange { start, end }
@@ -399,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn is_what_it_always_was() {
+    fn document_and_database_keys_are_stable() {
         let entry = DatabaseEntry {
             id: DatabaseId::FIRST,
             slots: SlotCount::default(),
@@ -413,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn views_changes_and_values_are_where_they_always_were() {
+    fn view_change_and_value_keys_are_stable() {
         let entry = DatabaseEntry {
             id: DatabaseId::FIRST,
             slots: SlotCount::default(),
@@ -458,7 +455,7 @@ mod tests {
         for (of, key) in accounts {
             assert_eq!(account(&of), key);
         }
-        assert_eq!(makeup(entry.id), b"\0\0\0\0\x05\0\0\0\x01");
+        assert_eq!(metadata(entry.id), b"\0\0\0\0\x05\0\0\0\x01");
         assert_eq!(
             view_of(&lazy_view(entry.id, ViewId::FIRST)),
             Some((entry.id, ViewId::FIRST))
@@ -472,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn records_of_groups_are_where_they_always_were() {
+    fn group_record_keys_are_stable() {
         let id = GroupId::new(0x0102);
         let base = b"\0\0\0\0\x03\0\0\0\0\0\0\x01\x02";
         assert_eq!(group(id), *base);
@@ -486,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn leaves_room_for_other_ids_and_for_versions() {
+    fn reserves_space_for_other_id_kinds_and_versions() {
         let entry = DatabaseEntry {
             id: DatabaseId::FIRST,
             slots: SlotCount::try_from(1).unwrap(),
@@ -494,16 +491,16 @@ mod tests {
         let orders = "orders".parse().unwrap();
         let key = |id: &str| document(entry, &orders, &id.parse().unwrap());
         let base = b"\0\0\0\x01\0\0\x01orders\0";
-        // The tags of other kinds lie before all text, the first of which is a space.
+        // Tags for other kinds of id sort before all string ids, the smallest of which is a space.
         assert_eq!(key(" "), [&base[..], b" "].concat());
         assert!([&base[..], b"\x1f\xff\xff"].concat() < key(" "));
         for byte in 0..0x20u8 {
             for id in [vec![byte], vec![b'a', byte], vec![byte, b'a']] {
                 let id = String::from_utf8(id).unwrap();
-                assert!(id.parse::<DocumentId>().is_err(), "{byte:#x} is not for text");
+                assert!(id.parse::<DocumentId>().is_err(), "{byte:#x} is reserved");
             }
         }
-        // A version of "a" lies between "a" and every id that begins with it.
+        // A version of "a" sorts between "a" and every longer id that starts with it.
         let version = [&base[..], b"a\0\xff\xff\xff\xff\xff\xff\xff\xff"].concat();
         assert!(key("a") < version && version < key("a ") && key("a ") < key("aa"));
         assert_eq!(APPLIED, *b"\0\0\0\0\x01");
@@ -512,7 +509,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn sorts_by_database_slot_collection_and_id_and_gives_the_id_back(
+        fn sorts_by_database_slot_collection_and_id(
             a in (1..9u32, name(), id()), b in (1..9u32, name(), id()), slots in 1..5u16,
         ) {
             let slots = SlotCount::try_from(slots).unwrap();

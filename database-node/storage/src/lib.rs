@@ -20,33 +20,33 @@
 //! # }
 //! ```
 //!
-//! Everything of `pliantdb-core` can be named as if it were here.
+//! The items of `pliantdb-core` are re-exported here.
 //!
-//! From the bottom up:
-//! - module [`store`]: the narrow ordered-store trait, on RocksDB and in memory
-//! - module [`encryption`]: keys that wrap keys that encrypt values
-//! - `keys`, `records`: how keys and values are encoded, for ever
-//! - module [`machine`]: the state machine, the only code that changes state
-//! - module [`group`]: the shards of consensus groups, each with its own log, side by side in one store
-//! - `extent`, `merge`, `reading`, `feed`, `values`, `views`: what is read, in one order over all slots
-//! - `writer`: the one thread that commits, many commands per fsync; `progress`: how far it has come
-//! - `engine`: every request, on any store; `proposer`: where its operations go; `schemas`: the code of views
-//! - `housekeeping`: what a storage does by itself; `broker`: messages
-//! - `directory`, `disk_space`, `memory`: the data directory, the room on its disk, the memory to use
-//! - module [`open_files`]: the stores' share of the process's file descriptors
-//! - module [`node`]: the data directory of a node of a cluster, and how that of a storage becomes one
-//! - module [`backup`]: online backup to a directory or an object store, and restore
-//! - module [`dump`]: everything as JSON lines, and back
-//! - module [`check`]: whether a data directory is sound
+//! Modules, from the bottom up:
+//! - [`store`]: the ordered key-value store trait, on RocksDB and in memory
+//! - [`encryption`]: envelope encryption of values
+//! - `keys`, `records`: the stable on-disk encoding of keys and values
+//! - [`machine`]: the state machine, the only code that changes state
+//! - [`group`]: the shards of consensus groups, each with its own log, sharing one store
+//! - `extent`, `merge`, `reading`, `feed`, `values`, `views`: reads, ordered across all slots
+//! - `writer`: the group commit thread; `progress`: the applied timestamp and change notifications
+//! - `engine`: request handling on any store; `proposer`: its write path; `schemas`: registered view code
+//! - `housekeeping`: background maintenance; `broker`: publish/subscribe
+//! - `directory`, `disk_space`, `memory`: the data directory, its free space, and the memory budget
+//! - [`open_files`]: the stores' share of the process's file descriptors
+//! - [`node`]: the data directory of a cluster node, and the conversion of a standalone directory into one
+//! - [`backup`]: online backup to a directory or an object store, and restore
+//! - [`dump`]: export and import as JSON lines
+//! - [`check`]: integrity check of a data directory
 //! - `accounts`: users, roles and API keys
-//! - `inspect`: what a key stands for
-//! - modules [`storage`] and [`database`]: [`Storage`] and [`Database`], the embedded interface; `apis`: its custom APIs
-//! - module [`asynchronous`]: [`AsyncStorage`] and [`AsyncDatabase`], the same without blocking
+//! - `inspect`: parsing of raw keys
+//! - [`storage`] and [`database`]: [`Storage`] and [`Database`], the embedded interface; `apis`: its custom APIs
+//! - [`asynchronous`]: [`AsyncStorage`] and [`AsyncDatabase`], the async interface
 
-// Slicing and indexing that can panic, outside tests.
+// Warn about slicing and indexing that can panic, except in tests.
 #![cfg_attr(not(test), warn(clippy::indexing_slicing, clippy::string_slice))]
 
-// The derives name this crate for those who depend on no other.
+// The derive macros refer to this crate by name when it is the user's only PliantDB dependency.
 extern crate self as pliantdb_storage;
 
 mod accounts;
@@ -75,9 +75,9 @@ mod log_clock;
 pub mod machine;
 pub mod memory;
 mod merge;
-mod moment;
 pub mod node;
 pub mod open_files;
+mod point_in_time;
 mod progress;
 mod proposer;
 mod reading;
@@ -96,7 +96,11 @@ pub use accounts::SharedAccounts;
 pub use apis::Apis;
 pub use asynchronous::{AsyncDatabase, AsyncStorage, AsyncSubscription};
 pub use broker::Broker;
-pub use catalog::{Catalog, DatabaseEntry, DatabaseId, DatabaseState, Makeup, ViewRecord, ViewState};
+#[doc(hidden)]
+pub use catalog::DatabaseMetadata as Makeup;
+pub use catalog::{
+    Catalog, DatabaseEntry, DatabaseId, DatabaseMetadata, DatabaseState, ViewRecord, ViewState,
+};
 pub use database::{Database, Subscription};
 pub use disk_space::DiskSpace;
 pub use engine::{MAX_CHANGES, MAX_WRITE_BYTES};
@@ -122,7 +126,7 @@ pub use snapshot::{AsyncDatabaseSnapshot, DatabaseSnapshot};
 pub use storage::{CHANGE_RETENTION, Commit, Options, StateStore, Stats, Storage, generate_document_id};
 pub use writer::QUEUE_CAPACITY;
 
-/// The guide, whose code is tested here.
+/// Runs the guide's code as doctests.
 #[cfg(doctest)]
 mod documentation {
     macro_rules! tested {

@@ -1,14 +1,14 @@
-//! How much memory there is, and how much of it the store takes.
+//! Detects the memory limit and derives the store's budget.
 
 use std::fs;
 use std::path::Path;
 
 const MIB: u64 = 1 << 20;
 
-/// What the store may use, in bytes.
+/// The store's memory budget, in bytes.
 ///
-/// A quarter of the memory limit is the block cache, which also holds indexes, filters and, charged
-/// against it, the memtables; the rest is left to requests, the allocator and the kernel's page cache.
+/// The block cache gets a quarter of the memory limit. It also holds indexes and filters, and memtables are charged
+/// against it. The rest is left for requests, the allocator and the kernel's page cache.
 ///
 /// | limit    | cache, memtables included | one write buffer (two at most) |
 /// |----------|---------------------------|--------------------------------|
@@ -20,21 +20,21 @@ const MIB: u64 = 1 << 20;
 pub struct MemoryPlan {
     /// The block cache, memtables included.
     pub cache: usize,
-    /// One memtable; there are two when one is being flushed.
+    /// The size of one memtable. Two exist during a flush.
     pub write_buffer: usize,
-    /// A table or blob file on disk: what compaction makes a copy of at once grows with it.
+    /// The target size of a table or blob file. The temporary disk space for a compaction grows with it.
     pub table_file: usize,
 }
 
 impl MemoryPlan {
-    /// The plan on a disk of `total` bytes: write buffers and files are at most 1/64 of it (and at least 1 MiB), so that
-    /// flushes and compactions fit into the reserve.
+    /// Adapts the plan to a disk of `total` bytes. Write buffers and files are capped at 1/64 of the disk (but at least
+    /// 1 MiB), so that flushes and compactions fit in the reserve.
     #[must_use]
     pub fn on_disk(self, total: u64) -> Self {
-        let most = usize::try_from((total / 64).max(MIB)).unwrap_or(usize::MAX);
+        let max = usize::try_from((total / 64).max(MIB)).unwrap_or(usize::MAX);
         Self {
-            write_buffer: self.write_buffer.min(most),
-            table_file: self.table_file.min(most),
+            write_buffer: self.write_buffer.min(max),
+            table_file: self.table_file.min(max),
             ..self
         }
     }
@@ -53,8 +53,8 @@ impl MemoryPlan {
     }
 }
 
-/// How many bytes of memory this process may use: the smallest limit of its control group and the groups
-/// above it, or the machine's memory. 1 GiB if none of them can be read.
+/// Returns this process's memory limit in bytes: the smallest limit of its cgroup and that cgroup's ancestors, or the
+/// host's memory. Defaults to 1 GiB if none can be read.
 #[must_use]
 pub fn limit() -> u64 {
     limit_under(Path::new("/")).unwrap_or(1024 * MIB)
@@ -62,38 +62,38 @@ pub fn limit() -> u64 {
 
 /// [`limit`], with the file system at `root`.
 ///
-/// Reads `proc/meminfo`, `proc/self/cgroup` and under `sys/fs/cgroup` version 2's `memory.max` or version
-/// 1's `memory/memory.limit_in_bytes`. Within a container the group's own folder is often mounted as the
-/// root of the hierarchy, so the root is always looked at too.
+/// Reads `proc/meminfo`, `proc/self/cgroup`, and under `sys/fs/cgroup` either `memory.max` (v2) or
+/// `memory/memory.limit_in_bytes` (v1). A container often has its own cgroup mounted as the root of the hierarchy, so
+/// the root is always checked too.
 fn limit_under(root: &Path) -> Option<u64> {
     let groups = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
-    // Version 2: "0::/path". Version 1: "7:memory:/path", where the second field may list several.
-    let of_groups = groups.lines().filter_map(|line| {
+    // v2: "0::/path". v1: "7:memory:/path", where the second field may list several controllers.
+    let cgroup_limits = groups.lines().filter_map(|line| {
         let mut fields = line.splitn(3, ':');
         let (hierarchy, controllers, path) = (fields.next()?, fields.next()?, fields.next()?);
         if hierarchy == "0" && controllers.is_empty() {
-            smallest(&root.join("sys/fs/cgroup"), path, "memory.max")
+            smallest_limit(&root.join("sys/fs/cgroup"), path, "memory.max")
         } else if controllers.split(',').any(|controller| controller == "memory") {
-            smallest(&root.join("sys/fs/cgroup/memory"), path, "memory.limit_in_bytes")
+            smallest_limit(&root.join("sys/fs/cgroup/memory"), path, "memory.limit_in_bytes")
         } else {
             None
         }
     });
-    let machine = fs::read_to_string(root.join("proc/meminfo"))
+    let host_memory = fs::read_to_string(root.join("proc/meminfo"))
         .ok()
         .and_then(|text| total(&text));
-    of_groups.chain(machine).min()
+    cgroup_limits.chain(host_memory).min()
 }
 
-/// The smallest limit on the way from a hierarchy's root down to `group`.
-fn smallest(hierarchy: &Path, group: &str, file: &str) -> Option<u64> {
+/// The smallest limit on the path from a hierarchy's root down to `group`.
+fn smallest_limit(hierarchy: &Path, group: &str, file: &str) -> Option<u64> {
     let mut folder = hierarchy.to_owned();
     let steps = group.split('/').filter(|step| !step.is_empty() && *step != "..");
     let folders = std::iter::once(folder.clone()).chain(steps.map(|step| {
         folder.push(step);
         folder.clone()
     }));
-    // "max" (version 2) is no number; version 1 has a huge one, which loses against the machine's memory.
+    // "Unlimited" is "max" in v2, which does not parse, and a huge number in v1, which exceeds the host's memory.
     folders
         .filter_map(|folder| fs::read_to_string(folder.join(file)).ok()?.trim().parse().ok())
         .min()
@@ -123,7 +123,7 @@ mod tests {
     const MEMINFO: (&str, &str) = ("proc/meminfo", "MemTotal:        1048576 kB\nMemFree: 5 kB\n");
 
     #[test]
-    fn version_2_in_a_container() {
+    fn cgroup_v2_in_a_container() {
         let root = system(&[
             MEMINFO,
             ("proc/self/cgroup", "0::/\n"),
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn version_2_takes_the_smallest_on_the_way() {
+    fn cgroup_v2_uses_the_smallest_ancestor_limit() {
         let root = system(&[
             MEMINFO,
             ("proc/self/cgroup", "0::/kubepods/pod7/c1\n"),
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn version_1() {
+    fn cgroup_v1() {
         let root = system(&[
             MEMINFO,
             (
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn no_limit_means_the_machine() {
+    fn falls_back_to_host_memory() {
         let unlimited = (
             "sys/fs/cgroup/memory/memory.limit_in_bytes",
             "9223372036854771712\n",

@@ -1,4 +1,4 @@
-//! Reading what lies in many slots in one order.
+//! An ordered scan across slots.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -8,32 +8,31 @@ use pliantdb_core::Order;
 
 use crate::store::{Cursor, KeyRange, Snapshot, StoreError};
 
-/// A cursor that waits at a larger value than this is closed and opened again, for it holds the value in memory.
-const HELD_VALUE: usize = 64 * 1024;
-/// So many cursors wait open at most; each holds a block.
-const HELD_CURSORS: usize = 64;
+/// An idle cursor keeps its value in memory, so one at a larger value than this is closed and reopened later.
+const MAX_IDLE_VALUE_BYTES: usize = 64 * 1024;
+/// Maximum number of idle open cursors. Each pins a block.
+const MAX_OPEN_CURSORS: usize = 64;
 
 /// A key without its base, and the value.
 pub(crate) type Entry<'m> = (&'m [u8], &'m [u8]);
 
-/// A scan of several ranges of keys at once, ordered by what follows the beginning that each range's keys have in
-/// common, its base.
+/// Scans several key ranges at once. The keys of each range share a prefix, its base, and the scan is ordered by the
+/// rest of the key.
 ///
-/// Each range is ordered, so the next key is always at the front of one of them: a k-way merge with a heap of the
-/// fronts. One large value at a time is in memory.
-pub(crate) struct Merged<'s, S: Snapshot + 's> {
+/// This is a k-way merge with a heap of each range's next key. It holds only one large value in memory at a time.
+pub(crate) struct MergedScan<'s, S: Snapshot + 's> {
     snapshot: &'s S,
     sources: Vec<Source<S::Cursor<'s>>>,
     fronts: BinaryHeap<Front>,
     order: Order,
-    held: usize,
+    open_cursors: usize,
 }
 
 struct Source<C> {
     base: Vec<u8>,
-    /// The part of the range that is not read yet is up to here, in the order of the scan.
+    /// Bounds the unread keys. A reopened cursor resumes at the front and runs to the far end of this range.
     range: KeyRange,
-    /// `None` while it is closed.
+    /// `None` while the cursor is closed.
     cursor: Option<C>,
 }
 
@@ -44,12 +43,12 @@ struct Front {
     order: Order,
 }
 
-impl<'s, S: Snapshot> Merged<'s, S> {
-    /// Scans `of(base)` for each base.
+impl<'s, S: Snapshot> MergedScan<'s, S> {
+    /// Scans `range_of(base)` for each base.
     pub(crate) fn scan(
         snapshot: &'s S,
         bases: impl Iterator<Item = Vec<u8>>,
-        of: impl Fn(&[u8]) -> KeyRange,
+        range_of: impl Fn(&[u8]) -> KeyRange,
         order: Order,
     ) -> Result<Self, StoreError> {
         let mut merged = Self {
@@ -57,10 +56,10 @@ impl<'s, S: Snapshot> Merged<'s, S> {
             sources: Vec::new(),
             fronts: BinaryHeap::new(),
             order,
-            held: 0,
+            open_cursors: 0,
         };
         for base in bases {
-            let range = of(&base);
+            let range = range_of(&base);
             let cursor = snapshot.scan(range.clone(), order)?;
             let Some((key, value)) = cursor.entry() else {
                 continue;
@@ -70,18 +69,18 @@ impl<'s, S: Snapshot> Merged<'s, S> {
                 source: merged.sources.len(),
                 order,
             });
-            let is_held = value.len() <= HELD_VALUE && merged.held < HELD_CURSORS;
-            merged.held += usize::from(is_held);
+            let keep_open = value.len() <= MAX_IDLE_VALUE_BYTES && merged.open_cursors < MAX_OPEN_CURSORS;
+            merged.open_cursors += usize::from(keep_open);
             merged.sources.push(Source {
                 base,
                 range,
-                cursor: is_held.then_some(cursor),
+                cursor: keep_open.then_some(cursor),
             });
         }
         Ok(merged)
     }
 
-    /// The key here without its base, and the value; `None` past the end.
+    /// Returns the current key without its base, and the value. `None` past the end.
     pub(crate) fn entry(&mut self) -> Result<Option<Entry<'_>>, StoreError> {
         let Some(front) = self.fronts.peek() else {
             return Ok(None);
@@ -93,11 +92,11 @@ impl<'s, S: Snapshot> Merged<'s, S> {
             let mut rest = source.range.clone();
             match self.order {
                 Order::Ascending => rest.start = [source.base.as_slice(), &front.key].concat(),
-                // The first key behind this one is the same with a zero byte added.
+                // Appending a zero byte gives the key's immediate successor.
                 Order::Descending => rest.end = Some([source.base.as_slice(), &front.key, &[0]].concat()),
             }
             source.cursor = Some(self.snapshot.scan(rest, self.order)?);
-            self.held += 1;
+            self.open_cursors += 1;
         }
         let value = source
             .cursor
@@ -107,9 +106,8 @@ impl<'s, S: Snapshot> Merged<'s, S> {
         Ok(value.map(|value| (front.key.as_slice(), value)))
     }
 
-    /// Goes to the next key.
     pub(crate) fn advance(&mut self) -> Result<(), StoreError> {
-        // The cursor at the front is open.
+        // Opens the front cursor if it is closed.
         self.entry()?;
         let Some(mut front) = self.fronts.peek_mut() else {
             return Ok(());
@@ -117,7 +115,7 @@ impl<'s, S: Snapshot> Merged<'s, S> {
         let Some(Source { base, cursor, .. }) = self.sources.get_mut(front.source) else {
             return Ok(());
         };
-        let mut is_held = false;
+        let mut keep_open = false;
         if let Some(open) = cursor {
             open.advance()?;
             match open.entry() {
@@ -126,7 +124,7 @@ impl<'s, S: Snapshot> Merged<'s, S> {
                     front
                         .key
                         .extend_from_slice(key.get(base.len()..).unwrap_or_default());
-                    is_held = value.len() <= HELD_VALUE && self.held <= HELD_CURSORS;
+                    keep_open = value.len() <= MAX_IDLE_VALUE_BYTES && self.open_cursors <= MAX_OPEN_CURSORS;
                     drop(front);
                 }
                 None => {
@@ -134,16 +132,16 @@ impl<'s, S: Snapshot> Merged<'s, S> {
                 }
             }
         }
-        if !is_held {
+        if !keep_open {
             *cursor = None;
-            self.held -= 1;
+            self.open_cursors -= 1;
         }
         Ok(())
     }
 }
 
 impl Ord for Front {
-    /// The heap gives the greatest, so the first key is the greatest when ascending.
+    /// `BinaryHeap` is a max-heap, so the key that comes first in scan order compares greatest.
     fn cmp(&self, other: &Self) -> Ordering {
         let by_key = match self.order {
             Order::Ascending => other.key.cmp(&self.key),

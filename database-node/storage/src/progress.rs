@@ -1,4 +1,4 @@
-//! How far the state machine has come, and who waits for more.
+//! The state machine's applied timestamp, and change notifications.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use pliantdb_core::{DatabaseName, Timestamp};
 use tokio::sync::Notify;
 
-/// The timestamp of the last command that was applied and that a crash cannot take back, and whether more can come.
+/// Tracks the timestamp of the last durably applied command, and whether the state machine is closed.
 #[derive(Debug)]
 pub(crate) struct Progress {
     state: Mutex<State>,
@@ -19,36 +19,36 @@ pub(crate) struct Progress {
 #[derive(Debug)]
 struct State {
     applied: Timestamp,
-    /// Of the databases that somebody waits for, with how many that are.
-    bells: HashMap<DatabaseName, (Arc<Bell>, usize)>,
+    /// A notifier and a watcher count for each watched database.
+    notifiers: HashMap<DatabaseName, (Arc<Notifier>, usize)>,
 }
 
-/// Rung for everyone who waits for one database.
+/// Wakes all watchers of one database.
 #[derive(Debug, Default)]
-struct Bell {
-    rings: Mutex<u64>,
-    rung: Condvar,
+struct Notifier {
+    version: Mutex<u64>,
+    condvar: Condvar,
     notify: Notify,
 }
 
-impl Bell {
-    fn rings(&self) -> MutexGuard<'_, u64> {
-        self.rings.lock().unwrap_or_else(PoisonError::into_inner)
+impl Notifier {
+    fn version(&self) -> MutexGuard<'_, u64> {
+        self.version.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn ring(&self) {
-        *self.rings() += 1;
-        self.rung.notify_all();
+    fn notify_all(&self) {
+        *self.version() += 1;
+        self.condvar.notify_all();
         self.notify.notify_waiters();
     }
 }
 
 impl Progress {
-    pub(crate) fn at(applied: Timestamp) -> Self {
+    pub(crate) fn new(applied: Timestamp) -> Self {
         Self {
             state: Mutex::new(State {
                 applied,
-                bells: HashMap::new(),
+                notifiers: HashMap::new(),
             }),
             is_closed: AtomicBool::new(false),
         }
@@ -58,97 +58,101 @@ impl Progress {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The last command that was applied.
     pub(crate) fn applied(&self) -> Timestamp {
         self.state().applied
     }
 
-    /// Tells that everything up to `applied` is there, and which databases it has changed.
+    /// Records that everything up to `applied` is applied, and wakes the watchers of the `changed` databases.
     pub(crate) fn advance<'n>(&self, applied: Timestamp, changed: impl Iterator<Item = &'n DatabaseName>) {
         let mut state = self.state();
         state.applied = applied;
-        if state.bells.is_empty() {
+        if state.notifiers.is_empty() {
             return;
         }
         let changed: BTreeSet<_> = changed.collect();
         changed
             .into_iter()
-            .filter_map(|name| state.bells.get(name))
-            .for_each(|(bell, _)| bell.ring());
+            .filter_map(|name| state.notifiers.get(name))
+            .for_each(|(notifier, _)| notifier.notify_all());
     }
 
-    /// Tells that no more will come.
+    /// Signals that no more commands will be applied.
     pub(crate) fn close(&self) {
         self.is_closed.store(true, Ordering::Release);
-        self.state().bells.values().for_each(|(bell, _)| bell.ring());
+        self.state()
+            .notifiers
+            .values()
+            .for_each(|(notifier, _)| notifier.notify_all());
     }
 
-    /// Whether no more will come.
     pub(crate) fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::Acquire)
     }
 
-    /// Hears from now on of what changes a database.
+    /// Starts watching a database for changes.
     pub(crate) fn watch(self: &Arc<Self>, name: &DatabaseName) -> Watch {
         let mut state = self.state();
-        let (bell, watches) = state.bells.entry(name.clone()).or_default();
+        let (notifier, watches) = state.notifiers.entry(name.clone()).or_default();
         *watches += 1;
-        let bell = Arc::clone(bell);
-        let heard = *bell.rings();
+        let notifier = Arc::clone(notifier);
+        let seen_version = *notifier.version();
         drop(state);
         Watch {
             progress: Arc::clone(self),
             name: name.clone(),
-            bell,
-            heard,
+            notifier,
+            seen_version,
         }
     }
 }
 
-/// Waits for changes of one database. Whoever looks at the database after it was made misses none.
+/// Waits for changes to one database. A caller that creates the watch before reading misses no change.
 pub(crate) struct Watch {
     progress: Arc<Progress>,
     name: DatabaseName,
-    bell: Arc<Bell>,
-    heard: u64,
+    notifier: Arc<Notifier>,
+    seen_version: u64,
 }
 
 impl Watch {
-    /// Waits until the database has changed since this was made, or since it was last heard of. `false` when it was not
-    /// in that time, or never will be.
-    pub(crate) fn wait(&mut self, time: Duration) -> bool {
+    /// Waits until the database has changed since the watch was created or last returned. Returns `false` on timeout or
+    /// close.
+    pub(crate) fn wait(&mut self, timeout: Duration) -> bool {
         let start = Instant::now();
-        let mut rings = self.bell.rings();
-        while *rings == self.heard && !self.progress.is_closed() {
-            let Some(left) = time.checked_sub(start.elapsed()).filter(|left| !left.is_zero()) else {
+        let mut version = self.notifier.version();
+        while *version == self.seen_version && !self.progress.is_closed() {
+            let Some(remaining) = timeout
+                .checked_sub(start.elapsed())
+                .filter(|remaining| !remaining.is_zero())
+            else {
                 return false;
             };
-            let waited = self.bell.rung.wait_timeout(rings, left);
-            rings = waited.unwrap_or_else(PoisonError::into_inner).0;
+            let waited = self.notifier.condvar.wait_timeout(version, remaining);
+            version = waited.unwrap_or_else(PoisonError::into_inner).0;
         }
-        let has_changed = *rings != self.heard;
-        self.heard = *rings;
+        let has_changed = *version != self.seen_version;
+        self.seen_version = *version;
         has_changed && !self.progress.is_closed()
     }
 
     /// [`Watch::wait`], without blocking the thread.
-    pub(crate) async fn wait_async(&mut self, time: Duration) -> bool {
+    pub(crate) async fn wait_async(&mut self, timeout: Duration) -> bool {
         let changed = async {
             loop {
-                // Made before looking, so that nothing is missed in between.
-                let rung = self.bell.notify.notified();
-                let rings = *self.bell.rings();
-                if rings != self.heard || self.progress.is_closed() {
-                    return rings;
+                // Register before checking, so that no notification is missed.
+                let notified = self.notifier.notify.notified();
+                let version = *self.notifier.version();
+                if version != self.seen_version || self.progress.is_closed() {
+                    return version;
                 }
-                rung.await;
+                notified.await;
             }
         };
-        let Ok(rings) = tokio::time::timeout(time, changed).await else {
+        let Ok(version) = tokio::time::timeout(timeout, changed).await else {
             return false;
         };
-        let has_changed = rings != self.heard;
-        self.heard = rings;
+        let has_changed = version != self.seen_version;
+        self.seen_version = version;
         has_changed && !self.progress.is_closed()
     }
 }
@@ -156,10 +160,10 @@ impl Watch {
 impl Drop for Watch {
     fn drop(&mut self) {
         let mut state = self.progress.state();
-        if let Entry::Occupied(mut bell) = state.bells.entry(self.name.clone()) {
-            bell.get_mut().1 -= 1;
-            if bell.get().1 == 0 {
-                bell.remove();
+        if let Entry::Occupied(mut notifier) = state.notifiers.entry(self.name.clone()) {
+            notifier.get_mut().1 -= 1;
+            if notifier.get().1 == 0 {
+                notifier.remove();
             }
         }
     }
@@ -170,21 +174,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_is_concerned_is_woken() {
-        let progress = Arc::new(Progress::at(Timestamp::ZERO));
+    fn wakes_only_watchers_of_changed_databases() {
+        let progress = Arc::new(Progress::new(Timestamp::ZERO));
         let (a, b): (DatabaseName, DatabaseName) = ("a".parse().unwrap(), "b".parse().unwrap());
-        let mut of_a = progress.watch(&a);
-        let mut of_b = progress.watch(&b);
+        let mut watch_a = progress.watch(&a);
+        let mut watch_b = progress.watch(&b);
         let at = Timestamp::from_bits;
         progress.advance(at(1), [&a, &a].into_iter());
-        assert!(of_a.wait(Duration::ZERO));
-        assert!(!of_a.wait(Duration::ZERO), "once");
-        assert!(!of_b.wait(Duration::ZERO));
+        assert!(watch_a.wait(Duration::ZERO));
+        assert!(!watch_a.wait(Duration::ZERO), "a change is reported once");
+        assert!(!watch_b.wait(Duration::ZERO));
         progress.advance(at(2), [&b].into_iter());
-        assert!(!of_a.wait(Duration::from_millis(1)) && of_b.wait(Duration::ZERO));
+        assert!(!watch_a.wait(Duration::from_millis(1)) && watch_b.wait(Duration::ZERO));
         assert_eq!(progress.applied(), at(2));
 
-        let waiting = std::thread::spawn(move || of_a.wait(Duration::from_secs(60)));
+        let waiting = std::thread::spawn(move || watch_a.wait(Duration::from_secs(60)));
         progress.advance(at(3), [&b].into_iter());
         std::thread::sleep(Duration::from_millis(20));
         assert!(!waiting.is_finished());
@@ -192,10 +196,10 @@ mod tests {
         assert!(waiting.join().unwrap());
 
         let mut another = progress.watch(&b);
-        drop(of_b);
+        drop(watch_b);
         progress.close();
-        assert!(!another.wait(Duration::from_secs(60)), "nothing will come");
+        assert!(!another.wait(Duration::from_secs(60)), "closed");
         drop(another);
-        assert!(progress.state().bells.is_empty());
+        assert!(progress.state().notifiers.is_empty());
     }
 }

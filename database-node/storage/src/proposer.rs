@@ -1,4 +1,4 @@
-//! Where the operations of databases go.
+//! The engine's write path.
 
 use std::sync::mpsc::sync_channel;
 
@@ -7,34 +7,36 @@ use pliantdb_core::{Message, Operation, Outcome};
 use crate::error::StorageError;
 use crate::store::Batch;
 
-/// Called once with what an operation came to, by whoever carries it out: it must not block.
+/// The completion callback of an operation. It is called once, by the thread that executes the operation, and must not
+/// block.
 ///
-/// [`StorageError::Rejected`] says that it was carried out and changed nothing; [`StorageError::Busy`] that it was not, and
-/// can be tried again, as when nobody leads the group; [`StorageError::Commit`] that nobody knows.
+/// [`StorageError::Rejected`] means that the operation was executed and changed nothing. [`StorageError::Busy`] means
+/// that it was not executed and can be retried, for example when the group has no leader. [`StorageError::Commit`]
+/// means that the outcome is unknown.
 pub type Done = Box<dyn FnOnce(Result<Outcome, StorageError>) + Send>;
 
-/// Takes operations, has them carried out in an order that all replicas share, and tells what each came to.
+/// Accepts operations, executes them in the same order on all replicas, and reports each outcome.
 pub trait Proposer: Send + Sync {
-    /// Hands an operation on without waiting; gives it back when there is no room for more at the moment.
+    /// Submits an operation without blocking. Returns it to the caller if the queue is full.
     ///
     /// # Errors
-    /// [`StorageError::Closed`] when none is taken any more; `done` is dropped then.
+    /// [`StorageError::Closed`] if the proposer has shut down. `done` is dropped in that case.
     fn try_submit(
         &self,
         operation: Operation,
         done: Done,
     ) -> Result<Result<(), (Operation, Done)>, StorageError>;
 
-    /// Hands an operation on, waiting for room.
+    /// Submits an operation, blocking while the queue is full.
     ///
     /// # Errors
-    /// [`StorageError::Closed`] when none is taken any more; `done` is dropped then.
+    /// [`StorageError::Closed`] if the proposer has shut down. `done` is dropped in that case.
     fn submit(&self, operation: Operation, done: Done) -> Result<(), StorageError>;
 
-    /// Has an operation carried out, and waits for what it comes to.
+    /// Submits an operation and waits for its outcome.
     ///
     /// # Errors
-    /// What it came to, or [`StorageError::Closed`].
+    /// The operation's error, or [`StorageError::Closed`].
     fn execute(&self, operation: Operation) -> Result<Outcome, StorageError> {
         let (done, outcome) = sync_channel(1);
         let done = Box::new(move |result| {
@@ -45,8 +47,8 @@ pub trait Proposer: Send + Sync {
         outcome.recv().map_err(|_| StorageError::Closed)?
     }
 
-    /// Whether this node may write so many bytes for itself: what can be made anew is not to take the room of what must be
-    /// kept. Views are then made in memory, as far as they fit.
+    /// Checks that there is enough free space for this many bytes of node-local data. Rebuildable data must not use the
+    /// space that durable data needs. If the check fails, views are computed in memory as far as they fit.
     ///
     /// # Errors
     /// [`StorageError::DiskFull`].
@@ -54,15 +56,15 @@ pub trait Proposer: Send + Sync {
         Ok(())
     }
 
-    /// Hands a message on to the subscribers that other nodes have, on a thread that may wait, and gives how many they are.
-    /// There are none where all subscribers are in this process.
+    /// Forwards a message to subscribers on other nodes and returns their count. May block. The default is for a single
+    /// process, and returns 0.
     fn publish_elsewhere(&self, _message: &Message) -> u64 {
         0
     }
 }
 
-/// Writes what a node makes for itself and can make anew.
+/// Writes node-local data that can be rebuilt.
 pub(crate) trait LocalWriter: Send + Sync {
-    /// Writes a batch, and waits until it can be read.
+    /// Writes a batch and waits until it is visible to reads.
     fn write_local(&self, batch: Batch) -> Result<(), StorageError>;
 }

@@ -1,4 +1,4 @@
-//! Reading documents: by id, and in order over all slots.
+//! Document reads: by id, and in id order across all slots.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use crate::catalog::DatabaseEntry;
 use crate::error::StorageError;
 use crate::extent::Extent;
 use crate::keys;
-use crate::merge::Merged;
+use crate::merge::MergedScan;
 use crate::records::{self, corrupt};
 use crate::store::{Cursor, KeyRange, OrderedStore, Snapshot, StoreError};
 
@@ -44,14 +44,14 @@ pub(crate) fn get_at(
     }))
 }
 
-/// Reads documents as of a snapshot: those that exist, in the order of the ids. `None` when their bodies have more than
-/// `most` bytes together; no more than that, and one of them, is held meanwhile.
+/// Reads the existing documents among `ids`, in that order, from a snapshot. Returns `None` if their bodies exceed
+/// `max_bytes` in total. Holds at most `max_bytes` plus one document in memory.
 pub(crate) fn get_all_at(
     snapshot: &impl Snapshot,
     database: DatabaseEntry,
     collection: &CollectionName,
     ids: &[DocumentId],
-    most: usize,
+    max_bytes: usize,
 ) -> Result<Option<Vec<Document>>, StoreError> {
     let (mut found, mut bytes) = (Vec::new(), 0_usize);
     for id in ids {
@@ -59,7 +59,7 @@ pub(crate) fn get_all_at(
             continue;
         };
         bytes = bytes.saturating_add(document.body.as_str().len());
-        if bytes > most {
+        if bytes > max_bytes {
             return Ok(None);
         }
         found.push(document);
@@ -67,7 +67,7 @@ pub(crate) fn get_all_at(
     Ok(Some(found))
 }
 
-/// [`get`], if that needs no disk; `None` when it would have to wait for one.
+/// Like [`get`], but returns `None` if the read would need disk I/O.
 pub(crate) fn get_cached(
     store: &impl OrderedStore,
     database: DatabaseEntry,
@@ -86,48 +86,48 @@ pub(crate) fn get_cached(
     })))
 }
 
-/// What reading a document of limited size finds.
+/// The result of a document read with a size limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Found {
-    /// No document.
+    /// The document does not exist.
     Nothing,
     /// The document.
     Document(Document),
-    /// A document whose body is larger: its size in bytes.
+    /// The body exceeds the limit, and has this size in bytes.
     Larger(usize),
 }
 
-/// Reads a document if its body has at most `most` bytes.
+/// Reads a document if its body has at most `max_bytes` bytes.
 pub(crate) fn get_within(
     store: &impl OrderedStore,
     database: DatabaseEntry,
     collection: &CollectionName,
     id: &DocumentId,
-    most: usize,
+    max_bytes: usize,
 ) -> Result<Found, StorageError> {
     let key = keys::document(database, collection, id);
-    let found = store.get(&key, |value| decode_within(value, id, most))?;
+    let found = store.get(&key, |value| decode_within(value, id, max_bytes))?;
     Ok(found.transpose()?.unwrap_or(Found::Nothing))
 }
 
-/// [`get_within`], if that needs no disk; `None` when it would have to wait for one.
+/// Like [`get_within`], but returns `None` if the read would need disk I/O.
 pub(crate) fn get_within_cached(
     store: &impl OrderedStore,
     database: DatabaseEntry,
     collection: &CollectionName,
     id: &DocumentId,
-    most: usize,
+    max_bytes: usize,
 ) -> Result<Option<Found>, StorageError> {
     let key = keys::document(database, collection, id);
-    let Some(found) = store.get_cached(&key, |value| decode_within(value, id, most))? else {
+    let Some(found) = store.get_cached(&key, |value| decode_within(value, id, max_bytes))? else {
         return Ok(None);
     };
     Ok(Some(found.transpose()?.unwrap_or(Found::Nothing)))
 }
 
-fn decode_within(value: &[u8], id: &DocumentId, most: usize) -> Result<Found, StoreError> {
+fn decode_within(value: &[u8], id: &DocumentId, max_bytes: usize) -> Result<Found, StoreError> {
     let (_, body) = records::split_document(value)?;
-    if body.len() > most {
+    if body.len() > max_bytes {
         return Ok(Found::Larger(body.len()));
     }
     let (revision, body) = records::decode_document(value)?;
@@ -145,7 +145,7 @@ pub(crate) fn list(
     let extent = slots.into();
     let base = |slot| keys::collection(extent.database.id, slot, collection, 0);
     let bases = extent.slots().map(base);
-    let mut merged = Merged::scan(snapshot, bases, |base| range(base, listing), listing.order)?;
+    let mut merged = MergedScan::scan(snapshot, bases, |base| range(base, listing), listing.order)?;
     let mut page = Page::default();
     if listing.limit == 0 {
         return Ok(page);
@@ -173,7 +173,7 @@ pub(crate) fn list(
     Ok(page)
 }
 
-/// Counts the documents of a listing, however many and large they are.
+/// Counts the documents of a listing, ignoring its count and size limits.
 pub(crate) fn count(
     snapshot: &impl Snapshot,
     slots: impl Into<Extent>,
@@ -215,7 +215,7 @@ pub(crate) fn collections(
     Ok(names)
 }
 
-/// The part of a listing that lies in the slot and collection whose keys begin with `base`.
+/// The key range of a listing within the slot and collection whose prefix is `base`.
 fn range(base: &[u8], listing: &Listing) -> KeyRange {
     let after = listing.after.as_ref().map(DocumentId::as_str);
     KeyRange::listed(base, &listing.prefix, after, listing.order)

@@ -1,4 +1,4 @@
-//! How values are laid out: a version byte, then what that version says.
+//! The value layout: a version byte, followed by that version's payload.
 
 use pliantdb_core::access::{ApiKey, Permission, User};
 use pliantdb_core::{
@@ -6,20 +6,20 @@ use pliantdb_core::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{DatabaseEntry, DatabaseId, Makeup};
+use crate::catalog::{DatabaseEntry, DatabaseId, DatabaseMetadata};
 use crate::store::StoreError;
 
-/// The version that this build writes, of every kind of record but one.
+/// The version that this build writes for all records except lazy view positions.
 const VERSION: u8 = 1;
-/// The version that this build writes of how far a lazy view is.
+/// The version that this build writes for lazy view positions.
 const LAZY_VIEW_VERSION: u8 = 2;
 
-/// How far the state machine has come.
+/// The state machine's applied position.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applied {
-    /// How many commands it has applied.
+    /// The number of commands applied.
     pub index: u64,
-    /// The timestamp of the last.
+    /// The timestamp of the last applied command.
     pub timestamp: Timestamp,
 }
 
@@ -30,7 +30,7 @@ pub(crate) fn encode_document(revision: Revision, body: &Body, to: &mut Vec<u8>)
     to.extend_from_slice(body.as_str().as_bytes());
 }
 
-/// The revision in a document value, and the bytes of its body.
+/// Splits a document value into its revision and body bytes.
 pub(crate) fn split_document(value: &[u8]) -> Result<(Revision, &[u8]), StoreError> {
     let (version, rest) = value
         .split_first()
@@ -45,7 +45,6 @@ pub(crate) fn split_document(value: &[u8]) -> Result<(Revision, &[u8]), StoreErr
     ))
 }
 
-/// The revision and body in a document value.
 pub(crate) fn decode_document(value: &[u8]) -> Result<(Revision, Body), StoreError> {
     let (revision, body) = split_document(value)?;
     let text = String::from_utf8(body.to_vec()).map_err(|error| corrupt("document", error))?;
@@ -76,12 +75,12 @@ pub(crate) fn decode_change(value: &[u8]) -> Result<ChangedDocument, StoreError>
     check_version(KIND, *version)?;
     let (kind, rest) = rest
         .split_first()
-        .ok_or_else(|| corrupt(KIND, "it is cut short"))?;
+        .ok_or_else(|| corrupt(KIND, "it is truncated"))?;
     let kind = match kind {
         0 => ChangeKind::Inserted,
         1 => ChangeKind::Updated,
         2 => ChangeKind::Deleted,
-        _ => return Err(corrupt(KIND, format_args!("there is no kind {kind}"))),
+        _ => return Err(corrupt(KIND, format_args!("unknown change kind {kind}"))),
     };
     let text = str::from_utf8(rest).map_err(|error| corrupt(KIND, error))?;
     let (collection, id) = text
@@ -97,19 +96,19 @@ pub(crate) fn decode_change(value: &[u8]) -> Result<ChangedDocument, StoreError>
 /// A value of the key-value store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct StoredValue {
-    /// The milliseconds since the Unix epoch at which it is gone; `None` for never.
+    /// The expiry time in milliseconds since the Unix epoch. `None` never expires.
     pub(crate) expires: Option<u64>,
     pub(crate) body: Body,
 }
 
 impl StoredValue {
-    /// Whether it is gone at a time in milliseconds since the Unix epoch.
+    /// Whether the value has expired at `millis` since the Unix epoch.
     pub(crate) fn has_expired(&self, millis: u64) -> bool {
         self.expires.is_some_and(|expires| expires <= millis)
     }
 }
 
-/// A value of the key-value store: version, milliseconds when it expires (u64, big-endian; all ones for never), body.
+/// Encodes a key-value value: version, expiry in milliseconds (u64, big-endian; all ones for never), body.
 pub(crate) fn encode_value(value: &StoredValue) -> Vec<u8> {
     let body = value.body.as_str().as_bytes();
     let mut bytes = Vec::with_capacity(9 + body.len());
@@ -125,7 +124,7 @@ pub(crate) fn decode_value(value: &[u8]) -> Result<StoredValue, StoreError> {
     check_version(KIND, *version)?;
     let (expires, body) = rest
         .split_first_chunk()
-        .ok_or_else(|| corrupt(KIND, "it is cut short"))?;
+        .ok_or_else(|| corrupt(KIND, "it is truncated"))?;
     let text = String::from_utf8(body.to_vec()).map_err(|error| corrupt(KIND, error))?;
     Ok(StoredValue {
         expires: Some(u64::from_be_bytes(*expires)).filter(|expires| *expires != u64::MAX),
@@ -133,7 +132,7 @@ pub(crate) fn decode_value(value: &[u8]) -> Result<StoredValue, StoreError> {
     })
 }
 
-/// Which document has a key of a unique view: version, id.
+/// Encodes the owner of a unique view key: version, document id.
 pub(crate) fn encode_owner(id: &DocumentId) -> Vec<u8> {
     [&[VERSION], id.as_str().as_bytes()].concat()
 }
@@ -146,7 +145,6 @@ pub(crate) fn decode_owner(value: &[u8]) -> Result<DocumentId, StoreError> {
     id.parse().map_err(|error| corrupt(KIND, error))
 }
 
-/// What came of a write.
 pub(crate) fn encode_outcome(outcome: &Outcome) -> Result<Vec<u8>, StoreError> {
     encode("outcome", outcome)
 }
@@ -167,7 +165,7 @@ pub(crate) fn decode_emitted(value: &[u8]) -> Result<Vec<Vec<u8>>, StoreError> {
 /// The reduced value of a run of entries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Partial {
-    /// The first entry behind the run; `None` when it goes to the end of the slot.
+    /// The first entry after the run. `None` if the run extends to the end of the slot.
     pub(crate) end: Option<Vec<u8>>,
     /// The value, as JSON.
     pub(crate) value: Vec<u8>,
@@ -181,11 +179,11 @@ pub(crate) fn decode_partial(value: &[u8]) -> Result<Partial, StoreError> {
     decode("partial", value)
 }
 
-pub(crate) fn encode_makeup(makeup: &Makeup) -> Result<Vec<u8>, StoreError> {
-    encode("makeup", makeup)
+pub(crate) fn encode_metadata(metadata: &DatabaseMetadata) -> Result<Vec<u8>, StoreError> {
+    encode("makeup", metadata)
 }
 
-pub(crate) fn decode_makeup(value: &[u8]) -> Result<Makeup, StoreError> {
+pub(crate) fn decode_metadata(value: &[u8]) -> Result<DatabaseMetadata, StoreError> {
     decode("makeup", value)
 }
 
@@ -197,17 +195,16 @@ pub(crate) fn decode_last_database(value: &[u8]) -> Result<DatabaseId, StoreErro
     decode("last database", value)
 }
 
-/// How far a lazy view has read the changes.
+/// A lazy view's position in the change log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LazyView {
-    /// Up to here. Its entries lie in the local slot.
+    /// The view is current up to this timestamp. Its entries are in the local slot.
     Local(Timestamp),
-    /// Of version 1 of this record, whose entries lie in the slots of their documents. They are no longer kept up to
-    /// date.
+    /// A version 1 record. The view's entries are in their documents' slots and are no longer maintained.
     InSlots,
 }
 
-/// How far a lazy view has read the changes: version (2), timestamp.
+/// Encodes a lazy view's position: version (2), timestamp.
 pub(crate) fn encode_lazy_view(up_to: Timestamp) -> Result<Vec<u8>, StoreError> {
     encode_version(LAZY_VIEW_VERSION, "lazy view", &up_to)
 }
@@ -235,7 +232,7 @@ pub(crate) fn decode_user(value: &[u8]) -> Result<User, StoreError> {
     decode("user", value)
 }
 
-/// The permissions of a role, as the texts that they are written as.
+/// Encodes a role's permissions in their string form.
 pub(crate) fn encode_role(permissions: &[Permission]) -> Result<Vec<u8>, StoreError> {
     encode("role", &permissions)
 }
@@ -298,7 +295,6 @@ fn check_version(kind: &'static str, found: u8) -> Result<(), StoreError> {
     }
 }
 
-/// The error of a record that nobody can have written.
 pub(crate) fn corrupt(kind: &str, reason: impl std::fmt::Display) -> StoreError {
     StoreError::Corrupt(format!("a record of kind {kind} cannot be read: {reason}"))
 }
@@ -311,7 +307,7 @@ mod tests {
     use crate::catalog::DatabaseId;
 
     #[test]
-    fn documents_are_what_they_always_were() {
+    fn document_encoding_is_stable() {
         let revision = Revision::at(Timestamp::from_bits(0x0102_0304_0506_0708));
         let body = Body::parse(b"[1]".to_vec()).unwrap();
         let mut value = Vec::new();
@@ -321,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn meta_records_are_what_they_always_were() {
+    fn meta_record_encoding_is_stable() {
         let applied = Applied {
             index: 300,
             timestamp: Timestamp::from_bits(5),
@@ -337,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn outcomes_are_what_they_always_were() {
+    fn outcome_encoding_is_stable() {
         let written = ChangeOutcome::Written {
             id: "a".parse().unwrap(),
             revision: Revision::at(Timestamp::from_bits(300)),
@@ -362,14 +358,14 @@ mod tests {
     }
 
     #[test]
-    fn how_far_a_lazy_view_is_says_where_its_entries_lie() {
+    fn lazy_view_version_determines_entry_location() {
         let up_to = Timestamp::from_bits(300);
         assert_eq!(encode_lazy_view(up_to).unwrap(), b"\x02\xac\x02");
         assert_eq!(decode_lazy_view(b"\x02\xac\x02"), Ok(LazyView::Local(up_to)));
         assert_eq!(decode_lazy_view(b"\x01\xac\x02"), Ok(LazyView::InSlots));
-        for nonsense in [&b""[..], b"\0", b"\x01", b"\x02\xff"] {
-            let decoded = decode_lazy_view(nonsense);
-            assert!(matches!(decoded, Err(StoreError::Corrupt(_))), "{nonsense:?}");
+        for garbage in [&b""[..], b"\0", b"\x01", b"\x02\xff"] {
+            let decoded = decode_lazy_view(garbage);
+            assert!(matches!(decoded, Err(StoreError::Corrupt(_))), "{garbage:?}");
         }
         let newer = StoreError::NewerRecord {
             kind: "lazy view",
@@ -380,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn accounts_are_what_they_always_were() {
+    fn account_encoding_is_stable() {
         use pliantdb_core::access::{KeyHash, KeyOwner, reader};
         use pliantdb_core::protocol::Secret;
 
@@ -402,7 +398,7 @@ mod tests {
         let bytes = [&b"\x01"[..], &[7; 32], b"\0\x03ada\x01\x05"].concat();
         assert_eq!(encode_api_key(&key).unwrap(), bytes);
         assert_eq!(decode_api_key(&bytes), Ok(key));
-        assert!(decode_role(b"\x01\x01\x01x").is_err(), "no permission");
+        assert!(decode_role(b"\x01\x01\x01x").is_err(), "not a valid permission");
     }
 
     #[test]
@@ -419,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_corruption() {
+    fn garbage_is_corruption() {
         for value in [&b""[..], b"\0", b"\x01abc", b"\0aaaaaaaa{}", b"\x01aaaaaaaa\xff"] {
             assert!(
                 matches!(decode_document(value), Err(StoreError::Corrupt(_))),

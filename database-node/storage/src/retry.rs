@@ -1,4 +1,4 @@
-//! Trying again what a view that is being built has kept from being done.
+//! Retries requests that a view build or a schema change has blocked.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -10,15 +10,15 @@ use crate::engine::Engine;
 use crate::progress::{Progress, Watch};
 use crate::store::OrderedStore;
 
-/// How long to wait at most for a view to be built before looking again.
-pub(crate) const LOOK_AGAIN: Duration = Duration::from_millis(100);
+/// Maximum wait for a view build between attempts.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// When to try again what failed for what is no fault of it: once, if the schema was changed after the entries of a write
-/// were made; and as long as a view is being built.
+/// The retry policy for transient rejections. It retries once if the schema changed after a write's view entries were
+/// computed, and indefinitely while a view is being built.
 pub(crate) struct Retry<'p> {
     progress: &'p Arc<Progress>,
     name: &'p DatabaseName,
-    has_moved: bool,
+    retried_schema_change: bool,
     watch: Option<Watch>,
 }
 
@@ -27,19 +27,20 @@ impl<'p> Retry<'p> {
         Self {
             progress,
             name,
-            has_moved: false,
+            retried_schema_change: false,
             watch: None,
         }
     }
 
-    /// What to do after an attempt: stop; or try again, when the database has changed if there is something to wait with.
+    /// Decides what follows an attempt: return its result, retry immediately, or retry after waiting on the returned
+    /// watch.
     pub(crate) fn after<T>(
         &mut self,
         outcome: Result<T, Error>,
     ) -> ControlFlow<Result<T, Error>, Option<&mut Watch>> {
         match &outcome {
-            Err(Error::Rejected(Rejection::SchemaMoved { .. })) if !self.has_moved => {
-                self.has_moved = true;
+            Err(Error::Rejected(Rejection::SchemaMoved { .. })) if !self.retried_schema_change => {
+                self.retried_schema_change = true;
                 ControlFlow::Continue(None)
             }
             Err(Error::Rejected(Rejection::ViewBuilding { .. })) if self.progress.is_closed() => {
@@ -47,7 +48,7 @@ impl<'p> Retry<'p> {
             }
             Err(Error::Rejected(Rejection::ViewBuilding { .. })) => match self.watch.is_some() {
                 true => ControlFlow::Continue(self.watch.as_mut()),
-                // It may have been built before the watch began.
+                // The build may have finished before the watch started.
                 false => {
                     self.watch = Some(self.progress.watch(self.name));
                     ControlFlow::Continue(None)
@@ -59,8 +60,8 @@ impl<'p> Retry<'p> {
 }
 
 impl<S: OrderedStore> Engine<S> {
-    /// Makes an attempt, again and again while a view is being built.
-    pub(crate) fn when_built<T>(
+    /// Retries `attempt` while a view is being built.
+    pub(crate) fn retry_while_building<T>(
         &self,
         name: &DatabaseName,
         mut attempt: impl FnMut() -> Result<T, Error>,
@@ -71,7 +72,7 @@ impl<S: OrderedStore> Engine<S> {
                 ControlFlow::Break(done) => return done,
                 ControlFlow::Continue(None) => {}
                 ControlFlow::Continue(Some(watch)) => {
-                    watch.wait(LOOK_AGAIN);
+                    watch.wait(POLL_INTERVAL);
                 }
             }
         }

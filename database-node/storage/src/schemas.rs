@@ -1,45 +1,45 @@
-//! The code of schemas that a program has for the databases that it uses.
+//! The schema code that this process has registered for its databases.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use pliantdb_core::{Schematic, ViewSchema};
 
-use crate::catalog::{DatabaseId, Makeup};
+use crate::catalog::{DatabaseId, DatabaseMetadata};
 
-/// Of each database the schemas that it was opened with.
+/// The registered schemas of each database.
 #[derive(Default)]
 pub(crate) struct Schemas {
-    known: RwLock<HashMap<DatabaseId, Arc<Known>>>,
-    /// Held by who gives a database another schema, so that there is one at a time.
-    defining: Mutex<()>,
+    known: RwLock<HashMap<DatabaseId, Arc<SchemaVersions>>>,
+    /// Serializes schema definitions.
+    definition_lock: Mutex<()>,
 }
 
-/// The versions of a database's schema that are known.
+/// The registered versions of a database's schema.
 ///
-/// While a schema is defined, here or on another node, both the old one and the new one are known: whoever makes the
-/// entries of a document, or reads a view, goes by the one that the views are of.
+/// While a schema is being defined, on this node or another, both the old and the new version are registered. Writers
+/// and view readers use the version that matches the database's views.
 #[derive(Clone, Default)]
-pub(crate) struct Known {
-    /// The one that it was last opened with.
+pub(crate) struct SchemaVersions {
+    /// The version that the database was last opened with.
     opened: Option<Arc<Schematic>>,
-    /// Others that it had, or may be given.
+    /// Earlier versions, and versions that may be defined later.
     others: Vec<Arc<Schematic>>,
 }
 
-impl Known {
-    /// The version that a database has; else the one that it was opened with; that of `()` when there is none.
-    pub(crate) fn of(&self, makeup: &Makeup) -> Arc<Schematic> {
+impl SchemaVersions {
+    /// Returns the version that matches the database, or else the one it was opened with, or else the empty schema.
+    pub(crate) fn resolve(&self, metadata: &DatabaseMetadata) -> Arc<Schematic> {
         let found = match self.others.is_empty() {
             true => None,
-            false => self.exactly(makeup),
+            false => self.exact_match(metadata),
         };
         found.or(self.opened.as_ref()).cloned().unwrap_or_default()
     }
 
-    /// Whether the version that a database has is one of them.
-    pub(crate) fn has(&self, makeup: &Makeup) -> bool {
-        self.exactly(makeup).is_some()
+    /// Whether the database's current version is registered.
+    pub(crate) fn has(&self, metadata: &DatabaseMetadata) -> bool {
+        self.exact_match(metadata).is_some()
     }
 
     /// Whether the database was opened with a schema in this process.
@@ -47,84 +47,83 @@ impl Known {
         self.opened.is_some()
     }
 
-    fn exactly(&self, makeup: &Makeup) -> Option<&Arc<Schematic>> {
+    fn exact_match(&self, metadata: &DatabaseMetadata) -> Option<&Arc<Schematic>> {
         let mut versions = self.opened.iter().chain(&self.others);
-        versions.find(|version| is_of(version, makeup))
+        versions.find(|version| matches_database(version, metadata))
     }
 
-    fn learn(&mut self, version: &Arc<Schematic>) {
+    fn register(&mut self, version: &Arc<Schematic>) {
         self.others.retain(|other| !is_same(other, version));
         self.others.push(Arc::clone(version));
     }
 }
 
 impl Schemas {
-    /// What is known of a database.
-    pub(crate) fn of(&self, database: DatabaseId) -> Arc<Known> {
+    pub(crate) fn versions(&self, database: DatabaseId) -> Arc<SchemaVersions> {
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
         known.get(&database).cloned().unwrap_or_default()
     }
 
-    /// The version that a database has, as [`Known::of`].
-    pub(crate) fn current(&self, database: DatabaseId, makeup: &Makeup) -> Arc<Schematic> {
+    /// See [`SchemaVersions::resolve`].
+    pub(crate) fn current(&self, database: DatabaseId, metadata: &DatabaseMetadata) -> Arc<Schematic> {
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
         known
             .get(&database)
-            .map(|known| known.of(makeup))
+            .map(|known| known.resolve(metadata))
             .unwrap_or_default()
     }
 
-    /// Lets nobody else define a schema.
-    pub(crate) fn defining(&self) -> MutexGuard<'_, ()> {
-        self.defining.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn lock_definitions(&self) -> MutexGuard<'_, ()> {
+        self.definition_lock
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes a version known, in the place of one of the same name and views, for when the database has it.
-    pub(crate) fn learn(&self, database: DatabaseId, version: &Arc<Schematic>) {
-        self.change(database, |known| known.learn(version));
+    /// Registers a version for later use, replacing one with the same name and views.
+    pub(crate) fn register(&self, database: DatabaseId, version: &Arc<Schematic>) {
+        self.change(database, |known| known.register(version));
     }
 
-    /// Notes that a database has a version, and was opened with it.
+    /// Records that a database has this version and was opened with it.
     pub(crate) fn open(&self, database: DatabaseId, version: &Arc<Schematic>) {
         self.change(database, |known| {
             if let Some(before) = known.opened.replace(Arc::clone(version)) {
-                known.learn(&before);
+                known.register(&before);
             }
             known.others.retain(|other| !is_same(other, version));
         });
     }
 
-    /// Goes back to what was known before a version was learnt that the database was not given.
-    pub(crate) fn go_back(&self, database: DatabaseId, before: Arc<Known>) {
+    /// Restores the earlier registrations after a schema definition failed.
+    pub(crate) fn roll_back(&self, database: DatabaseId, before: Arc<SchemaVersions>) {
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
         known.insert(database, before);
     }
 
-    /// Forgets a database.
     pub(crate) fn forget(&self, database: DatabaseId) {
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
         known.remove(&database);
     }
 
-    fn change(&self, database: DatabaseId, change: impl FnOnce(&mut Known)) {
+    fn change(&self, database: DatabaseId, change: impl FnOnce(&mut SchemaVersions)) {
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
         change(Arc::make_mut(known.entry(database).or_default()));
     }
 }
 
-/// Whether a database has this version, in whatever order the views are.
-fn is_of(version: &Schematic, makeup: &Makeup) -> bool {
+/// Whether `version` matches the database's schema, ignoring the order of views.
+fn matches_database(version: &Schematic, metadata: &DatabaseMetadata) -> bool {
     let mut count = 0;
     let has = |view: &ViewSchema| {
         count += 1;
         let definition = view.definition();
-        let record = makeup.view(&definition.collection, &definition.name);
+        let record = metadata.view(&definition.collection, &definition.name);
         record.is_some_and(|record| record.definition == *definition)
     };
-    version.name() == makeup.schema.as_ref() && version.views().all(has) && count == makeup.views.len()
+    version.name() == metadata.schema.as_ref() && version.views().all(has) && count == metadata.views.len()
 }
 
-/// Whether two have the same name and views, in whatever order.
+/// Whether two versions have the same name and views, ignoring order.
 fn is_same(one: &Schematic, other: &Schematic) -> bool {
     let has = |view: &ViewSchema| other.views().any(|known| known.definition() == view.definition());
     one.name() == other.name() && one.views().count() == other.views().count() && one.views().all(has)

@@ -1,4 +1,4 @@
-//! Databases as they were at one moment.
+//! Point-in-time snapshots of a database.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -12,62 +12,62 @@ use self_cell::self_cell;
 
 use crate::asynchronous::{AsyncDatabase, Future, blocking};
 use crate::database::Database;
-use crate::moment::Moment;
+use crate::point_in_time::PointInTime;
 use crate::storage::StateStore;
 use crate::store::OrderedStore;
 
-/// How long views that are being built are waited for: those of a database that was just opened soon are.
-const BUILDS: Duration = Duration::from_secs(1);
+/// How long to wait for view builds. Those of a newly opened database usually finish quickly.
+const VIEW_BUILD_TIMEOUT: Duration = Duration::from_secs(1);
 
 type StoreSnapshot<'a> = <StateStore as OrderedStore>::Snapshot<'a>;
 
 self_cell!(
-    /// A snapshot of a database's store, which stays open as long as it is there.
-    struct Held {
+    /// A store snapshot, with the database that keeps its store open.
+    struct OwnedSnapshot {
         owner: Database,
         #[not_covariant]
         dependent: StoreSnapshot,
     }
 );
 
-/// A [`Database`] as it was at one moment, across all its collections: [`TakeSnapshot::snapshot`]. Clones share it.
+/// A consistent snapshot of all collections of a [`Database`], from [`TakeSnapshot::snapshot`]. Clones share it.
 ///
-/// It is a [`Connection`] as the database is: documents, views, keys and changes are read through it as they were, whatever
-/// is written, deleted or defined meanwhile, also when the database itself is deleted. Keys that had not expired do not
-/// expire in it. It changes nothing: what would is [`Error::ReadOnlySnapshot`]. Reading changes does not wait for any, and
-/// `FeedStart::Now` gives a cursor that goes on, in the database, from this moment.
+/// It implements [`Connection`]. Documents, views, keys and changes are read as of the snapshot, regardless of later
+/// writes, deletes and schema changes, even if the database is deleted. Keys do not expire in a snapshot. Writes fail
+/// with [`Error::ReadOnlySnapshot`]. Reading changes never waits, and `FeedStart::Now` returns a cursor that resumes in
+/// the database from the snapshot's point in time.
 ///
-/// Taking one brings lazy views up to date, as queries of them would. A view that is being built is waited for, up to a
-/// second; one that takes longer is an error when it is queried, and the error says so. As long as a snapshot is open, what
-/// was written over or deleted since stays on the disk, and the storage stays open: drop it soon. One of a replica can be read
-/// when the replica is gone.
+/// Taking a snapshot updates lazy views, as a query would, and waits up to one second for view builds. Querying a view
+/// that was still being built returns an error. An open snapshot keeps overwritten and deleted data on disk and keeps
+/// the storage open, so drop it promptly. A replica's snapshot stays readable after the replica is removed.
 #[derive(Clone)]
 pub struct DatabaseSnapshot(Arc<Shared>);
 
 struct Shared {
-    moment: Moment,
-    held: Held,
+    point_in_time: PointInTime,
+    owned: OwnedSnapshot,
 }
 
 impl DatabaseSnapshot {
     fn take(database: &Database) -> Result<Self, Error> {
         let (engine, name, id) = (&database.engine, database.name(), database.entry()?.id);
-        // So that little is left to be made in memory.
+        // Leaves few view entries to compute in memory.
         engine.update_lazy_views(name, &engine.state(name)?);
-        let (held, noted) = engine.take_snapshot(id, || {
-            Held::new(database.clone(), |database| database.engine.store.snapshot())
+        let (owned, captured) = engine.take_snapshot(id, || {
+            OwnedSnapshot::new(database.clone(), |database| database.engine.store.snapshot())
         })?;
-        let moment = held.with_dependent(|_, snapshot| Moment::of(snapshot, name, id, noted))?;
-        Ok(Self(Arc::new(Shared { moment, held })))
+        let point_in_time =
+            owned.with_dependent(|_, snapshot| PointInTime::new(snapshot, name, id, captured))?;
+        Ok(Self(Arc::new(Shared { point_in_time, owned })))
     }
 
-    /// Answers a request to read.
+    /// Executes a read request.
     ///
     /// # Errors
-    /// [`Error::ReadOnlySnapshot`] for any other request, and whatever reading comes to.
+    /// [`Error::ReadOnlySnapshot`] for any other request, and any read error.
     pub fn execute(&self, request: &Request) -> Result<Response, Error> {
-        let Shared { moment, held } = self.0.as_ref();
-        held.with_dependent(|_, snapshot| moment.answer(snapshot, request))
+        let Shared { point_in_time, owned } = self.0.as_ref();
+        owned.with_dependent(|_, snapshot| point_in_time.handle_read(snapshot, request))
     }
 }
 
@@ -82,7 +82,9 @@ impl TakeSnapshot for Database {
         self.entry()?;
         let engine = &self.engine;
         let (mut watch, start) = (engine.progress.watch(self.name()), Instant::now());
-        while engine.builds_views(self.name())? && watch.wait(BUILDS.saturating_sub(start.elapsed())) {}
+        while engine.has_views_to_build(self.name())?
+            && watch.wait(VIEW_BUILD_TIMEOUT.saturating_sub(start.elapsed()))
+        {}
         DatabaseSnapshot::take(self)
     }
 }
@@ -109,13 +111,13 @@ impl Connection for DatabaseSnapshot {
 pub struct AsyncDatabaseSnapshot(DatabaseSnapshot);
 
 impl AsyncDatabaseSnapshot {
-    /// The same snapshot, blocking.
+    /// Returns the blocking interface of this snapshot.
     #[must_use]
     pub fn blocking(&self) -> &DatabaseSnapshot {
         &self.0
     }
 
-    /// Answers a request to read.
+    /// Executes a read request.
     ///
     /// # Errors
     /// As [`DatabaseSnapshot::execute`].
@@ -124,7 +126,7 @@ impl AsyncDatabaseSnapshot {
         blocking(move || snapshot.execute(&request)).await
     }
 
-    /// As [`Database::get_multiple_within`].
+    /// Like [`Database::get_multiple_within`], as of the snapshot.
     ///
     /// # Errors
     /// As [`DatabaseSnapshot::execute`].
@@ -132,12 +134,12 @@ impl AsyncDatabaseSnapshot {
         &self,
         collection: CollectionName,
         ids: Vec<DocumentId>,
-        most: usize,
+        max_bytes: usize,
     ) -> Result<Option<Vec<Document>>, Error> {
         let snapshot = self.0.clone();
         blocking(move || {
-            let Shared { moment, held } = snapshot.0.as_ref();
-            held.with_dependent(|_, snapshot| moment.get_all(snapshot, &collection, &ids, most))
+            let Shared { point_in_time, owned } = snapshot.0.as_ref();
+            owned.with_dependent(|_, snapshot| point_in_time.get_all(snapshot, &collection, &ids, max_bytes))
         })
         .await
     }
@@ -152,8 +154,10 @@ impl TakeSnapshot for AsyncDatabase {
             database.entry()?;
             let engine = &database.engine;
             let (mut watch, start) = (engine.progress.watch(database.name()), Instant::now());
-            while engine.builds_views(database.name())?
-                && watch.wait_async(BUILDS.saturating_sub(start.elapsed())).await
+            while engine.has_views_to_build(database.name())?
+                && watch
+                    .wait_async(VIEW_BUILD_TIMEOUT.saturating_sub(start.elapsed()))
+                    .await
             {}
             blocking(move || DatabaseSnapshot::take(&database).map(AsyncDatabaseSnapshot)).await
         })

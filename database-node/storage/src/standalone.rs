@@ -1,10 +1,10 @@
-//! An engine whose store has one log for everything: what is embedded, and a server alone.
+//! An engine with a single log for the whole store, used by embedded and standalone servers.
 
 use std::sync::Arc;
 
 use crate::accounts::SharedAccounts;
 use crate::disk_space::DiskSpace;
-use crate::engine::{Engine, Foundation};
+use crate::engine::{Engine, EngineParts};
 use crate::error::StorageError;
 use crate::log_clock::LogClock;
 use crate::machine::{Scope, StateMachine};
@@ -12,7 +12,7 @@ use crate::progress::Progress;
 use crate::store::{OrderedStore, StoreError};
 use crate::writer::{Observer, OnFailure, Writer};
 
-/// The engine, and what it stands on.
+/// The engine and its components.
 pub(crate) struct Standalone<S> {
     pub(crate) engine: Arc<Engine<S>>,
     pub(crate) writer: Arc<Writer>,
@@ -30,7 +30,7 @@ impl<S: OrderedStore> Standalone<S> {
     ) -> Result<Self, StorageError> {
         let machine = StateMachine::open(Arc::clone(&store))?;
         let (catalog, accounts) = (machine.catalog(), machine.accounts());
-        let progress = Arc::new(Progress::at(machine.applied().timestamp));
+        let progress = Arc::new(Progress::new(machine.applied().timestamp));
         let log_clock = Arc::new(LogClock::after(machine.applied().timestamp));
         let disk = Arc::new(disk);
         let writer = Writer::start(
@@ -41,9 +41,9 @@ impl<S: OrderedStore> Standalone<S> {
             observer,
             on_failure,
         )
-        .map_err(|error| StoreError::Engine(format!("the writer's thread cannot be started: {error}")))?;
+        .map_err(|error| StoreError::Engine(format!("cannot start the writer thread: {error}")))?;
         let writer = Arc::new(writer);
-        let engine = Engine::on(Foundation {
+        let engine = Engine::new(EngineParts {
             store,
             scope: Scope::Storage,
             proposer: Arc::clone(&writer) as _,
@@ -60,7 +60,7 @@ impl<S: OrderedStore> Standalone<S> {
         })
     }
 
-    /// Takes no more writes, ends all subscriptions, and commits what waits.
+    /// Stops accepting writes, commits the queued ones, and ends all subscriptions.
     pub(crate) fn close(&self) {
         self.engine.progress.close();
         self.writer.close();

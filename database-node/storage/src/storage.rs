@@ -24,32 +24,32 @@ use crate::standalone::Standalone;
 use crate::store::{EncryptedStore, OrderedStore, RocksStats, RocksStore, TornLog};
 pub use crate::writer::Commit;
 
-/// How long changes are kept for feeds, unless said.
+/// The default retention of the change log.
 pub const CHANGE_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// How to open a [`Storage`].
 #[derive(Default)]
 pub struct Options {
-    /// Whether a directory that does not exist is an error; else it is created.
+    /// Fail if the directory does not exist, instead of creating it.
     pub must_exist: bool,
-    /// How many bytes must stay free on the disk for writes to be taken; by default 5 % of the file
-    /// system, at least 64 MiB and at most 1 GiB, but never less than four write buffers. On top comes what is yet to
-    /// be written to tables. Deletes may use three quarters of it.
+    /// Bytes that must stay free on the disk for writes to be accepted, in addition to unflushed data. The default is 5
+    /// % of the file system, clamped to between 64 MiB and 1 GiB, but never less than four write buffers. Deletes may
+    /// use three quarters of it.
     pub min_free_space: Option<u64>,
-    /// How many bytes of memory the process may use, by default what [`memory::limit`] finds.
-    /// [`MemoryPlan`] says what the storage takes of it.
+    /// The process's memory limit in bytes, by default [`memory::limit`]. [`MemoryPlan`] describes the storage's share.
     pub memory_limit: Option<u64>,
-    /// The master key that the directory is encrypted with, or is to be when it is created; `None` for no encryption.
+    /// The master key of an encrypted directory, or the key to encrypt a new directory with. `None` disables
+    /// encryption.
     pub encryption: Option<Arc<dyn KeyVault>>,
-    /// How long changes are kept for feeds to go on from, by default a day. Lazy views read them before they go; one whose
-    /// schema was not opened for longer is built anew.
+    /// How long changes are retained for feeds to resume from, by default one day. Lazy views are updated before
+    /// changes are trimmed. A lazy view whose schema has not been opened for longer than this is rebuilt.
     pub change_retention: Option<Duration>,
-    /// Hears of every commit, on the writer's thread: it must not block.
+    /// Called for every commit, on the writer thread. It must not block.
     pub observer: Option<Box<dyn Fn(Commit) + Send>>,
-    /// Hears, once, when a commit failed such that no write is taken any more until the directory is opened again
-    /// ([`StorageError::Failed`]), on the writer's thread: it must not block.
+    /// Called once, on the writer thread, when a failed commit disables writes until the directory is reopened
+    /// ([`StorageError::Failed`]). It must not block.
     pub on_failure: Option<Box<dyn FnOnce(StorageError) + Send>>,
-    /// Who answers custom APIs.
+    /// The handlers of custom APIs.
     pub apis: Apis,
 }
 
@@ -59,7 +59,7 @@ pub struct Storage {
     inner: Arc<Inner>,
 }
 
-/// What a storage stands on, and the state of a node's shards.
+/// The store type that holds a storage's databases or a node's shards.
 pub type StateStore = EncryptedStore<RocksStore>;
 
 pub(crate) struct Inner {
@@ -67,23 +67,23 @@ pub(crate) struct Inner {
     standalone: Standalone<StateStore>,
     pub(crate) apis: Arc<Apis>,
     housekeeper: Housekeeper,
-    /// Last, so that the lock outlives the store.
+    /// Declared last, so that the directory lock outlives the store.
     directory: DataDirectory,
 }
 
 impl Inner {
-    /// Lets the housekeeper look for views to build.
+    /// Wakes the housekeeper to check for views to build.
     pub(crate) fn wake_housekeeper(&self) {
         self.housekeeper.wake();
     }
 
     fn close(&self) {
-        // First, so that whoever waits or builds stops.
+        // Close first, so that waiters and view builds stop.
         self.engine.progress.close();
-        // The housekeeper may be waiting for the writer, so the writer must not wait for it: when the last owner goes in a
-        // callback, the threads end by themselves.
-        if self.standalone.writer.is_this_thread() {
-            self.housekeeper.tell_to_stop();
+        // The housekeeper may be waiting for the writer, so the writer must not join it. If the last handle is dropped
+        // in a writer callback, the threads exit on their own.
+        if self.standalone.writer.is_writer_thread() {
+            self.housekeeper.request_stop();
         } else {
             self.housekeeper.stop();
         }
@@ -100,13 +100,13 @@ impl Drop for Inner {
 /// Sizes and counters of a [`Storage`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stats {
-    /// Of the store.
+    /// RocksDB statistics.
     pub store: RocksStats,
     /// Bytes free on the disk.
     pub disk_free: u64,
-    /// Bytes that must stay free for writes to be taken.
+    /// Bytes that must stay free for writes to be accepted.
     pub disk_reserve: u64,
-    /// Subscriptions to messages that somebody receives from.
+    /// The number of live message subscriptions.
     pub subscriptions: u64,
 }
 
@@ -114,8 +114,8 @@ impl Storage {
     /// Opens the data directory at `path`, or creates it with the empty database `default`.
     ///
     /// # Errors
-    /// A [`StorageError`] that says whether the directory is in use, not ours, from a newer version,
-    /// damaged, or not accessible.
+    /// Fails if the directory is in use, is not a PliantDB directory, has a newer format, is corrupt, or is
+    /// inaccessible.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
         Self::open_with(path, Options::default())
     }
@@ -142,7 +142,7 @@ impl Storage {
             None => EncryptedStore::plain(store),
         };
         let path = directory.path().to_owned();
-        let disk = DiskSpace::of(path.clone(), options.min_free_space, memory);
+        let disk = DiskSpace::new(path.clone(), options.min_free_space, memory);
         let observer = options.observer.unwrap_or_else(|| Box::new(|_| {}));
         let on_failure = options.on_failure.unwrap_or_else(|| Box::new(|_| {}));
         let standalone = Standalone::start(Arc::new(store), disk, observer, on_failure)?;
@@ -153,7 +153,7 @@ impl Storage {
         }
         let retention = options.change_retention.unwrap_or(CHANGE_RETENTION);
         let housekeeper = Housekeeper::start(Arc::clone(&engine), retention)
-            .map_err(|error| StorageError::io("start the housekeeper of", &path, error))?;
+            .map_err(|error| StorageError::io("start the maintenance thread for", &path, error))?;
         Ok(Self {
             inner: Arc::new(Inner {
                 engine,
@@ -165,20 +165,20 @@ impl Storage {
         })
     }
 
-    pub(crate) fn of(inner: Arc<Inner>) -> Self {
+    pub(crate) fn from_inner(inner: Arc<Inner>) -> Self {
         Self { inner }
     }
 
-    /// Creates a database without a schema, cut into `slots` for good.
+    /// Creates a database without a schema. Its number of `slots` cannot be changed later.
     ///
     /// # Errors
-    /// [`StorageError::Rejected`] when the name is taken; else as [`Storage::execute`].
+    /// [`StorageError::Rejected`] if the name is taken, otherwise as [`Storage::execute`].
     pub fn create(&self, name: &DatabaseName, slots: SlotCount) -> Result<Database, StorageError> {
         self.inner.engine.create_database(name, slots)?;
         self.get(name)
     }
 
-    /// The database of that name, with the schema that it was last opened with.
+    /// Returns the database `name`, with the schema that it was last opened with.
     ///
     /// # Errors
     /// [`StorageError::UnknownDatabase`].
@@ -199,7 +199,7 @@ impl Storage {
         }
     }
 
-    /// The schema that a database has, if any: its name and views.
+    /// Returns the name and views of a database's schema, if it has one.
     ///
     /// # Errors
     /// [`StorageError::UnknownDatabase`].
@@ -231,20 +231,20 @@ impl Storage {
     /// Commits one operation and waits until it is on disk.
     ///
     /// # Errors
-    /// [`StorageError::Rejected`] when it was carried out and changed nothing; [`StorageError::DiskFull`]
-    /// and [`StorageError::Closed`] when it was not carried out; [`StorageError::Commit`] when the commit failed: it is
-    /// not visible then, but when the directory is opened again it may turn out to have been made. After that, unless
-    /// it was only for want of room, every write is answered with [`StorageError::Failed`].
+    /// - [`StorageError::Rejected`]: the operation was executed and changed nothing.
+    /// - [`StorageError::DiskFull`], [`StorageError::Closed`]: it was not executed.
+    /// - [`StorageError::Commit`]: the commit failed. It is not visible, but may reappear when the directory is
+    ///   reopened. Unless the cause was a full disk, every later write fails with [`StorageError::Failed`].
     pub fn execute(&self, operation: Operation) -> Result<Outcome, StorageError> {
         self.inner.standalone.writer.execute(operation)
     }
 
-    /// Queues one operation without waiting; `done` is called with what [`Storage::execute`] would
-    /// return, on the writer's thread, and must not block.
+    /// Queues one operation without blocking. The writer thread calls `done` with the result that [`Storage::execute`]
+    /// would return. `done` must not block.
     ///
     /// # Errors
-    /// [`StorageError::Busy`] when [`crate::QUEUE_CAPACITY`] operations wait, [`StorageError::Closed`]; `done`
-    /// is dropped then.
+    /// [`StorageError::Busy`] if [`crate::QUEUE_CAPACITY`] operations are queued, or [`StorageError::Closed`]. `done`
+    /// is dropped in both cases.
     pub fn submit(
         &self,
         operation: Operation,
@@ -258,10 +258,10 @@ impl Storage {
         submitted.map_err(|_| StorageError::Busy)
     }
 
-    /// Whether writes are taken at the moment.
+    /// Checks whether the storage currently accepts writes.
     ///
     /// # Errors
-    /// Why not: [`StorageError::Failed`], [`StorageError::DiskFull`], or the failure of the last commit.
+    /// [`StorageError::Failed`], [`StorageError::DiskFull`], or the error of the last commit.
     pub fn writable(&self) -> Result<(), StorageError> {
         let Standalone {
             writer, disk, engine, ..
@@ -273,17 +273,17 @@ impl Storage {
         failure.map_or(Ok(()), Err)
     }
 
-    /// What time it is for the databases, in milliseconds since the Unix epoch: what expires, and the ids of requests, are
-    /// compared with it. It is the wall clock's time, or later if that was once ahead.
+    /// The storage's time in milliseconds since the Unix epoch, which expiry times and request ids are compared with.
+    /// It equals the wall clock, or is later if the wall clock was once ahead.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
         self.inner.engine.log_clock.now_ms()
     }
 
-    /// Sizes and counters as they are now.
+    /// Returns the current sizes and counters.
     ///
     /// # Errors
-    /// [`StorageError::Io`] when the disk cannot be asked.
+    /// [`StorageError::Io`] if the free space cannot be measured.
     pub fn stats(&self) -> Result<Stats, StorageError> {
         let (disk_free, disk_reserve) = self.inner.standalone.disk.measure()?;
         Ok(Stats {
@@ -294,20 +294,20 @@ impl Storage {
         })
     }
 
-    /// What a crash had torn of the log of the last writes, and was cut off when the directory was opened. It was never
-    /// acknowledged, as far as can be told (docs/decisions/0006-torn-log.md); a copy is kept, as are those of the last few
-    /// crashes before.
+    /// The torn WAL tails that were truncated when the directory was opened after a crash. As far as can be determined,
+    /// their writes were never acknowledged (docs/decisions/0006-torn-log.md). Copies are kept for this crash and the
+    /// last few before it.
     #[must_use]
     pub fn torn_logs(&self) -> &[TornLog] {
         self.inner.engine.store.inner().torn()
     }
 
-    /// Takes no more writes, commits those that wait, ends subscriptions, and writes all to table files, so that the
-    /// next start is quick. Reads go on; the directory is free when the last clone is dropped.
+    /// Stops accepting writes, commits the queued ones, ends subscriptions, and flushes the memtables so that the next
+    /// start is fast. Reads still work. The directory is unlocked when the last clone is dropped.
     ///
     /// # Errors
-    /// [`StorageError::Store`] when the tables could not be written. Nothing is lost then. [`StorageError::Failed`]
-    /// when the storage failed before; nothing is flushed then, for the log is what counts.
+    /// [`StorageError::Store`] if the flush fails, which loses no data. [`StorageError::Failed`] if the storage had
+    /// already failed. Nothing is flushed in that case, because only the WAL is authoritative.
     pub fn close(&self) -> Result<(), StorageError> {
         self.inner.close();
         if let Some(failed @ StorageError::Failed(_)) = self.inner.standalone.writer.failure() {
@@ -316,12 +316,10 @@ impl Storage {
         Ok(self.inner.engine.store.inner().flush()?)
     }
 
-    /// The databases and their store.
     pub(crate) fn engine(&self) -> &Engine<StateStore> {
         &self.inner.engine
     }
 
-    /// Its directory.
     pub(crate) fn directory(&self) -> &DataDirectory {
         &self.inner.directory
     }
@@ -355,7 +353,7 @@ impl StorageConnection for Storage {
     }
 }
 
-/// A new id: a UUID of version 7 (RFC 9562), so ids made later sort later, to the millisecond.
+/// Generates a document id: a version 7 UUID (RFC 9562), so ids sort by creation time to the millisecond.
 #[must_use]
 pub fn generate_document_id() -> DocumentId {
     DocumentId::from_u128(uuid::Uuid::now_v7().as_u128())

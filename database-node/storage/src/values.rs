@@ -5,13 +5,13 @@ use pliantdb_core::{Body, KeyListing, KeyName, KeyPage, NamespaceName, Order};
 use crate::catalog::DatabaseEntry;
 use crate::extent::Extent;
 use crate::keys::{self, Space};
-use crate::merge::Merged;
+use crate::merge::MergedScan;
 use crate::records::{self, corrupt};
-use crate::store::{KeyRange, OrderedStore, Reads, Snapshot, StoreError};
+use crate::store::{KeyRange, OrderedStore, PointReader, Snapshot, StoreError};
 
-/// The value of a key at a time in milliseconds since the Unix epoch.
+/// Reads a value, treating it as absent if it has expired at `millis` since the Unix epoch.
 pub(crate) fn get(
-    store: &impl Reads,
+    store: &impl PointReader,
     database: DatabaseEntry,
     namespace: &NamespaceName,
     key: &KeyName,
@@ -25,7 +25,7 @@ pub(crate) fn get(
         .map(|value| value.body))
 }
 
-/// [`get`] if that needs no disk; `None` when it would have to wait for one.
+/// Like [`get`], but returns `None` if the read would need disk I/O.
 pub(crate) fn get_cached(
     store: &impl OrderedStore,
     database: DatabaseEntry,
@@ -45,7 +45,7 @@ pub(crate) fn get_cached(
     ))
 }
 
-/// Reads one page of keys with their values, as of a time in milliseconds since the Unix epoch.
+/// Reads one page of the keys and values that have not expired at `millis` since the Unix epoch.
 pub(crate) fn list(
     snapshot: &impl Snapshot,
     slots: impl Into<Extent>,
@@ -53,7 +53,7 @@ pub(crate) fn list(
     listing: &KeyListing,
     millis: u64,
 ) -> Result<KeyPage, StoreError> {
-    let in_namespace = keys::name_in(namespace, "");
+    let in_namespace = keys::namespaced(namespace, "");
     let extent = slots.into();
     let bases = extent.slots().map(|slot| {
         let mut base = keys::space(extent.database.id, slot, Space::Values, in_namespace.len());
@@ -61,8 +61,8 @@ pub(crate) fn list(
         base
     });
     let after = listing.after.as_ref().map(KeyName::as_str);
-    let of = |base: &[u8]| KeyRange::listed(base, &listing.prefix, after, listing.order);
-    let mut merged = Merged::scan(snapshot, bases, of, listing.order)?;
+    let range_of = |base: &[u8]| KeyRange::listed(base, &listing.prefix, after, listing.order);
+    let mut merged = MergedScan::scan(snapshot, bases, range_of, listing.order)?;
     let mut page = KeyPage::default();
     if listing.limit == 0 {
         return Ok(page);
@@ -88,7 +88,7 @@ pub(crate) fn list(
     Ok(page)
 }
 
-/// Keys that have expired at a time in milliseconds since the Unix epoch; at most `limit` of each slot.
+/// Returns the keys that have expired at `millis` since the Unix epoch, at most `limit` per slot.
 pub(crate) fn expired(
     snapshot: &impl Snapshot,
     slots: impl Into<Extent>,

@@ -1,4 +1,4 @@
-//! The one thread that commits: group commit.
+//! The writer thread, which performs group commit.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
@@ -16,19 +16,19 @@ use crate::progress::Progress;
 use crate::proposer::{Done, LocalWriter, Proposer};
 use crate::store::{Batch, OrderedStore, StoreError};
 
-/// How many writes can wait for the writer; the next is refused, or blocks its caller.
+/// How many writes can be queued for the writer. Further writes are rejected or block the caller.
 pub const QUEUE_CAPACITY: usize = 4096;
 
-/// The most commands in one batch.
+/// Maximum number of commands in one batch.
 const BATCH_COMMANDS: usize = 1024;
-/// A batch takes no more commands when it has so many bytes.
+/// A batch takes no more commands once it reaches this size.
 const BATCH_BYTES: usize = 8 << 20;
-/// More than a command adds to its bytes in the log and in a table.
+/// An upper bound on the bytes that a command adds to its payload in the WAL and in a table.
 const COMMAND_OVERHEAD: usize = 128;
-/// How often it is tried whether writes can be taken again.
+/// Interval between checks of whether writes can resume.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What the writer tells about a commit.
+/// Statistics of one group commit.
 #[derive(Debug, Clone, Copy)]
 pub struct Commit {
     /// The commands in the batch, rejected ones included.
@@ -39,23 +39,23 @@ pub struct Commit {
     pub duration: Duration,
 }
 
-/// Hears of every commit, on the writer's thread.
+/// Called for every commit, on the writer thread.
 pub(crate) type Observer = Box<dyn Fn(Commit) + Send>;
 
-/// Hears, once, that the storage failed for good, on the writer's thread.
+/// Called once, on the writer thread, when the storage fails permanently.
 pub(crate) type OnFailure = Box<dyn FnOnce(StorageError) + Send>;
 
 enum Request {
-    /// To be stamped and applied.
+    /// An operation to timestamp and apply.
     Operation { operation: Operation, done: Done },
-    /// To be written as it is: what is local to this node and can be made anew.
+    /// Node-local, rebuildable data, written as is.
     Local {
         batch: Batch,
         done: SyncSender<Result<(), StorageError>>,
     },
 }
 
-/// Hands operations to the writer thread.
+/// The handle for submitting operations to the writer thread.
 pub(crate) struct Writer {
     /// `None` once closed.
     queue: RwLock<Option<SyncSender<Request>>>,
@@ -64,7 +64,6 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// Starts the thread.
     pub(crate) fn start<S: OrderedStore>(
         machine: StateMachine<S>,
         disk: Arc<DiskSpace>,
@@ -84,10 +83,10 @@ impl Writer {
             log_clock,
             health: Arc::clone(&health),
             observer,
-            no_room: None,
-            is_refused: false,
-            is_changed: true,
-            room_made: None,
+            space_error: None,
+            rejected_since_reclaim: false,
+            written_since_reclaim: true,
+            last_reclaim: None,
             on_failure: Some(on_failure),
             failed: None,
         };
@@ -101,32 +100,32 @@ impl Writer {
         })
     }
 
-    /// Queues a request, waiting for room in the queue.
+    /// Queues a request, blocking while the queue is full.
     fn send(&self, request: Request) -> Result<(), StorageError> {
-        // The queue's lock must not be held while waiting, or closing would wait for it.
+        // Do not hold the lock while blocked, or `close` would wait for it.
         let queue = self.queue.read().unwrap_or_else(PoisonError::into_inner).clone();
         let queue = queue.ok_or(StorageError::Closed)?;
         queue.send(request).map_err(|_| StorageError::Closed)
     }
 
-    /// Whether it is the writer's thread that asks, as in a callback.
-    pub(crate) fn is_this_thread(&self) -> bool {
+    /// Whether the caller is running on the writer thread, as callbacks do.
+    pub(crate) fn is_writer_thread(&self) -> bool {
         let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
         thread
             .as_ref()
             .is_some_and(|thread| thread.thread().id() == std::thread::current().id())
     }
 
-    /// Why writes are refused or fail at the moment.
+    /// The reason why writes currently fail, if they do.
     pub(crate) fn failure(&self) -> Option<StorageError> {
         self.health.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Takes no more operations, commits those that wait, and ends the thread.
+    /// Stops accepting operations, commits the queued ones, and joins the thread.
     pub(crate) fn close(&self) {
         *self.queue.write().unwrap_or_else(PoisonError::into_inner) = None;
         let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
-        // When the last owner goes in a callback, this is the writer thread: it ends by itself.
+        // If the last handle is dropped in a callback, this is the writer thread, which cannot join itself.
         if let Some(thread) = thread
             && thread.thread().id() != std::thread::current().id()
             && thread.join().is_err()
@@ -166,7 +165,7 @@ impl LocalWriter for Writer {
     }
 }
 
-/// What the writer thread owns.
+/// The state of the writer thread.
 struct Committer<S> {
     machine: StateMachine<S>,
     disk: Arc<DiskSpace>,
@@ -175,15 +174,16 @@ struct Committer<S> {
     log_clock: Arc<LogClock>,
     health: Arc<Mutex<Option<StorageError>>>,
     observer: Observer,
-    /// Why the last group's writes were refused before they were tried.
-    no_room: Option<StorageError>,
-    /// Whether any write was refused for want of room since room was made: a large one may be when others are not.
-    is_refused: bool,
-    /// Whether anything was written since room was made, and when that was.
-    is_changed: bool,
-    room_made: Option<Instant>,
+    /// The result of the free space check for the last group, if it failed.
+    space_error: Option<StorageError>,
+    /// Whether a write was rejected for lack of space since the last reclaim. A large write can fail while small ones
+    /// succeed.
+    rejected_since_reclaim: bool,
+    /// Whether anything was written since the last reclaim.
+    written_since_reclaim: bool,
+    last_reclaim: Option<Instant>,
     on_failure: Option<OnFailure>,
-    /// Set by a commit of which only recovery can tell what it left.
+    /// Set by a failed commit whose effect only recovery can determine.
     failed: Option<StorageError>,
 }
 
@@ -203,23 +203,23 @@ impl<S: OrderedStore> Committer<S> {
         }
     }
 
-    /// Commits a group of requests with one sync, then answers each.
+    /// Commits a group of requests with one fsync, then completes each.
     fn commit(&mut self, requests: Vec<Request>) {
         if let Some(failed) = &self.failed {
             for request in requests {
                 match request {
-                    Request::Operation { done, .. } => tell(done, Err(failed.clone())),
+                    Request::Operation { done, .. } => complete(done, Err(failed.clone())),
                     Request::Local { done, .. } => drop(done.send(Err(failed.clone()))),
                 }
             }
             return;
         }
-        let mut room = self.disk.room(self.machine.store().unflushed());
-        self.no_room = match &mut room {
-            Ok(room) => room.take(0, false).err(),
+        let mut budget = self.disk.budget(self.machine.store().unflushed());
+        self.space_error = match &mut budget {
+            Ok(budget) => budget.charge(0, false).err(),
             Err(error) => Some(error.clone()),
         };
-        let (mut commands, mut waiting) = (
+        let (mut commands, mut callbacks) = (
             Vec::with_capacity(requests.len()),
             Vec::with_capacity(requests.len()),
         );
@@ -229,12 +229,13 @@ impl<S: OrderedStore> Committer<S> {
             let (operation, done) = match request {
                 Request::Operation { operation, done } => (operation, done),
                 Request::Local { batch, done } => {
-                    // Reads depend on it, and those go on when the disk is nearly full: it may use some of the reserve.
-                    let taken = match &mut room {
-                        Ok(room) => room.take(batch.size(), true),
+                    // Reads depend on local data and must work on a nearly full disk, so it may use part of the
+                    // reserve.
+                    let charged = match &mut budget {
+                        Ok(budget) => budget.charge(batch.size(), true),
                         Err(error) => Err(error.clone()),
                     };
-                    match taken {
+                    match charged {
                         Ok(()) => locals.push((batch, done)),
                         // Fails only if the caller is gone.
                         Err(full) => drop(done.send(Err(full))),
@@ -242,32 +243,31 @@ impl<S: OrderedStore> Committer<S> {
                     continue;
                 }
             };
-            let frees = operation.frees();
-            let taken = match &mut room {
-                Ok(room) => room.take(operation.size() + COMMAND_OVERHEAD, frees),
+            let is_delete = operation.frees();
+            let charged = match &mut budget {
+                Ok(budget) => budget.charge(operation.size() + COMMAND_OVERHEAD, is_delete),
                 Err(error) => Err(error.clone()),
             };
-            if let Err(full) = taken {
-                self.is_refused = true;
-                tell(done, Err(full));
+            if let Err(full) = charged {
+                self.rejected_since_reclaim = true;
+                complete(done, Err(full));
                 continue;
             }
             commands.push(Command::new(self.clock.next(now_ms), operation));
-            waiting.push(done);
+            callbacks.push(done);
         }
         for (batch, done) in locals {
             // Fails only if the caller is gone.
             let _ = done.send(self.write_local(&batch));
         }
         if !commands.is_empty() {
-            self.apply(&commands, waiting);
+            self.apply(&commands, callbacks);
         } else if self.failed.is_none() {
-            self.set_health(self.no_room.clone());
+            self.set_health(self.space_error.clone());
         }
-        self.make_room();
+        self.reclaim_space();
     }
 
-    /// Writes what is local.
     fn write_local(&mut self, batch: &Batch) -> Result<(), StorageError> {
         if let Some(failed) = self.failed.clone() {
             return Err(failed);
@@ -279,85 +279,90 @@ impl<S: OrderedStore> Committer<S> {
         written
     }
 
-    /// While there is no room for all: lets the store see to it, at most once in a while, and only after changes.
-    fn make_room(&mut self) {
-        let is_due = (self.no_room.is_some() || self.is_refused)
-            && self.is_changed
-            && self.room_made.is_none_or(|at| at.elapsed() >= PROBE_INTERVAL);
+    /// While writes are being rejected, asks the store to reclaim space: at most once per interval, and only after
+    /// changes.
+    fn reclaim_space(&mut self) {
+        let is_due = (self.space_error.is_some() || self.rejected_since_reclaim)
+            && self.written_since_reclaim
+            && self.last_reclaim.is_none_or(|at| at.elapsed() >= PROBE_INTERVAL);
         if is_due {
-            (self.is_changed, self.is_refused, self.room_made) = (false, false, Some(Instant::now()));
+            (
+                self.written_since_reclaim,
+                self.rejected_since_reclaim,
+                self.last_reclaim,
+            ) = (false, false, Some(Instant::now()));
             if let Err(error) = self.machine.store().make_room() {
-                tracing::debug!(%error, "no room could be made");
+                tracing::debug!(%error, "failed to reclaim disk space");
             }
         }
     }
 
-    /// Applies commands as one batch, and answers each.
-    fn apply(&mut self, commands: &[Command], waiting: Vec<Done>) {
-        // One of those before it in the same group may have been the last.
+    /// Applies commands as one batch and completes each.
+    fn apply(&mut self, commands: &[Command], callbacks: Vec<Done>) {
+        // An earlier write in the same group may have failed permanently.
         if let Some(failed) = self.failed.clone() {
-            for done in waiting {
-                tell(done, Err(failed.clone()));
+            for done in callbacks {
+                complete(done, Err(failed.clone()));
             }
             return;
         }
         let start = Instant::now();
         match self.machine.apply(commands) {
             Ok(results) => {
-                self.is_changed = true;
-                // Deletes may go on while writes are refused.
-                self.set_health(self.no_room.clone());
+                self.written_since_reclaim = true;
+                // Deletes can succeed while other writes are still rejected.
+                self.set_health(self.space_error.clone());
                 let changed = commands.iter().zip(&results).filter(|(_, result)| result.is_ok());
                 let changed = changed.filter_map(|(command, _)| command.operation.database());
                 self.progress.advance(self.machine.synced(), changed);
-                let changes = results.iter().map(changes).sum();
+                let changes = results.iter().map(count_changes).sum();
                 let commit = Commit {
                     commands: commands.len(),
                     changes,
                     duration: start.elapsed(),
                 };
-                call(|| (self.observer)(commit));
-                for (done, result) in waiting.into_iter().zip(results) {
-                    tell(done, result.map_err(StorageError::from));
+                run_callback(|| (self.observer)(commit));
+                for (done, result) in callbacks.into_iter().zip(results) {
+                    complete(done, result.map_err(StorageError::from));
                 }
             }
-            // One document that cannot be read must not fail the writes of others that happen to come along.
+            // Retry one by one, so that one unreadable document does not fail unrelated writes in the batch.
             Err(StorageError::Store(_)) if commands.len() > 1 => {
-                for (command, done) in commands.iter().zip(waiting) {
+                for (command, done) in commands.iter().zip(callbacks) {
                     self.apply(std::slice::from_ref(command), vec![done]);
                 }
             }
             Err(error) => {
                 match &error {
-                    // Nothing was written, and it may be that document only.
+                    // Nothing was written, and only that document may be affected.
                     StorageError::Store(_) => self.probe(),
                     _ => self.fail(error.clone()),
                 }
-                for done in waiting {
-                    tell(done, Err(error.clone()));
+                for done in callbacks {
+                    complete(done, Err(error.clone()));
                 }
             }
         }
     }
 
-    /// Sees whether writes can be taken, without anyone writing: otherwise a node that is taken out of service for
-    /// want of room would never learn that it is well again.
+    /// Checks whether writes can resume, without waiting for a client write. A node that was taken out of service for
+    /// lack of space receives no writes, and would otherwise never recover.
     fn probe(&mut self) {
-        self.make_room();
-        let room = self.disk.check(self.machine.store().unflushed());
-        self.no_room = room.clone().err();
-        match room.and_then(|()| self.machine.probe()) {
+        self.reclaim_space();
+        let budget = self.disk.check(self.machine.store().unflushed());
+        self.space_error = budget.clone().err();
+        match budget.and_then(|()| self.machine.probe()) {
             Ok(()) => self.set_health(None),
             Err(error) => self.fail(error),
         }
     }
 
-    /// Takes note of what keeps writes from being made.
+    /// Records a write failure.
     ///
-    /// A full disk passes: RocksDB takes writes again when there is room, and what it could not write is gone with
-    /// the log that it then drops. Any other failure of a write or a sync is for good: the kernel may have dropped
-    /// the pages that it could not write, so a later success would mean nothing (as PostgreSQL learnt in 2018), and
-    /// the log may hold a batch that this process takes for refused. Only reading the log anew tells what is stored.
+    /// A full disk is transient: RocksDB resumes once there is space, and discards the failed write together with its
+    /// WAL file. Any other write or fsync failure is permanent. The kernel may have dropped the dirty pages, so a later
+    /// success would prove nothing (PostgreSQL's "fsyncgate" of 2018). The WAL may also hold a batch that this process
+    /// reported as failed. Only replaying the WAL determines what is stored.
     fn fail(&mut self, error: StorageError) {
         match error {
             StorageError::Commit(reason) if !matches!(reason, StoreError::NoSpace(_)) => {
@@ -382,28 +387,27 @@ impl<S: OrderedStore> Committer<S> {
     fn set_health(&self, failure: Option<StorageError>) {
         let mut health = self.health.lock().unwrap_or_else(PoisonError::into_inner);
         match (&*health, &failure) {
-            (None, Some(error)) => tracing::error!(%error, "writes are refused"),
-            (Some(_), None) => tracing::info!("writes are taken again"),
+            (None, Some(error)) => tracing::error!(%error, "rejecting writes"),
+            (Some(_), None) => tracing::info!("accepting writes again"),
             _ => {}
         }
         *health = failure;
     }
 }
 
-/// Tells what an operation came to.
-fn tell(done: Done, result: Result<Outcome, StorageError>) {
-    call(|| done(result));
+fn complete(done: Done, result: Result<Outcome, StorageError>) {
+    run_callback(|| done(result));
 }
 
-/// Calls what others have given. If it panics, that is its own affair: the writes of others wait for this thread.
-fn call(given: impl FnOnce()) {
-    if catch_unwind(AssertUnwindSafe(given)).is_err() {
-        tracing::error!("a callback panicked on the writer's thread");
+/// Runs a user callback and contains any panic, because all other writes depend on this thread.
+fn run_callback(callback: impl FnOnce()) {
+    if catch_unwind(AssertUnwindSafe(callback)).is_err() {
+        tracing::error!("a callback panicked on the writer thread");
     }
 }
 
 impl Request {
-    /// About how many bytes it writes.
+    /// Approximate number of bytes written.
     fn size(&self) -> usize {
         match self {
             Self::Operation { operation, .. } => operation.size(),
@@ -412,7 +416,7 @@ impl Request {
     }
 }
 
-/// The first request and all that already wait behind it, as far as one batch goes.
+/// Collects `first` and the requests already queued behind it, up to the batch limits.
 fn gather(first: Request, requests: &Receiver<Request>) -> Vec<Request> {
     let mut bytes = first.size();
     let mut group = vec![first];
@@ -424,8 +428,8 @@ fn gather(first: Request, requests: &Receiver<Request>) -> Vec<Request> {
     group
 }
 
-/// How many documents and keys a command has changed.
-fn changes(result: &CommandResult) -> usize {
+/// The number of documents and keys that a command changed.
+fn count_changes(result: &CommandResult) -> usize {
     match result {
         Ok(Outcome::Transacted(changes)) => changes
             .iter()
@@ -449,7 +453,7 @@ mod tests {
     use crate::store::{BatchNumber, Durability, Holds, MemorySnapshot, MemoryStore};
 
     fn progress() -> Arc<Progress> {
-        Arc::new(Progress::at(Timestamp::ZERO))
+        Arc::new(Progress::new(Timestamp::ZERO))
     }
 
     fn log_clock() -> Arc<LogClock> {
@@ -466,7 +470,7 @@ mod tests {
 
         fn get<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, StoreError> {
             if key.ends_with(b"damaged") {
-                return Err(StoreError::Corrupt("a test says so".to_owned()));
+                return Err(StoreError::Corrupt("injected by the test".to_owned()));
             }
             self.0.get(key, read)
         }
@@ -497,9 +501,9 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_document_fails_its_own_writes_only() {
+    fn corrupt_document_fails_only_its_own_writes() {
         let machine = StateMachine::open(Arc::new(Damaged::default())).unwrap();
-        let disk = Arc::new(DiskSpace::of(
+        let disk = Arc::new(DiskSpace::new(
             std::env::temp_dir(),
             Some(0),
             MemoryPlan::for_limit(0),
@@ -519,10 +523,10 @@ mod tests {
             slots: SlotCount::default(),
         };
         writer.execute(create).unwrap();
-        let (answers, answered) = channel();
+        let (sender, results) = channel();
         let ids = ["a", "damaged", "b", "c", "damaged", "d"];
         for id in ids {
-            let answers = answers.clone();
+            let sender = sender.clone();
             let (collection, id) = ("c".parse().unwrap(), id.parse().unwrap());
             let put = Operation::Transact {
                 database: database.clone(),
@@ -537,16 +541,16 @@ mod tests {
                 }],
             };
             writer
-                .submit(put, Box::new(move |result| answers.send(result.is_ok()).unwrap()))
+                .submit(put, Box::new(move |result| sender.send(result.is_ok()).unwrap()))
                 .unwrap();
         }
-        drop(answers);
-        assert_eq!(answered.iter().collect::<Vec<_>>(), ids.map(|id| id != "damaged"));
-        assert_eq!(writer.failure(), None, "the node goes on");
+        drop(sender);
+        assert_eq!(results.iter().collect::<Vec<_>>(), ids.map(|id| id != "damaged"));
+        assert_eq!(writer.failure(), None, "the writer stays healthy");
         writer.close();
     }
 
-    /// A store whose next write fails with this.
+    /// A store whose next write fails with the given error.
     #[derive(Default)]
     struct Failing(MemoryStore, Mutex<Option<StoreError>>);
 
@@ -595,7 +599,7 @@ mod tests {
 
     fn start(store: &Arc<Failing>) -> (Writer, Receiver<StorageError>) {
         let machine = StateMachine::open(Arc::clone(store)).unwrap();
-        let disk = Arc::new(DiskSpace::of(
+        let disk = Arc::new(DiskSpace::new(
             std::env::temp_dir(),
             Some(0),
             MemoryPlan::for_limit(0),
@@ -615,7 +619,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_write_is_the_last() {
+    fn failed_commit_disables_writes_permanently() {
         let store = Arc::new(Failing::default());
         let (writer, failed) = start(&store);
         writer.execute(create("a")).unwrap();
@@ -625,21 +629,21 @@ mod tests {
             writer.execute(create("b")),
             Err(StorageError::Commit(reason.clone()))
         );
-        let for_good = StorageError::Failed(reason);
-        assert_eq!(failed.recv(), Ok(for_good.clone()));
-        // The store would take writes again, and is not asked: longer than a probe would wait.
+        let permanent = StorageError::Failed(reason);
+        assert_eq!(failed.recv(), Ok(permanent.clone()));
+        // Wait past the probe interval. The store would accept writes again, but the writer must not try.
         std::thread::sleep(PROBE_INTERVAL + Duration::from_millis(200));
-        assert_eq!(writer.execute(create("c")), Err(for_good.clone()));
-        assert_eq!(writer.failure(), Some(for_good));
+        assert_eq!(writer.execute(create("c")), Err(permanent.clone()));
+        assert_eq!(writer.failure(), Some(permanent));
         writer.close();
-        assert!(failed.recv().is_err(), "told once");
+        assert!(failed.recv().is_err(), "the failure is reported once");
     }
 
     #[test]
-    fn a_panicking_callback_is_its_own_affair() {
+    fn panicking_callback_does_not_stop_the_writer() {
         let (writer, failed) = start(&Arc::new(Failing::default()));
         writer
-            .submit(create("a"), Box::new(|_| panic!("a test says so")))
+            .submit(create("a"), Box::new(|_| panic!("injected by the test")))
             .unwrap();
         writer.execute(create("b")).unwrap();
         writer.close();
@@ -647,10 +651,10 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_passes() {
+    fn writes_resume_after_a_full_disk() {
         let store = Arc::new(Failing::default());
         let (writer, failed) = start(&store);
-        let reason = StoreError::NoSpace("a test says so".to_owned());
+        let reason = StoreError::NoSpace("injected by the test".to_owned());
         *store.1.lock().unwrap() = Some(reason.clone());
         assert_eq!(writer.execute(create("a")), Err(StorageError::Commit(reason)));
         writer.execute(create("a")).unwrap();

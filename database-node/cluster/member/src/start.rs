@@ -222,12 +222,12 @@ fn become_node(
         }
         (Opened::Node(directory), _) => return Ok((directory, identity)),
         (Opened::Growing(growth), Some(founder)) => {
-            let databases = growth.heritage().databases.len();
+            let databases = growth.contents().databases.len();
             tracing::info!(
                 databases,
                 "the storage of this directory becomes a node, and founds a cluster"
             );
-            let founding = founder.found_with(growth.heritage())?;
+            let founding = founder.found_with(growth.contents())?;
             growth.finish(&founding, &mut |step| {
                 tracing::info!(?step, "the directory grows");
             })?

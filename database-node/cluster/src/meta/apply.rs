@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use pliantdb_core::{DatabaseName, GroupId, SlotCount};
 use pliantdb_storage::group::Shard;
-use pliantdb_storage::node::Heritage;
+use pliantdb_storage::node::StandaloneContents;
 use pliantdb_storage::{DatabaseEntry, DatabaseId};
 
 use super::{
@@ -229,7 +229,7 @@ impl Meta {
     }
 
     /// Takes over the databases and accounts of a storage: each database is one group, of the same number.
-    pub(crate) fn inherit(&mut self, heritage: &Heritage) {
+    pub(crate) fn inherit(&mut self, heritage: &StandaloneContents) {
         for (name, entry) in &heritage.databases {
             let group = GroupId::new(entry.id.get().into());
             let shard = Shard {

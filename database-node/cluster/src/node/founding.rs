@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use pliantdb_core::{DatabaseName, SlotCount, Timestamp};
 use pliantdb_storage::group::Position;
-use pliantdb_storage::node::{Founding, Heritage};
+use pliantdb_storage::node::{BootstrapData, StandaloneContents};
 use pliantdb_storage::store::{Batch, StoreError};
 
 use super::Checkpoint;
@@ -56,7 +56,7 @@ impl Founder {
     ///
     /// # Errors
     /// [`StoreError`].
-    pub fn found_with(self, heritage: &Heritage) -> Result<Founding, StoreError> {
+    pub fn found_with(self, heritage: &StandaloneContents) -> Result<BootstrapData, StoreError> {
         let identity = self.identity();
         let mut meta = self.meta();
         meta.inherit(heritage);
@@ -77,7 +77,7 @@ impl Founder {
         }
         let mut batch = write(identity, meta)?;
         batch.append(&records);
-        Ok(Founding { log: batch, groups })
+        Ok(BootstrapData { log: batch, groups })
     }
 
     fn identity(&self) -> Identity {

@@ -123,7 +123,7 @@ impl Replicas {
         for name in self.names() {
             let Ok(database) = self.find(&name) else { continue };
             // It may be deleted meanwhile.
-            let _ = database.tend(feed::RETENTION, is_wanted);
+            let _ = database.run_maintenance(feed::RETENTION, is_wanted);
             database.refresh();
         }
     }

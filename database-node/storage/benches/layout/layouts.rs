@@ -1,25 +1,25 @@
-//! The layouts that are compared: what one write puts where.
+//! The key layouts under comparison, and the keys that one write produces in each.
 
 use pliantdb_core::SlotCount;
 use pliantdb_storage::store::{Batch, KeyRange};
 
-/// What of a key lies before the collection: database, slot and space.
+/// A key starts with the database, slot and space, followed by the collection.
 const DATABASE: [u8; 4] = [0, 0, 0, 1];
 const DOCUMENTS: u8 = 1;
 const CHANGES: u8 = 2;
 const HISTORY: u8 = 3;
 const COLLECTION: &[u8] = b"documents\0";
 
-/// Where the record goes that a write replaces.
+/// Where a write stores the record that it replaces (the before-image).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum History {
-    /// It is lost.
+    /// The before-image is discarded.
     None,
     /// `… HISTORY | collection 00 id 00 | timestamp of the replacing write`
     OwnSpace,
     /// `… DOCUMENTS | collection 00 id 00 | timestamp of the replacing write`
     Inline,
-    /// Into the entry of the change log, which is ordered by time.
+    /// In the change log entry, which is ordered by time.
     InChangeLog,
     /// `… HISTORY | timestamp of the replacing write | collection 00 id`
     ByTime,
@@ -78,20 +78,20 @@ pub const IN_CHANGE_LOG: Layout = with_history("history-in-log", History::InChan
 
 pub const BY_TIME: Layout = with_history("history-by-time", History::ByTime);
 
-/// The id of the `number`th document: text whose order is not the order of numbers.
+/// The id of the `number`th document: a hex string that sorts in a different order than the numbers.
 pub fn id(number: u64) -> [u8; 16] {
     let scattered = number.wrapping_mul(0x9E37_79B9_7F4A_7C15);
-    std::array::from_fn(|at| b"0123456789abcdef"[(scattered >> (60 - 4 * at)) as usize & 15])
+    std::array::from_fn(|index| b"0123456789abcdef"[(scattered >> (60 - 4 * index)) as usize & 15])
 }
 
 /// A body of 256 bytes, different for every document and revision.
 pub fn body(number: u64, revision: u64) -> [u8; 256] {
     let mut state = number ^ revision.rotate_left(32);
     let mut body = [0; 256];
-    for eight in body.chunks_exact_mut(8) {
+    for chunk in body.chunks_exact_mut(8) {
         let bits = next_random(&mut state);
-        for (at, byte) in eight.iter_mut().enumerate() {
-            *byte = b'a' + (bits >> (8 * at)) as u8 % 26;
+        for (index, byte) in chunk.iter_mut().enumerate() {
+            *byte = b'a' + (bits >> (8 * index)) as u8 % 26;
         }
     }
     body
@@ -105,12 +105,11 @@ pub fn next_random(state: &mut u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// A record as the engine writes it: version, revision, body.
+/// A record in the engine's format: version, revision, body.
 fn record(revision: u64, body: &[u8]) -> Vec<u8> {
     [&[1], &revision.to_be_bytes()[..], body].concat()
 }
 
-/// The revision in a record.
 pub fn revision(record: &[u8]) -> u64 {
     record[1..9].try_into().map_or(0, u64::from_be_bytes)
 }
@@ -123,8 +122,8 @@ impl Layout {
         }
     }
 
-    /// The slots, or the one place where everything lies.
-    pub fn places(self) -> impl Iterator<Item = u16> {
+    /// The slot numbers, or only 0 for a layout without slots.
+    pub fn slot_numbers(self) -> impl Iterator<Item = u16> {
         0..self.slots.unwrap_or(1)
     }
 
@@ -138,14 +137,14 @@ impl Layout {
         key
     }
 
-    /// What the keys of the collection's documents in a slot begin with.
+    /// The key prefix of the collection's documents in a slot.
     pub fn documents(self, slot: u16) -> Vec<u8> {
         let mut key = self.prefix(slot, DOCUMENTS);
         key.extend_from_slice(COLLECTION);
         key
     }
 
-    /// What the keys of the collection's before-images in a slot begin with.
+    /// The key prefix of the collection's before-images in a slot.
     pub fn histories(self, slot: u16) -> Vec<u8> {
         let space = if self.history == History::Inline {
             DOCUMENTS
@@ -162,7 +161,7 @@ impl Layout {
         KeyRange::prefixed(&self.prefix(slot, CHANGES))
     }
 
-    /// What in a slot is ordered by time, and so collected by range.
+    /// The time-ordered keys of a slot, which one range deletion can collect.
     pub fn ordered_by_time(self, slot: u16) -> KeyRange {
         let mut range = self.changes(slot);
         if self.history == History::ByTime {
@@ -177,8 +176,8 @@ impl Layout {
         key
     }
 
-    /// The key of the before-image that a write at `timestamp` leaves. Not inverted: the image that was valid at T is
-    /// the first whose timestamp is greater than T.
+    /// The key of the before-image of a write at `timestamp`. The timestamp is not inverted: the image that was valid
+    /// at T is the first whose timestamp is greater than T.
     pub fn history_key(self, id: &[u8], timestamp: u64) -> Vec<u8> {
         let mut key = self.histories(self.slot_of(id));
         key.extend_from_slice(id);
@@ -194,7 +193,7 @@ impl Layout {
         key
     }
 
-    /// The same, ordered by time.
+    /// The key of a before-image in the time-ordered layout.
     pub fn history_key_by_time(self, id: &[u8], timestamp: u64) -> Vec<u8> {
         let mut key = self.prefix(self.slot_of(id), HISTORY);
         key.extend_from_slice(&timestamp.to_be_bytes());
@@ -203,7 +202,7 @@ impl Layout {
         key
     }
 
-    /// Adds what one write changes; `before` is the record that it replaces.
+    /// Adds one write to `batch`. `before` is the record that it replaces.
     pub fn write(self, batch: &mut Batch, id: &[u8], timestamp: u64, body: &[u8], before: Option<&[u8]>) {
         batch.put(self.document_key(id), record(timestamp, body));
         if self.change_log {
@@ -224,7 +223,7 @@ impl Layout {
     }
 }
 
-/// The id in an entry of the change log, and the before-image if it has one.
+/// Splits a change log entry into the id and the before-image, which may be empty.
 pub fn split_change(entry: &[u8]) -> (&[u8], &[u8]) {
     let rest = &entry[1 + COLLECTION.len()..];
     let end = rest.iter().position(|byte| *byte == 0).unwrap_or(rest.len());

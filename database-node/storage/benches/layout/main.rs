@@ -1,9 +1,9 @@
-//! What the key layout costs: slots, a change log and before-images, each against the same without.
+//! Measures the cost of slots, a change log and before-images, each against the same key layout without it.
 //!
-//! `e2e/bench layout` starts it; docs/decisions/0004-history-and-changes.md tells what came of it. From the
-//! environment: `LAYOUT_DOCUMENTS`, `LAYOUT_ROUNDS`, `LAYOUT_MILLISECONDS` (each timed run), `LAYOUT_DIRECTORY`.
+//! Run it with `e2e/bench layout`; docs/decisions/0004-history-and-changes.md has the results. Environment variables:
+//! `LAYOUT_DOCUMENTS`, `LAYOUT_ROUNDS`, `LAYOUT_MILLISECONDS` (per timed run), `LAYOUT_DIRECTORY`.
 
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "it is a command")]
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "command-line program")]
 
 mod layouts;
 mod reads;
@@ -27,7 +27,7 @@ use crate::report::{Better, Report};
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// How many versions before the newest each document has in the part on history.
+/// Number of old versions per document in the history benchmark.
 const VERSIONS: u64 = 10;
 
 struct Bench {
@@ -44,9 +44,9 @@ fn main() -> Result<(), Failure> {
         .prefix("pliantdb-layout-")
         .tempdir_in(directory)?;
     let mut bench = Bench {
-        documents: number("LAYOUT_DOCUMENTS", 1_000_000)?.max(1000),
-        rounds: usize::try_from(number("LAYOUT_ROUNDS", 9)?)?.max(1),
-        time: Duration::from_millis(number("LAYOUT_MILLISECONDS", 250)?),
+        documents: env_number("LAYOUT_DOCUMENTS", 1_000_000)?.max(1000),
+        rounds: usize::try_from(env_number("LAYOUT_ROUNDS", 9)?)?.max(1),
+        time: Duration::from_millis(env_number("LAYOUT_MILLISECONDS", 250)?),
         directory: directory.path().to_owned(),
         report: Report::default(),
     };
@@ -59,7 +59,7 @@ fn main() -> Result<(), Failure> {
     Ok(())
 }
 
-fn number(variable: &str, default: u64) -> Result<u64, Failure> {
+fn env_number(variable: &str, default: u64) -> Result<u64, Failure> {
     match std::env::var(variable) {
         Ok(text) => text
             .parse()
@@ -68,7 +68,7 @@ fn number(variable: &str, default: u64) -> Result<u64, Failure> {
     }
 }
 
-/// With the cache that the engine takes when the process may use 4 GiB.
+/// The engine's memory plan for a 4 GiB limit.
 pub fn plan() -> MemoryPlan {
     MemoryPlan::for_limit(4 << 30)
 }
@@ -80,7 +80,7 @@ impl Bench {
         Ok((path, store))
     }
 
-    /// Documents only: what database, slot and space in front of the key cost.
+    /// Measures the cost of the database, slot and space prefix of a key, with documents only.
     fn slots(&mut self) -> Result<(), Failure> {
         let mut stores = Vec::new();
         for layout in [PLAIN, SLOTS_1, SLOTS_16, SLOTS_256, SLOTS_4096] {
@@ -88,14 +88,14 @@ impl Bench {
             let (path, store) = self.create("slots", layout)?;
             writes::load(&store, layout, 0..self.documents, 1)?;
             store.flush()?;
-            settle(&store, layout)?;
+            warm_cache(&store, layout)?;
             stores.push((path, layout, store));
         }
         for state in ["", "compacted_"] {
             if !state.is_empty() {
                 for (path, layout, store) in std::mem::take(&mut stores) {
                     let store = writes::compact(store, &path)?;
-                    settle(&store, layout)?;
+                    warm_cache(&store, layout)?;
                     stores.push((path, layout, store));
                 }
             }
@@ -107,8 +107,9 @@ impl Bench {
                     self.report.add(metric, Better::Less, layout.name, bytes);
                     if matches!(layout.slots, None | Some(16)) {
                         for threads in [1, 2] {
-                            let ops =
-                                points(threads, self.time, self.documents, |id| get(store, *layout, id))?;
+                            let ops = point_reads(threads, self.time, self.documents, |id| {
+                                get(store, *layout, id)
+                            })?;
                             let metric = format!("{state}point_reads_per_s_{threads}_threads");
                             self.report.add(metric, Better::More, layout.name, ops);
                         }
@@ -124,8 +125,8 @@ impl Bench {
         Ok(())
     }
 
-    /// Each document written `1 + VERSIONS` times, with nothing collected yet; then as of the middle of that, then all
-    /// collected.
+    /// Writes each document `1 + VERSIONS` times. Measures current reads, historical reads, and reads after garbage
+    /// collection.
     fn history(&mut self) -> Result<(), Failure> {
         let documents = self.documents / 10;
         let mut stores = Vec::new();
@@ -148,9 +149,9 @@ impl Bench {
                 layout.name,
                 bytes,
             );
-            // Or it would be chance how many files a read has to look into.
+            // Compact, or the number of files that a read touches would be random.
             let store = writes::compact(store, &path)?;
-            settle(&store, layout)?;
+            warm_cache(&store, layout)?;
             stores.push((path, layout, store));
         }
         let middle = documents * (1 + VERSIONS / 2);
@@ -165,7 +166,7 @@ impl Bench {
                     layout.name,
                     bytes,
                 );
-                let ops = points(2, self.time, documents, |id| get(store, *layout, id))?;
+                let ops = point_reads(2, self.time, documents, |id| get(store, *layout, id))?;
                 self.report.add(
                     "history_point_reads_per_s_2_threads",
                     Better::More,
@@ -177,7 +178,7 @@ impl Bench {
                     continue;
                 }
                 for (name, at) in [("recent", recent), ("middle", middle)] {
-                    let ops = points(1, self.time, documents, |id| get_at(store, *layout, id, at))?;
+                    let ops = point_reads(1, self.time, documents, |id| get_at(store, *layout, id, at))?;
                     self.report.add(
                         format!("point_reads_at_{name}_per_s"),
                         Better::More,
@@ -197,7 +198,7 @@ impl Bench {
                 self.report
                     .add("collect_us_per_image", Better::Less, layout.name, micros);
             }
-            // What was deleted lies in the tables still, under the marks of deletion.
+            // The tables still hold the deleted entries, covered by tombstones.
             self.scans("collected_", &store, layout, documents, None)?;
             if layout.change_log {
                 let start = Instant::now();
@@ -206,14 +207,14 @@ impl Bench {
                 self.report
                     .add("collect_us_of_whole_log", Better::Less, layout.name, micros);
                 let start = Instant::now();
-                for slot in layout.places() {
+                for slot in layout.slot_numbers() {
                     if store
                         .snapshot()
                         .scan(layout.changes(slot), Order::Ascending)?
                         .entry()
                         .is_some()
                     {
-                        return Err("an entry of the change log is left".into());
+                        return Err("a change log entry survived garbage collection".into());
                     }
                 }
                 let micros = start.elapsed().as_secs_f64() * 1e6;
@@ -226,9 +227,9 @@ impl Bench {
         Ok(())
     }
 
-    /// Durable inserts and updates through one committing thread.
+    /// Measures durable inserts and updates through one commit thread.
     fn writes(&mut self) -> Result<(), Failure> {
-        // Fewer and longer: each begins with a database of its own.
+        // Fewer, longer rounds, because each one loads its own database.
         let (rounds, time) = (self.rounds.div_ceil(2), 2 * self.time);
         for round in 0..rounds {
             eprintln!("writing durably, round {} of {rounds}", round + 1);
@@ -242,7 +243,7 @@ impl Bench {
                 BY_TIME,
             ] {
                 let (path, store) = self.create("writes", layout)?;
-                // A quarter of a million documents to update; what is inserted comes after them.
+                // Preload the documents to update (250,000 by default). Inserts use higher numbers.
                 let existing = self.documents / 4;
                 writes::load(&store, layout, 0..existing, 1)?;
                 store.flush()?;
@@ -255,19 +256,19 @@ impl Bench {
                         next_random(&mut state) % (existing / 64) * 64 + client
                     };
                     for kind in ["insert", "update"] {
-                        // So that no sync waits for what was written before.
+                        // Sync first, so that the measured fsyncs do not wait for earlier writes.
                         rustix::fs::sync();
                         let durable = match kind {
                             "insert" => writes::durable(&store, layout, clients, timestamp, time, insert)?,
                             _ => writes::durable(&store, layout, clients, timestamp, time, update)?,
                         };
                         timestamp += 1 << 32;
-                        let mut add = |metric: &str, better, figure| {
+                        let mut add = |metric: &str, better, sample| {
                             self.report.add(
                                 format!("{kind}_{clients}_clients_{metric}"),
                                 better,
                                 layout.name,
-                                figure,
+                                sample,
                             );
                         };
                         add("per_s", Better::More, durable.per_second);
@@ -299,7 +300,7 @@ impl Bench {
             let (mut rows, mut steps, mut count, mut state) = (0, 0, 0u32, 7);
             let start = cpu_time();
             while cpu_time() - start < self.time / 2 || count < 3 {
-                // From the first three quarters, so that the rows are there.
+                // Start in the first three quarters of the ids, so that enough rows follow.
                 let from = format!("{:016x}", next_random(&mut state) / 4 * 3);
                 let scanned = scan(
                     store,
@@ -331,7 +332,7 @@ impl Bench {
     }
 }
 
-/// What this process has sent to the disk so far: logs, flushes and compactions.
+/// Bytes that this process has written to disk: WAL, flushes and compactions.
 fn bytes_written() -> Result<u64, Failure> {
     let counters = std::fs::read_to_string("/proc/self/io")?;
     let line = counters
@@ -340,10 +341,10 @@ fn bytes_written() -> Result<u64, Failure> {
     Ok(line.ok_or("/proc/self/io has no write_bytes")?.parse()?)
 }
 
-/// Reads all once, so that it lies in the cache.
-fn settle(store: &RocksStore, layout: Layout) -> Result<(), Failure> {
+/// Reads every document once to fill the block cache.
+fn warm_cache(store: &RocksStore, layout: Layout) -> Result<(), Failure> {
     let snapshot = store.snapshot();
-    for slot in layout.places() {
+    for slot in layout.slot_numbers() {
         let range = pliantdb_storage::store::KeyRange::prefixed(&layout.documents(slot));
         let mut documents = snapshot.scan(range, Order::Ascending)?;
         while documents.entry().is_some() {
@@ -353,7 +354,7 @@ fn settle(store: &RocksStore, layout: Layout) -> Result<(), Failure> {
     Ok(())
 }
 
-/// How long this thread has had a processor. The machine may have other work, which this leaves out.
+/// CPU time of this thread. Unlike wall-clock time, it excludes other load on the host.
 fn cpu_time() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     Duration::new(
@@ -362,8 +363,8 @@ fn cpu_time() -> Duration {
     )
 }
 
-/// Random point reads for a while: how many a second of processor time, summed over threads.
-fn points(
+/// Runs random point reads for `time`. Returns reads per CPU second, summed over all threads.
+fn point_reads(
     threads: u64,
     time: Duration,
     documents: u64,
@@ -379,7 +380,7 @@ fn points(
                     while cpu_time() - start < time {
                         for _ in 0..64 {
                             let id = id(next_random(&mut state) % documents);
-                            read(&id)?.ok_or("a document is not there")?;
+                            read(&id)?.ok_or("document not found")?;
                         }
                         count += 64;
                     }

@@ -1,4 +1,4 @@
-//! Reading in each layout: points and ordered scans, newest or as of a timestamp.
+//! Point reads and ordered scans in each layout, of the latest version or as of a timestamp.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -8,7 +8,7 @@ use pliantdb_storage::store::{Cursor, KeyRange, OrderedStore, RocksStore, Snapsh
 
 use crate::layouts::{History, Layout, revision, split_change};
 
-/// Reads a document as it is now: the length of its record.
+/// Reads the latest version of a document and returns the length of its record.
 pub fn get(store: &RocksStore, layout: Layout, id: &[u8]) -> Result<Option<usize>, StoreError> {
     store.get(&layout.document_key(id), <[u8]>::len)
 }
@@ -20,7 +20,7 @@ pub fn get_at(store: &RocksStore, layout: Layout, id: &[u8], at: u64) -> Result<
     })?;
     match (newest, layout.history) {
         (Some((revision, length)), _) if revision <= at => Ok(Some(length)),
-        (Some((newest, _)), history) if history.is_chained() => follow(store, layout, id, newest, at),
+        (Some((newest, _)), history) if history.is_chained() => walk_history(store, layout, id, newest, at),
         _ => {
             let end = layout.history_key(id, u64::MAX);
             let start = layout.history_key(id, at + 1);
@@ -39,8 +39,8 @@ pub fn get_at(store: &RocksStore, layout: Layout, id: &[u8], at: u64) -> Result<
     }
 }
 
-/// From one before-image to the one before it: its revision is the timestamp of the write that left the next.
-fn follow(
+/// Walks the chain of before-images. The revision of each is the timestamp of the write that stored the next older one.
+fn walk_history(
     store: &RocksStore,
     layout: Layout,
     id: &[u8],
@@ -66,23 +66,22 @@ fn follow(
     }
 }
 
-/// What a scan read.
 #[derive(Debug, Default, Clone, Copy)]
-pub struct Scanned {
+pub struct ScanStats {
     pub rows: usize,
     pub bytes: usize,
-    /// Positions of cursors that were looked at.
+    /// Number of cursor positions visited.
     pub steps: usize,
 }
 
-/// Reads up to `limit` documents from `start` on, in the order of ids, over all slots; as of `at` if given.
+/// Reads up to `limit` documents from `start` in id order across all slots, as of `at` if given.
 pub fn scan(
     store: &RocksStore,
     layout: Layout,
     start: &[u8],
     limit: usize,
     at: Option<u64>,
-) -> Result<Scanned, StoreError> {
+) -> Result<ScanStats, StoreError> {
     let snapshot = store.snapshot();
     let open = |mut base: Vec<u8>| {
         let mut range = KeyRange::prefixed(&base);
@@ -91,10 +90,10 @@ pub fn scan(
         range.start = base;
         Ok::<_, StoreError>((snapshot.scan(range, Order::Ascending)?, length))
     };
-    let mut scanned = Scanned::default();
+    let mut scanned = ScanStats::default();
     let mut slots = Vec::new();
     let mut fronts = BinaryHeap::new();
-    for slot in layout.places() {
+    for slot in layout.slot_numbers() {
         let (documents, base) = open(layout.documents(slot))?;
         let images = match (layout.history, at) {
             (History::OwnSpace, Some(_)) => Some(open(layout.histories(slot))?.0),
@@ -130,23 +129,23 @@ struct SlotScan<'a, C> {
     store: &'a RocksStore,
     layout: Layout,
     at: Option<u64>,
-    /// How many bytes of a key lie before the id.
+    /// Length of the key prefix before the id.
     base: usize,
     documents: C,
     images: Option<C>,
 }
 
 impl<C: Cursor> SlotScan<'_, C> {
-    /// The id of the next document that is visible, and the length of its record.
+    /// Returns the id and record length of the next visible document.
     fn next(&mut self, steps: &mut usize) -> Result<Option<(Vec<u8>, usize)>, StoreError> {
         match self.at {
-            None => self.next_now(steps),
-            Some(at) if self.images.is_some() => self.next_of_two(at, steps),
-            Some(at) => self.next_of_one(at, steps),
+            None => self.next_latest(steps),
+            Some(at) if self.images.is_some() => self.next_with_two_cursors(at, steps),
+            Some(at) => self.next_with_one_cursor(at, steps),
         }
     }
 
-    fn next_now(&mut self, steps: &mut usize) -> Result<Option<(Vec<u8>, usize)>, StoreError> {
+    fn next_latest(&mut self, steps: &mut usize) -> Result<Option<(Vec<u8>, usize)>, StoreError> {
         while let Some((key, record)) = self.documents.entry() {
             *steps += 1;
             let (id, is_image) = split_image(&key[self.base..]);
@@ -159,17 +158,21 @@ impl<C: Cursor> SlotScan<'_, C> {
         Ok(None)
     }
 
-    /// As of `at`, with before-images behind their documents, or found by following revisions.
-    fn next_of_one(&mut self, at: u64, steps: &mut usize) -> Result<Option<(Vec<u8>, usize)>, StoreError> {
+    /// Reads as of `at` with one cursor: before-images follow their document, or are found through its revision chain.
+    fn next_with_one_cursor(
+        &mut self,
+        at: u64,
+        steps: &mut usize,
+    ) -> Result<Option<(Vec<u8>, usize)>, StoreError> {
         while let Some((key, record)) = self.documents.entry() {
             *steps += 1;
             let id = split_image(&key[self.base..]).0.to_vec();
             let newest = revision(record);
             let mut visible = (newest <= at).then_some(record.len());
-            let mut passed = visible.is_some();
+            let mut is_resolved = visible.is_some();
             self.documents.advance()?;
-            if !passed && self.layout.history.is_chained() {
-                visible = follow(self.store, self.layout, &id, newest, at)?;
+            if !is_resolved && self.layout.history.is_chained() {
+                visible = walk_history(self.store, self.layout, &id, newest, at)?;
             }
             while let Some((key, image)) = self.documents.entry() {
                 let (other, is_image) = split_image(&key[self.base..]);
@@ -177,8 +180,8 @@ impl<C: Cursor> SlotScan<'_, C> {
                     break;
                 }
                 *steps += 1;
-                if !passed && replaced_at(key) > at {
-                    passed = true;
+                if !is_resolved && replaced_at(key) > at {
+                    is_resolved = true;
                     visible = (revision(image) <= at).then_some(image.len());
                 }
                 self.documents.advance()?;
@@ -190,8 +193,13 @@ impl<C: Cursor> SlotScan<'_, C> {
         Ok(None)
     }
 
-    /// As of `at`, from documents and before-images side by side: a document that was deleted since has images only.
-    fn next_of_two(&mut self, at: u64, steps: &mut usize) -> Result<Option<(Vec<u8>, usize)>, StoreError> {
+    /// Reads as of `at` with one cursor for documents and one for before-images. A deleted document has only
+    /// before-images.
+    fn next_with_two_cursors(
+        &mut self,
+        at: u64,
+        steps: &mut usize,
+    ) -> Result<Option<(Vec<u8>, usize)>, StoreError> {
         let Some(images) = &mut self.images else {
             return Ok(None);
         };
@@ -205,11 +213,11 @@ impl<C: Cursor> SlotScan<'_, C> {
                 return Ok(None);
             };
             let id = id.to_vec();
-            let (mut visible, mut passed) = (None, false);
+            let (mut visible, mut is_resolved) = (None, false);
             if let Some((_, record)) = document.filter(|(other, _)| *other == id) {
                 *steps += 1;
-                passed = revision(record) <= at;
-                visible = passed.then_some(record.len());
+                is_resolved = revision(record) <= at;
+                visible = is_resolved.then_some(record.len());
                 self.documents.advance()?;
             }
             while let Some((key, image)) = images.entry() {
@@ -217,8 +225,8 @@ impl<C: Cursor> SlotScan<'_, C> {
                     break;
                 }
                 *steps += 1;
-                if !passed && replaced_at(key) > at {
-                    passed = true;
+                if !is_resolved && replaced_at(key) > at {
+                    is_resolved = true;
                     visible = (revision(image) <= at).then_some(image.len());
                 }
                 images.advance()?;
@@ -230,7 +238,7 @@ impl<C: Cursor> SlotScan<'_, C> {
     }
 }
 
-/// The id in the end of a key, and whether it is of a before-image.
+/// Returns the id in a key suffix, and whether the key belongs to a before-image.
 fn split_image(rest: &[u8]) -> (&[u8], bool) {
     match rest.iter().position(|byte| *byte == 0) {
         Some(end) => (&rest[..end], true),

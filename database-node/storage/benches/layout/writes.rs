@@ -1,4 +1,4 @@
-//! Writing in each layout: in bulk, durably through one committing thread, and the collection of garbage.
+//! Bulk loads, durable writes through one commit thread, and garbage collection in each layout.
 
 use std::path::Path;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -11,10 +11,10 @@ use pliantdb_storage::store::{Batch, Cursor, Durability, OrderedStore, RocksStor
 use crate::layouts::{History, Layout, body, id, split_change};
 use crate::{Failure, plan};
 
-/// The most writes in one batch, as in the engine.
+/// Maximum writes per batch, as in the engine.
 const BATCH: usize = 1024;
 
-/// Writes documents `numbers` without syncing each batch; the timestamp of each is `first_timestamp` and up.
+/// Writes the documents `numbers` without fsync. Timestamps count up from `first_timestamp`.
 pub fn load(
     store: &RocksStore,
     layout: Layout,
@@ -32,7 +32,7 @@ pub fn load(
     Ok(())
 }
 
-/// One write as the engine does it: it looks up what it replaces.
+/// Performs one write like the engine, including the lookup of the record that it replaces.
 fn write(
     store: &RocksStore,
     layout: Layout,
@@ -55,15 +55,14 @@ struct Request {
     done: SyncSender<()>,
 }
 
-/// What a run of durable writes came to.
-pub struct Durable {
+pub struct WriteStats {
     pub per_second: f64,
     pub wal_bytes_per_write: f64,
     pub syncs_per_1000_writes: f64,
 }
 
-/// Writes for a while from `clients` threads, each waiting for each of its writes. `number` tells the document of the
-/// nth write of a client; no two clients may write the same.
+/// Writes for `time` from `clients` threads, each with one write in flight. `number` maps a client and its nth write to
+/// a document. No two clients may write the same document.
 pub fn durable(
     store: &RocksStore,
     layout: Layout,
@@ -71,7 +70,7 @@ pub fn durable(
     first_timestamp: u64,
     time: Duration,
     number: impl Fn(u64, u64) -> u64 + Sync,
-) -> Result<Durable, Failure> {
+) -> Result<WriteStats, Failure> {
     let before = store.stats();
     let (queue, requests) = sync_channel(4 * BATCH);
     let start = Instant::now();
@@ -80,13 +79,13 @@ pub fn durable(
         for client in 0..clients {
             let (queue, number) = (queue.clone(), &number);
             scope.spawn(move || {
-                let (done, answers) = sync_channel(1);
+                let (done, acks) = sync_channel(1);
                 for nth in 0.. {
                     let request = Request {
                         number: number(client, nth),
                         done: done.clone(),
                     };
-                    if start.elapsed() >= time || queue.send(request).is_err() || answers.recv().is_err() {
+                    if start.elapsed() >= time || queue.send(request).is_err() || acks.recv().is_err() {
                         break;
                     }
                 }
@@ -98,14 +97,14 @@ pub fn durable(
     let written = written.map_err(|_| Failure::from("the writer panicked"))??;
     let seconds = start.elapsed().as_secs_f64();
     let after = store.stats();
-    Ok(Durable {
+    Ok(WriteStats {
         per_second: written as f64 / seconds,
         wal_bytes_per_write: (after.wal_bytes - before.wal_bytes) as f64 / written as f64,
         syncs_per_1000_writes: 1000.0 * (after.wal_syncs - before.wal_syncs) as f64 / written as f64,
     })
 }
 
-/// The committing thread: all that waits goes into one synced batch.
+/// The commit thread: writes all queued requests in one synced batch.
 fn commit(
     store: &RocksStore,
     layout: Layout,
@@ -130,18 +129,18 @@ fn commit(
     Ok(timestamp - first_timestamp)
 }
 
-/// Deletes the before-images that the change log names, one by one: how many.
+/// Deletes the before-images listed in the change log one by one, and returns their count.
 pub fn collect_images(store: &RocksStore, layout: Layout) -> Result<u64, Failure> {
     let mut versions = 0;
     let snapshot = store.snapshot();
-    for slot in layout.places() {
+    for slot in layout.slot_numbers() {
         let mut batch = Batch::default();
         let mut changes = snapshot.scan(layout.changes(slot), Order::Ascending)?;
         while let Some((key, entry)) = changes.entry() {
             let timestamp = key[7..]
                 .first_chunk()
                 .map_or(0, |bytes| u64::from_be_bytes(*bytes));
-            // The kind tells whether the write replaced anything.
+            // The kind byte says whether the write replaced a record.
             if entry[0] == 1 {
                 batch.delete(layout.history_key(split_change(entry).0, timestamp));
                 versions += 1;
@@ -156,8 +155,8 @@ pub fn collect_images(store: &RocksStore, layout: Layout) -> Result<u64, Failure
     Ok(versions)
 }
 
-/// Brings all into one sorted run. The store's interface has no such thing, so it goes to RocksDB itself, with the
-/// options that the store left in its directory.
+/// Compacts the store into one sorted run. `OrderedStore` has no such operation, so this opens RocksDB directly with
+/// the options saved in the store's directory.
 pub fn compact(store: RocksStore, path: &Path) -> Result<RocksStore, Failure> {
     drop(store);
     let cache = rocksdb::Cache::new_lru_cache(plan().cache);
@@ -167,10 +166,10 @@ pub fn compact(store: RocksStore, path: &Path) -> Result<RocksStore, Failure> {
     Ok(RocksStore::open(path, plan())?)
 }
 
-/// Removes the change log and what else is ordered by time, with one range deletion for each slot.
+/// Removes the change log and other time-ordered keys with one range deletion per slot.
 pub fn collect_log(store: &RocksStore, layout: Layout) -> Result<(), Failure> {
     let mut batch = Batch::default();
-    for slot in layout.places() {
+    for slot in layout.slot_numbers() {
         batch.delete_range(layout.ordered_by_time(slot));
     }
     store.write(&batch, Durability::Buffered)?;

@@ -1,4 +1,4 @@
-//! What a backup consists of.
+//! The backup manifest.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
@@ -9,17 +9,17 @@ use super::BackupError;
 /// The format that this build writes, and the newest that it reads.
 const FORMAT: u32 = 1;
 
-/// What a backup is.
+/// The manifest of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupInfo {
-    /// The version of this description.
+    /// The manifest's format version.
     pub format: u32,
-    /// Its name: when it was made, in UTC, and four random digits.
+    /// The backup's name: its creation time in UTC, and four random hex digits.
     pub id: String,
     /// The version of PliantDB that made it.
     pub made_by: String,
-    /// The name of the master key that is needed to open it, if it is encrypted.
+    /// The id of the master key needed to open the backup, if it is encrypted.
     pub master_key: Option<String>,
     /// The files of the data directory.
     pub files: Vec<BackupFile>,
@@ -28,23 +28,23 @@ pub struct BackupInfo {
 /// A file of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupFile {
-    /// Its place in the data directory.
+    /// The path relative to the data directory.
     pub path: String,
-    /// Its size in bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// The SHA-256 of its content, in hexadecimal digits, which is its name in `files/` too.
+    /// The hex SHA-256 of the content, which is also its name in `files/`.
     pub sha256: String,
 }
 
-/// The file: what it says, and the checksum of that.
+/// The manifest file: the manifest and its checksum.
 #[derive(Serialize, Deserialize)]
-struct Signed<'a> {
+struct Envelope<'a> {
     sha256: String,
     #[serde(borrow)]
     backup: &'a RawValue,
 }
 
-/// What can be read of a description of any format.
+/// The field that manifests of all format versions share.
 #[derive(Deserialize)]
 struct AnyFormat {
     format: u32,
@@ -61,7 +61,7 @@ impl BackupInfo {
         }
     }
 
-    /// The bytes of all files.
+    /// The total size of all files in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.files.iter().map(|file| file.size).sum()
@@ -70,7 +70,7 @@ impl BackupInfo {
     pub(super) fn encode(&self) -> Result<String, BackupError> {
         let encode = || {
             let backup = serde_json::value::to_raw_value(self)?;
-            serde_json::to_string(&Signed {
+            serde_json::to_string(&Envelope {
                 sha256: hex(digest(&SHA256, backup.get().as_bytes()).as_ref()),
                 backup: &backup,
             })
@@ -78,22 +78,22 @@ impl BackupInfo {
         encode().map_err(|error| self.damaged(error.to_string()))
     }
 
-    /// Reads what [`BackupInfo::encode`] wrote, and checks all of it.
+    /// Parses and validates the output of [`BackupInfo::encode`].
     pub(super) fn decode(id: &str, text: &[u8]) -> Result<Self, BackupError> {
         let damaged = |reason: String| BackupError::Manifest {
             id: id.to_owned(),
             reason,
         };
-        let invalid = |error: serde_json::Error| damaged(format!("cannot be read: {error}"));
-        let signed: Signed<'_> = serde_json::from_slice(text).map_err(invalid)?;
-        let found = hex(digest(&SHA256, signed.backup.get().as_bytes()).as_ref());
-        if found != signed.sha256 {
+        let invalid = |error: serde_json::Error| damaged(format!("cannot be parsed: {error}"));
+        let envelope: Envelope<'_> = serde_json::from_slice(text).map_err(invalid)?;
+        let found = hex(digest(&SHA256, envelope.backup.get().as_bytes()).as_ref());
+        if found != envelope.sha256 {
             return Err(damaged(format!(
-                "has the checksum {found} and should have {}",
-                pliantdb_core::shorten(&signed.sha256)
+                "has the checksum {found}, expected {}",
+                pliantdb_core::shorten(&envelope.sha256)
             )));
         }
-        let AnyFormat { format } = serde_json::from_str(signed.backup.get()).map_err(invalid)?;
+        let AnyFormat { format } = serde_json::from_str(envelope.backup.get()).map_err(invalid)?;
         if format > FORMAT {
             return Err(BackupError::Newer {
                 id: id.to_owned(),
@@ -101,14 +101,14 @@ impl BackupInfo {
                 supported: FORMAT,
             });
         }
-        let backup: Self = serde_json::from_str(signed.backup.get()).map_err(invalid)?;
+        let backup: Self = serde_json::from_str(envelope.backup.get()).map_err(invalid)?;
         if backup.id != id {
-            return Err(damaged(format!("is of the backup {:?}", backup.id)));
+            return Err(damaged(format!("belongs to the backup {:?}", backup.id)));
         }
         for file in &backup.files {
-            if !is_ours(&file.path) || !is_checksum(&file.sha256) {
+            if !is_safe_path(&file.path) || !is_checksum(&file.sha256) {
                 return Err(damaged(format!(
-                    "names {:?}, which is no file of a data directory",
+                    "lists {:?}, which is not a valid file of a data directory",
                     file.path
                 )));
             }
@@ -124,9 +124,9 @@ impl BackupInfo {
     }
 }
 
-/// Whether a file may be restored to that place: at the top of the data directory or one folder below, and nowhere
-/// else.
-fn is_ours(path: &str) -> bool {
+/// Whether a file may be restored to `path`. Only the top level of the data directory and its direct subdirectories are
+/// allowed.
+fn is_safe_path(path: &str) -> bool {
     let is_name = |name: &str| {
         let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
         !name.is_empty() && !name.starts_with('.') && name.bytes().all(plain)
@@ -144,9 +144,9 @@ fn is_checksum(text: &str) -> bool {
             .all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte))
 }
 
-/// Whether it can be the name of a backup, and thus of an object.
+/// Whether `id` is valid as a backup name, and thus as an object name.
 pub(super) fn is_id(id: &str) -> bool {
-    (1..=64).contains(&id.len()) && is_ours(id)
+    (1..=64).contains(&id.len()) && is_safe_path(id)
 }
 
 pub(super) fn hex(bytes: &[u8]) -> String {
@@ -157,7 +157,7 @@ pub(super) fn hex(bytes: &[u8]) -> String {
 mod tests {
     use super::*;
 
-    fn with(path: &str) -> BackupInfo {
+    fn manifest_with(path: &str) -> BackupInfo {
         let file = BackupFile {
             path: path.to_owned(),
             size: 3,
@@ -167,8 +167,8 @@ mod tests {
     }
 
     #[test]
-    fn reads_what_it_wrote_and_finds_every_damage() {
-        let backup = with("state/000012.sst");
+    fn round_trips_and_detects_all_corruption() {
+        let backup = manifest_with("state/000012.sst");
         let text = backup.encode().unwrap();
         assert_eq!(
             BackupInfo::decode(&backup.id, text.as_bytes()),
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn names_no_file_outside_of_the_directory() {
+    fn rejects_paths_outside_the_directory() {
         for path in [
             "../x",
             "/etc/x",
@@ -200,15 +200,15 @@ mod tests {
             "a\0",
             "state/..",
         ] {
-            let text = with(path).encode().unwrap();
+            let text = manifest_with(path).encode().unwrap();
             let error = BackupInfo::decode("20261121T065000.123Z-0a1b", text.as_bytes()).unwrap_err();
             assert!(matches!(error, BackupError::Manifest { .. }), "{path}: {error}");
         }
     }
 
     #[test]
-    fn a_later_format_is_not_damage() {
-        let mut later = with("FORMAT");
+    fn later_format_is_not_corruption() {
+        let mut later = manifest_with("FORMAT");
         later.format = 2;
         let text = later.encode().unwrap();
         assert_eq!(
@@ -222,16 +222,16 @@ mod tests {
     }
 
     #[test]
-    fn any_text() {
-        let backup = with("state/000012.sst");
+    fn fuzz_decode() {
+        let backup = manifest_with("state/000012.sst");
         let seeds = [backup.encode().unwrap().into_bytes()];
         bolero::check!()
             .with_iterations(pliantdb_fuzzing::RUNS)
             .with_type::<(pliantdb_fuzzing::Input, bool)>()
-            .for_each(|(input, signs)| {
+            .for_each(|(input, add_checksum)| {
                 let mut bytes = pliantdb_fuzzing::bytes(input, &seeds);
-                // With the right checksum it gets further.
-                if *signs && let Ok(text) = str::from_utf8(&bytes) {
+                // A valid checksum lets the input reach the parser.
+                if *add_checksum && let Ok(text) = str::from_utf8(&bytes) {
                     let sha256 = hex(digest(&SHA256, text.as_bytes()).as_ref());
                     bytes = format!(r#"{{"backup":{text},"sha256":"{sha256}"}}"#).into_bytes();
                 }

@@ -1,22 +1,21 @@
 //! Online backup to a directory or an object store, and restore into a new data directory.
 //!
 //! ```text
-//! files/SHA-256            the content of a file, once, however many backups hold it
-//! backups/ID.json          what a backup consists of; written last, so it names only what is there
+//! files/SHA-256            a file's content, stored once and shared by all backups
+//! backups/ID.json          a backup's manifest; written last, so it lists only files that exist
 //! ```
-//! The files are those of a data directory, as they were at one moment: an encrypted directory's are encrypted in its
-//! backups too.
+//! The files are a point-in-time copy of a data directory. Backups of an encrypted directory are encrypted too.
 
+mod creation;
 mod manifest;
-mod restoring;
-mod saving;
+mod restore;
 mod target;
 
 use std::path::PathBuf;
 
+pub use creation::{BackupReport, NodeBackup, backup, backup_node};
 pub use manifest::{BackupFile, BackupInfo};
-pub use restoring::{restore, verify};
-pub use saving::{BackupReport, NodeBackup, backup, backup_node};
+pub use restore::{restore, verify};
 pub use target::BackupTarget;
 
 use pliantdb_core::DatabaseName;
@@ -26,9 +25,9 @@ use crate::error::StorageError;
 /// Why a backup or a restore failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
-    /// The target cannot be understood or opened.
+    /// The target location is invalid or cannot be opened.
     #[error(
-        "{location:?} cannot be used for backups: {reason}; give a directory, or a URL such as s3://bucket/path"
+        "cannot use {location:?} for backups: {reason}; specify a directory, or a URL such as s3://bucket/path"
     )]
     InvalidTarget {
         /// The target.
@@ -36,66 +35,66 @@ pub enum BackupError {
         /// What is wrong.
         reason: String,
     },
-    /// The target did not do what it was asked.
+    /// An operation on the target failed.
     #[error("cannot {action} {object} in {location}: {reason}")]
     Target {
         /// The target.
         location: String,
-        /// What was tried, as a verb.
+        /// The failed operation, as a verb.
         action: &'static str,
-        /// On which of its objects.
+        /// The object's path in the target.
         object: String,
-        /// What it said.
+        /// The object store's error message.
         reason: String,
     },
     /// The data directory could not be read or written.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// Another backup of the same data directory is being made.
-    #[error("a backup of the data directory {} is being made; try again when it is done", .path.display())]
+    /// Another backup of the same data directory is in progress.
+    #[error("a backup of the data directory {} is already in progress; retry when it has finished", .path.display())]
     Running {
         /// The data directory.
         path: PathBuf,
     },
-    /// A node has no whole replica of a database.
+    /// The node has no complete replica of a database.
     #[error(
-        "this node has no whole replica of the database {database:?} at the moment; try again, or have another node \
-         make the backup"
+        "this node currently has no complete replica of the database {database:?}; retry, or run the backup \
+         on another node"
     )]
     NotHere {
         /// The database.
         database: DatabaseName,
     },
-    /// There is no such backup, or it was never finished.
+    /// The backup does not exist, or was never completed.
     #[error("there is no backup {id:?} in {location}; it holds {}", list(.available))]
     Unknown {
         /// The target.
         location: String,
-        /// The backup asked for.
+        /// The requested backup.
         id: String,
-        /// Those that are there.
+        /// The backups in the target.
         available: Vec<String>,
     },
-    /// There is no backup at all.
+    /// The target holds no backups.
     #[error("there is no backup in {location}")]
     None {
         /// The target.
         location: String,
     },
-    /// A backup by a later version of PliantDB.
+    /// A later version of PliantDB made the backup.
     #[error(
-        "the backup {id} has format {found}, and this version knows formats up to {supported}; run the version that \
-         made it, or a later one"
+        "the backup {id} has format {found}, but this version supports formats up to {supported}; run the \
+         version that made it, or a later one"
     )]
     Newer {
         /// The backup.
         id: String,
-        /// Its format.
+        /// The backup's format version.
         found: u32,
-        /// The newest known.
+        /// The newest supported format version.
         supported: u32,
     },
-    /// What says of which files the backup consists is damaged.
+    /// The backup's manifest is corrupt.
     #[error("the backup {id} is damaged: backups/{id}.json {reason}")]
     Manifest {
         /// The backup.
@@ -103,29 +102,29 @@ pub enum BackupError {
         /// What is wrong.
         reason: String,
     },
-    /// A file of the backup is gone.
+    /// A file of the backup is missing.
     #[error("the backup {id} is incomplete: {object}, which holds {file}, is missing")]
     Missing {
         /// The backup.
         id: String,
-        /// The file, in the data directory.
+        /// The file's path in the data directory.
         file: String,
         /// The object in the target.
         object: String,
     },
-    /// A file of the backup is not what it was.
+    /// A file of the backup has the wrong size or checksum.
     #[error("the backup {id} is damaged: {object}, which holds {file}, {reason}")]
     Damaged {
         /// The backup.
         id: String,
-        /// The file, in the data directory.
+        /// The file's path in the data directory.
         file: String,
         /// The object in the target.
         object: String,
-        /// How it differs.
+        /// The mismatch.
         reason: String,
     },
-    /// A restore goes into a new or empty directory only.
+    /// The restore destination is not empty.
     #[error("{} is not empty (it holds {found:?}); restore into a new or empty directory", .path.display())]
     NotEmpty {
         /// The directory.

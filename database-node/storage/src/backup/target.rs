@@ -1,4 +1,4 @@
-//! Where backups lie.
+//! Backup destinations.
 
 use std::collections::{BTreeSet, HashMap};
 use std::error::Error;
@@ -18,19 +18,20 @@ use url::Url;
 use super::manifest::{BackupFile, BackupInfo, hex, is_id};
 use super::{BackupError, StorageError};
 
-/// Files from this size on are sent in parts of it. S3 takes none below 5 MiB, and at most 10,000.
-const PART: usize = 16 << 20;
-/// Parts on their way at once.
-const PARTS: usize = 4;
-/// More than the description of a backup can have.
+/// Part size for multipart uploads, and the threshold for using them. S3 requires parts of at least 5 MiB, and at most
+/// 10,000 of them.
+const PART_SIZE: usize = 16 << 20;
+/// Maximum number of parts in flight.
+const MAX_PARTS_IN_FLIGHT: usize = 4;
+/// Size limit of a manifest, above any real one.
 const MAX_MANIFEST: u64 = 256 << 20;
 
-/// A directory, or a place in an object store. Its calls block, and it must not be used on a thread of an async runtime.
+/// A directory, or a prefix in an object store. Its methods block, so do not call them on an async runtime thread.
 pub struct BackupTarget {
     location: String,
     store: Arc<dyn ObjectStore>,
     prefix: ObjectPath,
-    /// `None` only while it is dropped.
+    /// `None` only during drop.
     runtime: Option<Runtime>,
 }
 
@@ -42,24 +43,23 @@ impl std::fmt::Debug for BackupTarget {
 
 impl Drop for BackupTarget {
     fn drop(&mut self) {
-        // Not waiting for it, which panics on a thread of another runtime.
+        // A blocking shutdown would panic on another runtime's thread.
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }
     }
 }
 
-/// How a stored file differs from the one that was backed up.
-pub(super) enum Fault {
+/// Why a file could not be fetched intact.
+pub(super) enum FetchError {
     Missing,
-    Differs(String),
+    Mismatch(String),
     Other(BackupError),
 }
 
 impl BackupTarget {
-    /// The directory `location`, which is created if missing, or the place that a URL such as `s3://bucket/path` names.
-    /// `settings` are those of the object store by name, such as `aws_access_key_id` and `aws_endpoint`; names that it
-    /// does not know are ignored.
+    /// Opens `location`: a directory, which is created if missing, or a URL such as `s3://bucket/path`. `settings` are
+    /// object store options such as `aws_access_key_id` and `aws_endpoint`. Unknown options are ignored.
     ///
     /// # Errors
     /// [`BackupError::InvalidTarget`].
@@ -84,7 +84,8 @@ impl BackupTarget {
         if !url.username().is_empty() || url.password().is_some() {
             return Err(BackupError::InvalidTarget {
                 location: format!("{}://…", url.scheme()),
-                reason: "credentials do not belong in it, but into variables".to_owned(),
+                reason: "the URL must not contain credentials, which belong in environment variables"
+                    .to_owned(),
             });
         }
         match url.scheme() {
@@ -103,10 +104,10 @@ impl BackupTarget {
         }
     }
 
-    /// The objects of `store` below `prefix`; `location` is what errors call it.
+    /// Uses the objects of `store` under `prefix`. `location` names the target in errors.
     ///
     /// # Errors
-    /// [`BackupError::InvalidTarget`] when no runtime can be started for it.
+    /// [`BackupError::InvalidTarget`] if its async runtime cannot be started.
     pub fn new(
         location: String,
         store: Arc<dyn ObjectStore>,
@@ -126,13 +127,13 @@ impl BackupTarget {
         }
     }
 
-    /// The names of the backups, the oldest first.
+    /// Lists the backup ids, oldest first.
     ///
     /// # Errors
     /// [`BackupError::Target`].
     pub fn backups(&self) -> Result<Vec<String>, BackupError> {
         let folder = self.prefix.clone().join("backups");
-        let found = self.wait(self.store.list(Some(&folder)).try_collect::<Vec<_>>());
+        let found = self.block_on(self.store.list(Some(&folder)).try_collect::<Vec<_>>());
         let objects = found.map_err(|error| self.failed("list", folder.as_ref(), &error))?;
         let ids: BTreeSet<_> = objects
             .iter()
@@ -143,7 +144,7 @@ impl BackupTarget {
         Ok(ids.into_iter().collect())
     }
 
-    /// What a backup consists of: `id`, or the newest.
+    /// Reads the manifest of the backup `id`, or of the newest one.
     ///
     /// # Errors
     /// [`BackupError::Unknown`], [`BackupError::None`], [`BackupError::Manifest`], [`BackupError::Newer`] and
@@ -163,8 +164,8 @@ impl BackupTarget {
                 location: self.location.clone(),
             })?,
         };
-        let object = self.manifest(&id);
-        let read = self.wait(async {
+        let object = self.manifest_path(&id);
+        let read = self.block_on(async {
             let found = self.store.get(&object).await?;
             match found.meta.size {
                 0..=MAX_MANIFEST => found.bytes().await.map(Ok),
@@ -175,23 +176,23 @@ impl BackupTarget {
             Ok(bytes) => BackupInfo::decode(&id, &bytes),
             Err(size) => Err(BackupError::Manifest {
                 id,
-                reason: format!("has {size} bytes, and cannot have more than {MAX_MANIFEST}"),
+                reason: format!("has {size} bytes, but the maximum is {MAX_MANIFEST}"),
             }),
         }
     }
 
     pub(super) fn write_info(&self, backup: &BackupInfo) -> Result<(), BackupError> {
-        let (object, text) = (self.manifest(&backup.id), backup.encode()?);
-        let put = self.wait(self.store.put(&object, PutPayload::from(text)));
+        let (object, text) = (self.manifest_path(&backup.id), backup.encode()?);
+        let put = self.block_on(self.store.put(&object, PutPayload::from(text)));
         put.map_err(|error| self.failed("write", object.as_ref(), &error))?;
         Ok(())
     }
 
-    /// The files that are there, by checksum, with their sizes.
+    /// Returns the sizes of the stored files, by checksum.
     pub(super) fn files(&self) -> Result<HashMap<String, u64>, BackupError> {
         let folder = self.prefix.clone().join("files");
         let list = self.store.list(Some(&folder));
-        let found = self.wait(
+        let found = self.block_on(
             list.map_ok(|object| {
                 let name = object.location.filename().unwrap_or_default().to_owned();
                 (name, object.size)
@@ -201,15 +202,15 @@ impl BackupTarget {
         found.map_err(|error| self.failed("list", folder.as_ref(), &error))
     }
 
-    /// Sends the file at `path`, of that size and checksum.
-    pub(super) fn send(&self, path: &Path, file: &BackupFile) -> Result<(), BackupError> {
-        let object = self.content(file);
+    /// Uploads the file at `path`, which `file` describes.
+    pub(super) fn upload(&self, path: &Path, file: &BackupFile) -> Result<(), BackupError> {
+        let object = self.content_path(file);
         let unreadable = |error: io::Error| StorageError::io("read", path, error);
-        let mut reading = File::open(path).map_err(unreadable)?;
-        let sent = self.wait(async {
-            if file.size < PART as u64 {
+        let mut source = File::open(path).map_err(unreadable)?;
+        let sent = self.block_on(async {
+            if file.size < PART_SIZE as u64 {
                 let mut bytes = Vec::new();
-                reading.read_to_end(&mut bytes).map_err(unreadable)?;
+                source.read_to_end(&mut bytes).map_err(unreadable)?;
                 let put = self.store.put(&object, PutPayload::from(bytes)).await;
                 return Ok(put.map(|_| ()));
             }
@@ -217,13 +218,14 @@ impl BackupTarget {
                 Ok(upload) => upload,
                 Err(error) => return Ok(Err(error)),
             };
-            let mut upload = WriteMultipart::new_with_chunk_size(upload, PART);
-            let mut part = vec![0; PART];
+            let mut upload = WriteMultipart::new_with_chunk_size(upload, PART_SIZE);
+            let mut part = vec![0; PART_SIZE];
             loop {
-                let read = match reading.read(&mut part) {
+                let read = match source.read(&mut part) {
                     Ok(read) => read,
                     Err(error) => {
-                        // What is left of it there is not an object. The first error counts.
+                        // An unfinished upload never becomes an object, so report the read error even if the abort
+                        // fails.
                         let _ = upload.abort().await;
                         return Err(unreadable(error));
                     }
@@ -231,7 +233,7 @@ impl BackupTarget {
                 if read == 0 {
                     return Ok(upload.finish().await.map(|_| ()));
                 }
-                if let Err(error) = upload.wait_for_capacity(PARTS).await {
+                if let Err(error) = upload.wait_for_capacity(MAX_PARTS_IN_FLIGHT).await {
                     let _ = upload.abort().await;
                     return Ok(Err(error));
                 }
@@ -241,48 +243,54 @@ impl BackupTarget {
         sent?.map_err(|error| self.failed("write", object.as_ref(), &error))
     }
 
-    /// Writes the content of a file to `into`, and checks it.
-    pub(super) fn fetch(&self, file: &BackupFile, into: &mut dyn Write, path: &Path) -> Result<(), Fault> {
-        let object = self.content(file);
+    /// Downloads a file to `into` and verifies it.
+    pub(super) fn fetch(
+        &self,
+        file: &BackupFile,
+        into: &mut dyn Write,
+        path: &Path,
+    ) -> Result<(), FetchError> {
+        let object = self.content_path(file);
         let failed = |error: object_store::Error| match error {
-            object_store::Error::NotFound { .. } => Fault::Missing,
-            error => Fault::Other(self.failed("read", object.as_ref(), &error)),
+            object_store::Error::NotFound { .. } => FetchError::Missing,
+            error => FetchError::Other(self.failed("read", object.as_ref(), &error)),
         };
         let (mut hash, mut size) = (Context::new(&SHA256), 0);
-        self.wait(async {
+        self.block_on(async {
             let mut parts = self.store.get(&object).await.map_err(failed)?.into_stream();
             while let Some(part) = parts.next().await {
                 let part = part.map_err(failed)?;
                 hash.update(&part);
                 size += part.len() as u64;
-                // No more to the disk than it may be.
+                // Never write more than the expected size to disk.
                 if size <= file.size {
                     let written = into.write_all(&part);
-                    written.map_err(|error| Fault::Other(StorageError::io("write", path, error).into()))?;
+                    written
+                        .map_err(|error| FetchError::Other(StorageError::io("write", path, error).into()))?;
                 }
             }
             Ok(())
         })?;
         let found = hex(hash.finish().as_ref());
         if (size, &found) != (file.size, &file.sha256) {
-            return Err(Fault::Differs(format!(
-                "has {size} bytes with the checksum {found}, and should have {} with {}",
+            return Err(FetchError::Mismatch(format!(
+                "has {size} bytes with the checksum {found}, expected {} bytes with {}",
                 file.size, file.sha256
             )));
         }
         Ok(())
     }
 
-    /// The object with the content of a file.
-    pub(super) fn content(&self, file: &BackupFile) -> ObjectPath {
+    /// The path of the object that holds a file's content.
+    pub(super) fn content_path(&self, file: &BackupFile) -> ObjectPath {
         self.prefix.clone().join("files").join(file.sha256.as_str())
     }
 
-    fn manifest(&self, id: &str) -> ObjectPath {
+    fn manifest_path(&self, id: &str) -> ObjectPath {
         self.prefix.clone().join("backups").join(format!("{id}.json"))
     }
 
-    fn wait<T>(&self, work: impl Future<Output = T>) -> T {
+    fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
         match &self.runtime {
             Some(runtime) => runtime.block_on(work),
             None => futures::executor::block_on(work),
@@ -299,7 +307,7 @@ impl BackupTarget {
     }
 }
 
-/// What went wrong down to its cause ("connection refused"), in one line.
+/// Formats an error and its causes (such as "connection refused") on one line.
 fn reason(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

@@ -1,4 +1,5 @@
-//! Checking a data directory: every block is read with its checksum, every record decoded and compared with its place.
+//! Integrity check of a data directory. It verifies every block's checksum, and decodes every record and checks its
+//! location.
 
 mod records;
 mod views;
@@ -14,24 +15,24 @@ use crate::error::StorageError;
 use crate::memory::{self, MemoryPlan};
 use crate::store::{Cursor, EncryptedStore, KeyRange, OrderedStore, RocksStore, Snapshot, StoreError};
 
-use records::Records;
+use records::RecordChecker;
 
-/// So many faults are listed; more are counted.
+/// Maximum number of faults listed. Further ones are only counted.
 const MAX_FAULTS: usize = 10_000;
 
-/// What was found in a data directory.
+/// The result of an integrity check.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CheckReport {
-    /// The databases, by name.
+    /// The databases, in name order.
     pub databases: Vec<CheckedDatabase>,
-    /// What is wrong, in the order of the keys; at most 10,000.
+    /// The faults found, in key order, at most 10,000.
     pub faults: Vec<Fault>,
-    /// How many more faults there are.
+    /// The number of faults beyond those listed.
     pub more_faults: u64,
 }
 
 impl CheckReport {
-    /// Whether nothing is wrong.
+    /// Whether no faults were found.
     #[must_use]
     pub fn is_sound(&self) -> bool {
         self.faults.is_empty()
@@ -45,43 +46,43 @@ impl CheckReport {
     }
 }
 
-/// How much a database holds.
+/// The record counts of one database.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckedDatabase {
-    /// Its name.
+    /// The database name.
     pub name: DatabaseName,
-    /// Its documents that can be read.
+    /// The number of readable documents.
     pub documents: u64,
-    /// The values of its key-value store that can be read.
+    /// The number of readable values in the key-value store.
     pub values: u64,
-    /// Its other records: of views, and of the feed of changes.
+    /// The number of other records, such as those of views and the change log.
     pub others: u64,
-    /// The bytes of all their keys and values.
+    /// The total size of all keys and values in bytes.
     pub bytes: u64,
 }
 
-/// Something that is wrong.
+/// A problem found by the check.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
-    /// A part that cannot be read.
+    /// A key range is unreadable.
     #[error("nothing can be read after {after} and before {before}: {reason}")]
     Unreadable {
-        /// The last thing that can be read before it.
+        /// The last readable record before the range.
         after: String,
-        /// Where reading goes on.
+        /// Where reading resumed.
         before: String,
-        /// What the store said.
+        /// The store's error.
         reason: StoreError,
     },
-    /// A record that is not of a database.
+    /// An invalid record that belongs to no database.
     #[error("the record \"{key}\" of the directory: {reason}")]
     Directory {
-        /// Its key, with bytes that are not text escaped.
+        /// The record's key, with non-printable bytes escaped.
         key: String,
         /// What is wrong.
         reason: String,
     },
-    /// A document.
+    /// An invalid document.
     #[error("the document {id:?} of the collection {collection:?} of the database {database:?}: {reason}")]
     Document {
         /// The database.
@@ -93,7 +94,7 @@ pub enum Fault {
         /// What is wrong.
         reason: String,
     },
-    /// A value of the key-value store.
+    /// An invalid value in the key-value store.
     #[error("the key {key:?} of the namespace {namespace:?} of the database {database:?}: {reason}")]
     Value {
         /// The database.
@@ -105,7 +106,7 @@ pub enum Fault {
         /// What is wrong.
         reason: String,
     },
-    /// A view that does not agree with itself or with its documents. It can be built anew: raise its version.
+    /// A view is inconsistent with itself or its documents. To rebuild it, increase its version.
     #[error("the view {view} of the collection {collection:?} of the database {database:?}: {reason}")]
     View {
         /// The database.
@@ -117,31 +118,31 @@ pub enum Fault {
         /// What is wrong.
         reason: String,
     },
-    /// Another record of a database.
+    /// Any other invalid record of a database.
     #[error("the record \"{key}\" of the database {database:?}: {reason}")]
     Record {
         /// The database.
         database: String,
-        /// Its key, with bytes that are not text escaped.
+        /// The record's key, with non-printable bytes escaped.
         key: String,
         /// What is wrong.
         reason: String,
     },
     /// Records of a database that does not exist.
-    #[error("there are {records} records of the database with the number {number}, which does not exist")]
+    #[error("found {records} records of the database with id {number}, which does not exist")]
     NoSuchDatabase {
-        /// Its number.
+        /// The database id.
         number: u32,
-        /// How many.
+        /// The number of records.
         records: u64,
     },
 }
 
-/// Reads all of the data directory at `path`, which must not be in use, and changes nothing that is stored there.
+/// Reads the whole data directory at `path` without changing stored data. The directory must not be in use.
 /// `encryption` is its master key, if it is encrypted.
 ///
 /// # Errors
-/// Those of opening it: what cannot be opened at all cannot be checked. Everything else is in the report.
+/// Fails only if the directory cannot be opened. All other problems are in the report.
 pub fn check(path: &Path, encryption: Option<&dyn KeyVault>) -> Result<CheckReport, StorageError> {
     let directory = DataDirectory::open_existing(path)?;
     let key = encryption::directory_key(&directory, encryption)?;
@@ -151,61 +152,63 @@ pub fn check(path: &Path, encryption: Option<&dyn KeyVault>) -> Result<CheckRepo
         Some(key) => EncryptedStore::open(store, key)?,
         None => EncryptedStore::plain(store),
     };
-    let mut records = Records::new(&store);
-    // As it is on the disk; each value is decrypted by itself, so that one that cannot be does not end the scan.
+    let mut records = RecordChecker::new(&store);
+    // Scan the raw store and decrypt each value separately, so that a decryption failure does not end the scan.
     let snapshot = store.inner().snapshot();
     let (mut at, mut next) = (Vec::new(), Some(Vec::new()));
     // Whether something was read since the last fault.
-    let mut went_on = true;
+    let mut made_progress = true;
     while let Some(start) = next {
         next = None;
         at.clone_from(&start);
         let scanned = scan(&snapshot, start, |key, value| {
             key.clone_into(&mut at);
-            went_on = true;
-            records.take(key, value);
+            made_progress = true;
+            records.visit(key, value);
         });
         if let Err(reason) = scanned {
-            next = restart(&store, &records, &at)?;
+            next = resume_key(&store, &records, &at)?;
             let before = next.as_ref().map(|key| records.describe(key));
             let before = before.unwrap_or_else(|| "the end".to_owned());
             match records.report.faults.last_mut() {
-                Some(Fault::Unreadable { before: longer, .. }) if !went_on => *longer = before,
+                Some(Fault::Unreadable {
+                    before: range_end, ..
+                }) if !made_progress => *range_end = before,
                 _ => records.report.add(Fault::Unreadable {
                     after: records.describe(&at),
                     before,
                     reason,
                 }),
             }
-            went_on = false;
+            made_progress = false;
         }
     }
     let mut report = records.finish();
-    // What cannot be read is in the report already, and would be once more for every view.
+    // Unreadable records are already reported, and every view would report them again.
     if report.is_sound() {
         views::check(&store.snapshot(), &mut report)?;
     }
     Ok(report)
 }
 
-/// Reads from a key on, as far as it goes.
+/// Visits all records from `start` until the end or the first error.
 fn scan(
     snapshot: &impl Snapshot,
     start: Vec<u8>,
-    mut take: impl FnMut(&[u8], &[u8]),
+    mut visit: impl FnMut(&[u8], &[u8]),
 ) -> Result<(), StoreError> {
     let mut cursor = snapshot.scan(KeyRange { start, end: None }, Order::Ascending)?;
     while let Some((key, value)) = cursor.entry() {
-        take(key, value);
+        visit(key, value);
         cursor.advance()?;
     }
     Ok(())
 }
 
-/// The next key after `at` from which on it may be possible to read: where a file or a slot begins.
-fn restart(
+/// Returns the next key after `at` at which reading may work again: the start of a file or a slot.
+fn resume_key(
     store: &EncryptedStore<RocksStore>,
-    records: &Records<'_>,
+    records: &RecordChecker<'_>,
     at: &[u8],
 ) -> Result<Option<Vec<u8>>, StoreError> {
     let mut starts = store.inner().file_starts()?;

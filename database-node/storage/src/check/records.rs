@@ -1,4 +1,4 @@
-//! Checking one record after another.
+//! Checks of individual records.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -11,22 +11,22 @@ use pliantdb_core::{
 use super::{CheckReport, CheckedDatabase, Fault};
 use crate::accounts;
 use crate::catalog::DatabaseEntry;
-use crate::inspect::{self, Place};
+use crate::inspect::{self, ParsedKey};
 use crate::keys::{self, Space};
 use crate::records;
 use crate::store::{EncryptedStore, RocksStore};
 
-/// What was read so far. Records come in the order of their keys: those of the directory first.
-pub(super) struct Records<'a> {
+/// The state of the record scan. Records arrive in key order, so meta records come first.
+pub(super) struct RecordChecker<'a> {
     store: &'a EncryptedStore<RocksStore>,
     pub(super) report: CheckReport,
     databases: BTreeMap<u32, (DatabaseEntry, CheckedDatabase)>,
     unknown: BTreeMap<u32, u64>,
-    /// The time of the last commit.
+    /// The timestamp of the last commit.
     applied: Option<Timestamp>,
 }
 
-impl<'a> Records<'a> {
+impl<'a> RecordChecker<'a> {
     pub(super) fn new(store: &'a EncryptedStore<RocksStore>) -> Self {
         Self {
             store,
@@ -37,17 +37,17 @@ impl<'a> Records<'a> {
         }
     }
 
-    /// Takes a record as it is on the disk.
-    pub(super) fn take(&mut self, key: &[u8], stored: &[u8]) {
+    /// Checks one raw record.
+    pub(super) fn visit(&mut self, key: &[u8], stored: &[u8]) {
         if self.store.is_encrypted() && key.starts_with(&keys::DATA_KEYS) {
-            // Opening the store has read it.
+            // Opening the store has already verified the data keys.
             return;
         }
-        let checked = match (Place::of(key), self.store.decrypt(key, stored)) {
-            (None, _) => Err("it is no key of PliantDB".to_owned()),
+        let checked = match (ParsedKey::parse(key), self.store.decrypt(key, stored)) {
+            (None, _) => Err("it is not a PliantDB key".to_owned()),
             (Some(_), Err(error)) => Err(error.to_string()),
-            (Some((0, place)), Ok(value)) => self.directory(place, &value),
-            (Some((number, place)), Ok(value)) => self.of_database(number, place, key, &value),
+            (Some((0, parsed)), Ok(value)) => self.check_meta_record(parsed, &value),
+            (Some((number, parsed)), Ok(value)) => self.check_database_record(number, parsed, key, &value),
         };
         if let Err(reason) = checked {
             let fault = self.fault(key, reason);
@@ -67,7 +67,7 @@ impl<'a> Records<'a> {
         self.report
     }
 
-    /// The first key that each slot of each database can have.
+    /// The smallest possible key of each slot of each database.
     pub(super) fn slot_starts(&self) -> impl Iterator<Item = Vec<u8>> {
         self.databases.values().flat_map(|(entry, _)| {
             let slots = entry.slots.slots().chain([Slot::LOCAL]);
@@ -75,11 +75,11 @@ impl<'a> Records<'a> {
         })
     }
 
-    /// What a key stands for, in words.
+    /// Describes a key for the report.
     pub(super) fn describe(&self, key: &[u8]) -> String {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        match Place::of(key) {
-            Some((number, Place::Document { collection, id, .. })) => format!(
+        match ParsedKey::parse(key) {
+            Some((number, ParsedKey::Document { collection, id, .. })) => format!(
                 "the document {:?} of the collection {:?} of the database {:?}",
                 text(id),
                 text(collection),
@@ -93,22 +93,22 @@ impl<'a> Records<'a> {
     fn name(&self, number: u32) -> String {
         match self.databases.get(&number) {
             Some((_, checked)) => checked.name.as_str().to_owned(),
-            None => format!("with the number {number}"),
+            None => format!("with id {number}"),
         }
     }
 
     fn fault(&self, key: &[u8], reason: String) -> Fault {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let escaped = key.escape_ascii().to_string();
-        match Place::of(key) {
+        match ParsedKey::parse(key) {
             None | Some((0, _)) => Fault::Directory { key: escaped, reason },
-            Some((number, Place::Document { collection, id, .. })) => Fault::Document {
+            Some((number, ParsedKey::Document { collection, id, .. })) => Fault::Document {
                 database: self.name(number),
                 collection: text(collection),
                 id: text(id),
                 reason,
             },
-            Some((number, Place::Value { namespace, key, .. })) => Fault::Value {
+            Some((number, ParsedKey::Value { namespace, key, .. })) => Fault::Value {
                 database: self.name(number),
                 namespace: text(namespace),
                 key: text(key),
@@ -122,8 +122,8 @@ impl<'a> Records<'a> {
         }
     }
 
-    fn directory(&mut self, place: Place<'_>, value: &[u8]) -> Result<(), String> {
-        let Place::Meta { kind, rest } = place else {
+    fn check_meta_record(&mut self, parsed: ParsedKey<'_>, value: &[u8]) -> Result<(), String> {
+        let ParsedKey::Meta { kind, rest } = parsed else {
             return Ok(());
         };
         let kind = [0, 0, 0, 0, kind];
@@ -132,19 +132,19 @@ impl<'a> Records<'a> {
                 records::decode_applied(value).map(|applied| self.applied = Some(applied.timestamp))
             }
             keys::DATABASES => match inspect::database(rest, value) {
-                Ok((name, entry)) => return self.database(name, entry),
+                Ok((name, entry)) => return self.add_database(name, entry),
                 Err(error) => Err(error),
             },
-            keys::MAKEUPS => records::decode_makeup(value).map(drop),
+            keys::METADATA => records::decode_metadata(value).map(drop),
             keys::ACCOUNTS => accounts::decode(rest, value).map(drop),
             keys::LAST_DATABASE => records::decode_last_database(value).map(drop),
             keys::LAZY_VIEWS => records::decode_lazy_view(value).map(drop),
-            _ => return Err("there is no such kind of record".to_owned()),
+            _ => return Err("unknown record kind".to_owned()),
         };
         checked.map_err(|error| error.to_string())
     }
 
-    fn database(&mut self, name: DatabaseName, entry: DatabaseEntry) -> Result<(), String> {
+    fn add_database(&mut self, name: DatabaseName, entry: DatabaseEntry) -> Result<(), String> {
         let (number, new) = (entry.id.get(), name.clone());
         let checked = CheckedDatabase {
             name,
@@ -156,37 +156,48 @@ impl<'a> Records<'a> {
         match self.databases.insert(number, (entry, checked)) {
             None => Ok(()),
             Some((_, other)) => Err(format!(
-                "{new:?} has the number {number}, as the database {:?} has",
+                "{new:?} has the same id {number} as the database {:?}",
                 other.name
             )),
         }
     }
 
-    fn of_database(&mut self, number: u32, place: Place<'_>, key: &[u8], value: &[u8]) -> Result<(), String> {
+    fn check_database_record(
+        &mut self,
+        number: u32,
+        parsed: ParsedKey<'_>,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<(), String> {
         let Some((entry, counts)) = self.databases.get_mut(&number) else {
             *self.unknown.entry(number).or_default() += 1;
             return Ok(());
         };
         counts.bytes += (key.len() + value.len()) as u64;
-        let (count, slots) = match place {
-            Place::Document { .. } => (&mut counts.documents, entry.slots),
-            Place::Value { .. } => (&mut counts.values, entry.slots),
-            Place::Meta { .. } | Place::Other { .. } => (&mut counts.others, entry.slots),
+        let (count, slots) = match parsed {
+            ParsedKey::Document { .. } => (&mut counts.documents, entry.slots),
+            ParsedKey::Value { .. } => (&mut counts.values, entry.slots),
+            ParsedKey::Meta { .. } | ParsedKey::Other { .. } => (&mut counts.others, entry.slots),
         };
-        check(place, slots, value, self.applied)?;
+        check(parsed, slots, value, self.applied)?;
         *count += 1;
         Ok(())
     }
 }
 
-/// Whether a record can be read, and lies where it belongs.
-fn check(place: Place<'_>, slots: SlotCount, value: &[u8], applied: Option<Timestamp>) -> Result<(), String> {
+/// Checks that a record can be decoded and is in the right slot.
+fn check(
+    parsed: ParsedKey<'_>,
+    slots: SlotCount,
+    value: &[u8],
+    applied: Option<Timestamp>,
+) -> Result<(), String> {
     let in_slot = |found: u16, shard_key: &[u8]| match slots.slot_of(shard_key).get() {
-        right if right == found => Ok(()),
-        right => Err(format!("it lies in slot {found}, and belongs into {right}")),
+        expected if expected == found => Ok(()),
+        expected => Err(format!("it is in slot {found}, but belongs in slot {expected}")),
     };
-    match place {
-        Place::Document { slot, collection, id } => {
+    match parsed {
+        ParsedKey::Document { slot, collection, id } => {
             parse::<CollectionName>(collection)?;
             parse::<DocumentId>(id)?;
             in_slot(slot, id)?;
@@ -199,7 +210,7 @@ fn check(place: Place<'_>, slots: SlotCount, value: &[u8], applied: Option<Times
                 _ => Ok(()),
             }
         }
-        Place::Value { slot, namespace, key } => {
+        ParsedKey::Value { slot, namespace, key } => {
             parse::<NamespaceName>(namespace)?;
             parse::<KeyName>(key)?;
             in_slot(slot, &[namespace, &[0], key].concat())?;
@@ -207,7 +218,7 @@ fn check(place: Place<'_>, slots: SlotCount, value: &[u8], applied: Option<Times
             Body::parse(stored.body.into_bytes()).map_err(|error| error.to_string())?;
             Ok(())
         }
-        Place::Other { space } => {
+        ParsedKey::Other { space } => {
             let checked = match space {
                 space if space == Space::Changes as u8 => records::decode_change(value).map(drop),
                 space if space == Space::Emitted as u8 => records::decode_emitted(value).map(drop),
@@ -221,11 +232,11 @@ fn check(place: Place<'_>, slots: SlotCount, value: &[u8], applied: Option<Times
                 {
                     Ok(())
                 }
-                _ => return Err(format!("there is no kind {space} of records")),
+                _ => return Err(format!("unknown record kind {space}")),
             };
             checked.map_err(|error| error.to_string())
         }
-        Place::Meta { .. } => Ok(()),
+        ParsedKey::Meta { .. } => Ok(()),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Whether views agree with themselves and with their documents.
+//! Checks that views are consistent with themselves and their documents.
 
 use pliantdb_core::{DatabaseName, DocumentId, Order, Slot, ViewPolicy};
 
@@ -11,11 +11,11 @@ use crate::machine::views::numbered;
 use crate::records::{self, LazyView, corrupt};
 use crate::store::{Cursor, KeyRange, Snapshot, StoreError};
 
-/// Checks the views of all databases. Not the versions before, which nobody keeps up to date.
+/// Checks the views of all databases. Previous view versions are skipped, because they are not maintained.
 pub(super) fn check(snapshot: &impl Snapshot, report: &mut CheckReport) -> Result<(), StorageError> {
     for (name, entry) in inspect::databases(snapshot)? {
         let makeup = snapshot
-            .get(&keys::makeup(entry.id), records::decode_makeup)?
+            .get(&keys::metadata(entry.id), records::decode_metadata)?
             .transpose()?;
         for record in &makeup.unwrap_or_default().views {
             if matches!(record.state, ViewState::Failed(_)) {
@@ -26,7 +26,7 @@ pub(super) fn check(snapshot: &impl Snapshot, report: &mut CheckReport) -> Resul
                 .transpose()?;
             let is_local =
                 record.definition.policy == ViewPolicy::Lazy && !matches!(lazy, Some(LazyView::InSlots));
-            let mut checking = Checking {
+            let mut checker = ViewChecker {
                 snapshot,
                 report,
                 name: &name,
@@ -35,93 +35,91 @@ pub(super) fn check(snapshot: &impl Snapshot, report: &mut CheckReport) -> Resul
                 is_local,
             };
             for slot in entry.slots.slots().chain([Slot::LOCAL]) {
-                checking.emitted(slot)?;
-                checking.entries(slot)?;
-                checking.owners(slot)?;
+                checker.emitted(slot)?;
+                checker.entries(slot)?;
+                checker.owners(slot)?;
             }
         }
     }
     Ok(())
 }
 
-struct Checking<'a, S> {
+struct ViewChecker<'a, S> {
     snapshot: &'a S,
     report: &'a mut CheckReport,
     name: &'a DatabaseName,
     database: DatabaseEntry,
     record: &'a ViewRecord,
-    /// Whether its entries lie in the local slot, and not in those of their documents.
+    /// Whether the view's entries are in the local slot, instead of their documents' slots.
     is_local: bool,
 }
 
-impl<S: Snapshot> Checking<'_, S> {
-    /// What documents have emitted is there.
+impl<S: Snapshot> ViewChecker<'_, S> {
+    /// Checks that every emitted key has its entry.
     fn emitted(&mut self, slot: Slot) -> Result<(), StoreError> {
         let policy = self.record.definition.policy;
-        self.each(slot, Space::Emitted, |checking, id, value| {
+        self.for_each_record(slot, Space::Emitted, |checker, id, value| {
             let id = document_id(id)?;
             let keys = records::decode_emitted(value)?;
-            let document = keys::document(checking.database, &checking.record.definition.collection, &id);
-            // A lazy view does not know yet of what was deleted.
-            if policy != ViewPolicy::Lazy && checking.snapshot.get(&document, |_| ())?.is_none() {
-                checking.fault(format!(
-                    "it has entries of the document {id:?}, which does not exist"
+            let document = keys::document(checker.database, &checker.record.definition.collection, &id);
+            // A lazy view may not have processed the deletion yet.
+            if policy != ViewPolicy::Lazy && checker.snapshot.get(&document, |_| ())?.is_none() {
+                checker.fault(format!(
+                    "it has entries for the document {id:?}, which does not exist"
                 ));
             }
             for entry in numbered(keys.iter().map(Vec::as_slice), &id) {
-                let key = [checking.base(slot, Space::Entries).as_slice(), &entry].concat();
-                if checking.snapshot.get(&key, |_| ())?.is_none() {
-                    checking.fault(format!("it lacks an entry of the document {id:?}"));
+                let key = [checker.base(slot, Space::Entries).as_slice(), &entry].concat();
+                if checker.snapshot.get(&key, |_| ())?.is_none() {
+                    checker.fault(format!("it lacks an entry for the document {id:?}"));
                 }
             }
             for key in keys.iter().filter(|_| policy == ViewPolicy::Unique) {
-                let owner = keys::owner(checking.database, checking.record.id, key);
-                let owner = checking
-                    .snapshot
-                    .get(&owner, records::decode_owner)?
-                    .transpose()?;
+                let owner = keys::owner(checker.database, checker.record.id, key);
+                let owner = checker.snapshot.get(&owner, records::decode_owner)?.transpose()?;
                 if owner.as_ref() != Some(&id) {
-                    checking.fault(format!("a key of the document {id:?} is not noted as its own"));
+                    checker.fault(format!(
+                        "the document {id:?} is not recorded as the owner of one of its keys"
+                    ));
                 }
             }
             Ok(())
         })
     }
 
-    /// What is there was emitted.
+    /// Checks that every entry was emitted by its document.
     fn entries(&mut self, slot: Slot) -> Result<(), StoreError> {
-        self.each(slot, Space::Entries, |checking, entry, _| {
-            let (key, id) = keys::split_entry(entry).ok_or_else(|| corrupt("entry", "it is cut short"))?;
-            checking.is_emitted(&document_id(id)?, key, "an entry")
+        self.for_each_record(slot, Space::Entries, |checker, entry, _| {
+            let (key, id) = keys::split_entry(entry).ok_or_else(|| corrupt("entry", "it is truncated"))?;
+            checker.check_was_emitted(&document_id(id)?, key, "an entry")
         })
     }
 
-    /// Who has a key of a unique view has emitted it.
+    /// Checks that the owner of each unique key has emitted it.
     fn owners(&mut self, slot: Slot) -> Result<(), StoreError> {
-        self.each(slot, Space::Owners, |checking, key, value| {
-            checking.is_emitted(
-                &records::decode_owner(value)?,
-                key,
-                "a note of the owner of a key",
-            )
+        self.for_each_record(slot, Space::Owners, |checker, key, value| {
+            checker.check_was_emitted(&records::decode_owner(value)?, key, "a key owner record")
         })
     }
 
-    fn is_emitted(&mut self, id: &DocumentId, key: &[u8], what: &str) -> Result<(), StoreError> {
+    fn check_was_emitted(&mut self, id: &DocumentId, key: &[u8], what: &str) -> Result<(), StoreError> {
         let slot = match self.is_local {
             true => Slot::LOCAL,
             false => keys::slot_of(self.database, id),
         };
-        let place = [self.base(slot, Space::Emitted).as_slice(), id.as_str().as_bytes()].concat();
-        let emitted = self.snapshot.get(&place, records::decode_emitted)?.transpose()?;
+        let emitted_key = [self.base(slot, Space::Emitted).as_slice(), id.as_str().as_bytes()].concat();
+        let emitted = self
+            .snapshot
+            .get(&emitted_key, records::decode_emitted)?
+            .transpose()?;
         if !emitted.unwrap_or_default().iter().any(|emitted| emitted == key) {
             self.fault(format!("it has {what} that the document {id:?} has not emitted"));
         }
         Ok(())
     }
 
-    /// Reads everything of the view in a space of a slot.
-    fn each(
+    /// Visits all of the view's records in one space of a slot.
+    fn for_each_record(
         &mut self,
         slot: Slot,
         space: Space,

@@ -1,9 +1,9 @@
-//! What the file `FORMAT` says.
+//! The `FORMAT` file.
 //!
 //! ```text
-//! pliantdb 1       what this is, and the version of its layout
-//! encrypted        if it is
-//! node             if it is of a node of a cluster; "growing" while a storage becomes one
+//! pliantdb 1       magic and layout version
+//! encrypted        only if the directory is encrypted
+//! node             only on a cluster node; "growing" while a standalone directory is converted into one
 //! ```
 
 use std::path::Path;
@@ -11,52 +11,55 @@ use std::path::Path;
 use super::{FORMAT, FORMAT_FILE};
 use crate::error::StorageError;
 
-/// Whose a data directory is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Of {
-    /// Of an embedded storage, or a server alone.
+pub(crate) enum DirectoryKind {
+    /// An embedded storage or a standalone server.
     Storage,
-    /// It was of a storage, and becomes one of a node: it cannot be opened as either.
-    Growing,
-    /// Of a node of a cluster.
+    /// A standalone directory that is being converted into a node's. It cannot be opened as either.
+    Converting,
+    /// A cluster node.
     Node,
 }
 
-/// What is said of a data directory.
+/// The contents of a `FORMAT` file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Format {
     pub(crate) is_encrypted: bool,
-    pub(crate) of: Of,
+    pub(crate) kind: DirectoryKind,
 }
 
 impl Format {
-    /// Everything that can be said.
     fn all() -> impl Iterator<Item = Self> {
-        let of = [Of::Storage, Of::Growing, Of::Node].into_iter();
-        of.flat_map(|of| [false, true].map(|is_encrypted| Self { is_encrypted, of }))
+        let kind = [
+            DirectoryKind::Storage,
+            DirectoryKind::Converting,
+            DirectoryKind::Node,
+        ]
+        .into_iter();
+        kind.flat_map(|kind| [false, true].map(|is_encrypted| Self { is_encrypted, kind }))
     }
 
     pub(super) fn text(self) -> String {
         let encrypted = if self.is_encrypted { "encrypted\n" } else { "" };
-        let of = match self.of {
-            Of::Storage => "",
-            Of::Growing => "growing\n",
-            Of::Node => "node\n",
+        let kind = match self.kind {
+            DirectoryKind::Storage => "",
+            DirectoryKind::Converting => "growing\n",
+            DirectoryKind::Node => "node\n",
         };
-        format!("pliantdb {FORMAT}\n{encrypted}{of}")
+        format!("pliantdb {FORMAT}\n{encrypted}{kind}")
     }
 
-    /// `None` when it is no format of this build.
+    /// Returns `None` if this build does not know the format.
     pub(super) fn parse(text: &str) -> Option<Self> {
         Self::all().find(|format| format.text().trim_end() == text.trim_end())
     }
 
-    /// Whether the text is one, or the beginning of one.
-    pub(super) fn begins_with(text: &str) -> bool {
+    /// Whether `text` is a prefix of a known format.
+    pub(super) fn is_prefix(text: &str) -> bool {
         Self::all().any(|format| format.text().starts_with(text))
     }
 
-    /// What the file of the directory at `path` says.
+    /// Parses the format file of the directory at `path`.
     ///
     /// # Errors
     /// [`StorageError::NewerFormat`], or [`StorageError::ForeignDirectory`].
@@ -87,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn is_what_it_always_was() {
+    fn format_text_is_stable() {
         let texts: Vec<String> = Format::all().map(Format::text).collect();
         let expected = [
             "pliantdb 1\n",
@@ -101,6 +104,6 @@ mod tests {
         for format in Format::all() {
             assert_eq!(Format::parse(&format.text()), Some(format));
         }
-        assert!(Format::begins_with("pliantdb 1\nenc") && !Format::begins_with("pliantdb 1\nother"));
+        assert!(Format::is_prefix("pliantdb 1\nenc") && !Format::is_prefix("pliantdb 1\nother"));
     }
 }

@@ -1,16 +1,17 @@
-//! The data directory: whose it is, which format it has, and who has it open.
+//! The data directory: its owner, format and lock.
 //!
 //! ```text
 //! LOCK        held by the process that has the directory open
-//! FORMAT.new  there while the directory is being created; renamed to FORMAT at the end
-//! FORMAT      "pliantdb 1": what this is, and the version of its layout; then whether it is encrypted, and whose it is
-//! ENCRYPTION  of an encrypted one: by which master key, and its own key, wrapped
-//! state/      RocksDB; in it, of ours: SYNCED, how far the log is synced, and torn/, what crashes tore of logs
-//! log/        of a node of a cluster: RocksDB, with the logs of groups
-//! backup/     while a backup is made: what belongs to it
+//! FORMAT.new  exists while the directory is being created; renamed to FORMAT at the end
+//! FORMAT      "pliantdb 1" (magic and layout version), then the encryption flag and the directory's kind
+//! ENCRYPTION  if encrypted: the master key's id, and the wrapped directory key
+//! state/      RocksDB, plus our SYNCED (the synced length of the WAL) and torn/ (WAL tails torn by crashes)
+//! log/        on a cluster node: RocksDB with the groups' Raft logs
+//! backup/     temporary files of a backup in progress
 //! ```
-//! So `FORMAT` says that everything else was once there and synced. With it, what is missing is lost and never
-//! made anew; without it, nothing was ever acknowledged, and a creation that was interrupted starts over.
+//! `FORMAT` therefore proves that all other parts were once present and synced. If it exists, a missing part is data
+//! loss and is never recreated. If it does not, no write was ever acknowledged, and an interrupted creation starts
+//! over.
 
 mod format;
 mod restored;
@@ -20,7 +21,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-pub(crate) use format::{Format, Of};
+pub(crate) use format::{DirectoryKind, Format};
 pub(crate) use restored::RestoredDirectory;
 
 use crate::encryption;
@@ -36,10 +37,10 @@ const STATE_DIRECTORY: &str = "state";
 const LOG_DIRECTORY: &str = "log";
 const BACKUP_DIRECTORY: &str = "backup";
 
-/// What a fresh volume can hold, or a creation that was interrupted before it came to the state.
-const HARMLESS: [&str; 4] = [LOCK_FILE, NEW_FORMAT_FILE, "lost+found", "tls"];
+/// Entries allowed on a fresh volume, or after a creation was interrupted before it reached the state.
+const ALLOWED_ENTRIES: [&str; 4] = [LOCK_FILE, NEW_FORMAT_FILE, "lost+found", "tls"];
 
-/// What a creation makes after its mark.
+/// The entries that a creation makes after writing `FORMAT.new`.
 const PARTS: [&str; 4] = [
     STATE_DIRECTORY,
     LOG_DIRECTORY,
@@ -47,7 +48,7 @@ const PARTS: [&str; 4] = [
     encryption::NEW_HEADER_FILE,
 ];
 
-/// An open data directory; nobody else can open it until this is dropped.
+/// An open data directory, locked exclusively until this is dropped.
 #[derive(Debug)]
 pub(crate) struct DataDirectory {
     path: PathBuf,
@@ -57,27 +58,28 @@ pub(crate) struct DataDirectory {
 }
 
 impl DataDirectory {
-    /// Opens the directory of a storage, or begins to create it, readable by its owner only, and encrypted if so wished.
+    /// Opens a standalone directory, or starts creating one. A new directory is readable only by its owner, and is
+    /// encrypted if `create_encrypted` is set.
     ///
-    /// Its format is a file of its own and not a record in RocksDB, so that a newer directory is refused
-    /// before anything in it is opened, and so that it covers all that will lie beside `state`.
+    /// The format is a separate file and not a RocksDB record. This way a newer directory is rejected before anything
+    /// in it is opened, and the format also covers the files outside `state`.
     pub(crate) fn open(path: &Path, create_encrypted: bool) -> Result<Self, StorageError> {
         let created = Format {
             is_encrypted: create_encrypted,
-            of: Of::Storage,
+            kind: DirectoryKind::Storage,
         };
-        // Before the lock, which the node has while it runs.
-        refuse_node_at(path)?;
+        // Check before locking, because a running node holds the lock.
+        reject_node_directory(path)?;
         let directory = Self::open_or_create(path, created)?;
-        refuse_of_node(path, directory.format)?;
+        reject_node_format(path, directory.format)?;
         Ok(directory)
     }
 
-    /// Opens the directory, whosever it is, or begins to create one.
+    /// Opens a directory of any kind, or starts creating one.
     pub(crate) fn open_or_create(path: &Path, created: Format) -> Result<Self, StorageError> {
         create_synced(path).map_err(|error| StorageError::io("create the data directory", path, error))?;
-        // Before the lock, which is a file too: a foreign directory is left as it is.
-        let begun = find(path)?;
+        // Check before locking, because the lock is a file and a foreign directory must stay untouched.
+        let leftovers = find_leftovers(path)?;
         let lock = lock(path)?;
         let (is_new, format) = match read_format(path, FORMAT_FILE)? {
             Some(text) => {
@@ -86,7 +88,7 @@ impl DataDirectory {
                 (false, format)
             }
             None => {
-                begin(path, begun, created)?;
+                begin_creation(path, leftovers, created)?;
                 (true, created)
             }
         };
@@ -98,17 +100,17 @@ impl DataDirectory {
         })
     }
 
-    /// Opens the directory of a storage that must be there, whole.
+    /// Opens an existing, complete standalone directory.
     pub(crate) fn open_existing(path: &Path) -> Result<Self, StorageError> {
-        refuse_node_at(path)?;
+        reject_node_directory(path)?;
         let directory = Self::open_any(path)?;
-        refuse_of_node(path, directory.format)?;
+        reject_node_format(path, directory.format)?;
         Ok(directory)
     }
 
-    /// Opens a directory that must be there, whole, whosever it is.
+    /// Opens an existing, complete directory of any kind.
     pub(crate) fn open_any(path: &Path) -> Result<Self, StorageError> {
-        // Looked at before the lock, which is a file too.
+        // Check before locking, because locking creates a file.
         let format = || {
             read_format(path, FORMAT_FILE)?.ok_or_else(|| StorageError::Incomplete {
                 path: path.to_owned(),
@@ -131,25 +133,25 @@ impl DataDirectory {
         &self.path
     }
 
-    /// Where the state lies.
+    /// The path of the state store.
     pub(crate) fn state(&self) -> PathBuf {
         self.path.join(STATE_DIRECTORY)
     }
 
-    /// Where the logs of a node lie.
+    /// The path of a node's Raft log store.
     pub(crate) fn log(&self) -> PathBuf {
         self.path.join(LOG_DIRECTORY)
     }
 
-    /// Where a backup has its copy while it is made.
+    /// The path of a running backup's checkpoint.
     pub(crate) fn backup(&self) -> PathBuf {
         self.path.join(BACKUP_DIRECTORY)
     }
 
-    /// Writes what belongs to it besides its stores into the folder `to`, for the directory of a storage.
+    /// Writes the files other than the stores into `to`, in the format of a standalone directory.
     pub(crate) fn copy_as_storage(&self, to: &Path) -> Result<(), StorageError> {
-        let of = Of::Storage;
-        let (format, text) = (to.join(FORMAT_FILE), Format { of, ..self.format }.text());
+        let kind = DirectoryKind::Storage;
+        let (format, text) = (to.join(FORMAT_FILE), Format { kind, ..self.format }.text());
         fs::write(&format, text).map_err(|error| StorageError::io("write", &format, error))?;
         if self.format.is_encrypted {
             let header = self.path.join(encryption::HEADER_FILE);
@@ -159,27 +161,26 @@ impl DataDirectory {
         Ok(())
     }
 
-    /// Whether the state is yet to be created, and [`DataDirectory::finish`] to be called then.
+    /// Whether the caller must still create the state and then call [`DataDirectory::finish`].
     pub(crate) fn is_new(&self) -> bool {
         self.is_new
     }
 
-    /// Whether its values are encrypted.
     pub(crate) fn is_encrypted(&self) -> bool {
         self.format.is_encrypted
     }
 
-    /// Whose it is.
-    pub(crate) fn of(&self) -> Of {
-        self.format.of
+    pub(crate) fn kind(&self) -> DirectoryKind {
+        self.format.kind
     }
 
-    /// Marks the creation as finished. Everything in the stores must be synced; the names of their files are here.
+    /// Marks the creation as finished. The caller must have synced the stores' contents. This syncs their directory
+    /// entries.
     pub(crate) fn finish(&self) -> Result<(), StorageError> {
         let (new, file) = (self.path.join(NEW_FORMAT_FILE), self.path.join(FORMAT_FILE));
         let finish = || {
             sync_directory(&self.state())?;
-            if self.format.of != Of::Storage {
+            if self.format.kind != DirectoryKind::Storage {
                 sync_directory(&self.log())?;
             }
             sync_directory(&self.path)?;
@@ -189,14 +190,14 @@ impl DataDirectory {
         finish().map_err(|error| StorageError::io("write", &file, error))
     }
 
-    /// Says whose it is from now on: a crash leaves the one or the other.
-    pub(crate) fn give_to(&mut self, of: Of) -> Result<(), StorageError> {
-        let format = Format { of, ..self.format };
+    /// Changes the directory's kind. The change is atomic across a crash.
+    pub(crate) fn set_kind(&mut self, kind: DirectoryKind) -> Result<(), StorageError> {
+        let format = Format { kind, ..self.format };
         let new = self.path.join(NEW_FORMAT_FILE);
         let write = || {
-            let mut writing = File::create(&new)?;
-            writing.write_all(format.text().as_bytes())?;
-            writing.sync_all()
+            let mut output = File::create(&new)?;
+            output.write_all(format.text().as_bytes())?;
+            output.sync_all()
         };
         write().map_err(|error| StorageError::io("write", &new, error))?;
         let before = std::mem::replace(&mut self.format, format);
@@ -204,8 +205,8 @@ impl DataDirectory {
     }
 }
 
-/// Creates a directory and those above it, each synced into the one that holds it: a directory whose entry is lost
-/// in a power failure is lost with everything in it.
+/// Creates a directory and its ancestors, syncing each parent. If a power failure loses a directory's entry, everything
+/// in it is lost.
 fn create_synced(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
@@ -217,61 +218,61 @@ fn create_synced(path: &Path) -> io::Result<()> {
     };
     create_synced(parent)?;
     match DirBuilder::new().mode(0o700).create(path) {
-        // Someone was faster.
+        // Created concurrently.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => {}
         created => created?,
     }
     sync_directory(parent)
 }
 
-/// Syncs the names of the files in a directory.
+/// Syncs the entries of a directory.
 pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// What lies in a directory without a finished format, besides what is harmless.
-enum Begun {
+/// What an interrupted creation left behind, apart from [`ALLOWED_ENTRIES`].
+enum Leftovers {
     Nothing,
-    /// Some of [`PARTS`], which were being created.
+    /// Some of [`PARTS`].
     Parts,
 }
 
-/// Looks for what is not ours, changing nothing.
-fn find(path: &Path) -> Result<Begun, StorageError> {
+/// Rejects a foreign directory and detects an interrupted creation, without changing anything.
+fn find_leftovers(path: &Path) -> Result<Leftovers, StorageError> {
     let text = read_format(path, NEW_FORMAT_FILE)?;
     let has_format = path.join(FORMAT_FILE).try_exists();
-    if has_format.map_err(|error| StorageError::io("look into", path, error))? {
-        return Ok(Begun::Nothing);
+    if has_format.map_err(|error| StorageError::io("inspect", path, error))? {
+        return Ok(Leftovers::Nothing);
     }
     let foreign = |found: String| StorageError::ForeignDirectory {
         path: path.to_owned(),
         found,
     };
     let failed = |error| StorageError::io("read the data directory", path, error);
-    // The rest is created when FORMAT.new is whole and synced, so with less it is not from us.
-    let ours = text.as_ref().is_some_and(|text| Format::parse(text).is_some());
-    let mut begun = Begun::Nothing;
+    // The other parts are created only after FORMAT.new is complete and synced. Without it they are foreign.
+    let has_marker = text.as_ref().is_some_and(|text| Format::parse(text).is_some());
+    let mut leftovers = Leftovers::Nothing;
     for entry in fs::read_dir(path).map_err(failed)? {
         let name = entry.map_err(failed)?.file_name();
-        if ours && PARTS.iter().any(|part| name == *part) {
-            begun = Begun::Parts;
-        } else if !HARMLESS.iter().any(|harmless| name == *harmless) {
+        if has_marker && PARTS.iter().any(|part| name == *part) {
+            leftovers = Leftovers::Parts;
+        } else if !ALLOWED_ENTRIES.iter().any(|allowed| name == *allowed) {
             return Err(foreign(name.to_string_lossy().into_owned()));
         }
     }
     match text {
-        Some(text) if !Format::begins_with(&text) => {
+        Some(text) if !Format::is_prefix(&text) => {
             Err(foreign(format!("{NEW_FORMAT_FILE} with the text {text:?}")))
         }
-        _ => Ok(begun),
+        _ => Ok(leftovers),
     }
 }
 
-/// Starts the creation, from the beginning.
-fn begin(path: &Path, begun: Begun, format: Format) -> Result<(), StorageError> {
+/// Starts the creation from scratch.
+fn begin_creation(path: &Path, leftovers: Leftovers, format: Format) -> Result<(), StorageError> {
     let new = path.join(NEW_FORMAT_FILE);
-    if let Begun::Parts = begun {
-        tracing::warn!(path = %path.display(), "the creation of the data directory was interrupted; it starts over");
+    if let Leftovers::Parts = leftovers {
+        tracing::warn!(path = %path.display(), "the creation of the data directory was interrupted; starting over");
         for part in PARTS.map(|part| path.join(part)) {
             let removed = if part.is_dir() {
                 fs::remove_dir_all(&part)
@@ -287,19 +288,19 @@ fn begin(path: &Path, begun: Begun, format: Format) -> Result<(), StorageError> 
         }
     }
     let write = || {
-        let mut writing = File::create(&new)?;
-        writing.write_all(format.text().as_bytes())?;
-        writing.sync_all()?;
+        let mut output = File::create(&new)?;
+        output.write_all(format.text().as_bytes())?;
+        output.sync_all()?;
         sync_directory(path)?;
-        for folder in folders(format.of) {
+        for folder in folders(format.kind) {
             DirBuilder::new().mode(0o700).create(path.join(folder))?;
         }
         sync_directory(path)
     };
-    write().map_err(|error| StorageError::io("begin", &new, error))
+    write().map_err(|error| StorageError::io("create", &new, error))
 }
 
-/// Removes what a backup left that did not end. It would keep disk space from being given back.
+/// Removes the files of an interrupted backup, which would hold on to disk space.
 fn remove_backup(path: &Path) -> Result<(), StorageError> {
     let backup = path.join(BACKUP_DIRECTORY);
     match fs::remove_dir_all(&backup) {
@@ -310,35 +311,35 @@ fn remove_backup(path: &Path) -> Result<(), StorageError> {
     }
 }
 
-/// Where the stores lie that must be there. While a directory becomes one of a node, its logs are made anew.
-fn folders(of: Of) -> &'static [&'static str] {
-    match of {
-        Of::Storage | Of::Growing => &[STATE_DIRECTORY],
-        Of::Node => &[STATE_DIRECTORY, LOG_DIRECTORY],
+/// The store directories that must exist. During a conversion to a node, the log store is created from scratch.
+fn folders(kind: DirectoryKind) -> &'static [&'static str] {
+    match kind {
+        DirectoryKind::Storage | DirectoryKind::Converting => &[STATE_DIRECTORY],
+        DirectoryKind::Node => &[STATE_DIRECTORY, LOG_DIRECTORY],
     }
 }
 
-/// Refuses a directory that is of a node, to whoever wants one of a storage.
-fn refuse_of_node(path: &Path, format: Format) -> Result<(), StorageError> {
-    match format.of {
-        Of::Storage => Ok(()),
-        Of::Growing | Of::Node => Err(StorageError::OfNode {
+/// Rejects a node's directory where a standalone one is required.
+fn reject_node_format(path: &Path, format: Format) -> Result<(), StorageError> {
+    match format.kind {
+        DirectoryKind::Storage => Ok(()),
+        DirectoryKind::Converting | DirectoryKind::Node => Err(StorageError::OfNode {
             path: path.to_owned(),
         }),
     }
 }
 
-/// The same, of the directory at `path`, if there is one.
-fn refuse_node_at(path: &Path) -> Result<(), StorageError> {
+/// Like [`reject_node_format`], for the directory at `path` if it exists.
+fn reject_node_directory(path: &Path) -> Result<(), StorageError> {
     let text = read_format(path, FORMAT_FILE)?;
     let format = text.and_then(|text| Format::parse(&text));
-    format.map_or(Ok(()), |format| refuse_of_node(path, format))
+    format.map_or(Ok(()), |format| reject_node_format(path, format))
 }
 
-/// Refuses a directory that is not ours, is of a later version, or lacks a part; else tells what it is.
+/// Returns the format. Rejects a directory that is foreign, newer or incomplete.
 fn check(path: &Path, format: &str) -> Result<Format, StorageError> {
     let format = Format::read(path, format)?;
-    for folder in folders(format.of) {
+    for folder in folders(format.kind) {
         check_store(path, folder)?;
     }
     let header = path.join(encryption::HEADER_FILE);
@@ -351,8 +352,8 @@ fn check(path: &Path, format: &str) -> Result<Format, StorageError> {
     Ok(format)
 }
 
-/// Refuses a store of which a part is missing: RocksDB would start an empty one in its place, and delete what is
-/// left of the old.
+/// Rejects a store with a missing part. RocksDB would create an empty store in its place and delete the remaining
+/// files.
 fn check_store(path: &Path, folder: &str) -> Result<(), StorageError> {
     let state = path.join(folder);
     let incomplete = |missing: PathBuf| StorageError::Incomplete {
@@ -382,15 +383,15 @@ fn check_store(path: &Path, folder: &str) -> Result<(), StorageError> {
 
 /// The lock of a directory.
 ///
-/// It is given back when it is dropped, and not only when the last descriptor of its file is closed: a process that is
-/// started by another thread at that moment holds one too, until it becomes the program that it is to be.
+/// Dropping it unlocks explicitly. Closing the file is not enough, because a child process that another thread is
+/// spawning holds a copy of the descriptor until it calls `exec`.
 #[derive(Debug)]
 struct Lock(File);
 
 impl Drop for Lock {
     fn drop(&mut self) {
         if let Err(error) = self.0.unlock() {
-            tracing::warn!(%error, "the lock of a data directory could not be given back");
+            tracing::warn!(%error, "failed to unlock the data directory");
         }
     }
 }
@@ -413,7 +414,7 @@ fn lock(path: &Path) -> Result<Lock, StorageError> {
     }
 }
 
-/// The beginning of a format file; `None` when there is none.
+/// Reads the start of a format file. Returns `None` if it does not exist.
 fn read_format(path: &Path, name: &str) -> Result<Option<String>, StorageError> {
     let file = path.join(name);
     let read = File::open(&file).and_then(|file| {
@@ -423,7 +424,7 @@ fn read_format(path: &Path, name: &str) -> Result<Option<String>, StorageError> 
     });
     match read {
         Ok(text) => Ok(Some(text)),
-        // Also where a file is in the place of the directory: whoever makes it says so.
+        // If `path` is a file, creating the directory reports the error.
         Err(error)
             if matches!(
                 error.kind(),
@@ -461,17 +462,17 @@ mod tests {
     }
 
     #[test]
-    fn a_descriptor_that_lives_on_does_not_keep_it_locked() {
+    fn inherited_descriptor_does_not_keep_the_lock() {
         let root = tempfile::tempdir().unwrap();
         let directory = open(root.path()).unwrap();
-        let lives_on = directory._lock.0.try_clone().unwrap();
+        let inherited = directory._lock.0.try_clone().unwrap();
         drop(directory);
         let again = open(root.path()).unwrap();
-        assert!(lives_on.try_lock().is_err(), "whoever opened it again has it");
-        drop((again, lives_on));
+        assert!(inherited.try_lock().is_err(), "the second open holds the lock");
+        drop((again, inherited));
     }
 
-    /// What RocksDB would have left, as far as it is looked at.
+    /// Finishes the creation with stand-ins for the RocksDB files that are checked.
     fn finish(directory: &DataDirectory) {
         fs::write(directory.state().join("CURRENT"), "MANIFEST-000001\n").unwrap();
         fs::write(directory.state().join("MANIFEST-000001"), "x").unwrap();
@@ -492,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn starts_an_unfinished_creation_over_with_other_wishes() {
+    fn restarts_an_unfinished_creation_with_other_options() {
         let root = tempfile::tempdir().unwrap();
         drop(DataDirectory::open(root.path(), true).unwrap());
         fs::remove_dir(root.path().join("state")).unwrap();
@@ -503,7 +504,7 @@ mod tests {
     }
 
     #[test]
-    fn says_whether_it_is_encrypted() {
+    fn records_whether_it_is_encrypted() {
         let root = tempfile::tempdir().unwrap();
         let directory = DataDirectory::open(root.path(), true).unwrap();
         fs::write(root.path().join("ENCRYPTION"), "").unwrap();
@@ -521,7 +522,7 @@ mod tests {
     }
 
     #[test]
-    fn an_existing_one_is_not_made() {
+    fn open_existing_does_not_create() {
         let root = tempfile::tempdir().unwrap();
         let path = root.path().join("none");
         let error = DataDirectory::open_existing(&path).unwrap_err();
@@ -532,7 +533,7 @@ mod tests {
     }
 
     #[test]
-    fn a_finished_one_is_never_created_again() {
+    fn incomplete_directory_is_never_recreated() {
         for missing in ["state", "state/CURRENT", "state/MANIFEST-000001"] {
             let root = tempfile::tempdir().unwrap();
             finish(&open(root.path()).unwrap());
@@ -553,12 +554,12 @@ mod tests {
     }
 
     #[test]
-    fn takes_no_state_without_its_mark() {
+    fn rejects_state_without_a_creation_marker() {
         let root = tempfile::tempdir().unwrap();
         fs::create_dir(root.path().join("state")).unwrap();
-        for mark in [None, Some(""), Some("pliantdb 2\n")] {
-            if let Some(mark) = mark {
-                fs::write(root.path().join("FORMAT.new"), mark).unwrap();
+        for marker in [None, Some(""), Some("pliantdb 2\n")] {
+            if let Some(marker) = marker {
+                fs::write(root.path().join("FORMAT.new"), marker).unwrap();
             }
             let error = open(root.path()).unwrap_err();
             assert!(
@@ -570,7 +571,7 @@ mod tests {
     }
 
     #[test]
-    fn takes_a_fresh_volume_and_an_interrupted_start() {
+    fn accepts_a_fresh_volume_and_an_interrupted_start() {
         let root = tempfile::tempdir().unwrap();
         fs::create_dir(root.path().join("lost+found")).unwrap();
         fs::write(root.path().join("FORMAT.new"), "plia").unwrap();
@@ -579,7 +580,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_not_ours_and_leaves_it_alone() {
+    fn rejects_a_foreign_directory_without_changing_it() {
         let root = tempfile::tempdir().unwrap();
         fs::write(root.path().join("thesis.tex"), "").unwrap();
         let error = open(root.path()).unwrap_err();

@@ -6,32 +6,32 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use super::{
-    FORMAT_FILE, LOCK_FILE, Lock, check, create_synced, lock, read_format, refuse_of_node, sync_directory,
+    FORMAT_FILE, LOCK_FILE, Lock, check, create_synced, lock, read_format, reject_node_format, sync_directory,
 };
 use crate::backup::BackupError;
 use crate::error::StorageError;
 
-/// What `FORMAT` is called until all the rest is there and synced. Without `FORMAT`, the directory is refused.
+/// The name of `FORMAT` until all other files are written and synced. A directory without `FORMAT` cannot be opened.
 const UNFINISHED_FORMAT: &str = "FORMAT.restored";
 
-/// A data directory in the making. Unless it is finished, everything in it goes when it is dropped.
+/// A data directory under restore. Dropping it before it is finished removes its contents.
 pub(crate) struct RestoredDirectory {
     path: PathBuf,
-    /// Whether the directory itself was there before.
+    /// Whether the directory existed before the restore.
     existed: bool,
     finished: bool,
     _lock: Lock,
 }
 
 impl RestoredDirectory {
-    /// Begins with a directory that does not exist, or has nothing in it.
+    /// Starts a restore into a directory that is empty or does not exist.
     pub(crate) fn begin(path: &Path) -> Result<Self, BackupError> {
         let existed = path.is_dir();
         create_synced(path).map_err(|error| StorageError::io("create the data directory", path, error))?;
         let failed = |error| StorageError::io("read the data directory", path, error);
         for entry in fs::read_dir(path).map_err(failed)? {
             let found = entry.map_err(failed)?.file_name();
-            // A fresh volume has it.
+            // Fresh volumes have this entry.
             if found != "lost+found" {
                 return Err(BackupError::NotEmpty {
                     path: path.to_owned(),
@@ -47,13 +47,13 @@ impl RestoredDirectory {
         })
     }
 
-    /// Creates a file at that place in the directory, and the folder that it lies in.
-    pub(crate) fn create(&mut self, place: &str) -> Result<(File, PathBuf), StorageError> {
-        let place = match place {
+    /// Creates a file at a relative path, and its parent directory.
+    pub(crate) fn create(&mut self, relative_path: &str) -> Result<(File, PathBuf), StorageError> {
+        let relative_path = match relative_path {
             FORMAT_FILE => UNFINISHED_FORMAT,
-            place => place,
+            relative_path => relative_path,
         };
-        let file = self.path.join(place);
+        let file = self.path.join(relative_path);
         if let Some(folder) = file.parent() {
             create_synced(folder).map_err(|error| StorageError::io("create", folder, error))?;
         }
@@ -65,7 +65,7 @@ impl RestoredDirectory {
         }
     }
 
-    /// Checks that everything is there, and makes a data directory of it.
+    /// Checks that the directory is complete, syncs it, and renames `FORMAT` into place.
     pub(crate) fn finish(mut self) -> Result<(), StorageError> {
         let path = &self.path;
         let (unfinished, format) = (path.join(UNFINISHED_FORMAT), path.join(FORMAT_FILE));
@@ -74,7 +74,7 @@ impl RestoredDirectory {
             path: path.clone(),
             missing: format.clone(),
         })?;
-        refuse_of_node(path, check(path, &text)?)?;
+        reject_node_format(path, check(path, &text)?)?;
         let finish = || -> io::Result<()> {
             for entry in fs::read_dir(path)? {
                 let entry = entry?.path();
@@ -102,7 +102,7 @@ impl RestoredDirectory {
                 false => fs::remove_file(entry.path())?,
             }
         }
-        // Last, so that nobody can begin to use what is not cleared yet.
+        // Remove the lock last, so that no other process uses a partly cleared directory.
         fs::remove_file(self.path.join(LOCK_FILE))?;
         match self.existed {
             true => Ok(()),
@@ -117,7 +117,7 @@ impl Drop for RestoredDirectory {
             return;
         }
         if let Err(error) = self.clear() {
-            tracing::warn!(path = %self.path.display(), %error, "cannot remove what was restored in vain");
+            tracing::warn!(path = %self.path.display(), %error, "failed to clean up after an unsuccessful restore");
         }
     }
 }

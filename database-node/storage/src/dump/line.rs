@@ -15,26 +15,24 @@ use serde_json::value::RawValue;
 /// The format that this build writes, and the newest that it reads.
 pub(super) const FORMAT: u32 = 1;
 
-/// How much a dump holds.
+/// The record counts of a dump.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Totals {
-    /// Its databases.
+    /// The number of databases.
     pub databases: u64,
-    /// The documents in them.
+    /// The number of documents.
     pub documents: u64,
-    /// The values of their key-value stores.
+    /// The number of key-value pairs.
     pub values: u64,
 }
 
-/// One line.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Line {
-    /// The first.
+    /// The first line.
     Header { format: u32 },
-    /// A database; what follows is in it.
+    /// Starts a database, which the following lines belong to.
     Database { name: DatabaseName, slots: SlotCount },
-    /// A document.
     Document {
         collection: CollectionName,
         id: DocumentId,
@@ -48,11 +46,11 @@ pub(super) enum Line {
         /// Milliseconds since the Unix epoch.
         expires: Option<u64>,
     },
-    /// The last.
+    /// The last line.
     End(Totals),
 }
 
-/// The fields of any line, so that an error can name the one that is wrong.
+/// The union of all lines' fields, so that an error can name the invalid one.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Fields<'a> {
@@ -92,14 +90,14 @@ struct Fields<'a> {
     end: Option<Totals>,
 }
 
-/// A field that is there, even if it is null.
+/// Deserializes a present field as `Some`, even if it is null.
 fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'de RawValue>, D::Error> {
     <&RawValue>::deserialize(deserializer).map(Some)
 }
 
 impl Fields<'_> {
-    /// The names of those that are there.
-    fn given(&self) -> Vec<&'static str> {
+    /// The names of the fields that are present.
+    fn present_names(&self) -> Vec<&'static str> {
         let fields = [
             ("pliantdbDump", self.pliantdb_dump.is_some()),
             ("database", self.database.is_some()),
@@ -113,20 +111,20 @@ impl Fields<'_> {
             ("expires", self.expires.is_some()),
             ("end", self.end.is_some()),
         ];
-        // Who made it is for people.
+        // `madeBy` is only informational.
         fields
             .into_iter()
-            .filter(|(_, given)| *given)
+            .filter(|(_, is_present)| *is_present)
             .map(|(name, _)| name)
             .collect()
     }
 }
 
-fn body(raw: &RawValue, of: &impl std::fmt::Debug) -> Result<Body, String> {
-    Body::parse(raw.get().as_bytes().to_vec()).map_err(|error| format!("of {of:?}: {error}"))
+fn body(raw: &RawValue, owner: &impl std::fmt::Debug) -> Result<Body, String> {
+    Body::parse(raw.get().as_bytes().to_vec()).map_err(|error| format!("invalid JSON for {owner:?}: {error}"))
 }
 
-/// A JSON text without line ends, which it has between its tokens only, where any space is as good.
+/// Replaces line breaks with spaces. In JSON they occur only between tokens, where all whitespace is equivalent.
 fn one_line(body: &Body) -> Result<Box<RawValue>, serde_json::Error> {
     RawValue::from_string(body.as_str().replace(['\n', '\r'], " "))
 }
@@ -134,8 +132,8 @@ fn one_line(body: &Body) -> Result<Box<RawValue>, serde_json::Error> {
 impl Line {
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let fields: Fields<'_> = serde_json::from_str(text).map_err(|error| error.to_string())?;
-        // Which fields are there says what line it is; none may be there besides.
-        let given = fields.given();
+        // The fields that are present determine the kind of line. Extra fields are an error.
+        let names = fields.present_names();
         let (known, line): (&[&str], Self) = match fields {
             Fields {
                 pliantdb_dump: Some(format),
@@ -177,16 +175,16 @@ impl Line {
             } => (&["end"], Self::End(totals)),
             _ => (&[], Self::End(Totals::default())),
         };
-        match !known.is_empty() && given.iter().all(|name| known.contains(name)) {
+        match !known.is_empty() && names.iter().all(|name| known.contains(name)) {
             true => Ok(line),
             false => Err(format!(
-                "the fields {given:?} do not make a line of a dump: it must have database and slots; collection, id and \
-                 body; namespace, key, value and perhaps expires; or end"
+                "the fields {names:?} do not make a line of a dump: expected database and slots; collection, \
+                 id and body; namespace, key, value and optionally expires; or end"
             )),
         }
     }
 
-    /// The line, without its end.
+    /// Serializes the line, without a trailing newline.
     pub(super) fn text(self) -> Result<String, serde_json::Error> {
         let raw;
         let fields = match self {
@@ -201,7 +199,7 @@ impl Line {
                 ..Fields::default()
             },
             Self::Document { collection, id, body } => {
-                // JSON has line ends between its tokens only, where any space is as good.
+                // See `one_line`.
                 let text = body.as_str().replace(['\n', '\r'], " ");
                 raw = RawValue::from_string(text)?;
                 Fields {
@@ -292,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn says_what_is_wrong_with_a_line() {
+    fn errors_name_the_problem_with_a_line() {
         for (text, part) in [
             ("", "EOF"),
             ("1", "invalid type"),
@@ -330,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn any_text() {
+    fn fuzz_parse() {
         let seeds = [
             r#"{"pliantdbDump":1}"#,
             r#"{"database":"default","slots":16}"#,

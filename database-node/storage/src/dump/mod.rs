@@ -1,10 +1,10 @@
-//! Dump and load: everything in a storage as JSON lines, which is independent of how it is stored. docs/backup.md
-//! describes the format.
+//! Dump and load: a whole storage as JSON lines, independent of the on-disk format. docs/backup.md describes the
+//! format.
 
-mod dumping;
+mod export;
+mod import;
 mod line;
-mod loading;
 
-pub use dumping::{DumpError, dump};
+pub use export::{DumpError, dump};
+pub use import::{LoadError, check_dump, load};
 pub use line::Totals;
-pub use loading::{LoadError, check_dump, load};

@@ -1,4 +1,4 @@
-//! The file `ENCRYPTION` of a data directory: by which master key it is encrypted, and its own key, wrapped.
+//! The `ENCRYPTION` file of a data directory: the master key's id, and the wrapped directory key.
 //!
 //! ```text
 //! pliantdb encryption 1
@@ -18,15 +18,14 @@ use super::{KeyVault, SecretKey, VaultError};
 use crate::directory::{DataDirectory, sync_directory};
 use crate::error::StorageError;
 
-/// Its name.
 pub(crate) const FILE: &str = "ENCRYPTION";
-/// What it is called while it is written.
+/// The file's name while it is being written.
 pub(crate) const NEW_FILE: &str = "ENCRYPTION.new";
-/// More than it can have.
+/// Read limit, above the size of any real file.
 const MAX_SIZE: u64 = 64 << 10;
 const FIRST_LINES: &str = "pliantdb encryption 1\ncipher XAES-256-GCM\n";
 
-/// Why an encrypted directory cannot be opened. Nothing in it was touched.
+/// Why an encrypted directory cannot be opened. Nothing in it was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EncryptionError {
     /// The directory is encrypted, and no master key was given.
@@ -34,47 +33,47 @@ pub enum EncryptionError {
     KeyMissing {
         /// The data directory.
         path: PathBuf,
-        /// The name of the key.
+        /// The id of the required master key.
         needed: String,
     },
     /// The directory is encrypted with another master key.
     #[error(
-        "the data directory {} is encrypted with the master key {needed}, and {given} was given",
+        "the data directory {} is encrypted with the master key {needed}, but {given} was given",
         .path.display()
     )]
     WrongKey {
         /// The data directory.
         path: PathBuf,
-        /// The name of the key.
+        /// The id of the required master key.
         needed: String,
-        /// The name of the one given.
+        /// The id of the supplied master key.
         given: String,
     },
-    /// A master key was given, and the directory is not encrypted.
+    /// A master key was given, but the directory is not encrypted.
     #[error(
-        "the data directory {} is not encrypted, and a master key was given: open it without one; to encrypt it, dump \
-         it and load it into a new directory",
+        "the data directory {} is not encrypted, but a master key was given; open it without one, or encrypt \
+         it by dumping it and loading it into a new directory",
         .path.display()
     )]
     NotEncrypted {
         /// The data directory.
         path: PathBuf,
     },
-    /// The vault did not wrap or unwrap the directory's key.
+    /// The vault failed to wrap or unwrap the directory key.
     #[error("the master key {key} cannot {action} the key of the data directory {}: {reason}", .path.display())]
     Vault {
         /// The data directory.
         path: PathBuf,
-        /// The name of the master key.
+        /// The id of the master key.
         key: String,
-        /// What was tried, as a verb.
+        /// The failed operation, as a verb.
         action: &'static str,
-        /// What the vault said.
+        /// The vault's error.
         reason: VaultError,
     },
-    /// The file `ENCRYPTION` is not one of ours, or is of a later version.
+    /// The `ENCRYPTION` file is invalid, or from a later version.
     #[error(
-        "{} cannot be read: {reason}; without it nothing in the directory can be decrypted: put it back from a copy \
+        "{} cannot be read: {reason}; the directory cannot be decrypted without it; restore it from a copy \
          or a backup, or run the version that wrote it",
         .path.display()
     )]
@@ -86,7 +85,8 @@ pub enum EncryptionError {
     },
 }
 
-/// The key of a directory that is open: made when the directory is new, else unwrapped. `None` when it is not encrypted.
+/// Returns the directory key: generated for a new directory, otherwise unwrapped. `None` if the directory is not
+/// encrypted.
 pub(crate) fn directory_key(
     directory: &DataDirectory,
     vault: Option<&dyn KeyVault>,
@@ -95,8 +95,8 @@ pub(crate) fn directory_key(
     match (directory.is_new(), directory.is_encrypted(), vault) {
         (_, false, None) => Ok(None),
         (true, true, Some(vault)) => {
-            let key =
-                SecretKey::generate().map_err(|reason| failed(path, vault, "make", VaultError(reason)))?;
+            let key = SecretKey::generate()
+                .map_err(|reason| failed(path, vault, "generate", VaultError(reason)))?;
             write(path, vault, &key)?;
             Ok(Some(key))
         }
@@ -113,7 +113,7 @@ pub(crate) fn directory_key(
     }
 }
 
-/// The name of the master key of the directory at `path`; `None` when it is not encrypted.
+/// Returns the id of the master key of the directory at `path`, or `None` if it is not encrypted.
 pub(crate) fn master_key_of(path: &Path) -> Result<Option<String>, StorageError> {
     match path.join(FILE).exists() {
         true => Ok(Some(Header::read(path)?.master_key)),
@@ -121,12 +121,12 @@ pub(crate) fn master_key_of(path: &Path) -> Result<Option<String>, StorageError>
     }
 }
 
-/// Wraps the key of the data directory at `path` with the master key `new` instead of `old`. Nothing else is written
-/// anew: what was encrypted stays as it is, and so do backups, which need the key that they were made with. The
-/// directory must not be in use. A crash leaves one or the other.
+/// Rewraps the key of the data directory at `path` with the master key `new` instead of `old`. No data is re-encrypted,
+/// and existing backups still need the key that they were made with. The directory must not be in use. After a crash,
+/// exactly one of the two keys works.
 ///
 /// # Errors
-/// [`StorageError::DirectoryInUse`], [`StorageError::Encryption`], and those of opening a directory.
+/// [`StorageError::DirectoryInUse`], [`StorageError::Encryption`], and any error from opening the directory.
 pub fn rotate_master_key(path: &Path, old: &dyn KeyVault, new: &dyn KeyVault) -> Result<(), StorageError> {
     let directory = DataDirectory::open_any(path)?;
     if let Some(key) = directory_key(&directory, Some(old))? {
@@ -158,27 +158,27 @@ fn read(path: &Path, vault: &dyn KeyVault) -> Result<SecretKey, StorageError> {
     let unwrapped = vault.unwrap(&header.directory_key);
     let mut bytes = unwrapped.map_err(|reason| failed(path, vault, "unwrap", reason))?;
     SecretKey::take(&mut bytes).ok_or_else(|| {
-        let reason = VaultError("what it gave back is not a key".to_owned());
+        let reason = VaultError("the unwrapped data is not a valid key".to_owned());
         failed(path, vault, "unwrap", reason).into()
     })
 }
 
-/// Replaces the file as a whole.
+/// Replaces the file atomically.
 fn write(path: &Path, vault: &dyn KeyVault, key: &SecretKey) -> Result<(), StorageError> {
     let id = vault.key_id();
     if id.is_empty() || id.len() > 200 || id.chars().any(char::is_control) || id.trim() != id {
-        let reason = VaultError("its name is not one line of 1 to 200 printable characters".to_owned());
+        let reason = VaultError("the key id must be one line of 1 to 200 printable characters".to_owned());
         return Err(failed(path, vault, "wrap", reason).into());
     }
     let secret = Zeroizing::new(key.bytes().to_vec());
     let wrapped = vault
         .wrap(&secret)
         .map_err(|reason| failed(path, vault, "wrap", reason))?;
-    // Before the old one is replaced: with what the vault cannot undo, everything would be lost.
+    // Verify before replacing the old file: if the vault could not unwrap the key, all data would be lost.
     match vault.unwrap(&wrapped) {
         Ok(unwrapped) if unwrapped == secret => {}
         Ok(_) => {
-            let reason = VaultError("what it unwraps is not what it wrapped".to_owned());
+            let reason = VaultError("the unwrapped key differs from the key that was wrapped".to_owned());
             return Err(failed(path, vault, "unwrap", reason).into());
         }
         Err(reason) => return Err(failed(path, vault, "unwrap", reason).into()),
@@ -189,16 +189,15 @@ fn write(path: &Path, vault: &dyn KeyVault, key: &SecretKey) -> Result<(), Stora
     };
     let (new, file) = (path.join(NEW_FILE), path.join(FILE));
     let replace = || {
-        let mut writing = File::create(&new)?;
-        writing.write_all(header.text().as_bytes())?;
-        writing.sync_all()?;
+        let mut output = File::create(&new)?;
+        output.write_all(header.text().as_bytes())?;
+        output.sync_all()?;
         fs::rename(&new, &file)?;
         sync_directory(path)
     };
     replace().map_err(|error| StorageError::io("write", &file, error))
 }
 
-/// What the file says.
 struct Header {
     master_key: String,
     directory_key: Vec<u8>,
@@ -222,7 +221,7 @@ impl Header {
     fn parse(text: &str) -> Result<Self, String> {
         let rest = text.strip_prefix(FIRST_LINES).ok_or_else(|| {
             let found: Vec<_> = text.lines().take(2).map(shorten).collect();
-            format!("it begins with {found:?}, and this version knows {FIRST_LINES:?}")
+            format!("it begins with {found:?}, but this version expects {FIRST_LINES:?}")
         })?;
         let mut lines = rest.lines();
         let mut field = |name: &str| {
@@ -263,7 +262,7 @@ mod tests {
     use super::{FIRST_LINES, Header};
 
     #[test]
-    fn is_what_it_always_was() {
+    fn header_text_is_stable() {
         let text = "pliantdb encryption 1\ncipher XAES-256-GCM\nmaster-key a key\ndirectory-key 00ff\n";
         let header = Header::parse(text).unwrap();
         assert_eq!(
@@ -275,7 +274,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nothing_makes_reading_panic(text in ".{0,100}", rest in "(master-key |directory-key |[0-9a-fé\n]){0,20}") {
+        fn parsing_never_panics(text in ".{0,100}", rest in "(master-key |directory-key |[0-9a-fé\n]){0,20}") {
             let _ = Header::parse(&text);
             let _ = Header::parse(&format!("{FIRST_LINES}{rest}"));
         }

@@ -1,4 +1,4 @@
-//! The master key: where it comes from, or who keeps it.
+//! Master keys and key vaults.
 
 use std::fs::File;
 use std::io::Read;
@@ -8,32 +8,32 @@ use std::path::{Path, PathBuf};
 use aws_lc_rs::digest::{Context, SHA256};
 use zeroize::Zeroizing;
 
-use super::secret_key::{KEY, SecretKey};
+use super::secret_key::{KEY_LEN, SecretKey};
 
-/// What a wrapped secret is bound to, so that it cannot pass for anything else that a master key may wrap one day.
+/// Associated data for the wrapped secret, which separates it from any future use of the master key.
 const CONTEXT: &[u8] = b"pliantdb directory key 1";
 
-/// Wraps and unwraps small secrets with a master key that it keeps: a [`MasterKey`] in memory, or a vault
-/// that never hands it out. It is asked when a data directory is created, opened, or given another master key.
+/// Wraps and unwraps small secrets with a master key: a [`MasterKey`] in memory, or a vault that never reveals the key.
+/// It is called when a data directory is created or opened, and when its master key is rotated.
 pub trait KeyVault: Send + Sync {
-    /// The name of the master key, which tells it from others and is no secret: one line of at most 200 printable
-    /// characters. It stands in the data directory and in errors.
+    /// A non-secret identifier of the master key: one line of at most 200 printable characters. It is stored in the
+    /// data directory and appears in errors.
     fn key_id(&self) -> String;
 
-    /// Encrypts `secret`, of some 32 bytes, with the master key.
+    /// Encrypts `secret`, about 32 bytes, with the master key.
     ///
     /// # Errors
-    /// [`VaultError`] when the vault cannot or will not.
+    /// [`VaultError`] if the vault fails or refuses.
     fn wrap(&self, secret: &[u8]) -> Result<Vec<u8>, VaultError>;
 
-    /// What [`KeyVault::wrap`] encrypted.
+    /// Decrypts the output of [`KeyVault::wrap`].
     ///
     /// # Errors
-    /// [`VaultError`] when the vault cannot or will not, or `wrapped` is not from it or damaged.
+    /// [`VaultError`] if the vault fails or refuses, or if `wrapped` is corrupt or from another key.
     fn unwrap(&self, wrapped: &[u8]) -> Result<Zeroizing<Vec<u8>>, VaultError>;
 }
 
-/// Why a [`KeyVault`] did not do what it was asked, in one line without secrets.
+/// A [`KeyVault`] error message: one line, without secrets.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct VaultError(pub String);
@@ -49,7 +49,7 @@ impl std::fmt::Debug for MasterKey {
     }
 }
 
-/// Why there is no [`MasterKey`].
+/// Why a [`MasterKey`] could not be loaded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MasterKeyError {
     /// The file cannot be read.
@@ -57,27 +57,27 @@ pub enum MasterKeyError {
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// What the operating system said.
+        /// The operating system's error message.
         reason: String,
     },
-    /// Others could read or replace the key.
+    /// The file's permissions let other users read or replace the key.
     #[error(
-        "the file of the master key, {}, has mode {mode:o}: others may use it; make it readable by its owner, and at \
-         most its group, only (chmod 400)",
+        "the master key file {} has mode {mode:o}, which gives other users access; allow only its owner, and \
+         at most its group, to read it (chmod 400)",
         .path.display()
     )]
     Exposed {
         /// The file.
         path: PathBuf,
-        /// Its permission bits.
+        /// The file's permission bits.
         mode: u32,
     },
     /// The variable is not set.
-    #[error("the variable {0}, which is to hold the master key, is not set")]
+    #[error("the master key variable {0} is not set")]
     Unset(String),
-    /// What is there is not a key.
+    /// The content is not a key.
     #[error(
-        "{place} does not hold a master key: it must be 64 hexadecimal digits, such as `openssl rand -hex 32` prints"
+        "{place} does not hold a master key: it must be 64 hexadecimal digits, as printed by `openssl rand -hex 32`"
     )]
     Malformed {
         /// The file or variable.
@@ -86,7 +86,8 @@ pub enum MasterKeyError {
 }
 
 impl MasterKey {
-    /// The key in a file, of 64 hexadecimal digits on one line. Its mode must keep others out.
+    /// Reads the key from a file with 64 hexadecimal digits on one line. The file's mode must deny access to other
+    /// users.
     ///
     /// # Errors
     /// [`MasterKeyError`], which names the file.
@@ -97,21 +98,21 @@ impl MasterKey {
         };
         let file = File::open(path).map_err(unreadable)?;
         let mode = file.metadata().map_err(unreadable)?.permissions().mode() & 0o777;
-        // The group may read: a secret mounted into a pod belongs to root and the pod's group.
+        // Allow group read, because a Secret mounted into a pod belongs to root and the pod's group.
         if mode & 0o037 != 0 {
             let path = path.to_owned();
             return Err(MasterKeyError::Exposed { path, mode });
         }
-        // With room for all that is read, for a buffer that grows leaves copies.
-        let mut text = Zeroizing::new(Vec::with_capacity(4 * KEY));
-        file.take(3 * KEY as u64)
+        // Preallocate, because a reallocation would leave unwiped copies of the key.
+        let mut text = Zeroizing::new(Vec::with_capacity(4 * KEY_LEN));
+        file.take(3 * KEY_LEN as u64)
             .read_to_end(&mut text)
             .map_err(unreadable)?;
         Self::parse(&text, || path.display().to_string())
     }
 
-    /// The key in an environment variable, of 64 hexadecimal digits. A file is better: the variables of a process
-    /// can be read by others of the same user for as long as it runs.
+    /// Reads the key from an environment variable with 64 hexadecimal digits. Prefer a file: other processes of the
+    /// same user can read a process's environment for as long as it runs.
     ///
     /// # Errors
     /// [`MasterKeyError`], which names the variable.
@@ -121,22 +122,22 @@ impl MasterKey {
         Self::parse(&text, || format!("the variable {name}"))
     }
 
-    fn parse(text: &[u8], place: impl Fn() -> String) -> Result<Self, MasterKeyError> {
+    fn parse(text: &[u8], source: impl Fn() -> String) -> Result<Self, MasterKeyError> {
         let digits = text.trim_ascii();
-        let mut bytes = Zeroizing::new(Vec::with_capacity(KEY));
+        let mut bytes = Zeroizing::new(Vec::with_capacity(KEY_LEN));
         for pair in digits.chunks(2) {
             let pair = str::from_utf8(pair).ok().filter(|pair| !pair.contains('+'));
             bytes.extend(pair.and_then(|pair| u8::from_str_radix(pair, 16).ok()));
         }
         match SecretKey::take(&mut bytes) {
-            Some(key) if digits.len() == 2 * KEY => Ok(Self { key }),
-            _ => Err(MasterKeyError::Malformed { place: place() }),
+            Some(key) if digits.len() == 2 * KEY_LEN => Ok(Self { key }),
+            _ => Err(MasterKeyError::Malformed { place: source() }),
         }
     }
 }
 
 impl KeyVault for MasterKey {
-    /// The beginning of a hash of the key, which tells nothing of its 256 random bits.
+    /// A prefix of the key's hash, which reveals nothing useful about its 256 random bits.
     fn key_id(&self) -> String {
         let mut hash = Context::new(&SHA256);
         hash.update(b"pliantdb master key 1");
@@ -180,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn comes_from_a_file() {
+    fn loads_from_a_file() {
         for text in [TEXT.to_owned(), format!("{TEXT}\n"), format!(" {TEXT}\r\n")] {
             let key = file(&text, 0o400).unwrap();
             assert_eq!(key.key.bytes().to_vec(), (0..32).collect::<Vec<u8>>());
@@ -191,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_not_a_key_without_printing_it() {
+    fn rejects_a_malformed_key_without_printing_it() {
         for text in [
             "",
             "0001",

@@ -1,7 +1,7 @@
-//! Encryption at rest: docs/decisions/0005-encryption.md says what it protects.
+//! Encryption at rest. docs/decisions/0005-encryption.md has the threat model.
 //!
 //! ```text
-//! master key       of the user: a file, a variable, or a vault that never hands it out
+//! master key       supplied by the user: a file, a variable, or a vault that never reveals it
 //!   └ wraps the directory key, in the file ENCRYPTION
 //!       └ wraps the data key of each database, in the store
 //!           └ encrypts the values

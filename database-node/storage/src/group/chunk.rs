@@ -1,11 +1,11 @@
-//! How a piece of a snapshot is encoded, to be sent from node to node.
+//! The wire format of a snapshot chunk.
 //!
 //! ```text
 //! version    u8      1
-//! header     postcard: group, index and term of the snapshot's position, the cursors before and behind the chunk, and
-//!            in the first chunk the shard, its makeup and the position
-//! entries    key length u32 | key | value length u32 | value, in the order of the keys
-//! checksum   u32     crc32c of all that
+//! header     postcard: group, index and term of the snapshot's position, the cursors before and after the chunk,
+//!            and in the first chunk the shard, its database metadata and the position
+//! entries    key length u32 | key | value length u32 | value, in key order
+//! checksum   u32     crc32c of all of the above
 //! ```
 //! Numbers outside the header are little-endian.
 
@@ -23,31 +23,30 @@ const VERSION: u8 = 1;
 /// A piece of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Chunk {
-    /// The piece, encoded with a version and a checksum.
+    /// The encoded chunk, including its version and checksum.
     pub bytes: Vec<u8>,
-    /// What the next one is to be asked for with; `None` of the last.
+    /// The cursor for requesting the next chunk. `None` in the last chunk.
     pub next: Option<Vec<u8>>,
 }
 
-/// What a chunk says besides its entries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Header {
     pub(super) group: GroupId,
-    /// The index and term of the snapshot's position, by which its chunks are told from another's.
+    /// The index and term of the snapshot's position, which identify the snapshot.
     pub(super) index: u64,
     pub(super) term: u64,
-    /// The last key of the chunk before; nothing in the first.
+    /// The last key of the previous chunk. Empty in the first chunk.
     pub(super) after: Vec<u8>,
-    /// The last key of this one; `None` in the last.
+    /// The last key of this chunk. `None` in the last chunk.
     pub(crate) next: Option<Vec<u8>>,
-    /// In the first.
+    /// Present only in the first chunk.
     pub(super) head: Option<Head>,
 }
 
 /// Keys and values.
 pub(crate) type Entries<'b> = Vec<(&'b [u8], &'b [u8])>;
 
-/// Appends an entry to those of a chunk.
+/// Appends an entry to a chunk's encoded entries.
 pub(super) fn push_entry(entries: &mut Vec<u8>, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
     for part in [key, value] {
         let length = u32::try_from(part.len())
@@ -58,7 +57,6 @@ pub(super) fn push_entry(entries: &mut Vec<u8>, key: &[u8], value: &[u8]) -> Res
     Ok(())
 }
 
-/// The bytes of a chunk.
 pub(super) fn encode(header: &Header, entries: &[u8]) -> Result<Vec<u8>, StoreError> {
     let mut bytes = Vec::with_capacity(entries.len() + 128);
     bytes.push(VERSION);
@@ -70,17 +68,16 @@ pub(super) fn encode(header: &Header, entries: &[u8]) -> Result<Vec<u8>, StoreEr
     Ok(bytes)
 }
 
-/// What the bytes of a chunk say, or why they cannot be read.
 pub(crate) fn decode(bytes: &[u8]) -> Result<(Header, Entries<'_>), String> {
-    let (checked, checksum) = bytes.split_last_chunk().ok_or("it is cut short")?;
-    // First, for nothing can be said of bytes that are not what was sent.
+    let (checked, checksum) = bytes.split_last_chunk().ok_or("it is truncated")?;
+    // Verify the checksum first: no other field of a corrupt chunk can be trusted.
     if crc32c::crc32c(checked) != u32::from_le_bytes(*checksum) {
-        return Err("its checksum does not match: it was damaged or cut short on the way".to_owned());
+        return Err("its checksum does not match: it was damaged or truncated in transit".to_owned());
     }
     let (version, rest) = checked.split_first().ok_or("it is empty")?;
     if *version != VERSION {
         return Err(format!(
-            "it has version {version}, and this version of the program knows {VERSION}"
+            "it has version {version}, but this build supports version {VERSION}"
         ));
     }
     let (header, mut rest) =
@@ -88,37 +85,37 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<(Header, Entries<'_>), String> {
     let mut entries = Vec::new();
     while !rest.is_empty() {
         let mut part = || {
-            let (length, behind) = rest.split_first_chunk()?;
+            let (length, tail) = rest.split_first_chunk()?;
             let length = usize::try_from(u32::from_le_bytes(*length)).ok()?;
-            let (part, behind) = behind.split_at_checked(length)?;
-            rest = behind;
+            let (part, tail) = tail.split_at_checked(length)?;
+            rest = tail;
             Some(part)
         };
         let (Some(key), Some(value)) = (part(), part()) else {
-            return Err("its last entry is cut short".to_owned());
+            return Err("its last entry is truncated".to_owned());
         };
         entries.push((key, value));
     }
     Ok((header, entries))
 }
 
-/// Why the entries of a chunk cannot belong to a snapshot of these slots, if they cannot.
+/// Checks that a chunk's entries are in order, belong to `extent` and match the header's cursors.
 pub(super) fn check(header: &Header, entries: &Entries<'_>, extent: Extent) -> Result<(), String> {
-    let mut before = header.after.as_slice();
+    let mut previous = header.after.as_slice();
     for (key, _) in entries {
         let shown = || key.escape_ascii();
-        if *key <= before {
-            return Err(format!("the key \"{}\" comes too late in it", shown()));
+        if *key <= previous {
+            return Err(format!("the key \"{}\" is out of order", shown()));
         }
         let is_own = key.starts_with(&extent.database.id.get().to_be_bytes()) && extent.check(key).is_ok();
         if !is_own || !keys::is_replicated(key) {
             return Err(format!("the key \"{}\" does not belong to the shard", shown()));
         }
-        before = key;
+        previous = key;
     }
     match &header.next {
-        Some(next) if entries.is_empty() || next != before => {
-            Err("its last key is not where the next one begins".to_owned())
+        Some(next) if entries.is_empty() || next != previous => {
+            Err("its last key does not match its continuation cursor".to_owned())
         }
         _ => Ok(()),
     }

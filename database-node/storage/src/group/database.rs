@@ -1,5 +1,5 @@
-//! A database as a replica of its group has it: everything that can be asked of an embedded one, on a state that the
-//! group's log changes. And what the node of a replica does for it, which a storage does by itself.
+//! The full database interface on top of a replica, whose state the group's log changes. Also the maintenance calls
+//! that a node makes for it, which a standalone storage runs by itself.
 
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use pliantdb_core::{Error, Message};
 use super::GroupState;
 use crate::apis::Apis;
 use crate::database::Database;
-use crate::engine::{Engine, Foundation};
+use crate::engine::{Engine, EngineParts};
 use crate::error::StorageError;
 use crate::housekeeping;
 use crate::machine::Scope;
@@ -18,24 +18,24 @@ use crate::storage::StateStore;
 use crate::store::OrderedStore;
 
 impl GroupState<StateStore> {
-    /// The database of the shard, which must have all slots of it. Reads see what is applied here; what writes goes to the
-    /// `proposer`, and can be read here when it is applied here. `apis` answers its custom APIs.
+    /// Returns the shard's database. The shard must cover all of its slots. Reads see what this replica has applied.
+    /// Writes go to `proposer` and become visible here once applied. `apis` handles its custom APIs.
     ///
-    /// It ends when this is dropped, as it must be before the replica is removed or replaced by a snapshot: whoever has the
-    /// database, waits for it or reads it is told [`StorageError::Closed`], and never sees what another replica keeps in its
-    /// place. Snapshots that were taken of it go on. Asked again while somebody has it, this gives the same database, with
-    /// the `proposer` that it has.
+    /// The database closes when this state is dropped, which must happen before the replica is removed or replaced by a
+    /// snapshot. All its handles, waiters and readers then get [`StorageError::Closed`], and never see the data of a
+    /// later replica. Its snapshots remain readable. While a handle exists, further calls return the same database with
+    /// its original `proposer`.
     ///
     /// # Errors
-    /// [`StorageError::InvalidShard`] of a part of a database, which cannot answer for the whole, and
-    /// [`StorageError::InvalidApi`] for an API that cannot be registered.
+    /// [`StorageError::InvalidShard`] if the shard covers only part of the database, and [`StorageError::InvalidApi`]
+    /// if an API cannot be registered.
     pub fn database(&self, proposer: Arc<dyn Proposer>, apis: Arc<Apis>) -> Result<Database, StorageError> {
         apis.check()?;
         let shard = self.shard();
         if shard.first_slot != 0 || shard.end_slot != shard.entry.slots.get() {
             return Err(StorageError::InvalidShard(format!(
-                "the slots from {} up to, not including, {} are a part of the database {:?}, which has {} slots: a part \
-                 does not answer for the whole",
+                "the shard has only the slots {}..{} of the database {:?}, which has {} slots, so it cannot \
+                 serve the whole database",
                 shard.first_slot,
                 shard.end_slot,
                 shard.database,
@@ -43,23 +43,23 @@ impl GroupState<StateStore> {
             )));
         }
         let (name, id) = (shard.database.clone(), shard.entry.id);
-        Ok(Database::alone(self.engine(proposer), apis, name, id))
+        Ok(Database::without_storage(self.engine(proposer), apis, name, id))
     }
 }
 
 impl<S: OrderedStore> GroupState<S> {
-    /// What answers for the database: one at a time, for two would make the same views.
+    /// Returns the replica's engine. At most one exists, because two would update the same views.
     fn engine(&self, proposer: Arc<dyn Proposer>) -> Arc<Engine<S>> {
         let mut engine = self.engine.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(engine) = engine.upgrade() {
             return engine;
         }
         let (group, extent) = (self.group, self.extent);
-        let new = Arc::new(Engine::on(Foundation {
+        let new = Arc::new(Engine::new(EngineParts {
             store: Arc::clone(&self.store),
             scope: Scope::Shard { group, extent },
             proposer,
-            local: Arc::clone(&self.beside) as _,
+            local: Arc::clone(&self.local_data) as _,
             catalog: Arc::clone(&self.catalog),
             progress: Arc::clone(&self.progress),
             log_clock: Arc::clone(&self.log_clock),
@@ -69,30 +69,34 @@ impl<S: OrderedStore> GroupState<S> {
     }
 }
 
-/// What a node does for a database of which it has a replica. A [`crate::Storage`] does so for its own.
+/// Maintenance that a node runs for each of its replicas. A [`crate::Storage`] runs it by itself.
 impl Database {
-    /// Gives a message that was published on another node to the subscribers of this one, and to nobody else; gives how many
-    /// they are.
+    /// Delivers a message from another node to this node's subscribers only, and returns their count.
     ///
     /// # Errors
-    /// [`Error::UnknownDatabase`], and [`Error::Closed`] of a replica that is gone.
+    /// [`Error::UnknownDatabase`], and [`Error::Closed`] if the replica was removed.
     pub fn deliver(&self, message: &Message) -> Result<u64, Error> {
         self.entry()?;
         self.engine.deliver(self.name(), message)
     }
 
-    /// Tells the subscribers of this node that so many messages of other nodes did not come here, of which some may have been
-    /// for them; gives how many they are.
+    /// Notifies this node's subscribers that `count` messages from other nodes, possibly for them, were lost. Returns
+    /// the number of subscribers.
     ///
     /// # Errors
     /// As [`Database::deliver`].
-    pub fn lose_messages(&self, count: u64) -> Result<u64, Error> {
+    pub fn notify_messages_lost(&self, count: u64) -> Result<u64, Error> {
         self.entry()?;
-        self.engine.lose_messages(self.name(), count)
+        self.engine.notify_messages_lost(self.name(), count)
+    }
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `notify_messages_lost`")]
+    pub fn lose_messages(&self, count: u64) -> Result<u64, Error> {
+        self.notify_messages_lost(count)
     }
 
-    /// Brings what this node keeps beside the log up to date, so that the next queries need not: lazy views, and stored
-    /// partial results. For every node, every few seconds.
+    /// Updates this node's lazy views and partial reduce results ahead of the next query. Call it on every node, every
+    /// few seconds.
     pub fn refresh(&self) {
         if self.entry().is_ok()
             && let Ok(state) = self.engine.state(self.name())
@@ -102,27 +106,36 @@ impl Database {
         }
     }
 
-    /// Whether a view is to be built whose code this process knows: then [`Database::tend`] is to be called soon, where the
-    /// group is led.
+    /// Whether a view whose code this process has is waiting to be built. If so, call [`Database::run_maintenance`] on
+    /// the group's leader soon.
     ///
     /// # Errors
-    /// [`Error::UnknownDatabase`], and [`Error::Closed`] of a replica that is gone.
+    /// [`Error::UnknownDatabase`], and [`Error::Closed`] if the replica was removed.
     pub fn has_views_to_build(&self) -> Result<bool, Error> {
         self.entry()?;
-        self.engine.builds_views(self.name())
+        self.engine.has_views_to_build(self.name())
     }
 
-    /// Proposes what is due: the entries of views that are being built, the removal of what has expired, of changes that
-    /// were kept for `retention`, and of requests that are refused by now. For the node that leads the group, every few
-    /// seconds; it ends early when `is_wanted` says so.
+    /// Proposes pending maintenance: entries for views that are being built, and the removal of expired values, changes
+    /// older than `retention` and expired request ids. Call it on the group's leader every few seconds. View builds
+    /// stop early when `keep_running` returns `false`.
     ///
     /// # Errors
-    /// What a proposal came to; the rest is for the next time then.
-    pub fn tend(&self, retention: Duration, is_wanted: &dyn Fn() -> bool) -> Result<(), StorageError> {
+    /// The error of the first failed proposal. The next call does the remaining work.
+    pub fn run_maintenance(
+        &self,
+        retention: Duration,
+        keep_running: &dyn Fn() -> bool,
+    ) -> Result<(), StorageError> {
         self.entry()?;
-        self.engine.build_views(is_wanted);
+        self.engine.build_views(keep_running);
         let state = self.engine.state(self.name());
         let state = state.map_err(|_| StorageError::UnknownDatabase(self.name().clone()))?;
         housekeeping::propose_due(&self.engine, self.name(), &state, retention)
+    }
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `run_maintenance`")]
+    pub fn tend(&self, retention: Duration, keep_running: &dyn Fn() -> bool) -> Result<(), StorageError> {
+        self.run_maintenance(retention, keep_running)
     }
 }

@@ -1,6 +1,6 @@
-//! Putting a snapshot that was received in the place of what a replica had.
+//! Replaces a replica with a received snapshot.
 //!
-//! Each step is a batch of its own, so a crash can come between any two:
+//! Each step is a separate batch, so a crash can occur between any two:
 //!
 //! 1. A marker replaces the replica's records.
 //! 2. The slots are wiped, and the staged chunks are written into them.
@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use pliantdb_core::GroupId;
 
-use super::beside::forget_beside;
+use super::local_data::delete_local_data;
 use super::records::{self, Installing};
 use super::staging::{self, StagedRecord};
 use super::{GroupState, chunk};
@@ -23,7 +23,7 @@ use crate::keys::{self, GroupRecord};
 use crate::records::corrupt;
 use crate::store::{Batch, BatchNumber, Durability, OrderedStore, StoreError};
 
-/// Whether an installation was begun and not finished. Until [`install`] has finished it, there is no replica.
+/// Whether an installation has started but not finished. The group has no replica until [`install`] finishes it.
 ///
 /// # Errors
 /// [`StorageError::Store`].
@@ -32,19 +32,19 @@ pub fn is_installing<S: OrderedStore>(store: &S, group: GroupId) -> Result<bool,
     Ok(store.get(&key, |_| ())?.is_some())
 }
 
-/// An installation that goes on chunk by chunk, so that others can use the store between. Until it is complete there is no
-/// replica; one that is dropped is begun again.
+/// An installation that proceeds chunk by chunk, so that others can use the store in between. The group has no replica
+/// until it completes. If it is dropped, it must be started again.
 #[derive(Debug)]
 pub struct Installation {
     group: GroupId,
     staged: StagedRecord,
     extent: Extent,
-    /// How many chunks are written.
+    /// The number of chunks written so far.
     written: u32,
 }
 
 impl Installation {
-    /// Begins to install the complete snapshot that is staged, or begins again with what a crash interrupted.
+    /// Starts installing the complete staged snapshot, or restarts an installation that a crash interrupted.
     ///
     /// # Errors
     /// As [`install`].
@@ -55,13 +55,13 @@ impl Installation {
         let extent = staged.head.shard.extent()?;
         let mut shards = records::shards(&snapshot, group)?;
         if !is_installing(store, group)? {
-            records::refuse_taken(&snapshot, group, extent)?;
+            records::check_slots_free(&snapshot, group, extent)?;
             shards.push(staged.head.shard.clone());
             let installing = Installing {
                 shards: shards.clone(),
             };
             let mut batch = Batch::default();
-            for record in [GroupRecord::Shard, GroupRecord::Makeup, GroupRecord::Position] {
+            for record in [GroupRecord::Shard, GroupRecord::Metadata, GroupRecord::Position] {
                 batch.delete(keys::group_record(group, record));
             }
             batch.put(
@@ -73,7 +73,7 @@ impl Installation {
         let mut batch = Batch::default();
         for shard in shards {
             batch.delete_range(shard.extent()?.keys());
-            forget_beside(&mut batch, shard.entry.id);
+            delete_local_data(&mut batch, shard.entry.id);
         }
         write(store, &batch)?;
         Ok(Self {
@@ -84,7 +84,7 @@ impl Installation {
         })
     }
 
-    /// Whether all chunks are written, and it can be completed.
+    /// Whether all chunks have been written.
     #[must_use]
     pub fn is_written(&self) -> bool {
         self.written >= self.staged.chunks
@@ -110,13 +110,13 @@ impl Installation {
         };
         let damaged = |reason: String| corrupt("staged chunk", reason);
         let batch = store.get(&keys::group_chunk(group, number), put)?;
-        let batch = batch.unwrap_or_else(|| Err(format!("number {number} of group {group} is missing")));
+        let batch = batch.unwrap_or_else(|| Err(format!("chunk {number} of group {group} is missing")));
         write(store, &batch.map_err(damaged)?)?;
         self.written += 1;
         Ok(())
     }
 
-    /// Writes what is left, and puts the snapshot in place. It is synced when this returns.
+    /// Writes the remaining chunks, activates the snapshot and syncs the store.
     ///
     /// # Errors
     /// As [`install`].
@@ -145,24 +145,28 @@ impl Installation {
         staging::delete(group, &mut batch);
         write(store.as_ref(), &batch)?;
         let state = GroupState::open(store, group)?;
-        state.ok_or_else(|| StoreError::Engine(format!("the replica of group {group} is gone")).into())
+        state.ok_or_else(|| {
+            StoreError::Engine(format!(
+                "the replica of group {group} is missing after its installation"
+            ))
+            .into()
+        })
     }
 }
 
-/// Installs the complete snapshot that is staged, or goes on with an installation that a crash interrupted. It is synced
-/// when this returns.
+/// Installs the complete staged snapshot, or resumes an installation that a crash interrupted, and syncs the store.
 ///
 /// # Errors
-/// [`StorageError::NothingStaged`] when no complete snapshot is, [`StorageError::SlotsTaken`] when another group of the
-/// store has some of its slots, and nothing is changed then. [`StorageError::Store`] and [`StorageError::Commit`]; this
-/// can be called again then. What is staged is [`StoreError::Corrupt`] when it was damaged since: destroy the replica and
-/// receive it anew.
+/// - [`StorageError::NothingStaged`] if no complete snapshot is staged, and [`StorageError::SlotsTaken`] if another
+///   group in the store owns some of its slots. Nothing is changed.
+/// - [`StorageError::Store`] and [`StorageError::Commit`]. The call can be retried.
+/// - [`StoreError::Corrupt`] if the staged chunks have become corrupt. Destroy the replica and transfer it again.
 pub fn install<S: OrderedStore>(store: &Arc<S>, group: GroupId) -> Result<GroupState<S>, StorageError> {
     Installation::begin(store.as_ref(), group)?.complete(store)
 }
 
-/// [`install`] as it would be without a marker and without syncs: a crash can leave half a snapshot that says it is
-/// whole. For the simulator to find.
+/// A seeded bug for the simulator: [`install`] without the marker and without syncs, so a crash can leave a partial
+/// snapshot that appears complete.
 ///
 /// # Errors
 /// As [`install`].
@@ -189,7 +193,7 @@ pub fn install_unmarked<S: OrderedStore>(
             Ok::<_, String>(batches.collect::<Vec<_>>())
         };
         let batches = store.get(&keys::group_chunk(group, number), put)?;
-        let batches = batches.unwrap_or_else(|| Err(format!("number {number} is missing")));
+        let batches = batches.unwrap_or_else(|| Err(format!("chunk {number} is missing")));
         for batch in batches.map_err(|reason| corrupt("staged chunk", reason))? {
             write(store.as_ref(), &batch)?;
         }
@@ -198,7 +202,12 @@ pub fn install_unmarked<S: OrderedStore>(
     staging::delete(group, &mut batch);
     write(store.as_ref(), &batch)?;
     let state = GroupState::open(store, group)?;
-    state.ok_or_else(|| StoreError::Engine(format!("the replica of group {group} is gone")).into())
+    state.ok_or_else(|| {
+        StoreError::Engine(format!(
+            "the replica of group {group} is missing after its installation"
+        ))
+        .into()
+    })
 }
 
 fn write<S: OrderedStore>(store: &S, batch: &Batch) -> Result<BatchNumber, StorageError> {

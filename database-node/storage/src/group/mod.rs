@@ -1,30 +1,29 @@
-//! The shards of consensus groups, side by side in one store.
+//! The shards of consensus groups, which share one store.
 //!
-//! A group keeps some slots of a database, its shard, and every node that has a replica of it applies the group's log to
-//! its own store: [`GroupState`]. The data lies where that of an embedded database does; what the group knows beside it
-//! lies under keys of its own (`keys`). Nothing here syncs what a log can bring back: how far a group has applied its log
-//! is written in the batch with what that changed, and a store that keeps a prefix of its batches in a crash goes on
-//! from there.
+//! A group owns a shard: a range of a database's slots. Each node with a replica applies the group's log to its own
+//! store ([`GroupState`]). The data uses the same keys as in an embedded database, and the group's metadata has its own
+//! (`keys`). Nothing that the log can restore is fsynced here. The applied position is written in the same batch as the
+//! changes, and a crash preserves a prefix of the batches, so replay resumes from the right entry.
 //!
-//! A replica that is new, or too far behind, gets the shard as it is elsewhere: [`GroupSnapshot`] is read in chunks, which
-//! are staged as they come ([`stage`]) and put in place when all are there ([`install`]).
+//! A replica that is new or too far behind receives a snapshot. The sender reads a [`GroupSnapshot`] in chunks. The
+//! receiver stages them as they arrive ([`stage`]) and installs them once all are present ([`install`]).
 //!
-//! - `state`: the replica and its log
-//! - `answer`: what it is asked to read, and to write
-//! - `database`: everything that can be asked of a database, as its replica has it
-//! - `beside`: what a node makes of a replica for itself
-//! - `records`: what a group knows beside its data
-//! - `snapshot`, `chunk`: the shard, to be sent
-//! - `staging`, `installation`: the shard, received
+//! - `state`: the replica, and applying its log
+//! - `requests`: shard reads, and the conversion of writes into operations
+//! - `database`: the full database interface on top of a replica
+//! - `local_data`: node-local data derived from a replica
+//! - `records`: a group's metadata
+//! - `snapshot`, `chunk`: sending a snapshot
+//! - `staging`, `installation`: receiving a snapshot
 //! - `reader`: validates and decodes a snapshot's chunks for a backup
 
-mod answer;
-mod beside;
 mod chunk;
 mod database;
 mod installation;
+mod local_data;
 mod reader;
 mod records;
+mod requests;
 mod size;
 mod snapshot;
 mod staging;
@@ -33,7 +32,7 @@ mod state;
 use pliantdb_core::{Command, DatabaseName, GroupId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{DatabaseEntry, DatabaseId, Makeup};
+use crate::catalog::{DatabaseEntry, DatabaseId, DatabaseMetadata};
 use crate::error::StorageError;
 use crate::extent::Extent;
 use crate::keys::GroupRecord;
@@ -52,24 +51,24 @@ pub use snapshot::GroupSnapshot;
 pub use staging::{Staged, discard_staged, stage, staged};
 pub use state::GroupState;
 
-/// The slots of a database that a group keeps.
+/// The range of a database's slots that a group owns.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shard {
     /// The database's name.
     pub database: DatabaseName,
-    /// Its number and slots.
+    /// The database's id and slot count.
     pub entry: DatabaseEntry,
     /// The first slot of the shard.
     pub first_slot: u16,
-    /// The first slot behind it.
+    /// The end of the slot range, exclusive.
     pub end_slot: u16,
 }
 
 impl Shard {
-    /// Its slots.
+    /// Returns the validated slot range.
     ///
     /// # Errors
-    /// [`StorageError::InvalidShard`] when the database has no such slots, or has the number of none.
+    /// [`StorageError::InvalidShard`] if the range is empty or out of bounds, or the database id is 0.
     fn extent(&self) -> Result<Extent, StorageError> {
         let Self {
             database,
@@ -80,50 +79,50 @@ impl Shard {
         let count = entry.slots.get();
         if entry.id < DatabaseId::FIRST {
             return Err(StorageError::InvalidShard(format!(
-                "the database {database:?} of a shard has the number 0, which no database has"
+                "a shard of the database {database:?} has the reserved database id 0"
             )));
         }
         if first_slot >= end_slot || *end_slot > count {
             return Err(StorageError::InvalidShard(format!(
-                "a shard of the database {database:?} cannot have the slots from {first_slot} up to, not including, \
-                 {end_slot}: it is to have some of the slots from 0 up to, not including, {count}"
+                "a shard of the database {database:?} has the invalid slot range {first_slot}..{end_slot}; \
+                 it must be a non-empty part of 0..{count}"
             )));
         }
-        Ok(Extent::of(*entry, *first_slot, *end_slot))
+        Ok(Extent::new(*entry, *first_slot, *end_slot))
     }
 }
 
-/// How far a group has applied its log.
+/// A group's applied log position.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     /// The index of the last entry applied; 0 for none.
     pub index: u64,
-    /// Its term.
+    /// The term of that entry.
     pub term: u64,
     /// The timestamp of the last command applied.
     pub timestamp: Timestamp,
-    /// What the consensus layer keeps with it: its membership, for one. Nothing here looks into it.
+    /// Opaque data of the consensus layer, such as the membership.
     pub config: Vec<u8>,
 }
 
-/// Adds what a replica knows beside its data, of a shard whose data is there already.
+/// Adds a replica's metadata to `batch`, for a shard whose data is already in the store.
 pub(crate) fn put_head(
     group: GroupId,
     shard: &Shard,
-    makeup: &Makeup,
+    metadata: &DatabaseMetadata,
     position: &Position,
     batch: &mut Batch,
 ) -> Result<(), StorageError> {
     shard.extent()?;
     let head = records::Head {
         shard: shard.clone(),
-        makeup: makeup.clone(),
+        metadata: metadata.clone(),
         position: position.clone(),
     };
     Ok(head.write(group, batch)?)
 }
 
-/// The shards of all groups of which a snapshot has anything.
+/// Returns the shards of all groups that have any record in the snapshot.
 pub(crate) fn shards_at(snapshot: &impl Snapshot) -> Result<Vec<Shard>, StoreError> {
     let mut shards = Vec::new();
     for group in records::groups(snapshot)? {
@@ -132,22 +131,22 @@ pub(crate) fn shards_at(snapshot: &impl Snapshot) -> Result<Vec<Shard>, StoreErr
     Ok(shards)
 }
 
-/// What a snapshot has of a group beside its data; `None` when it has no whole replica.
+/// Returns a group's metadata, or `None` if the snapshot has no complete replica of the group.
 pub(crate) fn head_at(
     snapshot: &impl Snapshot,
     group: GroupId,
-) -> Result<Option<(Shard, Makeup, Position)>, StoreError> {
+) -> Result<Option<(Shard, DatabaseMetadata, Position)>, StoreError> {
     let head = records::Head::read(snapshot, group)?;
-    Ok(head.map(|head| (head.shard, head.makeup, head.position)))
+    Ok(head.map(|head| (head.shard, head.metadata, head.position)))
 }
 
-/// The time of the last command that a snapshot has of a group's log.
+/// The timestamp of the group's last applied command in the snapshot.
 pub(crate) fn applied_at(snapshot: &impl Snapshot, group: GroupId) -> Result<Timestamp, StoreError> {
     let position = records::get(snapshot, group, GroupRecord::Position, records::decode_position)?;
     Ok(position.unwrap_or_default().timestamp)
 }
 
-/// The database of a name, if a group has a shard of it as of a snapshot.
+/// Returns the database `name` if the group has a shard of it in the snapshot.
 pub(crate) fn database_at(
     snapshot: &impl Snapshot,
     group: GroupId,
@@ -162,12 +161,12 @@ pub(crate) fn database_at(
 /// An entry of a group's log, to be applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogEntry {
-    /// Its index, from 1.
+    /// The log index, starting at 1.
     pub index: u64,
     /// The term in which it was proposed.
     pub term: u64,
-    /// What it does; `None` when it changes no data, as a leader's first entry.
+    /// The command, or `None` for an entry that changes no data, such as a leader's initial no-op.
     pub command: Option<Command>,
-    /// [`Position::config`] from here on, if it changes that.
+    /// The new [`Position::config`], if this entry changes it.
     pub config: Option<Vec<u8>>,
 }

@@ -1,35 +1,35 @@
-//! What a group knows beside its data, as it is stored.
+//! The stored metadata of a group.
 
 use pliantdb_core::{GroupId, Order};
 use serde::{Deserialize, Serialize};
 
 use super::{Position, Shard};
-use crate::catalog::Makeup;
+use crate::catalog::DatabaseMetadata;
 use crate::error::StorageError;
 use crate::extent::Extent;
 use crate::keys::{self, GroupRecord};
 use crate::records::{self, corrupt};
 use crate::store::{Batch, Cursor, KeyRange, Snapshot, StoreError};
 
-/// Everything that a replica knows beside its data.
+/// A replica's metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Head {
     pub(super) shard: Shard,
-    pub(super) makeup: Makeup,
+    pub(super) metadata: DatabaseMetadata,
     pub(super) position: Position,
 }
 
 impl Head {
-    /// What the store has of a group; `None` if it has nothing, or a snapshot is being installed.
+    /// Returns `None` if the store has no replica of the group, or a snapshot is being installed.
     pub(super) fn read(snapshot: &impl Snapshot, group: GroupId) -> Result<Option<Self>, StoreError> {
         let position = get(snapshot, group, GroupRecord::Position, decode_position)?;
         let Some(position) = position else { return Ok(None) };
         let shard = get(snapshot, group, GroupRecord::Shard, decode_shard)?;
         let shard = shard.ok_or_else(|| corrupt("group shard", format_args!("group {group} has none")))?;
-        let makeup = get(snapshot, group, GroupRecord::Makeup, records::decode_makeup)?;
+        let metadata = get(snapshot, group, GroupRecord::Metadata, records::decode_metadata)?;
         Ok(Some(Self {
             shard,
-            makeup: makeup.unwrap_or_default(),
+            metadata: metadata.unwrap_or_default(),
             position,
         }))
     }
@@ -37,20 +37,22 @@ impl Head {
     pub(super) fn write(&self, group: GroupId, batch: &mut Batch) -> Result<(), StoreError> {
         let key = |record| keys::group_record(group, record);
         batch.put(key(GroupRecord::Shard), encode_shard(&self.shard)?);
-        batch.put(key(GroupRecord::Makeup), records::encode_makeup(&self.makeup)?);
+        batch.put(
+            key(GroupRecord::Metadata),
+            records::encode_metadata(&self.metadata)?,
+        );
         batch.put(key(GroupRecord::Position), encode_position(&self.position)?);
         Ok(())
     }
 }
 
-/// That a snapshot is being installed: the slots may hold anything.
+/// Marks a snapshot installation in progress, during which the slots' contents are undefined.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Installing {
-    /// The shards that the replica had before and is to have; both are wiped.
+    /// The replica's old and new shards. Both are wiped.
     pub(super) shards: Vec<Shard>,
 }
 
-/// Reads a record of a group.
 pub(super) fn get<T>(
     snapshot: &impl Snapshot,
     group: GroupId,
@@ -62,7 +64,7 @@ pub(super) fn get<T>(
         .transpose()
 }
 
-/// The groups of which anything is stored, in order.
+/// Returns the groups that have any stored record, in order.
 pub(super) fn groups(snapshot: &impl Snapshot) -> Result<Vec<GroupId>, StoreError> {
     let mut groups = Vec::new();
     let mut rest = KeyRange::prefixed(&keys::GROUPS);
@@ -74,11 +76,11 @@ pub(super) fn groups(snapshot: &impl Snapshot) -> Result<Vec<GroupId>, StoreErro
         let group = keys::group_of(key).ok_or_else(|| {
             corrupt(
                 "group",
-                format_args!("\"{}\" is no key of one", key.escape_ascii()),
+                format_args!("invalid group key \"{}\"", key.escape_ascii()),
             )
         })?;
         groups.push(group);
-        // Past all that it has: chunks can be many and large.
+        // Seek past the group's other records, because its chunks can be many and large.
         match KeyRange::prefixed(&keys::group(group)).end {
             Some(end) => rest.start = end,
             None => return Ok(groups),
@@ -86,7 +88,7 @@ pub(super) fn groups(snapshot: &impl Snapshot) -> Result<Vec<GroupId>, StoreErro
     }
 }
 
-/// The shards that a group has, or is about to have while a snapshot is being installed.
+/// Returns the shards that a group owns, or is about to own during a snapshot installation.
 pub(super) fn shards(snapshot: &impl Snapshot, group: GroupId) -> Result<Vec<Shard>, StoreError> {
     let mut shards = Vec::from_iter(get(snapshot, group, GroupRecord::Shard, decode_shard)?);
     if let Some(installing) = get(snapshot, group, GroupRecord::Installing, decode_installing)? {
@@ -95,8 +97,8 @@ pub(super) fn shards(snapshot: &impl Snapshot, group: GroupId) -> Result<Vec<Sha
     Ok(shards)
 }
 
-/// Refuses slots that another group of the store has: one would write over the other.
-pub(super) fn refuse_taken(
+/// Rejects slots that another group in the store owns, because the groups would overwrite each other.
+pub(super) fn check_slots_free(
     snapshot: &impl Snapshot,
     group: GroupId,
     extent: Extent,
@@ -135,7 +137,7 @@ pub(super) fn decode_installing(value: &[u8]) -> Result<Installing, StoreError> 
     records::decode("group installation", value)
 }
 
-/// What the bytes are as each kind of record.
+/// Decodes `bytes` as each kind of record.
 #[cfg(test)]
 pub(crate) fn decode_all(bytes: &[u8]) -> [Result<(), StoreError>; 3] {
     [
@@ -153,7 +155,7 @@ mod tests {
     use crate::catalog::{DatabaseEntry, DatabaseId};
 
     #[test]
-    fn are_what_they_always_were() {
+    fn encoding_is_stable() {
         let shard = Shard {
             database: "shop".parse().unwrap(),
             entry: DatabaseEntry {

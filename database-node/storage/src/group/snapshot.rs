@@ -1,4 +1,4 @@
-//! A shard as it was, to be sent to another replica.
+//! A snapshot of a shard, for transfer to another replica.
 
 use std::sync::Arc;
 
@@ -12,15 +12,15 @@ use crate::extent::Extent;
 use crate::keys;
 use crate::store::{Cursor, Holds, OrderedStore, Snapshot};
 
-/// An unchanging copy of a shard, read in chunks. As long as it is there, its store stays open, and what was written over
-/// or deleted since stays on the disk.
+/// An immutable copy of a shard, read in chunks. While it exists, its store stays open and keeps overwritten and
+/// deleted data on disk.
 ///
-/// It has what every replica has. What a node makes of that for itself alone is left out and made anew elsewhere.
+/// It contains only replicated data. The receiver rebuilds node-local data.
 pub struct GroupSnapshot<S: OrderedStore> {
     group: GroupId,
     head: Head,
     extent: Extent,
-    kept: S::Kept,
+    snapshot: S::Kept,
 }
 
 impl<S: OrderedStore> GroupSnapshot<S> {
@@ -30,58 +30,59 @@ impl<S: OrderedStore> GroupSnapshot<S> {
             group,
             head,
             extent,
-            kept: S::keep(holder),
+            snapshot: S::keep(holder),
         }
     }
 
     /// Takes a snapshot of a replica without access to its [`super::GroupState`]. Returns `None` if the store has no
     /// complete replica of the group.
     pub(crate) fn read(store: &Arc<S>, group: GroupId) -> Result<Option<Self>, StorageError> {
-        let kept = S::keep(Arc::clone(store) as _);
-        let Some(head) = Head::read(&kept, group)? else {
+        let snapshot = S::keep(Arc::clone(store) as _);
+        let Some(head) = Head::read(&snapshot, group)? else {
             return Ok(None);
         };
         Ok(Some(Self {
             group,
             extent: head.shard.extent()?,
             head,
-            kept,
+            snapshot,
         }))
     }
 
-    /// How far the group had applied its log.
+    /// The group's applied position when the snapshot was taken.
     pub fn position(&self) -> &Position {
         &self.head.position
     }
 
-    /// The slots that it has.
+    /// The shard that the snapshot covers.
     pub fn shard(&self) -> &Shard {
         &self.head.shard
     }
 
-    /// The chunk behind `after`: nothing for the first, then the `next` of the one before. It has about `limit` bytes of
-    /// keys and values, and never more than that and one key and value; the first has what the group knows of itself,
-    /// besides.
+    /// Returns the chunk that follows the cursor `after`: empty for the first chunk, then the previous chunk's `next`.
+    /// A chunk holds about `limit` bytes of keys and values, and exceeds that by at most one entry. The first chunk
+    /// also holds the group's metadata.
     ///
     /// # Errors
-    /// [`StorageError::InvalidChunk`] when `after` is no such cursor, and [`StorageError::Store`].
+    /// [`StorageError::InvalidChunk`] if `after` is not a valid cursor, and [`StorageError::Store`].
     pub fn chunk(&self, after: &[u8], limit: usize) -> Result<Chunk, StorageError> {
         let mut range = self.extent.keys();
         if !after.is_empty() {
-            let behind = [after, &[0]].concat();
-            let is_within = range.start <= behind && range.end.as_ref().is_some_and(|end| behind <= *end);
+            let successor = [after, &[0]].concat();
+            let is_within =
+                range.start <= successor && range.end.as_ref().is_some_and(|end| successor <= *end);
             if !is_within {
                 return Err(StorageError::InvalidChunk {
                     group: self.group,
                     reason: format!(
-                        "it was asked for behind \"{}\", which is no cursor",
+                        "the requested cursor \"{}\" is outside the shard",
                         after.escape_ascii()
                     ),
                 });
             }
-            range.start = behind;
+            range.start = successor;
         }
-        let mut cursor = self.kept.scan(range, Order::Ascending)?;
+        let mut cursor = self.snapshot.scan(range, Order::Ascending)?;
         let (mut entries, mut size, mut last, mut next) = (Vec::new(), 0, None, None);
         while let Some((key, value)) = cursor.entry() {
             if keys::is_replicated(key) {

@@ -1,4 +1,4 @@
-//! The snapshot that a replica is receiving, chunk by chunk.
+//! Stages an incoming snapshot chunk by chunk.
 
 use pliantdb_core::GroupId;
 use serde::{Deserialize, Serialize};
@@ -10,20 +10,20 @@ use crate::keys::{self, GroupRecord};
 use crate::records as encoding;
 use crate::store::{Batch, Durability, KeyRange, OrderedStore, Snapshot, StoreError};
 
-/// How much of a snapshot is staged.
+/// The progress of a staged snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Staged {
-    /// Which snapshot, as whoever staged it said.
+    /// The snapshot id that was passed to [`stage`].
     pub snapshot: u128,
-    /// How many chunks are there: the number of the next.
+    /// The number of staged chunks, which is also the next chunk's number.
     pub chunks: u32,
-    /// What to ask for the next chunk with; `None` when it is complete.
+    /// The cursor for requesting the next chunk. `None` once the snapshot is complete.
     pub next: Option<Vec<u8>>,
-    /// Whether all are there.
+    /// Whether all chunks are staged.
     pub is_complete: bool,
 }
 
-/// What is known of a snapshot that is staged.
+/// The stored state of a staged snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StagedRecord {
     snapshot: u128,
@@ -45,7 +45,7 @@ impl StagedRecord {
     }
 }
 
-/// What is staged for a group.
+/// Returns the progress of the group's staged snapshot, if there is one.
 ///
 /// # Errors
 /// [`StorageError::Store`].
@@ -59,13 +59,13 @@ pub fn staged<S: OrderedStore>(store: &S, group: GroupId) -> Result<Option<Stage
     }))
 }
 
-/// Stages a chunk of a snapshot, whose number is that of the chunks before it. The first of another snapshot than the one
-/// staged starts over; a chunk that is there already changes nothing. The write is buffered.
+/// Stages chunk `number` (starting at 0) of a snapshot. The first chunk of a different snapshot discards the staged
+/// one. Staging the same chunk again changes nothing. The write is buffered.
 ///
 /// # Errors
-/// [`StorageError::InvalidChunk`] when the chunk is damaged, not the next one, or of another group or snapshot,
-/// [`StorageError::InvalidShard`], [`StorageError::Installing`] while a snapshot is being installed,
-/// [`StorageError::Store`] and [`StorageError::Commit`]. Nothing is changed then.
+/// [`StorageError::InvalidChunk`] if the chunk is corrupt, out of sequence, or from another group or snapshot.
+/// [`StorageError::Installing`] while a snapshot is being installed. Also [`StorageError::InvalidShard`],
+/// [`StorageError::Store`] and [`StorageError::Commit`]. Nothing is changed on error.
 pub fn stage<S: OrderedStore>(
     store: &S,
     group: GroupId,
@@ -74,30 +74,28 @@ pub fn stage<S: OrderedStore>(
     chunk: &Chunk,
 ) -> Result<(), StorageError> {
     let invalid = |reason: String| StorageError::InvalidChunk { group, reason };
-    let found = store.snapshot();
-    refuse_installing(&found, group)?;
-    let staged = StagedRecord::read(&found, group)?.filter(|staged| staged.snapshot == snapshot);
+    let current = store.snapshot();
+    check_not_installing(&current, group)?;
+    let staged = StagedRecord::read(&current, group)?.filter(|staged| staged.snapshot == snapshot);
     let (header, entries) = chunk::decode(&chunk.bytes).map_err(invalid)?;
     if header.group != group {
-        return Err(invalid(format!("it is of the group {}", header.group)));
+        return Err(invalid(format!("it belongs to group {}", header.group)));
     }
     if header.next != chunk.next {
         return Err(invalid(
-            "it says of itself that another one comes next".to_owned(),
+            "its continuation cursor differs from the one in its header".to_owned(),
         ));
     }
     let expected = staged.as_ref().map_or(0, |staged| staged.chunks);
     if number < expected {
-        let same = found.get(&keys::group_chunk(group, number), |bytes| bytes == chunk.bytes)?;
+        let same = current.get(&keys::group_chunk(group, number), |bytes| bytes == chunk.bytes)?;
         return match same {
             Some(true) => Ok(()),
-            _ => Err(invalid(format!("another chunk {number} is there already"))),
+            _ => Err(invalid(format!("a different chunk {number} is already staged"))),
         };
     }
     if number != expected {
-        return Err(invalid(format!(
-            "it has number {number}, and {expected} is the next"
-        )));
+        return Err(invalid(format!("it has number {number}, expected {expected}")));
     }
     let record = match (staged, header.head.clone()) {
         (None, Some(head)) if header.after.is_empty() => StagedRecord {
@@ -111,12 +109,13 @@ pub fn stage<S: OrderedStore>(
             next: header.next.clone(),
             ..staged
         },
-        _ => return Err(invalid("it does not follow on the one before".to_owned())),
+        _ => return Err(invalid("it does not follow the previous chunk".to_owned())),
     };
     let position = &record.head.position;
     if (header.index, header.term) != (position.index, position.term) {
         return Err(invalid(format!(
-            "it is of a snapshot at index {} of term {}, and the first one of one at index {} of term {}",
+            "it belongs to a snapshot at index {} of term {}, but the first chunk belongs to one at index {} \
+             of term {}",
             header.index, header.term, position.index, position.term
         )));
     }
@@ -131,27 +130,27 @@ pub fn stage<S: OrderedStore>(
     written.map(|_| ()).map_err(StorageError::Commit)
 }
 
-/// Removes what is staged for a group. The write is buffered.
+/// Discards a group's staged snapshot. The write is buffered.
 ///
 /// # Errors
-/// [`StorageError::Installing`] when it is being installed: the group can be destroyed then. [`StorageError::Store`] and
+/// [`StorageError::Installing`] if it is being installed; destroy the replica instead. Also [`StorageError::Store`] and
 /// [`StorageError::Commit`].
 pub fn discard_staged<S: OrderedStore>(store: &S, group: GroupId) -> Result<(), StorageError> {
-    refuse_installing(&store.snapshot(), group)?;
+    check_not_installing(&store.snapshot(), group)?;
     let mut batch = Batch::default();
     delete(group, &mut batch);
     let written = store.write(&batch, Durability::Buffered);
     written.map(|_| ()).map_err(StorageError::Commit)
 }
 
-/// Deletes what is staged.
+/// Adds the deletion of a group's staged snapshot to `batch`.
 pub(super) fn delete(group: GroupId, batch: &mut Batch) {
     for record in [GroupRecord::Staged, GroupRecord::Chunk] {
         batch.delete_range(KeyRange::prefixed(&keys::group_record(group, record)));
     }
 }
 
-fn refuse_installing(snapshot: &impl Snapshot, group: GroupId) -> Result<(), StorageError> {
+fn check_not_installing(snapshot: &impl Snapshot, group: GroupId) -> Result<(), StorageError> {
     match records::get(
         snapshot,
         group,

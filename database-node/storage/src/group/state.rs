@@ -1,27 +1,27 @@
-//! The replica of a group, and its log.
+//! A group's replica, and applying its log.
 
 use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 
 use pliantdb_core::access::Accounts;
 use pliantdb_core::{APPLY_VERSION, GroupId};
 
-use super::beside::{Beside, forget_beside, forget_views};
+use super::local_data::{LocalData, delete_local_data, delete_removed_views};
 use super::records::{self, Head};
 use super::{GroupSnapshot, LogEntry, Position, Shard};
-use crate::catalog::{Catalog, DatabaseState, Makeup};
+use crate::catalog::{Catalog, DatabaseMetadata, DatabaseState};
 use crate::engine::Engine;
 use crate::error::StorageError;
 use crate::extent::Extent;
 use crate::keys::{self, GroupRecord};
 use crate::log_clock::LogClock;
-use crate::machine::{Applied, Applying, CommandResult, Scope};
+use crate::machine::{Applied, Applier, CommandResult, Scope};
 use crate::progress::Progress;
 use crate::store::{Batch, BatchNumber, Durability, KeyRange, OrderedStore};
 
-/// The replica of a group in a store: the data of its shard, and how far it has applied the group's log.
+/// A group's replica in a store: its shard's data and its applied log position.
 ///
-/// The same entries leave the same bytes in every replica, however they are cut into batches. While it is open, nothing
-/// else may write the records and the data of the group.
+/// The same entries produce the same bytes on every replica, however they are batched. While the replica is open,
+/// nothing else may write the group's records or data.
 #[derive(Debug)]
 pub struct GroupState<S> {
     pub(super) store: Arc<S>,
@@ -29,22 +29,22 @@ pub struct GroupState<S> {
     shard: Shard,
     pub(super) extent: Extent,
     position: Position,
-    /// Has the shard's database only; whoever reads the replica looks at it too.
+    /// Contains only the shard's database. Shared with readers.
     pub(super) catalog: Arc<RwLock<Catalog>>,
     pub(super) progress: Arc<Progress>,
     pub(super) log_clock: Arc<LogClock>,
-    /// What is written beside the log ends with this replica.
-    pub(super) beside: Arc<Beside<S>>,
-    /// What answers for the database, as long as somebody has it.
+    /// Writes node-local data, until this replica is dropped.
+    pub(super) local_data: Arc<LocalData<S>>,
+    /// The database's engine, while a handle to it exists.
     pub(super) engine: Mutex<Weak<Engine<S>>>,
     last_batch: BatchNumber,
 }
 
 impl<S> Drop for GroupState<S> {
-    /// From here on the group's keys may be wiped, and given to another replica.
+    /// After this, the group's keys may be wiped and reused by another replica.
     fn drop(&mut self) {
         self.progress.close();
-        self.beside.end();
+        self.local_data.close();
         let engine = self.engine.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(engine) = engine.upgrade() {
             engine.broker.close(None);
@@ -53,8 +53,7 @@ impl<S> Drop for GroupState<S> {
 }
 
 impl<S: OrderedStore> GroupState<S> {
-    /// The groups of which anything is in the store, in order: a replica, or a snapshot that is staged or half
-    /// installed.
+    /// Lists the groups that have a replica, or a staged or partly installed snapshot, in the store, in order.
     ///
     /// # Errors
     /// [`StorageError::Store`].
@@ -62,12 +61,12 @@ impl<S: OrderedStore> GroupState<S> {
         Ok(records::groups(&store.snapshot())?)
     }
 
-    /// An empty shard at `position`. The write is buffered.
+    /// Creates a replica with an empty shard at `position`. The write is buffered.
     ///
     /// # Errors
-    /// [`StorageError::GroupExists`] when the group has a replica already, [`StorageError::InvalidShard`],
-    /// [`StorageError::SlotsTaken`] when another group of the store has some of the slots, [`StorageError::Store`] and
-    /// [`StorageError::Commit`]. Nothing is changed then.
+    /// [`StorageError::GroupExists`] if the group already has a replica, and [`StorageError::SlotsTaken`] if another
+    /// group in the store owns some of the slots. Also [`StorageError::InvalidShard`], [`StorageError::Store`] and
+    /// [`StorageError::Commit`]. Nothing is changed on error.
     pub fn create(
         store: &Arc<S>,
         group: GroupId,
@@ -79,38 +78,44 @@ impl<S: OrderedStore> GroupState<S> {
         if !records::shards(&snapshot, group)?.is_empty() {
             return Err(StorageError::GroupExists(group));
         }
-        records::refuse_taken(&snapshot, group, extent)?;
+        records::check_slots_free(&snapshot, group, extent)?;
         drop(snapshot);
         let head = Head {
             shard,
-            makeup: Makeup::default(),
+            metadata: DatabaseMetadata::default(),
             position,
         };
         let mut batch = Batch::default();
         head.write(group, &mut batch)?;
         let written = store.write(&batch, Durability::Buffered);
         let last_batch = written.map_err(StorageError::Commit)?;
-        Ok(Self::of(store, group, head, extent, last_batch))
+        Ok(Self::from_head(store, group, head, extent, last_batch))
     }
 
-    /// The replica that is there. `None` when there is none, which is so while a snapshot is being installed too
+    /// Opens an existing replica. Returns `None` if there is none, including while a snapshot is being installed
     /// ([`super::is_installing`]).
     ///
     /// # Errors
     /// [`StorageError::Store`], and [`StorageError::InvalidShard`].
     pub fn open(store: &Arc<S>, group: GroupId) -> Result<Option<Self>, StorageError> {
-        // First, so that it is not below the last batch of what is read.
+        // Read before `store.written()`, so that the batch number covers everything that was read.
         let head = Head::read(&store.snapshot(), group)?;
         let Some(head) = head else { return Ok(None) };
         let extent = head.shard.extent()?;
-        Ok(Some(Self::of(store, group, head, extent, store.written())))
+        Ok(Some(Self::from_head(store, group, head, extent, store.written())))
     }
 
-    fn of(store: &Arc<S>, group: GroupId, head: Head, extent: Extent, last_batch: BatchNumber) -> Self {
+    fn from_head(
+        store: &Arc<S>,
+        group: GroupId,
+        head: Head,
+        extent: Extent,
+        last_batch: BatchNumber,
+    ) -> Self {
         let mut catalog = Catalog::default();
         let state = DatabaseState {
             entry: head.shard.entry,
-            makeup: Arc::new(head.makeup),
+            makeup: Arc::new(head.metadata),
         };
         catalog.insert(head.shard.database.clone(), state);
         let catalog = Arc::new(RwLock::new(catalog));
@@ -119,61 +124,66 @@ impl<S: OrderedStore> GroupState<S> {
             group,
             shard: head.shard,
             extent,
-            progress: Arc::new(Progress::at(head.position.timestamp)),
+            progress: Arc::new(Progress::new(head.position.timestamp)),
             log_clock: Arc::new(LogClock::after(head.position.timestamp)),
             position: head.position,
-            beside: Arc::new(Beside::of(store, &catalog)),
+            local_data: Arc::new(LocalData::new(store, &catalog)),
             catalog,
             engine: Mutex::default(),
             last_batch,
         }
     }
 
-    /// The group.
+    /// The group id.
     pub fn group(&self) -> GroupId {
         self.group
     }
 
-    /// The slots that it keeps.
+    /// The shard that the group owns.
     pub fn shard(&self) -> &Shard {
         &self.shard
     }
 
-    /// How far it has applied the log.
+    /// The applied log position.
     pub fn position(&self) -> &Position {
         &self.position
     }
 
-    /// The schema and views that its log has given the database.
-    pub fn makeup(&self) -> Arc<Makeup> {
+    /// The database's schema and views as of the applied position.
+    pub fn metadata(&self) -> Arc<DatabaseMetadata> {
         let catalog = self.catalog.read().unwrap_or_else(PoisonError::into_inner);
-        makeup(&catalog, &self.shard)
+        metadata_of(&catalog, &self.shard)
+    }
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `metadata`")]
+    pub fn makeup(&self) -> Arc<DatabaseMetadata> {
+        self.metadata()
     }
 
-    /// The last batch that was written for this group: when it is durable ([`OrderedStore::durable`]), so is the
-    /// position. Of a replica that was just opened, the last batch of the whole store.
+    /// The last batch written for this group. Once it is durable ([`OrderedStore::durable`]), so is the position. For a
+    /// newly opened replica, this is the last batch of the whole store.
     pub fn last_batch(&self) -> BatchNumber {
         self.last_batch
     }
 
-    /// Applies entries as one atomic batch, which is buffered, and returns what each command came to: `None` of an entry
-    /// without one. A rejected command changes nothing but the position.
+    /// Applies entries as one atomic, buffered batch. Returns each command's result, or `None` for an entry without a
+    /// command. A rejected command only advances the position.
     ///
     /// # Errors
-    /// [`StorageError::EntryOrder`] when their indexes do not follow on the position without a gap,
-    /// [`StorageError::UnknownApplyVersion`], [`StorageError::TimestampOrder`], [`StorageError::Store`] when the store
-    /// cannot be read, and [`StorageError::Commit`] when it cannot be written. Nothing was applied then.
+    /// [`StorageError::EntryOrder`] if the indexes do not continue the position without a gap, [`StorageError::Store`]
+    /// if the store cannot be read, and [`StorageError::Commit`] if it cannot be written. Also
+    /// [`StorageError::UnknownApplyVersion`] and [`StorageError::TimestampOrder`]. Nothing is applied on error.
     pub fn apply(&mut self, entries: &[LogEntry]) -> Result<Vec<Option<CommandResult>>, StorageError> {
         self.apply_up_to(APPLY_VERSION, entries)
     }
 
-    /// As [`GroupState::apply`], and commands of versions after `newest` are not known.
+    /// Like [`GroupState::apply`], but treats apply versions above `max_version` as unknown.
     ///
     /// # Errors
-    /// The same.
+    /// As [`GroupState::apply`].
     pub fn apply_up_to(
         &mut self,
-        newest: u16,
+        max_version: u16,
         entries: &[LogEntry],
     ) -> Result<Vec<Option<CommandResult>>, StorageError> {
         if entries.is_empty() {
@@ -186,9 +196,9 @@ impl<S: OrderedStore> GroupState<S> {
             timestamp: self.position.timestamp,
         };
         let scope = Scope::Shard { group, extent };
-        // Only this changes it, below.
+        // This method is the catalog's only writer (see below).
         let catalog = self.catalog.read().unwrap_or_else(PoisonError::into_inner);
-        let mut applying = Applying::new(store, scope, newest, &catalog, &accounts, applied);
+        let mut applier = Applier::new(store, scope, max_version, &catalog, &accounts, applied);
         let mut position = self.position.clone();
         let mut results = Vec::with_capacity(entries.len());
         for entry in entries {
@@ -199,35 +209,38 @@ impl<S: OrderedStore> GroupState<S> {
                     expected,
                 });
             }
-            let result = entry.command.as_ref().map(|command| applying.command(command));
+            let result = entry
+                .command
+                .as_ref()
+                .map(|command| applier.apply_command(command));
             results.push(result.transpose()?);
             (position.index, position.term) = (entry.index, entry.term);
             if let Some(config) = &entry.config {
                 position.config.clone_from(config);
             }
         }
-        position.timestamp = applying.applied.timestamp;
-        let Applying { pending, changed, .. } = applying;
+        position.timestamp = applier.applied.timestamp;
+        let Applier { pending, changed, .. } = applier;
         let mut batch = pending.into_batch();
         drop(catalog);
         debug_assert!(
             self.owns(&batch),
-            "the log of {group} has changed what is not its own"
+            "the log of group {group} changed keys outside its shard"
         );
         match changed {
             None => self.commit(batch, position)?,
             Some(changed) => {
-                let (before, after) = (self.makeup(), makeup(&changed, &self.shard));
-                forget_views(&mut batch, self.shard.entry.id, &before, &after);
-                let (beside, catalog) = (Arc::clone(&self.beside), Arc::clone(&self.catalog));
-                beside.pause(|| {
+                let (before, after) = (self.metadata(), metadata_of(&changed, &self.shard));
+                delete_removed_views(&mut batch, self.shard.entry.id, &before, &after);
+                let (local_data, catalog) = (Arc::clone(&self.local_data), Arc::clone(&self.catalog));
+                local_data.pause(|| {
                     self.commit(batch, position)?;
                     *catalog.write().unwrap_or_else(PoisonError::into_inner) = changed;
                     Ok::<_, StorageError>(())
                 })?;
             }
         }
-        self.log_clock.follow(self.position.timestamp);
+        self.log_clock.advance_to(self.position.timestamp);
         let is_changed = results.iter().flatten().any(Result::is_ok);
         let changed = is_changed.then_some(&self.shard.database);
         self.progress
@@ -235,10 +248,10 @@ impl<S: OrderedStore> GroupState<S> {
         Ok(results)
     }
 
-    /// Sets [`Position::config`] alone, as when a configuration is rewritten by force. The write is buffered.
+    /// Sets only [`Position::config`], for example for a forced membership change. The write is buffered.
     ///
     /// # Errors
-    /// [`StorageError::Commit`], and nothing is changed.
+    /// [`StorageError::Commit`], in which case nothing is changed.
     pub fn set_config(&mut self, config: Vec<u8>) -> Result<(), StorageError> {
         let position = Position {
             config,
@@ -247,7 +260,7 @@ impl<S: OrderedStore> GroupState<S> {
         self.commit(Batch::default(), position)
     }
 
-    /// Writes a batch with the position that it leads to.
+    /// Writes a batch together with the resulting position.
     fn commit(&mut self, mut batch: Batch, position: Position) -> Result<(), StorageError> {
         let key = keys::group_record(self.group, GroupRecord::Position);
         batch.put(key, records::encode_position(&position)?);
@@ -257,7 +270,7 @@ impl<S: OrderedStore> GroupState<S> {
         Ok(())
     }
 
-    /// Whether a batch changes only what belongs to the group.
+    /// Whether a batch changes only the group's keys.
     fn owns(&self, batch: &Batch) -> bool {
         let own = [KeyRange::prefixed(&keys::group(self.group)), self.extent.keys()];
         batch
@@ -265,15 +278,16 @@ impl<S: OrderedStore> GroupState<S> {
             .all(|change| own.iter().any(|range| change.is_within(range)))
     }
 
-    /// Removes the replica, and whatever snapshot is staged or being installed. The write is buffered.
+    /// Removes the replica and any staged or partly installed snapshot. The write is buffered.
     ///
     /// # Errors
-    /// [`StorageError::Store`], [`StorageError::InvalidShard`] and [`StorageError::Commit`]. Nothing is changed then.
+    /// [`StorageError::Store`], [`StorageError::InvalidShard`] and [`StorageError::Commit`]. Nothing is changed on
+    /// error.
     pub fn destroy(store: &Arc<S>, group: GroupId) -> Result<BatchNumber, StorageError> {
         let mut batch = Batch::default();
         for shard in records::shards(&store.snapshot(), group)? {
             batch.delete_range(shard.extent()?.keys());
-            forget_beside(&mut batch, shard.entry.id);
+            delete_local_data(&mut batch, shard.entry.id);
         }
         batch.delete_range(KeyRange::prefixed(&keys::group(group)));
         store
@@ -281,19 +295,18 @@ impl<S: OrderedStore> GroupState<S> {
             .map_err(StorageError::Commit)
     }
 
-    /// The shard as it is now, to be sent to another replica.
+    /// Takes a snapshot of the shard for transfer to another replica.
     pub fn snapshot(&self) -> GroupSnapshot<S> {
         let head = Head {
             shard: self.shard.clone(),
-            makeup: (*self.makeup()).clone(),
+            metadata: (*self.metadata()).clone(),
             position: self.position.clone(),
         };
         GroupSnapshot::take(&self.store, self.group, head, self.extent)
     }
 }
 
-/// What the database of a shard is made of.
-fn makeup(catalog: &Catalog, shard: &Shard) -> Arc<Makeup> {
+fn metadata_of(catalog: &Catalog, shard: &Shard) -> Arc<DatabaseMetadata> {
     let state = catalog.get(&shard.database);
     state.map(|state| Arc::clone(&state.makeup)).unwrap_or_default()
 }

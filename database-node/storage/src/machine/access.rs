@@ -2,13 +2,13 @@
 
 use pliantdb_core::access::AccountsChange;
 
-use super::Applying;
+use super::Applier;
 use crate::accounts;
 use crate::error::StorageError;
 use crate::keys;
 use crate::store::OrderedStore;
 
-impl<S: OrderedStore> Applying<'_, S> {
+impl<S: OrderedStore> Applier<'_, S> {
     pub(super) fn change_accounts(&mut self, change: &AccountsChange) -> Result<(), StorageError> {
         let mut changed = match self.changed_accounts.take() {
             Some(changed) => changed,
@@ -22,7 +22,7 @@ impl<S: OrderedStore> Applying<'_, S> {
                 None => self.pending.delete_unread(key),
             }
         }
-        // Nothing has changed in them when it is rejected.
+        // A rejected change leaves `changed` unmodified.
         self.changed_accounts = Some(changed);
         result?;
         Ok(())

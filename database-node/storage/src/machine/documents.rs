@@ -1,17 +1,17 @@
-//! Transactions of documents.
+//! Document transactions.
 
 use pliantdb_core::{
     ChangeKind, ChangeOutcome, DocumentAction, DocumentChange, DocumentId, Precondition, Rejection, Revision,
     Timestamp, ViewPolicy,
 };
 
-use super::{Applying, views};
+use super::{Applier, views};
 use crate::catalog::{DatabaseState, ViewState};
 use crate::error::StorageError;
 use crate::store::OrderedStore;
 use crate::{keys, records};
 
-impl<S: OrderedStore> Applying<'_, S> {
+impl<S: OrderedStore> Applier<'_, S> {
     pub(super) fn transact(
         &mut self,
         database: &DatabaseState,
@@ -71,7 +71,7 @@ impl<S: OrderedStore> Applying<'_, S> {
                 }
                 _ => &[],
             };
-            // Whatever it claims may belong to a document that has not been looked at yet.
+            // The keys may conflict with a document that the build has not indexed yet.
             if view.definition.policy == ViewPolicy::Unique
                 && view.state == ViewState::Building
                 && !entries.is_empty()

@@ -1,8 +1,8 @@
 //! The state machine: the only code that changes state.
 
 mod access;
+mod deduplication;
 mod documents;
-mod once;
 mod pending;
 mod schema;
 mod scope;
@@ -22,35 +22,35 @@ use crate::keys;
 pub use crate::records::Applied;
 use crate::records::{self, corrupt};
 use crate::store::{Batch, Cursor, Durability, KeyRange, OrderedStore, Snapshot};
-pub(crate) use once::MEMORY_MS;
+pub(crate) use deduplication::DEDUP_WINDOW_MS;
 pub(crate) use pending::Pending;
 pub(crate) use scope::Scope;
 
-/// The first version of commands: there was none before it.
+/// The first apply version.
 const OLDEST_VERSION: u16 = 1;
 
 /// Applies commands to a store.
 ///
-/// The same commands in the same order leave the same bytes, however they are cut into batches: nothing
-/// here reads a clock, draws a number, or depends on the order of a hash map.
+/// It is deterministic: the same commands in the same order produce the same bytes, however they are batched. Nothing
+/// here may read a clock, use randomness, or depend on hash map order.
 #[derive(Debug)]
 pub struct StateMachine<S> {
     store: Arc<S>,
     catalog: Arc<RwLock<Catalog>>,
     accounts: Arc<SharedAccounts>,
     applied: Applied,
-    /// The last command that a crash cannot take back.
+    /// The timestamp of the last durable command.
     synced: Timestamp,
 }
 
-/// What one command came to.
+/// The result of one command.
 pub type CommandResult = Result<Outcome, Rejection>;
 
 impl<S: OrderedStore> StateMachine<S> {
-    /// Takes up where the store left off; an empty store is at the beginning.
+    /// Resumes from the state in `store`, which may be empty.
     ///
     /// # Errors
-    /// [`StorageError::Store`] when the store fails or its meta range cannot be read.
+    /// [`StorageError::Store`] if the store fails or its meta range cannot be decoded.
     pub fn open(store: Arc<S>) -> Result<Self, StorageError> {
         let applied = store
             .get(&keys::APPLIED, records::decode_applied)?
@@ -61,7 +61,7 @@ impl<S: OrderedStore> StateMachine<S> {
             .get(&keys::LAST_DATABASE, records::decode_last_database)?
             .transpose()?
         {
-            catalog.was_given(id);
+            catalog.record_assigned_id(id);
         }
         let snapshot = store.snapshot();
         let databases = KeyRange::prefixed(&keys::DATABASES);
@@ -72,11 +72,17 @@ impl<S: OrderedStore> StateMachine<S> {
                 .parse()
                 .map_err(|error| corrupt("database", error))?;
             let entry = records::decode_database(value)?;
-            let makeup = snapshot
-                .get(&keys::makeup(entry.id), records::decode_makeup)?
+            let metadata = snapshot
+                .get(&keys::metadata(entry.id), records::decode_metadata)?
                 .transpose()?;
-            let makeup = Arc::new(makeup.unwrap_or_default());
-            catalog.insert(name, DatabaseState { entry, makeup });
+            let metadata = Arc::new(metadata.unwrap_or_default());
+            catalog.insert(
+                name,
+                DatabaseState {
+                    entry,
+                    makeup: metadata,
+                },
+            );
             cursor.advance()?;
         }
         drop(cursor);
@@ -91,63 +97,63 @@ impl<S: OrderedStore> StateMachine<S> {
         })
     }
 
-    /// The databases, for readers; it changes as commands are applied.
+    /// The catalog, shared with readers and updated as commands are applied.
     #[must_use]
     pub fn catalog(&self) -> Arc<RwLock<Catalog>> {
         Arc::clone(&self.catalog)
     }
 
-    /// The users, roles and API keys, for readers; they change as commands are applied.
+    /// The users, roles and API keys, shared with readers and updated as commands are applied.
     #[must_use]
     pub fn accounts(&self) -> Arc<SharedAccounts> {
         Arc::clone(&self.accounts)
     }
 
-    /// How far it has come.
+    /// The applied position.
     #[must_use]
     pub fn applied(&self) -> Applied {
         self.applied
     }
 
-    /// The time of the last command that a crash cannot take back. Those after it have only been rejected.
+    /// The timestamp of the last durable command. Later commands were rejected and changed nothing.
     #[must_use]
     pub fn synced(&self) -> Timestamp {
         self.synced
     }
 
-    /// Applies `commands` in order as one atomic batch, synced if it changes anything, and returns what each came to.
-    /// A rejected command changes nothing; those after it see the effects of those before it.
+    /// Applies `commands` in order as one atomic batch, which is synced if it changes anything. Returns each command's
+    /// result. A rejected command changes nothing. Each command sees the effects of the earlier ones.
     ///
     /// # Errors
-    /// [`StorageError::UnknownApplyVersion`] and [`StorageError::TimestampOrder`] before anything is
-    /// applied, [`StorageError::Store`] when the store cannot be read, and [`StorageError::Commit`] when it cannot be
-    /// written. No command was applied then, as far as readers and later commands can tell; after a failed commit
-    /// and a restart the batch may turn out to be there, whole.
+    /// [`StorageError::UnknownApplyVersion`] and [`StorageError::TimestampOrder`] before anything is applied,
+    /// [`StorageError::Store`] if the store cannot be read, and [`StorageError::Commit`] if it cannot be written. On
+    /// error, readers and later commands see none of the batch. After a failed commit and a restart, the whole batch
+    /// may reappear.
     pub fn apply(&mut self, commands: &[Command]) -> Result<Vec<CommandResult>, StorageError> {
         if commands.is_empty() {
             return Ok(Vec::new());
         }
-        // Only this changes it, below.
+        // This method is the catalog's only writer (see below).
         let catalog = self.catalog.read().unwrap_or_else(PoisonError::into_inner);
         let (_, accounts) = self.accounts.current();
         let store = self.store.as_ref();
         let scope = Scope::Storage;
-        let mut applying = Applying::new(store, scope, APPLY_VERSION, &catalog, &accounts, self.applied);
+        let mut applier = Applier::new(store, scope, APPLY_VERSION, &catalog, &accounts, self.applied);
         let results = commands
             .iter()
-            .map(|command| applying.command(command))
+            .map(|command| applier.apply_command(command))
             .collect::<Result<Vec<_>, _>>()?;
-        let Applying {
+        let Applier {
             pending,
             changed,
             changed_accounts,
             applied,
             ..
-        } = applying;
+        } = applier;
         let mut batch = pending.into_batch();
         drop(catalog);
-        // Rejections tell of what is on disk already. If a crash takes back that they were applied, nobody can have
-        // seen their timestamps, which are given anew.
+        // A batch of rejections needs no sync, because they only reflect state that is already on disk. If a crash
+        // loses the batch, its timestamps are reused, but no client can have seen them.
         let durability = match batch.is_empty() {
             true => Durability::Buffered,
             false => Durability::Synced,
@@ -169,35 +175,34 @@ impl<S: OrderedStore> StateMachine<S> {
         Ok(results)
     }
 
-    /// Writes what is local to this node and can be made anew, of one view: it is not a command, and a crash may take
-    /// it back.
+    /// Writes one view's node-local, rebuildable data. This is not a command, and a crash may lose it.
     ///
     /// # Errors
-    /// [`StorageError::ViewGone`], for nothing would ever remove it then, and [`StorageError::Commit`].
+    /// [`StorageError::ViewGone`] if the view was removed, because the data would never be cleaned up. Also
+    /// [`StorageError::Commit`].
     pub(crate) fn write_local(&self, batch: &Batch) -> Result<(), StorageError> {
         let Some(first) = batch.change(0) else {
             return Ok(());
         };
         let catalog = self.catalog.read().unwrap_or_else(PoisonError::into_inner);
-        let is_there =
+        let view_exists =
             keys::view_of(first.key()).is_some_and(|(database, view)| catalog.has_view(database, view));
         drop(catalog);
-        if !is_there {
+        if !view_exists {
             return Err(StorageError::ViewGone);
         }
         let written = self.store.write(batch, Durability::Buffered);
         written.map(|_| ()).map_err(StorageError::Commit)
     }
 
-    /// The store.
     pub(crate) fn store(&self) -> &S {
         &self.store
     }
 
-    /// Writes the applied record again as it is, to see whether the store takes writes.
+    /// Rewrites the unchanged applied record to test whether the store accepts writes.
     ///
     /// # Errors
-    /// [`StorageError::Commit`] when it does not.
+    /// [`StorageError::Commit`] if it does not.
     pub fn probe(&self) -> Result<(), StorageError> {
         let mut batch = Batch::default();
         batch.put(keys::APPLIED, records::encode_applied(&self.applied)?);
@@ -206,35 +211,35 @@ impl<S: OrderedStore> StateMachine<S> {
     }
 }
 
-/// A batch of commands being applied.
-pub(crate) struct Applying<'a, S> {
+/// Applies one batch of commands.
+pub(crate) struct Applier<'a, S> {
     scope: Scope,
-    /// The last version of commands to apply.
-    newest: u16,
+    /// The highest supported apply version.
+    max_version: u16,
     pub(crate) pending: Pending<'a, S>,
-    /// The databases as they were before the batch.
+    /// The catalog before the batch.
     shared: &'a Catalog,
-    /// The databases, if the batch has changed them.
+    /// The new catalog, if the batch has changed it.
     pub(crate) changed: Option<Catalog>,
-    /// The accounts as they were before the batch.
+    /// The accounts before the batch.
     accounts: &'a Accounts,
-    /// The accounts, if the batch may have changed them.
+    /// The new accounts, if the batch may have changed them.
     changed_accounts: Option<Accounts>,
     pub(crate) applied: Applied,
 }
 
-impl<'a, S: OrderedStore> Applying<'a, S> {
+impl<'a, S: OrderedStore> Applier<'a, S> {
     pub(crate) fn new(
         store: &'a S,
         scope: Scope,
-        newest: u16,
+        max_version: u16,
         catalog: &'a Catalog,
         accounts: &'a Accounts,
         applied: Applied,
     ) -> Self {
         Self {
             scope,
-            newest,
+            max_version,
             pending: Pending::new(store),
             shared: catalog,
             changed: None,
@@ -244,39 +249,43 @@ impl<'a, S: OrderedStore> Applying<'a, S> {
         }
     }
 
-    /// Applies one command. When it is rejected it changes nothing.
-    pub(crate) fn command(&mut self, command: &Command) -> Result<CommandResult, StorageError> {
-        if !(OLDEST_VERSION..=self.newest).contains(&command.version) {
+    /// Applies one command. A rejected command changes nothing.
+    pub(crate) fn apply_command(&mut self, apply_command: &Command) -> Result<CommandResult, StorageError> {
+        if !(OLDEST_VERSION..=self.max_version).contains(&apply_command.version) {
             return Err(StorageError::UnknownApplyVersion {
-                found: command.version,
-                supported: self.newest,
+                found: apply_command.version,
+                supported: self.max_version,
             });
         }
-        if command.timestamp <= self.applied.timestamp {
+        if apply_command.timestamp <= self.applied.timestamp {
             let last = self.applied.timestamp;
             return Err(StorageError::TimestampOrder {
-                found: command.timestamp,
+                found: apply_command.timestamp,
                 last,
             });
         }
         let before = self.pending.savepoint();
-        let result = match self.operation(&command.operation, command.timestamp) {
+        let result = match self.apply_operation(&apply_command.operation, apply_command.timestamp) {
             Ok(outcome) => Ok(outcome),
             Err(StorageError::Rejected(rejection)) => {
-                self.pending.go_back(&before);
+                self.pending.roll_back(&before);
                 Err(rejection)
             }
             Err(failure) => return Err(failure),
         };
         self.applied = Applied {
             index: self.applied.index + 1,
-            timestamp: command.timestamp,
+            timestamp: apply_command.timestamp,
         };
         Ok(result)
     }
 
-    fn operation(&mut self, operation: &Operation, time: Timestamp) -> Result<Outcome, StorageError> {
-        match operation {
+    fn apply_operation(
+        &mut self,
+        apply_operation: &Operation,
+        time: Timestamp,
+    ) -> Result<Outcome, StorageError> {
+        match apply_operation {
             Operation::CreateDatabase { .. }
             | Operation::DeleteDatabase { .. }
             | Operation::ChangeAccounts(_)
@@ -322,7 +331,7 @@ impl<'a, S: OrderedStore> Applying<'a, S> {
                 self.expire_keys(entry, keys, time)?;
             }
             Operation::TrimChanges { database, before } => self.trim_changes(database, *before)?,
-            Operation::Once { database, id, write } => return self.once(database, *id, write, time),
+            Operation::Once { database, id, write } => return self.apply_once(database, *id, write, time),
             Operation::ChangeAccounts(change) => self.change_accounts(change)?,
             Operation::ForgetRequests { database, before } => {
                 self.forget_requests(database, *before, time)?;
@@ -331,7 +340,7 @@ impl<'a, S: OrderedStore> Applying<'a, S> {
         Ok(Outcome::Done)
     }
 
-    /// A database as this batch leaves it so far.
+    /// Looks up a database, including this batch's changes so far.
     fn database(&self, name: &DatabaseName) -> Result<Cow<'a, DatabaseState>, StorageError> {
         let found = match &self.changed {
             Some(changed) => changed.get(name).cloned().map(Cow::Owned),
@@ -343,8 +352,8 @@ impl<'a, S: OrderedStore> Applying<'a, S> {
         Ok(found.ok_or_else(unknown)?)
     }
 
-    /// The databases, to be changed.
-    fn catalog(&mut self) -> &mut Catalog {
+    /// Returns the catalog for modification, copying it on first use.
+    fn catalog_mut(&mut self) -> &mut Catalog {
         self.changed.get_or_insert_with(|| self.shared.clone())
     }
 }

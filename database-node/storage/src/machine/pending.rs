@@ -1,30 +1,30 @@
-//! A batch in the making: what it will write, and what its commands see that the store does not hold yet.
+//! A write batch under construction, whose commands can read its uncommitted changes.
 
 use std::hash::BuildHasher;
 
 use hashbrown::hash_table::Entry;
 use hashbrown::{DefaultHashBuilder, HashTable};
 
-use crate::store::{Batch, Change, KeyRange, Reads, StoreError};
+use crate::store::{Batch, Change, KeyRange, PointReader, StoreError};
 
-/// Changes that a batch is gathering. Those of a command that is rejected can be taken back.
+/// The changes collected for a batch. Those of a rejected command can be rolled back.
 pub(crate) struct Pending<'a, S> {
     store: &'a S,
     batch: Batch,
-    /// Where in the batch the last change is of each key that commands read. The keys lie in the batch only.
+    /// For each key that commands read, the batch index of its latest change. The keys are stored only in the batch.
     latest: HashTable<usize>,
     hasher: DefaultHashBuilder,
-    /// What was put into `latest`, and what it said before, for taking back.
+    /// Undo log for `latest`: each inserted index, and the index that it replaced.
     undo: Vec<(usize, Option<usize>)>,
 }
 
-/// How far a batch had come.
+/// A point in the batch to roll back to.
 pub(super) struct Savepoint {
     changes: usize,
     undo: usize,
 }
 
-impl<'a, S: Reads> Pending<'a, S> {
+impl<'a, S: PointReader> Pending<'a, S> {
     pub(crate) fn new(store: &'a S) -> Self {
         Self {
             store,
@@ -40,16 +40,16 @@ impl<'a, S: Reads> Pending<'a, S> {
         self.batch.reserve(read + unread, bytes);
         self.undo.reserve(read);
         self.latest
-            .reserve(read, |at| self.hasher.hash_one(key_at(&self.batch, *at)));
+            .reserve(read, |index| self.hasher.hash_one(key_at(&self.batch, *index)));
     }
 
-    /// Hands the value of a key to `read`, as the batch leaves it so far.
+    /// Passes a key's value to `read`, including the batch's changes so far.
     pub(crate) fn get<T>(
         &self,
         key: &[u8],
         read: impl FnOnce(&[u8]) -> Result<T, StoreError>,
     ) -> Result<Option<T>, StoreError> {
-        match self.latest(key).and_then(|at| self.batch.change(at)) {
+        match self.latest(key).and_then(|index| self.batch.change(index)) {
             Some(Change::Put(_, value)) => read(value).map(Some),
             Some(_) => Ok(None),
             None => self.store.read(key, read)?.transpose(),
@@ -59,19 +59,19 @@ impl<'a, S: Reads> Pending<'a, S> {
     /// Sets the value of a key that commands read.
     pub(crate) fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
         self.batch.put(key, value);
-        self.touch();
+        self.index_last_change();
     }
 
-    /// [`Pending::put`], with what `write` appends.
+    /// Like [`Pending::put`], with the value that `write` appends.
     pub(crate) fn put_with(&mut self, key: impl AsRef<[u8]>, write: impl FnOnce(&mut Vec<u8>)) {
         self.batch.put_with(key, write);
-        self.touch();
+        self.index_last_change();
     }
 
     /// Removes a key that commands read.
     pub(crate) fn delete(&mut self, key: impl AsRef<[u8]>) {
         self.batch.delete(key);
-        self.touch();
+        self.index_last_change();
     }
 
     /// Sets the value of a key that no command reads.
@@ -79,7 +79,7 @@ impl<'a, S: Reads> Pending<'a, S> {
         self.batch.put(key, value);
     }
 
-    /// [`Pending::put_unread`], with what `write` appends.
+    /// Like [`Pending::put_unread`], with the value that `write` appends.
     pub(crate) fn put_unread_with(&mut self, key: impl AsRef<[u8]>, write: impl FnOnce(&mut Vec<u8>)) {
         self.batch.put_with(key, write);
     }
@@ -89,41 +89,40 @@ impl<'a, S: Reads> Pending<'a, S> {
         self.batch.delete(key);
     }
 
-    /// Removes a range of keys, none of which any later command reads.
+    /// Removes a range of keys. No later command in the batch may read them.
     pub(crate) fn delete_range(&mut self, range: KeyRange) {
         self.batch.delete_range(range);
     }
 
-    /// Where in the batch the last change of a key is.
+    /// The batch index of a key's latest change.
     fn latest(&self, key: &[u8]) -> Option<usize> {
-        let found = self
-            .latest
-            .find(self.hasher.hash_one(key), |at| is_of(&self.batch, *at, key));
+        let found = self.latest.find(self.hasher.hash_one(key), |index| {
+            has_key(&self.batch, *index, key)
+        });
         found.copied()
     }
 
-    /// Takes note of the change that was just added to the batch.
-    fn touch(&mut self) {
-        let Some(at) = self.batch.len().checked_sub(1) else {
+    /// Indexes the change that was just added to the batch.
+    fn index_last_change(&mut self) {
+        let Some(index) = self.batch.len().checked_sub(1) else {
             return;
         };
-        let key = key_at(&self.batch, at);
+        let key = key_at(&self.batch, index);
         let found = self.latest.entry(
             self.hasher.hash_one(key),
-            |at| is_of(&self.batch, *at, key),
-            |at| self.hasher.hash_one(key_at(&self.batch, *at)),
+            |index| has_key(&self.batch, *index, key),
+            |index| self.hasher.hash_one(key_at(&self.batch, *index)),
         );
         let before = match found {
-            Entry::Occupied(mut latest) => Some(std::mem::replace(latest.get_mut(), at)),
-            Entry::Vacant(none) => {
-                none.insert(at);
+            Entry::Occupied(mut latest) => Some(std::mem::replace(latest.get_mut(), index)),
+            Entry::Vacant(vacant) => {
+                vacant.insert(index);
                 None
             }
         };
-        self.undo.push((at, before));
+        self.undo.push((index, before));
     }
 
-    /// A place to go back to.
     pub(super) fn savepoint(&self) -> Savepoint {
         Savepoint {
             changes: self.batch.len(),
@@ -131,14 +130,14 @@ impl<'a, S: Reads> Pending<'a, S> {
         }
     }
 
-    /// Takes back everything since.
-    pub(super) fn go_back(&mut self, to: &Savepoint) {
+    /// Undoes all changes since the savepoint.
+    pub(super) fn roll_back(&mut self, to: &Savepoint) {
         while self.undo.len() > to.undo {
-            let Some((at, before)) = self.undo.pop() else {
+            let Some((index, before)) = self.undo.pop() else {
                 break;
             };
-            let hash = self.hasher.hash_one(key_at(&self.batch, at));
-            if let Ok(mut latest) = self.latest.find_entry(hash, |latest| *latest == at) {
+            let hash = self.hasher.hash_one(key_at(&self.batch, index));
+            if let Ok(mut latest) = self.latest.find_entry(hash, |latest| *latest == index) {
                 match before {
                     Some(before) => *latest.get_mut() = before,
                     None => drop(latest.remove()),
@@ -148,12 +147,12 @@ impl<'a, S: Reads> Pending<'a, S> {
         self.batch.truncate(to.changes);
     }
 
-    /// The changes so far.
+    /// The number of changes so far.
     pub(crate) fn length(&self) -> usize {
         self.batch.len()
     }
 
-    /// About how many bytes they have.
+    /// The approximate size of the changes in bytes.
     pub(crate) fn size(&self) -> usize {
         self.batch.size()
     }
@@ -163,12 +162,10 @@ impl<'a, S: Reads> Pending<'a, S> {
     }
 }
 
-/// The key of a change in a batch.
-fn key_at(batch: &Batch, at: usize) -> &[u8] {
-    batch.change(at).map_or(&[], Change::key)
+fn key_at(batch: &Batch, index: usize) -> &[u8] {
+    batch.change(index).map_or(&[], Change::key)
 }
 
-/// Whether a change in a batch is of this key.
-fn is_of(batch: &Batch, at: usize, key: &[u8]) -> bool {
-    key_at(batch, at) == key
+fn has_key(batch: &Batch, index: usize, key: &[u8]) -> bool {
+    key_at(batch, index) == key
 }

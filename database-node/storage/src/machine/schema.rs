@@ -1,17 +1,17 @@
-//! Databases, their schemas, and how long their changes are kept.
+//! Commands that change databases, their schemas and their change retention.
 
 use std::sync::Arc;
 
 use pliantdb_core::{DatabaseName, Rejection, SchemaName, SlotCount, Timestamp, ViewDefinition, ViewId};
 
-use super::Applying;
-use crate::catalog::{DatabaseEntry, DatabaseState, Makeup, ViewRecord, ViewState};
+use super::Applier;
+use crate::catalog::{DatabaseEntry, DatabaseMetadata, DatabaseState, ViewRecord, ViewState};
 use crate::error::StorageError;
 use crate::keys::{self, Space};
 use crate::records;
 use crate::store::{KeyRange, OrderedStore};
 
-impl<S: OrderedStore> Applying<'_, S> {
+impl<S: OrderedStore> Applier<'_, S> {
     pub(super) fn create_database(
         &mut self,
         name: &DatabaseName,
@@ -22,12 +22,17 @@ impl<S: OrderedStore> Applying<'_, S> {
             return Err(Rejection::DatabaseExists { database }.into());
         }
         let entry = DatabaseEntry {
-            id: self.catalog().next_id(),
+            id: self.catalog_mut().next_id(),
             slots,
         };
-        let makeup = Arc::new(Makeup::default());
-        self.catalog()
-            .insert(name.clone(), DatabaseState { entry, makeup });
+        let metadata = Arc::new(DatabaseMetadata::default());
+        self.catalog_mut().insert(
+            name.clone(),
+            DatabaseState {
+                entry,
+                makeup: metadata,
+            },
+        );
         self.pending
             .put_unread(keys::database(name), records::encode_database(&entry)?);
         self.pending
@@ -37,11 +42,11 @@ impl<S: OrderedStore> Applying<'_, S> {
 
     pub(super) fn delete_database(&mut self, name: &DatabaseName) -> Result<(), StorageError> {
         let entry = self.database(name)?.entry;
-        self.catalog().remove(name);
+        self.catalog_mut().remove(name);
         self.pending.delete_unread(keys::database(name));
-        self.pending.delete_unread(keys::makeup(entry.id));
+        self.pending.delete_unread(keys::metadata(entry.id));
         self.pending.delete_range(keys::lazy_views(entry.id));
-        self.pending.delete_range(keys::everything(entry.id));
+        self.pending.delete_range(keys::database_range(entry.id));
         Ok(())
     }
 
@@ -52,8 +57,8 @@ impl<S: OrderedStore> Applying<'_, S> {
         views: &[ViewDefinition],
     ) -> Result<(), StorageError> {
         let state = self.database(database)?;
-        let mut makeup = (*state.makeup).clone();
-        if let Some(current) = makeup.schema.replace(schema.clone())
+        let mut metadata = (*state.makeup).clone();
+        if let Some(current) = metadata.schema.replace(schema.clone())
             && current != *schema
         {
             return Err(Rejection::OtherSchema {
@@ -63,22 +68,25 @@ impl<S: OrderedStore> Applying<'_, S> {
             }
             .into());
         }
-        let mut before = std::mem::take(&mut makeup.views);
+        let mut before = std::mem::take(&mut metadata.views);
         for definition in views {
             let same = |view: &ViewRecord| {
                 view.definition.collection == definition.collection && view.definition.name == definition.name
             };
-            let known = before.iter().position(same).map(|at| before.swap_remove(at));
+            let known = before
+                .iter()
+                .position(same)
+                .map(|index| before.swap_remove(index));
             let view = match known {
-                // One that failed is tried again.
+                // A failed view is rebuilt.
                 Some(view)
                     if view.definition == *definition && !matches!(view.state, ViewState::Failed(_)) =>
                 {
                     view
                 }
                 known => {
-                    let id = makeup.last_view.map_or(ViewId::FIRST, ViewId::next);
-                    makeup.last_view = Some(id);
+                    let id = metadata.last_view.map_or(ViewId::FIRST, ViewId::next);
+                    metadata.last_view = Some(id);
                     ViewRecord {
                         id,
                         definition: definition.clone(),
@@ -87,18 +95,18 @@ impl<S: OrderedStore> Applying<'_, S> {
                     }
                 }
             };
-            makeup.views.push(view);
+            metadata.views.push(view);
         }
         for view in before {
             if let Some(previous) = self.superseded(state.entry, &view) {
                 self.delete_view(state.entry, previous);
             }
         }
-        self.set_makeup(database, state.entry, makeup)
+        self.set_metadata(database, state.entry, metadata)
     }
 
-    /// The version of a view that can answer when this one is no longer kept up to date: itself, or the one before if
-    /// it was never built. What can never answer again is deleted.
+    /// Returns the version that can serve queries once `view` is no longer maintained: `view` itself, or its
+    /// predecessor if it was never built. Deletes a version that can never serve queries again.
     fn superseded(&mut self, database: DatabaseEntry, view: &ViewRecord) -> Option<ViewId> {
         match view.state {
             ViewState::Ready => Some(view.id),
@@ -118,28 +126,35 @@ impl<S: OrderedStore> Applying<'_, S> {
         if before <= state.makeup.changes_from {
             return Ok(());
         }
-        let mut makeup = (*state.makeup).clone();
-        makeup.changes_from = before;
+        let mut metadata = (*state.makeup).clone();
+        metadata.changes_from = before;
         for slot in self.scope.extent(state.entry).slots() {
             self.pending.delete_range(KeyRange {
                 start: keys::space(state.entry.id, slot, Space::Changes, 0),
                 end: Some(keys::change(state.entry.id, slot, before, 0).to_vec()),
             });
         }
-        self.set_makeup(database, state.entry, makeup)
+        self.set_metadata(database, state.entry, metadata)
     }
 
-    pub(super) fn set_makeup(
+    pub(super) fn set_metadata(
         &mut self,
         name: &DatabaseName,
         entry: DatabaseEntry,
-        makeup: Makeup,
+        metadata: DatabaseMetadata,
     ) -> Result<(), StorageError> {
-        self.pending
-            .put_unread(self.scope.makeup(entry), records::encode_makeup(&makeup)?);
-        let makeup = Arc::new(makeup);
-        self.catalog()
-            .insert(name.clone(), DatabaseState { entry, makeup });
+        self.pending.put_unread(
+            self.scope.metadata_key(entry),
+            records::encode_metadata(&metadata)?,
+        );
+        let metadata = Arc::new(metadata);
+        self.catalog_mut().insert(
+            name.clone(),
+            DatabaseState {
+                entry,
+                makeup: metadata,
+            },
+        );
         Ok(())
     }
 }

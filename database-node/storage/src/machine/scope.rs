@@ -1,24 +1,24 @@
-//! What the commands of a log may change.
+//! The scope of a log: what its commands may change.
 
 use pliantdb_core::{DatabaseName, GroupId, Timestamp};
 
-use crate::catalog::{DatabaseEntry, Makeup};
+use crate::catalog::{DatabaseEntry, DatabaseMetadata};
 use crate::extent::Extent;
 use crate::keys::{self, GroupRecord};
 use crate::store::{Snapshot, StoreError};
 use crate::{group, records};
 
-/// Which log commands are of: what they may change, and where its records lie.
+/// The log that commands belong to. It determines what they may change and where its records are stored.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Scope {
-    /// The log of a storage, which has all databases and the accounts.
+    /// A standalone storage's log, which covers all databases and the accounts.
     Storage,
-    /// The log of a consensus group, which has slots of one database.
+    /// A consensus group's log, which covers some slots of one database.
     Shard { group: GroupId, extent: Extent },
 }
 
 impl Scope {
-    /// The slots of a database that belong to it.
+    /// The slots of a database that are in this scope.
     pub(crate) fn extent(self, database: DatabaseEntry) -> Extent {
         match self {
             Self::Storage => database.into(),
@@ -26,25 +26,25 @@ impl Scope {
         }
     }
 
-    /// Where it says what a database is made of.
-    pub(crate) fn makeup(self, database: DatabaseEntry) -> Vec<u8> {
+    /// The key of a database's metadata.
+    pub(crate) fn metadata_key(self, database: DatabaseEntry) -> Vec<u8> {
         match self {
-            Self::Storage => keys::makeup(database.id),
-            Self::Shard { group, .. } => keys::group_record(group, GroupRecord::Makeup).to_vec(),
+            Self::Storage => keys::metadata(database.id),
+            Self::Shard { group, .. } => keys::group_record(group, GroupRecord::Metadata).to_vec(),
         }
     }
 
-    /// What a database is made of, as of a snapshot.
-    pub(crate) fn makeup_at(
+    /// Reads a database's metadata from a snapshot.
+    pub(crate) fn metadata_at(
         self,
         snapshot: &impl Snapshot,
         database: DatabaseEntry,
-    ) -> Result<Makeup, StoreError> {
-        let makeup = snapshot.get(&self.makeup(database), records::decode_makeup)?;
-        Ok(makeup.transpose()?.unwrap_or_default())
+    ) -> Result<DatabaseMetadata, StoreError> {
+        let metadata = snapshot.get(&self.metadata_key(database), records::decode_metadata)?;
+        Ok(metadata.transpose()?.unwrap_or_default())
     }
 
-    /// The time of the last command that a snapshot has.
+    /// The timestamp of the last applied command in a snapshot.
     pub(crate) fn applied_at(self, snapshot: &impl Snapshot) -> Result<Timestamp, StoreError> {
         match self {
             Self::Storage => {
@@ -55,7 +55,7 @@ impl Scope {
         }
     }
 
-    /// The database of a name, as of a snapshot.
+    /// Looks up a database by name in a snapshot.
     pub(crate) fn database_at(
         self,
         snapshot: &impl Snapshot,
@@ -69,7 +69,6 @@ impl Scope {
         }
     }
 
-    /// Whether it is the log of a shard.
     pub(crate) fn is_shard(self) -> bool {
         matches!(self, Self::Shard { .. })
     }

@@ -1,18 +1,18 @@
-//! Changes of the key-value store.
+//! Commands that change the key-value store.
 
 use pliantdb_core::{
     Expiry, KeyAction, KeyCondition, KeyName, KeyOutcome, KeyStatus, NamespaceName, Number, Rejection,
     Timestamp,
 };
 
-use super::Applying;
+use super::Applier;
 use crate::catalog::DatabaseEntry;
 use crate::error::StorageError;
 use crate::keys;
 use crate::records::{self, StoredValue};
 use crate::store::OrderedStore;
 
-impl<S: OrderedStore> Applying<'_, S> {
+impl<S: OrderedStore> Applier<'_, S> {
     pub(super) fn change_key(
         &mut self,
         database: DatabaseEntry,

@@ -1,4 +1,4 @@
-//! The entries of views: of those that change with their documents, and of those that are being built.
+//! Maintains view entries, for eager views and for views that are being built.
 
 use std::collections::HashMap;
 
@@ -7,61 +7,60 @@ use pliantdb_core::{
     ViewPolicy,
 };
 
-use super::{Applying, Pending};
+use super::{Applier, Pending};
 use crate::catalog::{DatabaseEntry, ViewRecord, ViewState};
 use crate::error::StorageError;
 use crate::extent::Extent;
 use crate::keys::{self, Space};
 use crate::records;
-use crate::store::{OrderedStore, Reads};
+use crate::store::{OrderedStore, PointReader};
 
-/// Gives a document other entries in a view. `existed`: whether it can have had any. `marks`: with which time to mark what
-/// partials do not count yet; `None` where there are none.
+/// Replaces a document's entries in a view. `existed` says whether the document can have had entries. `stale_at` is the
+/// timestamp for marking entries that partials do not include yet, or `None` if there are no partials.
 ///
 /// # Errors
-/// [`Rejection::NotUnique`], [`Rejection::WrongShard`] when a unique key lies in a slot that is not of `extent`, and
-/// whatever the store says.
-pub(crate) fn replace<S: Reads>(
+/// [`Rejection::NotUnique`], [`Rejection::WrongShard`] if a unique key's slot is outside `extent`, and any store error.
+pub(crate) fn replace<S: PointReader>(
     pending: &mut Pending<'_, S>,
     extent: Extent,
     view: &ViewRecord,
     id: &DocumentId,
     existed: bool,
     entries: &[ViewEntry],
-    marks: Option<Timestamp>,
+    stale_at: Option<Timestamp>,
 ) -> Result<(), StorageError> {
     let database = extent.database;
     let slot = match view.definition.policy {
         ViewPolicy::Lazy => Slot::LOCAL,
         ViewPolicy::Eager | ViewPolicy::Unique => keys::slot_of(database, id),
     };
-    let base = |space, room| keys::view(database.id, slot, space, view.id, room);
-    let emitted_key = with(base(Space::Emitted, id.as_str().len()), id.as_str().as_bytes());
+    let base = |space, extra_capacity| keys::view(database.id, slot, space, view.id, extra_capacity);
+    let emitted_key = concat(base(Space::Emitted, id.as_str().len()), id.as_str().as_bytes());
     let before = match existed {
         true => pending
             .get(&emitted_key, records::decode_emitted)?
             .unwrap_or_default(),
         false => Vec::new(),
     };
-    let now: Vec<&[u8]> = entries.iter().map(|entry| entry.key.as_slice()).collect();
+    let new_keys: Vec<&[u8]> = entries.iter().map(|entry| entry.key.as_slice()).collect();
     let is_unique = view.definition.policy == ViewPolicy::Unique;
-    let stale = |pending: &mut Pending<'_, S>, entry: &[u8]| {
-        if let Some(time) = marks.filter(|_| view.definition.reduces) {
-            let stale = with(base(Space::Stale, 8 + entry.len()), &time.bits().to_be_bytes());
-            pending.put_unread(with(stale, entry), Vec::new());
+    let mark_stale = |pending: &mut Pending<'_, S>, entry: &[u8]| {
+        if let Some(time) = stale_at.filter(|_| view.definition.reduces) {
+            let stale_key = concat(base(Space::Stale, 8 + entry.len()), &time.bits().to_be_bytes());
+            pending.put_unread(concat(stale_key, entry), Vec::new());
         }
     };
     for entry in numbered(before.iter().map(Vec::as_slice), id) {
-        stale(pending, &entry);
-        pending.delete_unread(with(base(Space::Entries, entry.len()), &entry));
+        mark_stale(pending, &entry);
+        pending.delete_unread(concat(base(Space::Entries, entry.len()), &entry));
     }
     if is_unique {
-        for key in before.iter().filter(|key| !now.contains(&key.as_slice())) {
+        for key in before.iter().filter(|key| !new_keys.contains(&key.as_slice())) {
             let owner = keys::owner(database, view.id, key);
             extent.check(&owner)?;
             pending.delete(owner);
         }
-        for key in &now {
+        for key in &new_keys {
             let owner = keys::owner(database, view.id, key);
             extent.check(&owner)?;
             match pending.get(&owner, records::decode_owner)? {
@@ -79,39 +78,39 @@ pub(crate) fn replace<S: Reads>(
             }
         }
     }
-    for (entry, ViewEntry { value, .. }) in numbered(now.iter().copied(), id).zip(entries) {
-        stale(pending, &entry);
-        pending.put_unread(with(base(Space::Entries, entry.len()), &entry), value.clone());
+    for (entry, ViewEntry { value, .. }) in numbered(new_keys.iter().copied(), id).zip(entries) {
+        mark_stale(pending, &entry);
+        pending.put_unread(concat(base(Space::Entries, entry.len()), &entry), value.clone());
     }
-    if !now.is_empty() {
-        pending.put(emitted_key, records::encode_emitted(&now)?);
+    if !new_keys.is_empty() {
+        pending.put(emitted_key, records::encode_emitted(&new_keys)?);
     } else if !before.is_empty() {
         pending.delete(emitted_key);
     }
     Ok(())
 }
 
-fn with(mut key: Vec<u8>, rest: &[u8]) -> Vec<u8> {
+fn concat(mut key: Vec<u8>, rest: &[u8]) -> Vec<u8> {
     key.extend_from_slice(rest);
     key
 }
 
-/// The entries of a document that has emitted these keys.
+/// Returns the entries for the keys that a document emitted, numbering repeated keys.
 pub(crate) fn numbered<'k>(
     keys: impl Iterator<Item = &'k [u8]>,
     id: &DocumentId,
 ) -> impl Iterator<Item = Vec<u8>> {
-    let mut times = HashMap::new();
+    let mut repeats = HashMap::new();
     keys.map(move |key| {
-        let before = times.entry(key).or_insert(0u16);
+        let before = repeats.entry(key).or_insert(0u16);
         let entry = keys::entry(key, id, *before);
-        // More than that of one key from one document would be one entry.
+        // Repeats of one key beyond `u16::MAX` collapse into one entry.
         *before = before.saturating_add(1);
         entry
     })
 }
 
-impl<S: OrderedStore> Applying<'_, S> {
+impl<S: OrderedStore> Applier<'_, S> {
     pub(super) fn build_view(
         &mut self,
         database: &DatabaseName,
@@ -126,11 +125,11 @@ impl<S: OrderedStore> Applying<'_, S> {
             .views
             .iter()
             .find(|view| view.id == id && view.state == ViewState::Building);
-        // It was given up, or replaced by a newer version, while its documents were read.
+        // The build failed, or a newer version replaced the view, while these documents were being read.
         let Some(view) = found else { return Ok(()) };
         let extent = self.scope.extent(state.entry);
         if self.scope.is_shard() && view.definition.policy == ViewPolicy::Lazy && !documents.is_empty() {
-            // Its entries are local to a node, so they are no command's.
+            // Lazy view entries are node-local, so a command cannot write them.
             extent.check_slot(Slot::LOCAL.get())?;
         }
         for document in documents {
@@ -152,7 +151,8 @@ impl<S: OrderedStore> Applying<'_, S> {
                 Some(time),
             ) {
                 Err(StorageError::Rejected(rejection)) => {
-                    self.pending.go_back(&before);
+                    self.pending.roll_back(&before);
+                    // This text becomes replicated state, so all versions must format these rejections identically.
                     return self.fail_view(database, id, rejection.to_string());
                 }
                 replaced => replaced?,
@@ -180,7 +180,7 @@ impl<S: OrderedStore> Applying<'_, S> {
         })
     }
 
-    /// Changes the record of a view; what `change` gives is the id of a version that is no longer needed.
+    /// Updates a view's record. `change` returns the id of a version to delete, if any.
     fn change_view(
         &mut self,
         database: &DatabaseName,
@@ -188,16 +188,16 @@ impl<S: OrderedStore> Applying<'_, S> {
         change: impl FnOnce(&mut ViewRecord) -> Option<ViewId>,
     ) -> Result<(), StorageError> {
         let state = self.database(database)?;
-        let mut makeup = (*state.makeup).clone();
-        if let Some(view) = makeup.views.iter_mut().find(|view| view.id == id)
+        let mut metadata = (*state.makeup).clone();
+        if let Some(view) = metadata.views.iter_mut().find(|view| view.id == id)
             && let Some(previous) = change(view)
         {
             self.delete_view(state.entry, previous);
         }
-        self.set_makeup(database, state.entry, makeup)
+        self.set_metadata(database, state.entry, metadata)
     }
 
-    /// Deletes everything of one version of a view.
+    /// Deletes all data of one view version.
     pub(super) fn delete_view(&mut self, database: DatabaseEntry, id: ViewId) {
         let local = Some(Slot::LOCAL).filter(|_| !self.scope.is_shard());
         for slot in self.scope.extent(database).slots().chain(local) {

@@ -1,4 +1,4 @@
-//! A node's databases as those of a storage: what [`super::growth`] does, the other way round and on a copy.
+//! Converts a copy of a node's databases into a standalone storage: the reverse of [`super::conversion`].
 //!
 //! The copy starts as a checkpoint of the node's state. Databases that the node lacks are imported from snapshots of other
 //! replicas. Then one batch replaces the records of the groups with those of a storage.
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use pliantdb_core::access::Accounts;
 use pliantdb_core::{DatabaseName, GroupId, Order};
 
-use super::{Locked, sealed};
+use super::{Locked, with_encryption};
 use crate::accounts;
 use crate::backup::BackupError;
 use crate::catalog::{DatabaseEntry, DatabaseId};
@@ -24,18 +24,18 @@ use crate::records::{self, Applied};
 use crate::storage::StateStore;
 use crate::store::{Batch, Cursor, Durability, KeyRange, OrderedStore, RocksStore, Snapshot, StoreError};
 
-/// What a copy is to have, as the cluster knows it.
+/// The contents that a copy must have, according to the cluster's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Inventory {
-    /// Its databases, and the group that keeps each.
+    /// The databases, each with the group that owns it.
     pub databases: Vec<(GroupId, DatabaseName, DatabaseEntry)>,
-    /// The highest number that a database ever had.
+    /// The highest database id ever assigned.
     pub last_database: u32,
-    /// Its users, roles and API keys.
+    /// The users, roles and API keys.
     pub accounts: Accounts,
 }
 
-/// What a node's databases are copied from while it runs. It keeps the node's directory open.
+/// A handle for copying a running node's databases. It keeps the node's directory open.
 #[derive(Clone)]
 pub struct CopySource {
     pub(super) state: Arc<StateStore>,
@@ -86,7 +86,7 @@ impl StateCopy {
     pub(crate) fn create(source: &CopySource, path: PathBuf) -> Result<Self, StorageError> {
         source.state.inner().checkpoint(&path)?;
         let store = RocksStore::open_checkpoint(&path, MemoryPlan::for_limit(0))?;
-        let store = sealed(store, source.key.as_ref())?;
+        let store = with_encryption(store, source.key.as_ref())?;
         Ok(Self { store, path })
     }
 
@@ -126,7 +126,7 @@ impl StateCopy {
         let snapshot = self.store.snapshot();
         for range in [
             KeyRange::prefixed(&keys::group(group)),
-            keys::everything(database),
+            keys::database_range(database),
             keys::lazy_views(database),
         ] {
             // A needless range deletion would force the ingested files into level 0.
@@ -143,7 +143,7 @@ impl StateCopy {
     /// Converts the copy into the state of a standalone storage in `to`, which must not exist.
     pub(crate) fn finish(self, inventory: &Inventory, to: &Path) -> Result<(), BackupError> {
         let Self { store, path } = self;
-        let batch = hand_back(&store, inventory)?;
+        let batch = standalone_batch(&store, inventory)?;
         store
             .write(&batch, Durability::Synced)
             .map_err(StorageError::from)?;
@@ -154,8 +154,8 @@ impl StateCopy {
     }
 }
 
-/// What makes the state of a node that of a storage.
-fn hand_back(copy: &StateStore, inventory: &Inventory) -> Result<Batch, BackupError> {
+/// Builds the batch that converts a node's state into a standalone storage's.
+fn standalone_batch(copy: &StateStore, inventory: &Inventory) -> Result<Batch, BackupError> {
     let snapshot = copy.snapshot();
     let mut batch = Batch::default();
     batch.delete_range(KeyRange::prefixed(&keys::GROUPS));
@@ -163,7 +163,7 @@ fn hand_back(copy: &StateStore, inventory: &Inventory) -> Result<Batch, BackupEr
         let mut numbers = inventory.databases.iter().map(|(_, _, entry)| entry.id);
         numbers.any(|number| number == shard.entry.id)
     };
-    // What is left are databases that were deleted, or are about to come.
+    // Shards outside the inventory belong to databases that were deleted or are still being created.
     for shard in group::shards_at(&snapshot).map_err(StorageError::from)? {
         if !is_wanted(&shard) {
             let number = shard.entry.id.get().to_be_bytes();
@@ -178,14 +178,14 @@ fn hand_back(copy: &StateStore, inventory: &Inventory) -> Result<Batch, BackupEr
             let is_whole = shard.first_slot == 0 && shard.end_slot == entry.slots.get();
             shard.database == *name && shard.entry == *entry && is_whole
         });
-        let (_, makeup, position) = head.ok_or_else(|| BackupError::NotHere {
+        let (_, metadata, position) = head.ok_or_else(|| BackupError::NotHere {
             database: name.clone(),
         })?;
         put(&mut batch, keys::database(name), records::encode_database(entry))?;
         put(
             &mut batch,
-            keys::makeup(entry.id),
-            records::encode_makeup(&makeup),
+            keys::metadata(entry.id),
+            records::encode_metadata(&metadata),
         )?;
         applied.index = applied.index.max(position.index);
         applied.timestamp = applied.timestamp.max(position.timestamp);

@@ -1,13 +1,13 @@
-//! The data directory of a node of a cluster, and how that of a storage becomes one.
+//! The data directory of a cluster node, and the conversion of a standalone directory into one.
 //!
-//! A node has two stores: the logs of its groups, which are synced, and the state of their shards, which has no log of its own
-//! ([`crate::group`]). The state lies where an embedded storage has its own, under the same keys: so the directory of a
-//! storage becomes one of a node where it is, and nothing is copied ([`Growth`]).
+//! A node has two stores: one for its groups' Raft logs, which is synced, and one for its shards' state, which has no
+//! WAL ([`crate::group`]). The state has the same path and keys as in a standalone storage, so a standalone directory
+//! is converted in place, without copying ([`DirectoryConversion`]).
 //!
-//! - `growth`: from a storage to a node; `copying`: a copy of a node's databases is a storage
+//! - `conversion`: from standalone to node; `copying`: from a copy of a node's databases to standalone
 
+mod conversion;
 mod copying;
-mod growth;
 
 use std::convert::Infallible;
 use std::path::Path;
@@ -15,11 +15,16 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
+pub use conversion::{BootstrapData, ConversionStep, DirectoryConversion, StandaloneContents};
+#[doc(hidden)]
+pub use conversion::{
+    BootstrapData as Founding, ConversionStep as GrowthStep, DirectoryConversion as Growth,
+    StandaloneContents as Heritage,
+};
 pub(crate) use copying::StateCopy;
 pub use copying::{CopySource, ImportError, Inventory};
-pub use growth::{Founding, Growth, GrowthStep, Heritage};
 
-use crate::directory::{DataDirectory, Format, Of};
+use crate::directory::{DataDirectory, DirectoryKind, Format};
 use crate::disk_space::DiskSpace;
 use crate::encryption::{self, KeyVault, SecretKey};
 use crate::error::StorageError;
@@ -30,67 +35,73 @@ use crate::store::{EncryptedStore, RocksStats, RocksStore};
 /// How to open the data directory of a node.
 #[derive(Clone, Copy)]
 pub struct NodeOptions<'v> {
-    /// The master key that it is encrypted with, or is to be when it is created; `None` for no encryption.
+    /// The master key of an encrypted directory, or the key to encrypt a new directory with. `None` disables
+    /// encryption.
     pub encryption: Option<&'v dyn KeyVault>,
-    /// How much memory its two stores take together.
+    /// The memory budget of both stores together.
     pub memory: MemoryPlan,
-    /// Whether the directory of a storage may become one of a node, which founds a cluster with what is in it.
+    /// Whether a standalone directory may be converted into a node, which bootstraps a cluster with its data.
     pub may_grow: bool,
 }
 
-/// What was found at a path.
+/// The result of [`NodeDirectory::open`].
 pub enum Opened {
-    /// The directory of a node, which may have been made just now.
+    /// A node's directory, possibly newly created.
     Node(NodeDirectory),
-    /// The directory of a storage, which is to become one of a node.
-    Growing(Box<Growth>),
+    /// A standalone directory that must be converted first.
+    Growing(Box<DirectoryConversion>),
 }
 
-/// The data directory of a node, open: nobody else can open it until this is dropped, and whoever uses its stores.
+/// The open data directory of a node. It stays locked until this and all users of its stores are dropped.
 pub struct NodeDirectory {
     log: Arc<StateStore>,
     state: Arc<StateStore>,
     memory: MemoryPlan,
-    /// The stores hold it too, so that its lock outlives them.
+    /// The stores also hold this, so that the lock outlives them.
     directory: Arc<Locked>,
     closed: Receiver<Infallible>,
     key: Option<SecretKey>,
 }
 
-/// A directory, and what whoever waits for it to be closed hears the end of.
+/// A locked directory, and a channel that disconnects when it is closed.
 struct Locked {
     directory: DataDirectory,
-    // Last, so that nobody hears of it while the lock is held.
+    // Declared last, so that the channel disconnects only after the lock is released.
     _open: Sender<Infallible>,
 }
 
 impl NodeDirectory {
-    /// Opens the directory at `path`, or makes one.
+    /// Opens the directory at `path`, or creates it.
     ///
     /// # Errors
-    /// As [`crate::Storage::open`]; and [`StorageError::HasDatabases`] for the directory of a storage that may not grow.
+    /// As [`crate::Storage::open`], and [`StorageError::HasDatabases`] for a standalone directory unless `may_grow` is
+    /// set.
     pub fn open(path: &Path, options: NodeOptions<'_>) -> Result<Opened, StorageError> {
         let created = Format {
             is_encrypted: options.encryption.is_some(),
-            of: Of::Node,
+            kind: DirectoryKind::Node,
         };
         let directory = DataDirectory::open_or_create(path, created)?;
         let key = encryption::directory_key(&directory, options.encryption)?;
         let memory = options.memory.on_disk(DiskSpace::total(directory.path())?);
         let may_grow = options.may_grow;
-        match (directory.of(), directory.is_new()) {
-            (Of::Node, true) => {
-                let [of_log, of_state] = split(memory);
-                let log = RocksStore::create_log(&directory.log(), of_log)?;
-                let state = RocksStore::create_state(&directory.state(), of_state)?;
+        match (directory.kind(), directory.is_new()) {
+            (DirectoryKind::Node, true) => {
+                let [log_memory, state_memory] = split_memory(memory);
+                let log = RocksStore::create_log(&directory.log(), log_memory)?;
+                let state = RocksStore::create_state(&directory.state(), state_memory)?;
                 directory.finish()?;
-                Self::of(directory, log, state, memory, key.as_ref()).map(Opened::Node)
+                Self::from_stores(directory, log, state, memory, key.as_ref()).map(Opened::Node)
             }
-            (Of::Node, false) => Self::reopen(directory, memory, key.as_ref()).map(Opened::Node),
-            (Of::Storage | Of::Growing, _) if !may_grow => Err(StorageError::HasDatabases {
-                path: path.to_owned(),
-            }),
-            (Of::Storage | Of::Growing, _) => Growth::begin(directory, memory, key),
+            (DirectoryKind::Node, false) => Self::reopen(directory, memory, key.as_ref()).map(Opened::Node),
+            (DirectoryKind::Storage | DirectoryKind::Converting, _) if !may_grow => {
+                Err(StorageError::HasDatabases {
+                    path: path.to_owned(),
+                })
+            }
+            (DirectoryKind::Storage | DirectoryKind::Converting, _) => {
+                DirectoryConversion::begin(directory, memory, key)
+            }
         }
     }
 
@@ -99,13 +110,13 @@ impl NodeDirectory {
         memory: MemoryPlan,
         key: Option<&SecretKey>,
     ) -> Result<Self, StorageError> {
-        let [of_log, of_state] = split(memory);
-        let log = RocksStore::open_log(&directory.log(), of_log)?;
-        let state = RocksStore::open_state(&directory.state(), of_state)?;
-        Self::of(directory, log, state, memory, key)
+        let [log_memory, state_memory] = split_memory(memory);
+        let log = RocksStore::open_log(&directory.log(), log_memory)?;
+        let state = RocksStore::open_state(&directory.state(), state_memory)?;
+        Self::from_stores(directory, log, state, memory, key)
     }
 
-    fn of(
+    fn from_stores(
         directory: DataDirectory,
         mut log: RocksStore,
         mut state: RocksStore,
@@ -122,20 +133,20 @@ impl NodeDirectory {
         Ok(Self {
             closed,
             key: key.cloned(),
-            log: Arc::new(sealed(log, key)?),
-            state: Arc::new(sealed(state, key)?),
+            log: Arc::new(with_encryption(log, key)?),
+            state: Arc::new(with_encryption(state, key)?),
             memory,
             directory,
         })
     }
 
-    /// The room on its disk. `reserve` as [`crate::Options::min_free_space`].
+    /// Returns the free space guard for its disk. See [`crate::Options::min_free_space`] for `reserve`.
     #[must_use]
     pub fn disk_space(&self, reserve: Option<u64>) -> DiskSpace {
-        DiskSpace::of_node(self.directory.directory.path().to_owned(), reserve, self.memory)
+        DiskSpace::for_node(self.directory.directory.path().to_owned(), reserve, self.memory)
     }
 
-    /// What its databases are copied from.
+    /// Returns a handle for copying its databases.
     #[must_use]
     pub fn copy_source(&self) -> CopySource {
         CopySource {
@@ -145,42 +156,44 @@ impl NodeDirectory {
         }
     }
 
-    /// Waits until nobody uses its stores any more, and it can be opened again: for so long. Gives whether it came to that.
+    /// Waits up to `timeout` for all users of the stores to release them. Returns whether the directory can be opened
+    /// again.
     #[must_use]
-    pub fn close(self, deadline: Duration) -> bool {
+    pub fn close(self, timeout: Duration) -> bool {
         drop((self.log, self.state, self.directory));
-        self.closed.recv_timeout(deadline) == Err(RecvTimeoutError::Disconnected)
+        self.closed.recv_timeout(timeout) == Err(RecvTimeoutError::Disconnected)
     }
 
-    /// The logs of its groups. Their entries are what users write, so they are encrypted as the state is.
+    /// The store of the groups' Raft logs. Log entries contain user data, so it is encrypted like the state.
     #[must_use]
     pub fn log(&self) -> &Arc<StateStore> {
         &self.log
     }
 
-    /// The state of its shards.
+    /// The store of the shards' state.
     #[must_use]
     pub fn state(&self) -> &Arc<StateStore> {
         &self.state
     }
 }
 
-/// Sizes and counters of a node's stores, the logs' and the state's, together.
+/// The combined sizes and counters of a node's log and state stores.
 #[must_use]
 pub fn stats([log, state]: [&StateStore; 2]) -> RocksStats {
     state.inner().stats().with_logs(log.inner().stats())
 }
 
-/// The memory of the log and of the state. What is read of logs is read once, so theirs has little more than what it writes.
-fn split(memory: MemoryPlan) -> [MemoryPlan; 2] {
-    let written = 2 * memory.write_buffer.min(RocksStore::LOG_BUFFER);
-    let of_log = (memory.cache / 8).max(written).min(memory.cache / 2);
+/// Splits the memory between the log and the state. Log entries are read only once, so the log gets little more than
+/// its write buffers.
+fn split_memory(memory: MemoryPlan) -> [MemoryPlan; 2] {
+    let write_buffers = 2 * memory.write_buffer.min(RocksStore::LOG_BUFFER);
+    let log_memory = (memory.cache / 8).max(write_buffers).min(memory.cache / 2);
     let with = |cache| MemoryPlan { cache, ..memory };
-    [with(of_log), with(memory.cache - of_log)]
+    [with(log_memory), with(memory.cache - log_memory)]
 }
 
-/// A store whose values are encrypted, if there is a key.
-fn sealed(store: RocksStore, key: Option<&SecretKey>) -> Result<StateStore, StorageError> {
+/// Wraps a store with encryption if there is a key.
+fn with_encryption(store: RocksStore, key: Option<&SecretKey>) -> Result<StateStore, StorageError> {
     Ok(match key {
         Some(key) => EncryptedStore::open(store, key.clone())?,
         None => EncryptedStore::plain(store),
@@ -202,11 +215,11 @@ mod tests {
         };
         match NodeDirectory::open(path, options)? {
             Opened::Node(directory) => Ok(directory),
-            Opened::Growing(_) => panic!("it may not grow"),
+            Opened::Growing(_) => panic!("conversion is not allowed"),
         }
     }
 
-    fn of_node(path: &Path) -> bool {
+    fn is_rejected_as_node(path: &Path) -> bool {
         matches!(
             (Storage::open(path).err(), crate::check::check(path, None).err(),),
             (
@@ -217,28 +230,28 @@ mod tests {
     }
 
     #[test]
-    fn is_no_storage() {
+    fn cannot_be_opened_as_standalone() {
         let root = tempfile::tempdir().unwrap();
         let directory = open(root.path()).unwrap();
-        assert!(of_node(root.path()), "while it runs");
+        assert!(is_rejected_as_node(root.path()), "while it runs");
         assert!(matches!(
             open(root.path()).err(),
             Some(StorageError::DirectoryInUse { .. })
         ));
         drop(directory);
-        assert!(of_node(root.path()));
+        assert!(is_rejected_as_node(root.path()));
         drop(open(root.path()).unwrap());
     }
 
     #[test]
-    fn one_whose_creation_was_interrupted_is_begun_anew() {
+    fn interrupted_creation_starts_over() {
         let root = tempfile::tempdir().unwrap();
         drop(open(root.path()).unwrap());
         let (format, new) = (root.path().join("FORMAT"), root.path().join("FORMAT.new"));
         fs::rename(&format, &new).unwrap();
         fs::remove_file(root.path().join("log/CURRENT")).unwrap();
         drop(open(root.path()).unwrap());
-        // By either.
+        // A standalone storage can restart the creation too.
         fs::rename(&format, &new).unwrap();
         drop(Storage::open(root.path()).unwrap());
         assert!(matches!(
@@ -248,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_not_made_anew() {
+    fn missing_parts_are_not_recreated() {
         for missing in ["log", "state", "log/CURRENT"] {
             let root = tempfile::tempdir().unwrap();
             drop(open(root.path()).unwrap());
@@ -262,12 +275,12 @@ mod tests {
                 matches!(&error, Some(StorageError::Incomplete { missing, .. }) if *missing == path),
                 "{error:?}"
             );
-            assert!(of_node(root.path()));
+            assert!(is_rejected_as_node(root.path()));
         }
     }
 
     #[test]
-    fn is_closed_when_nobody_reads_any_more() {
+    fn closes_when_the_last_reader_is_dropped() {
         let root = tempfile::tempdir().unwrap();
         let directory = open(root.path()).unwrap();
         let state = Arc::clone(directory.state());
@@ -285,7 +298,7 @@ mod tests {
     fn the_stores_share_the_memory() {
         for limit in [0, 128 << 20, 4 << 30, 1 << 40] {
             let memory = MemoryPlan::for_limit(limit);
-            let [log, state] = split(memory);
+            let [log, state] = split_memory(memory);
             assert_eq!(log.cache + state.cache, memory.cache);
             assert!(log.cache <= state.cache && log.cache >= memory.cache / 8);
         }

@@ -1,4 +1,4 @@
-//! Changes that happen together.
+//! Atomic write batches.
 
 use super::KeyRange;
 
@@ -9,20 +9,19 @@ pub enum Change<'b> {
     Put(&'b [u8], &'b [u8]),
     /// Removes a key, which need not exist.
     Delete(&'b [u8]),
-    /// Removes every key from the first on and before the second, those put earlier in the batch included; without a
-    /// second, to the end.
+    /// Removes the keys in `start..end`, including those put earlier in the batch. An end of `None` is unbounded.
     DeleteRange(&'b [u8], Option<&'b [u8]>),
 }
 
 impl<'b> Change<'b> {
-    /// Its key, or the first of its range.
+    /// The key, or the start of the range.
     pub(crate) fn key(self) -> &'b [u8] {
         match self {
             Self::Put(key, _) | Self::Delete(key) | Self::DeleteRange(key, _) => key,
         }
     }
 
-    /// Whether all that it changes lies in a range.
+    /// Whether the change affects only keys in `range`.
     pub(crate) fn is_within(self, range: &KeyRange) -> bool {
         let is_before_end = |key: &[u8]| range.end.as_ref().is_none_or(|end| key < end.as_slice());
         range.start.as_slice() <= self.key()
@@ -36,17 +35,17 @@ impl<'b> Change<'b> {
     }
 }
 
-/// Changes that happen together or not at all; a later one of the same key wins.
+/// Changes that are applied atomically. The last change of a key wins.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Batch {
-    /// All keys and values, one behind the other: a batch of thousands costs no more allocations than one of one.
+    /// All keys and values, concatenated, so that changes need no allocations of their own.
     bytes: Vec<u8>,
-    changes: Vec<Place>,
+    changes: Vec<Span>,
 }
 
-/// Where in the bytes a change is: its key, and from `middle` on its value or the end of its range.
+/// The location of a change in `bytes`: the key in `start..middle`, and the value or range end in `middle..end`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Place {
+struct Span {
     kind: Kind,
     start: usize,
     middle: usize,
@@ -77,8 +76,8 @@ impl Batch {
         self.add(Kind::Delete, key.as_ref(), |_| {});
     }
 
-    /// Removes every key of `range`, those put earlier in this batch included. It costs about as much as one delete,
-    /// however many keys there are.
+    /// Removes every key in `range`, including those put earlier in this batch. It costs about as much as one delete,
+    /// regardless of the number of keys.
     pub fn delete_range(&mut self, range: KeyRange) {
         match &range.end {
             _ if range.is_empty() => {}
@@ -93,7 +92,7 @@ impl Batch {
         let middle = self.bytes.len();
         write(&mut self.bytes);
         let end = self.bytes.len();
-        self.changes.push(Place {
+        self.changes.push(Span {
             kind,
             start,
             middle,
@@ -107,15 +106,15 @@ impl Batch {
         self.bytes.reserve(bytes);
     }
 
-    /// Adds the changes of another batch behind its own.
+    /// Appends the changes of another batch.
     pub fn append(&mut self, other: &Self) {
         let offset = self.bytes.len();
         self.bytes.extend_from_slice(&other.bytes);
-        self.changes.extend(other.changes.iter().map(|place| Place {
-            kind: place.kind,
-            start: place.start + offset,
-            middle: place.middle + offset,
-            end: place.end + offset,
+        self.changes.extend(other.changes.iter().map(|span| Span {
+            kind: span.kind,
+            start: span.start + offset,
+            middle: span.middle + offset,
+            end: span.end + offset,
         }));
     }
 
@@ -127,19 +126,19 @@ impl Batch {
         }
     }
 
-    /// The bytes of all keys and values.
+    /// The total size of all keys and values in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         self.bytes.len()
     }
 
-    /// How many changes there are.
+    /// The number of changes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.changes.len()
     }
 
-    /// Whether there is none.
+    /// Whether the batch has no changes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.changes.is_empty()
@@ -147,7 +146,7 @@ impl Batch {
 
     /// The changes, in order.
     pub fn changes(&self) -> impl Iterator<Item = Change<'_>> {
-        self.changes.iter().map(|place| self.at(*place))
+        self.changes.iter().map(|span| self.decode(*span))
     }
 
     /// The changes in key order, with the same effect as in their own order. `None` if the batch deletes a range,
@@ -165,15 +164,15 @@ impl Batch {
         Some(changes)
     }
 
-    /// The `number`-th change, from 0.
+    /// The change at index `number`.
     pub(crate) fn change(&self, number: usize) -> Option<Change<'_>> {
-        self.changes.get(number).map(|place| self.at(*place))
+        self.changes.get(number).map(|span| self.decode(*span))
     }
 
-    fn at(&self, place: Place) -> Change<'_> {
+    fn decode(&self, span: Span) -> Change<'_> {
         let bytes = |from, to| self.bytes.get(from..to).unwrap_or_default();
-        let (key, rest) = (bytes(place.start, place.middle), bytes(place.middle, place.end));
-        match place.kind {
+        let (key, rest) = (bytes(span.start, span.middle), bytes(span.middle, span.end));
+        match span.kind {
             Kind::Put => Change::Put(key, rest),
             Kind::Delete => Change::Delete(key),
             Kind::DeleteRange => Change::DeleteRange(key, Some(rest)),
@@ -187,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gives_back_what_was_put_in() {
+    fn returns_the_changes_that_were_added() {
         let mut batch = Batch::default();
         batch.put(b"a", b"1");
         batch.delete(b"bc");
@@ -211,13 +210,13 @@ mod tests {
         assert_eq!(batch.len(), 5);
         batch.truncate(2);
         batch.put(b"e", b"");
-        let left = [
+        let remaining = [
             Change::Put(b"a", b"1"),
             Change::Delete(b"bc"),
             Change::Put(b"e", b""),
         ];
-        assert_eq!(batch.changes().collect::<Vec<_>>(), left);
-        assert_eq!(batch.change(2), Some(left[2]));
+        assert_eq!(batch.changes().collect::<Vec<_>>(), remaining);
+        assert_eq!(batch.change(2), Some(remaining[2]));
     }
 
     #[test]
@@ -228,14 +227,17 @@ mod tests {
             batch.delete(b"b");
             batch.put(b"a", [round]);
         }
-        let of = |key: &'static [u8]| batch.changes().filter(move |change| change.key() == key);
-        assert_eq!(batch.sorted(), Some(of(b"a").chain(of(b"b")).collect()));
+        let changes_of = |key: &'static [u8]| batch.changes().filter(move |change| change.key() == key);
+        assert_eq!(
+            batch.sorted(),
+            Some(changes_of(b"a").chain(changes_of(b"b")).collect())
+        );
         batch.delete_range(KeyRange::prefixed(b"a"));
         assert_eq!(batch.sorted(), None);
     }
 
     #[test]
-    fn appends_another() {
+    fn appends_another_batch() {
         let (mut batch, mut other) = (Batch::default(), Batch::default());
         batch.put(b"a", b"1");
         other.put(b"b", b"23");

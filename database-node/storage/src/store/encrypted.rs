@@ -1,14 +1,14 @@
-//! The store whose values are encrypted; keys are not.
+//! A store wrapper that encrypts values, but not keys.
 //!
 //! ```text
 //! version   u8       1
-//! key id    u16      of the data key, big-endian; from 1 in each database
+//! key id    u16      id of the data key, big-endian; starts at 1 in each database
 //! nonce     24 bytes, random
-//! value     XAES-256-GCM, with the version, the key id and the key of the value as associated data
+//! value     XAES-256-GCM, with the version, the key id and the value's key as associated data
 //! tag       16 bytes
 //! ```
-//! The database, of which a data key is, are the first four bytes of a key. Data keys lie in the store below, wrapped
-//! by the directory's key, under [`DATA_KEYS`]; nobody above sees that range.
+//! Each database, identified by the first four bytes of a key, has its own data key. Data keys are stored in the inner
+//! store under [`DATA_KEYS`], wrapped by the directory key. That range is hidden from callers.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -24,14 +24,14 @@ use crate::keys::DATA_KEYS;
 
 /// The version that this build writes.
 const VERSION: u8 = 1;
-/// A version and a key id.
-const HEADER: usize = 3;
+/// Length of the version and key id.
+const HEADER_LEN: usize = 3;
 
-/// An [`OrderedStore`] on another, with or without encryption of the values.
+/// An [`OrderedStore`] on top of another, which optionally encrypts values.
 ///
-/// The first value of a database makes its data key, in the same batch; a batch that removes the whole range
-/// of a database removes its data key. What then is left of it on the disk, or in copies of files, stays unreadable
-/// as soon as the wrapped key is gone from there too.
+/// A database's first value creates its data key, in the same batch. A batch that deletes a database's whole range also
+/// deletes its data key. Any remains of the database on disk, or in copies of its files, become unreadable once the
+/// wrapped key is gone from there too.
 pub struct EncryptedStore<S> {
     store: S,
     keys: Option<Keys>,
@@ -40,37 +40,36 @@ pub struct EncryptedStore<S> {
 /// The data keys in use.
 struct Keys {
     directory: SecretKey,
-    /// Held for writing while a batch is written that adds or removes one.
-    ring: RwLock<Arc<Ring>>,
+    /// Write-locked while a batch that adds or removes a data key is written.
+    ring: RwLock<Arc<Keyring>>,
 }
 
 /// The data key of each database.
-type Ring = HashMap<DatabaseNumber, DataKey>;
+type Keyring = HashMap<DatabaseNumber, DataKey>;
 
-/// The first four bytes of a key; of a shorter one, 0.
+/// The first four bytes of a key, or 0 for a shorter key.
 type DatabaseNumber = u32;
 
 #[derive(Clone)]
 struct DataKey {
     id: u16,
     key: SecretKey,
-    /// Whether it is in the store. If the batch failed that was to put it there, it may be, and may not.
+    /// Whether the key is known to be stored. After a failed batch, it may or may not be.
     stored: bool,
 }
 
 impl<S: OrderedStore> EncryptedStore<S> {
-    /// `store`, as it is.
+    /// Wraps `store` without encryption.
     pub fn plain(store: S) -> Self {
         Self { store, keys: None }
     }
 
-    /// `store`, whose values are encrypted, or are to be if it is empty. `directory` is the key that wraps its data
-    /// keys.
+    /// Wraps `store`, which must be encrypted or empty. `directory` is the key that wraps its data keys.
     ///
     /// # Errors
-    /// [`StoreError::Corrupt`] when a data key cannot be unwrapped, and those of reading.
+    /// [`StoreError::Corrupt`] if a data key cannot be unwrapped, and any read error.
     pub fn open(store: S, directory: SecretKey) -> Result<Self, StoreError> {
-        let mut ring = Ring::new();
+        let mut ring = Keyring::new();
         let snapshot = store.snapshot();
         let mut cursor = snapshot.scan(KeyRange::prefixed(&DATA_KEYS), Order::Ascending)?;
         while let Some((key, wrapped)) = cursor.entry() {
@@ -80,7 +79,7 @@ impl<S: OrderedStore> EncryptedStore<S> {
                     "data key {id} of database {database} cannot be unwrapped: it is damaged"
                 ))
             })?;
-            // In order of ids, so that the last counts.
+            // Keys arrive in id order, so the highest id wins.
             ring.insert(
                 database,
                 DataKey {
@@ -100,7 +99,7 @@ impl<S: OrderedStore> EncryptedStore<S> {
         Ok(Self { store, keys })
     }
 
-    /// The store below, where the values are encrypted.
+    /// The inner store, which holds the encrypted values.
     #[must_use]
     pub fn inner(&self) -> &S {
         &self.store
@@ -112,10 +111,10 @@ impl<S: OrderedStore> EncryptedStore<S> {
         self.keys.is_some()
     }
 
-    /// A value as it is in the store below, in plain.
+    /// Decrypts a value that was read from the inner store.
     ///
     /// # Errors
-    /// [`StoreError::Corrupt`] when it cannot be decrypted.
+    /// [`StoreError::Corrupt`] if decryption fails.
     pub fn decrypt<'v>(&self, key: &[u8], stored: &'v [u8]) -> Result<Cow<'v, [u8]>, StoreError> {
         let Some(keys) = &self.keys else {
             return Ok(Cow::Borrowed(stored));
@@ -149,7 +148,7 @@ impl<S: OrderedStore> EncryptedStore<S> {
     }
 
     fn decrypting<'s>(&'s self, snapshot: impl FnOnce(&'s S) -> S::Snapshot<'s>) -> EncryptedSnapshot<'s, S> {
-        // The same moment for both.
+        // Hold the lock, so that the data keys match the snapshot.
         let ring = self.keys.as_ref().map(Keys::ring);
         EncryptedSnapshot {
             snapshot: snapshot(&self.store),
@@ -157,7 +156,7 @@ impl<S: OrderedStore> EncryptedStore<S> {
         }
     }
 
-    /// Gives the store below back.
+    /// Returns the inner store.
     #[must_use]
     pub fn into_inner(self) -> S {
         self.store
@@ -165,21 +164,21 @@ impl<S: OrderedStore> EncryptedStore<S> {
 }
 
 impl Keys {
-    fn ring(&self) -> RwLockReadGuard<'_, Arc<Ring>> {
+    fn ring(&self) -> RwLockReadGuard<'_, Arc<Keyring>> {
         self.ring.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The batch with its values encrypted, and the data keys after it if they change.
-    fn seal(&self, ring: &Ring, batch: &Batch) -> Result<(Batch, Option<Ring>), StoreError> {
+    /// Returns the batch with its values encrypted, and the new keyring if the batch changes it.
+    fn seal(&self, ring: &Keyring, batch: &Batch) -> Result<(Batch, Option<Keyring>), StoreError> {
         let mut sealed = Batch::default();
         let mut changed = None;
         for change in batch.changes() {
             match change {
                 Change::Put(key, value) => {
-                    refuse_reserved(key)?;
+                    check_not_reserved(key)?;
                     let database = database_of(key);
-                    let now = changed.as_ref().unwrap_or(ring);
-                    let data_key = match now.get(&database) {
+                    let current = changed.as_ref().unwrap_or(ring);
+                    let data_key = match current.get(&database) {
                         Some(data_key) if data_key.stored => data_key.clone(),
                         unstored => {
                             let data_key = match unstored {
@@ -200,7 +199,7 @@ impl Keys {
                     sealed.put(key, data_key.seal(key, value)?);
                 }
                 Change::Delete(key) => {
-                    refuse_reserved(key)?;
+                    check_not_reserved(key)?;
                     sealed.delete(key);
                 }
                 Change::DeleteRange(start, end) => {
@@ -211,8 +210,8 @@ impl Keys {
                     for part in without_reserved(range) {
                         sealed.delete_range(part);
                     }
-                    let now = changed.as_ref().unwrap_or(ring);
-                    let emptied: Vec<_> = now.keys().copied().filter(|n| covers(range, *n)).collect();
+                    let current = changed.as_ref().unwrap_or(ring);
+                    let emptied: Vec<_> = current.keys().copied().filter(|n| covers(range, *n)).collect();
                     for database in emptied {
                         sealed.delete_range(KeyRange::prefixed(&record_prefix(database)));
                         changed.get_or_insert_with(|| ring.clone()).remove(&database);
@@ -234,7 +233,7 @@ impl DataKey {
     }
 
     fn seal(&self, key: &[u8], value: &[u8]) -> Result<Vec<u8>, StoreError> {
-        let mut sealed = Vec::with_capacity(HEADER + value.len() + OVERHEAD);
+        let mut sealed = Vec::with_capacity(HEADER_LEN + value.len() + OVERHEAD);
         sealed.push(VERSION);
         sealed.extend_from_slice(&self.id.to_be_bytes());
         let context = [&sealed, key].concat();
@@ -246,13 +245,13 @@ impl DataKey {
 }
 
 /// Decrypts the value of `key` into `plain`.
-fn unseal(ring: &Ring, key: &[u8], sealed: &[u8], plain: &mut Vec<u8>) -> Result<(), StoreError> {
+fn unseal(ring: &Keyring, key: &[u8], sealed: &[u8], plain: &mut Vec<u8>) -> Result<(), StoreError> {
     let corrupt = |what: &str| {
         let key = key.escape_ascii();
         StoreError::Corrupt(format!("the encrypted value of the key \"{key}\" {what}"))
     };
     let (header, rest) = sealed
-        .split_first_chunk::<HEADER>()
+        .split_first_chunk::<HEADER_LEN>()
         .ok_or_else(|| corrupt("is cut short"))?;
     let [version, high, low] = *header;
     if version > VERSION {
@@ -302,37 +301,37 @@ fn is_reserved(key: &[u8]) -> bool {
     key.starts_with(&DATA_KEYS)
 }
 
-fn refuse_reserved(key: &[u8]) -> Result<(), StoreError> {
+fn check_not_reserved(key: &[u8]) -> Result<(), StoreError> {
     match is_reserved(key) {
         false => Ok(()),
         true => Err(StoreError::Engine(format!(
-            "the key \"{}\" lies in the range of data keys",
+            "the key \"{}\" is in the range reserved for data keys",
             key.escape_ascii()
         ))),
     }
 }
 
-/// What of `range` lies before and behind the data keys.
+/// The parts of `range` before and after the data keys.
 fn without_reserved(range: &KeyRange) -> [KeyRange; 2] {
     let reserved = KeyRange::prefixed(&DATA_KEYS);
     let before = match &range.end {
         Some(end) => end.min(&reserved.start),
         None => &reserved.start,
     };
-    let behind = reserved.end.as_ref().unwrap_or(&reserved.start);
+    let after = reserved.end.as_ref().unwrap_or(&reserved.start);
     [
         KeyRange {
             start: range.start.clone(),
             end: Some(before.clone()),
         },
         KeyRange {
-            start: range.start.clone().max(behind.clone()),
+            start: range.start.clone().max(after.clone()),
             end: range.end.clone(),
         },
     ]
 }
 
-/// Whether `range` holds every key of a database. Of the meta range, to which all shorter keys belong, it never does.
+/// Whether `range` covers every key of a database. Never true for the meta range, which also owns all shorter keys.
 fn covers(range: &KeyRange, database: DatabaseNumber) -> bool {
     let whole = KeyRange::prefixed(&database.to_be_bytes());
     let to_the_end = match (&range.end, &whole.end) {
@@ -355,7 +354,7 @@ impl<S: OrderedStore> OrderedStore for EncryptedStore<S> {
             return Ok(None);
         }
         let mut plain = Vec::new();
-        // Value and data key as of the same moment.
+        // Hold the lock, so that the data key matches the value.
         let ring = keys.ring();
         let found = self
             .store
@@ -390,12 +389,12 @@ impl<S: OrderedStore> OrderedStore for EncryptedStore<S> {
     }
 
     fn keep(holder: Arc<dyn Holds<Self>>) -> KeptEncryptedSnapshot<S> {
-        let below = Arc::new(Below(Arc::clone(&holder)));
+        let inner = Arc::new(InnerHolder(Arc::clone(&holder)));
         let keys = holder.held().keys.as_ref();
-        // The same moment for both.
+        // Hold the lock, so that the data keys match the snapshot.
         let ring = keys.map(Keys::ring);
         KeptEncryptedSnapshot {
-            snapshot: S::keep(below),
+            snapshot: S::keep(inner),
             ring: ring.as_deref().map(Arc::clone),
         }
     }
@@ -408,21 +407,21 @@ impl<S: OrderedStore> OrderedStore for EncryptedStore<S> {
         let Some(keys) = &self.keys else {
             return self.store.write(batch, durability);
         };
-        // Held until it is written, so that the keys stay that it is encrypted with.
+        // Hold the lock until the write is done, so that the batch's data keys stay in use.
         let ring = keys.ring();
         let (sealed, changed) = keys.seal(&ring, batch)?;
         if changed.is_none() {
             return self.store.write(&sealed, durability);
         }
         drop(ring);
-        // Rare: once for each database. Nobody reads meanwhile, for the keys change with the values.
+        // Rare: once per database. Readers are blocked, because keys and values must change together.
         let mut ring = keys.ring.write().unwrap_or_else(PoisonError::into_inner);
         let (sealed, changed) = keys.seal(&ring, batch)?;
         let written = self.store.write(&sealed, durability);
-        let mut changed = changed.unwrap_or_else(|| Ring::clone(&ring));
+        let mut changed = changed.unwrap_or_else(|| Keyring::clone(&ring));
         if written.is_err() {
-            // The batch may come back after a crash: with a key that must be the one in use then, or without one that
-            // must be there. So all stay, and each is stored again with the next value.
+            // The failed batch may reappear after a crash. A key that it adds must then be the one in use, and a key
+            // that it deletes may still be needed. So keep all keys, and store each again with its next value.
             changed.extend(
                 ring.iter()
                     .map(|(database, data_key)| (*database, data_key.clone())),
@@ -458,19 +457,19 @@ impl<S: OrderedStore> OrderedStore for EncryptedStore<S> {
     }
 }
 
-/// Holds the store below an encrypted one.
-struct Below<S>(Arc<dyn Holds<EncryptedStore<S>>>);
+/// Gives access to the inner store of an encrypted store's holder.
+struct InnerHolder<S>(Arc<dyn Holds<EncryptedStore<S>>>);
 
-impl<S: OrderedStore> Holds<S> for Below<S> {
+impl<S: OrderedStore> Holds<S> for InnerHolder<S> {
     fn held(&self) -> &S {
         &self.0.held().store
     }
 }
 
-/// An [`EncryptedStore`] as it was, which is kept open.
+/// An owned snapshot of an [`EncryptedStore`], which keeps the store open.
 pub struct KeptEncryptedSnapshot<S: OrderedStore> {
     snapshot: S::Kept,
-    ring: Option<Arc<Ring>>,
+    ring: Option<Arc<Keyring>>,
 }
 
 impl<S: OrderedStore> Snapshot for KeptEncryptedSnapshot<S> {
@@ -485,10 +484,10 @@ impl<S: OrderedStore> Snapshot for KeptEncryptedSnapshot<S> {
     }
 }
 
-/// An [`EncryptedStore`] as it was.
+/// A snapshot of an [`EncryptedStore`].
 pub struct EncryptedSnapshot<'s, S: OrderedStore + 's> {
     snapshot: S::Snapshot<'s>,
-    ring: Option<Arc<Ring>>,
+    ring: Option<Arc<Keyring>>,
 }
 
 impl<'s, S: OrderedStore> Snapshot for EncryptedSnapshot<'s, S> {
@@ -506,10 +505,10 @@ impl<'s, S: OrderedStore> Snapshot for EncryptedSnapshot<'s, S> {
     }
 }
 
-/// Reads a value from a snapshot of the store below.
+/// Reads and decrypts a value from a snapshot of the inner store.
 fn get_decrypted<T>(
     snapshot: &impl Snapshot,
-    ring: Option<&Ring>,
+    ring: Option<&Keyring>,
     key: &[u8],
     read: impl FnOnce(&[u8]) -> T,
 ) -> Result<Option<T>, StoreError> {
@@ -527,14 +526,14 @@ fn get_decrypted<T>(
 /// A position in an [`EncryptedSnapshot`].
 pub struct EncryptedCursor<'a, C> {
     cursor: C,
-    ring: Option<&'a Ring>,
-    /// The value here, if it is encrypted below.
+    ring: Option<&'a Keyring>,
+    /// The decrypted current value, if the store is encrypted.
     plain: Vec<u8>,
 }
 
 impl<'a, C: Cursor> EncryptedCursor<'a, C> {
-    /// At the first entry of a cursor of the store below.
-    fn open(cursor: C, ring: Option<&'a Ring>) -> Result<Self, StoreError> {
+    /// Wraps a cursor of the inner store, positioned at its first entry.
+    fn open(cursor: C, ring: Option<&'a Keyring>) -> Result<Self, StoreError> {
         let mut cursor = Self {
             cursor,
             ring,
@@ -544,7 +543,7 @@ impl<'a, C: Cursor> EncryptedCursor<'a, C> {
         Ok(cursor)
     }
 
-    /// Takes the value here, or behind the data keys.
+    /// Skips any data keys and decrypts the current value.
     fn decrypt(&mut self) -> Result<(), StoreError> {
         let Some(ring) = self.ring else { return Ok(()) };
         while self.cursor.entry().is_some_and(|(key, _)| is_reserved(key)) {

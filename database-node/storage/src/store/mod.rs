@@ -1,5 +1,4 @@
-//! The narrow interface that everything persistent stands on: ordered keys, atomic batches, snapshots, and
-//! a clear word about what survives a crash.
+//! The storage engine interface: ordered keys, atomic batches, snapshots and explicit durability.
 
 mod batch;
 mod encrypted;
@@ -21,23 +20,23 @@ pub use wal::TornLog;
 /// Why a store failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// Stored bytes are not what was written, or not what they can be.
+    /// Stored bytes fail their checksum or are invalid.
     #[error("the stored data is corrupt: {0}")]
     Corrupt(String),
-    /// A record of a later version of this program. It is whole, but cannot be read here.
+    /// A record was written by a later version. It is intact, but this build cannot read it.
     #[error(
-        "a record of kind {kind} has version {found}, and this version knows versions up to {supported}; run the \
-         version that wrote it, or a later one"
+        "a record of kind {kind} has version {found}, but this build supports versions up to {supported}; \
+         run the version that wrote it, or a later one"
     )]
     NewerRecord {
-        /// What the record is.
+        /// The kind of record.
         kind: &'static str,
-        /// Its version.
+        /// The record's version.
         found: u8,
-        /// The newest known.
+        /// The newest supported version.
         supported: u8,
     },
-    /// The disk took no more. The batch is not acknowledged and may or may not be there.
+    /// The disk is full. The batch is not acknowledged, and may or may not have been stored.
     #[error("the disk is full: {0}")]
     NoSpace(String),
     /// Any other failure of the engine or the disk below it.
@@ -45,24 +44,24 @@ pub enum StoreError {
     Engine(String),
 }
 
-/// The number of a batch, from 1 in the order of writing since the store was opened. 0: none.
+/// The sequence number of a batch, counting from 1 since the store was opened. 0 means none.
 pub type BatchNumber = u64;
 
-/// Whether a write returns when it is visible or when it is also safe.
+/// Whether a write returns once it is visible, or only once it is also durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Durability {
-    /// Visible at once; a crash may lose it until a later sync.
+    /// Visible immediately. A crash may lose it until a later sync.
     Buffered,
-    /// Visible when it and every batch before it survive a crash.
+    /// Visible once it and all earlier batches are durable.
     Synced,
 }
 
-/// The keys from `start` up to, not including, `end`.
+/// The half-open key range `start..end`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyRange {
-    /// The first key, if it exists.
+    /// The inclusive lower bound.
     pub start: Vec<u8>,
-    /// The first key after the range; `None` for no bound.
+    /// The exclusive upper bound, or `None` if unbounded.
     pub end: Option<Vec<u8>>,
 }
 
@@ -70,7 +69,7 @@ impl KeyRange {
     /// Every key that begins with `prefix`.
     #[must_use]
     pub fn prefixed(prefix: &[u8]) -> Self {
-        // The first key after all of them: the prefix with its last byte below 0xff raised.
+        // The upper bound is the prefix with its last byte below 0xff incremented.
         let mut end = prefix.to_vec();
         let end = loop {
             match end.pop() {
@@ -88,14 +87,14 @@ impl KeyRange {
         }
     }
 
-    /// Of the keys that begin with `base`, those whose rest begins with `prefix` and lies behind `after` in this order.
+    /// The keys that start with `base` followed by `prefix`, and whose part after `base` follows `after` in `order`.
     #[must_use]
     pub fn listed(base: &[u8], prefix: &str, after: Option<&str>, order: Order) -> Self {
         let mut range = Self::prefixed(&[base, prefix.as_bytes()].concat());
         if let Some(after) = after {
             let after = [base, after.as_bytes()].concat();
             match order {
-                // The first key that can follow: the same with a zero byte added.
+                // Appending a zero byte gives the key's immediate successor.
                 Order::Ascending => range.start = range.start.max([after.as_slice(), &[0]].concat()),
                 Order::Descending => range.end = Some(range.end.map_or(after.clone(), |end| end.min(after))),
             }
@@ -103,16 +102,16 @@ impl KeyRange {
         range
     }
 
-    /// Whether no key can lie in it.
+    /// Whether the range contains no key.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.end.as_ref().is_some_and(|end| *end <= self.start)
     }
 }
 
-/// An ordered map of byte strings that survives crashes as far as it says.
+/// An ordered map of byte strings with explicit durability.
 pub trait OrderedStore: Send + Sync + 'static {
-    /// An unchanging view of the store.
+    /// An immutable view of the store.
     type Snapshot<'a>: Snapshot
     where
         Self: 'a;
@@ -120,13 +119,13 @@ pub trait OrderedStore: Send + Sync + 'static {
     /// A snapshot that keeps its store open.
     type Kept: Snapshot + Send + Sync + 'static;
 
-    /// Hands the newest value of `key` to `read`, without copying it first; `None` when there is none.
+    /// Passes the latest value of `key` to `read` without copying it. Returns `None` if the key does not exist.
     ///
     /// # Errors
-    /// [`StoreError::Corrupt`] when a checksum does not match, else [`StoreError::Engine`].
+    /// [`StoreError::Corrupt`] on a checksum mismatch, otherwise [`StoreError::Engine`].
     fn get<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, StoreError>;
 
-    /// As [`OrderedStore::get`], if that needs no disk: `None` when it would have to wait for one.
+    /// Like [`OrderedStore::get`], but returns `None` if the read would need disk I/O.
     ///
     /// # Errors
     /// As [`OrderedStore::get`].
@@ -138,15 +137,15 @@ pub trait OrderedStore: Send + Sync + 'static {
         self.get(key, read).map(Some)
     }
 
-    /// The store as it is now, untouched by later writes.
+    /// Takes a snapshot, which later writes do not affect.
     fn snapshot(&self) -> Self::Snapshot<'_>;
 
-    /// [`OrderedStore::snapshot`], which keeps the store and whoever holds it.
+    /// Takes an owned snapshot, which keeps `holder` and its store alive.
     fn keep(holder: Arc<dyn Holds<Self>>) -> Self::Kept
     where
         Self: Sized;
 
-    /// [`OrderedStore::snapshot`], of what is in memory: reading what is not fails, instead of waiting for a disk.
+    /// Takes a snapshot whose reads fail if they would need disk I/O.
     fn snapshot_cached(&self) -> Self::Snapshot<'_> {
         self.snapshot()
     }
@@ -154,16 +153,16 @@ pub trait OrderedStore: Send + Sync + 'static {
     /// Writes a batch and returns its number.
     ///
     /// # Errors
-    /// Any [`StoreError`]. The batch is then not visible, but may come back after a crash.
+    /// Any [`StoreError`]. The batch is then not visible, but may reappear after a crash.
     fn write(&self, batch: &Batch, durability: Durability) -> Result<BatchNumber, StoreError>;
 
-    /// Makes every batch written so far survive a crash, and returns the number of the last.
+    /// Makes all batches written so far durable, and returns the number of the last one.
     ///
     /// # Errors
     /// Any [`StoreError`].
     fn sync(&self) -> Result<BatchNumber, StoreError>;
 
-    /// About how many bytes have yet to be written from memory and log to where they stay.
+    /// The approximate number of bytes in memtables and the WAL that have yet to be flushed to tables.
     fn unflushed(&self) -> u64 {
         0
     }
@@ -174,22 +173,22 @@ pub trait OrderedStore: Send + Sync + 'static {
         false
     }
 
-    /// Gives room on the disk back as far as that can be had quickly.
+    /// Reclaims the disk space that can be freed quickly.
     ///
     /// # Errors
-    /// Any [`StoreError`]; nothing is lost.
+    /// Any [`StoreError`]. No data is lost.
     fn make_room(&self) -> Result<(), StoreError> {
         Ok(())
     }
 
-    /// The last batch that was written.
+    /// The number of the last batch written.
     fn written(&self) -> BatchNumber;
 
-    /// The last batch that is known to survive a crash, as are all before it.
+    /// The number of the last batch that is known to be durable, as are all earlier ones.
     fn durable(&self) -> BatchNumber;
 }
 
-/// Whoever holds a store: itself, or a store on it.
+/// An owner of a store: the store itself, or a wrapper around it.
 pub trait Holds<S>: Send + Sync + 'static {
     /// The store.
     fn held(&self) -> &S;
@@ -201,42 +200,42 @@ impl<S: OrderedStore> Holds<S> for S {
     }
 }
 
-/// An unchanging view of a store.
+/// An immutable view of a store.
 pub trait Snapshot {
     /// A position in a scan.
     type Cursor<'a>: Cursor
     where
         Self: 'a;
 
-    /// Hands the value of `key` to `read`, without copying it first; `None` when there is none.
+    /// Passes the value of `key` to `read` without copying it. Returns `None` if the key does not exist.
     ///
     /// # Errors
     /// As [`OrderedStore::get`].
     fn get<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, StoreError>;
 
-    /// Starts reading `range` from its first key, or from its last when that is the order.
+    /// Starts a scan of `range` at its first key, or at its last for descending order.
     ///
     /// # Errors
     /// As [`OrderedStore::get`].
     fn scan(&self, range: KeyRange, order: Order) -> Result<Self::Cursor<'_>, StoreError>;
 }
 
-/// Where values are read by their keys: a store, or a snapshot of one.
-pub(crate) trait Reads {
-    /// Hands the value of `key` to `read`; `None` when there is none.
+/// Point reads from a store or a snapshot.
+pub(crate) trait PointReader {
+    /// Passes the value of `key` to `read`. Returns `None` if the key does not exist.
     fn read<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, StoreError>;
 }
 
-impl<S: OrderedStore> Reads for S {
+impl<S: OrderedStore> PointReader for S {
     fn read<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, StoreError> {
         self.get(key, read)
     }
 }
 
-/// Reads from a snapshot.
-pub(crate) struct At<'s, S>(pub(crate) &'s S);
+/// Adapts a snapshot to [`PointReader`].
+pub(crate) struct SnapshotReader<'s, S>(pub(crate) &'s S);
 
-impl<S: Snapshot> Reads for At<'_, S> {
+impl<S: Snapshot> PointReader for SnapshotReader<'_, S> {
     fn read<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, StoreError> {
         self.0.get(key, read)
     }
@@ -244,10 +243,10 @@ impl<S: Snapshot> Reads for At<'_, S> {
 
 /// A position in a scan.
 pub trait Cursor {
-    /// The key and value here, or `None` past the end.
+    /// The current key and value, or `None` past the end.
     fn entry(&self) -> Option<(&[u8], &[u8])>;
 
-    /// Goes to the next key, in the order of the scan.
+    /// Moves to the next key in scan order.
     ///
     /// # Errors
     /// As [`OrderedStore::get`].

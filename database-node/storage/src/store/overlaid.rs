@@ -1,4 +1,4 @@
-//! A snapshot with changes over it that are in memory only.
+//! A snapshot with in-memory changes on top.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, btree_map};
@@ -8,13 +8,13 @@ use pliantdb_core::Order;
 
 use super::{Batch, Change, Cursor, KeyRange, Snapshot, StoreError};
 
-/// Changes of single keys; `None` removes one.
+/// Changes to individual keys. `None` is a deletion.
 #[derive(Default)]
 pub(crate) struct Overlay(BTreeMap<Vec<u8>, Option<Vec<u8>>>);
 
 impl Overlay {
-    /// What a batch puts and deletes. It must not delete ranges.
-    pub(crate) fn of(batch: &Batch) -> Self {
+    /// Collects the puts and deletes of a batch, which must not delete ranges.
+    pub(crate) fn from_batch(batch: &Batch) -> Self {
         let mut changes = BTreeMap::new();
         for change in batch.changes() {
             match change {
@@ -27,10 +27,10 @@ impl Overlay {
     }
 }
 
-/// What a snapshot would be if the changes of an [`Overlay`] had been made.
+/// A snapshot with the changes of an [`Overlay`] applied.
 pub(crate) struct Overlaid<'s, S> {
-    pub(crate) below: &'s S,
-    pub(crate) above: &'s Overlay,
+    pub(crate) base: &'s S,
+    pub(crate) overlay: &'s Overlay,
 }
 
 impl<S: Snapshot> Snapshot for Overlaid<'_, S> {
@@ -40,66 +40,66 @@ impl<S: Snapshot> Snapshot for Overlaid<'_, S> {
         Self: 'a;
 
     fn get<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, StoreError> {
-        match self.above.0.get(key) {
+        match self.overlay.0.get(key) {
             Some(changed) => Ok(changed.as_deref().map(read)),
-            None => self.below.get(key, read),
+            None => self.base.get(key, read),
         }
     }
 
     fn scan(&self, range: KeyRange, order: Order) -> Result<Self::Cursor<'_>, StoreError> {
-        let above = match range.is_empty() {
-            // A range of a map must not end before it starts.
+        let overlay = match range.is_empty() {
+            // `BTreeMap::range` panics if the end precedes the start.
             true => btree_map::Range::default(),
             false => {
                 let end = range.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-                self.above
+                self.overlay
                     .0
                     .range::<[u8], _>((Bound::Included(range.start.as_slice()), end))
             }
         };
         let mut cursor = OverlaidCursor {
-            below: self.below.scan(range, order)?,
-            above,
+            base: self.base.scan(range, order)?,
+            overlay,
             next: None,
             order,
-            at: At::Below,
+            layer: Layer::Base,
         };
-        cursor.next_above();
-        cursor.settle()?;
+        cursor.advance_overlay();
+        cursor.skip_to_visible()?;
         Ok(cursor)
     }
 }
 
 /// A position in an [`Overlaid`] snapshot.
 pub(crate) struct OverlaidCursor<'a, C> {
-    below: C,
-    above: btree_map::Range<'a, Vec<u8>, Option<Vec<u8>>>,
-    /// The next change that was not passed yet.
+    base: C,
+    overlay: btree_map::Range<'a, Vec<u8>, Option<Vec<u8>>>,
+    /// The next unvisited change.
     next: Option<(&'a [u8], Option<&'a [u8]>)>,
     order: Order,
-    at: At,
+    layer: Layer,
 }
 
-/// Where the entry is that a cursor is at.
-enum At {
-    Below,
-    Above,
+/// The layer that holds the cursor's current entry.
+enum Layer {
+    Base,
+    Overlay,
 }
 
 impl<C: Cursor> OverlaidCursor<'_, C> {
-    fn next_above(&mut self) {
+    fn advance_overlay(&mut self) {
         let next = match self.order {
-            Order::Ascending => self.above.next(),
-            Order::Descending => self.above.next_back(),
+            Order::Ascending => self.overlay.next(),
+            Order::Descending => self.overlay.next_back(),
         };
         self.next = next.map(|(key, value)| (key.as_slice(), value.as_deref()));
     }
 
-    /// Goes on to the first entry from here that is there.
-    fn settle(&mut self) -> Result<(), StoreError> {
+    /// Advances to the next visible entry, unless the cursor is already at one.
+    fn skip_to_visible(&mut self) -> Result<(), StoreError> {
         while let Some((key, value)) = self.next {
-            let ordering = self.below.entry().map_or(Ordering::Greater, |(below, _)| {
-                let ordering = below.cmp(key);
+            let ordering = self.base.entry().map_or(Ordering::Greater, |(base, _)| {
+                let ordering = base.cmp(key);
                 match self.order {
                     Order::Ascending => ordering,
                     Order::Descending => ordering.reverse(),
@@ -107,34 +107,34 @@ impl<C: Cursor> OverlaidCursor<'_, C> {
             });
             match ordering {
                 Ordering::Less => break,
-                // Changed.
-                Ordering::Equal => self.below.advance()?,
+                // The overlay shadows this entry.
+                Ordering::Equal => self.base.advance()?,
                 Ordering::Greater if value.is_some() => {
-                    self.at = At::Above;
+                    self.layer = Layer::Overlay;
                     return Ok(());
                 }
-                Ordering::Greater => self.next_above(),
+                Ordering::Greater => self.advance_overlay(),
             }
         }
-        self.at = At::Below;
+        self.layer = Layer::Base;
         Ok(())
     }
 }
 
 impl<C: Cursor> Cursor for OverlaidCursor<'_, C> {
     fn entry(&self) -> Option<(&[u8], &[u8])> {
-        match self.at {
-            At::Below => self.below.entry(),
-            At::Above => self.next.and_then(|(key, value)| Some((key, value?))),
+        match self.layer {
+            Layer::Base => self.base.entry(),
+            Layer::Overlay => self.next.and_then(|(key, value)| Some((key, value?))),
         }
     }
 
     fn advance(&mut self) -> Result<(), StoreError> {
-        match self.at {
-            At::Below => self.below.advance()?,
-            At::Above => self.next_above(),
+        match self.layer {
+            Layer::Base => self.base.advance()?,
+            Layer::Overlay => self.advance_overlay(),
         }
-        self.settle()
+        self.skip_to_visible()
     }
 }
 
@@ -175,23 +175,23 @@ mod tests {
 
     proptest! {
         #[test]
-        fn is_as_if_the_changes_were_made(
+        fn matches_a_store_with_the_changes_applied(
             before in changes(), over in changes(), start in key(), end in prop::option::of(key()),
         ) {
             let store = MemoryStore::default();
             store.write(&before, Durability::Buffered).unwrap();
-            let made = MemoryStore::default();
+            let expected = MemoryStore::default();
             for batch in [&before, &over] {
-                made.write(batch, Durability::Buffered).unwrap();
+                expected.write(batch, Durability::Buffered).unwrap();
             }
-            let (below, above) = (store.snapshot(), Overlay::of(&over));
-            let overlaid = Overlaid { below: &below, above: &above };
+            let (base, overlay) = (store.snapshot(), Overlay::from_batch(&over));
+            let overlaid = Overlaid { base: &base, overlay: &overlay };
             let range = KeyRange { start, end };
             for order in [Order::Ascending, Order::Descending] {
-                prop_assert_eq!(entries(&overlaid, &range, order), entries(&made.snapshot(), &range, order));
+                prop_assert_eq!(entries(&overlaid, &range, order), entries(&expected.snapshot(), &range, order));
             }
             let get = |key: &[u8]| overlaid.get(key, <[u8]>::to_vec).unwrap();
-            prop_assert_eq!(get(&range.start), made.get(&range.start, <[u8]>::to_vec).unwrap());
+            prop_assert_eq!(get(&range.start), expected.get(&range.start, <[u8]>::to_vec).unwrap());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Building views that are new, or whose definition has changed, out of the documents there are.
+//! Builds new and changed views from the existing documents.
 
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
@@ -9,7 +9,7 @@ use pliantdb_core::{
 };
 
 use super::update::BATCH_BYTES;
-use super::{Readable, ViewRuntime, stored};
+use super::{ResolvedView, ViewRuntime, store_result};
 use crate::catalog::ViewState;
 use crate::engine::{Engine, MAX_WRITE_BYTES};
 use crate::error::StorageError;
@@ -18,20 +18,20 @@ use crate::records::{LazyView, corrupt};
 use crate::store::{Cursor, KeyRange, OrderedStore, Snapshot, StoreError};
 use crate::{keys, records};
 
-/// How many documents one command adds to a view.
-const DOCUMENTS: usize = 512;
+/// Maximum number of documents that one command adds to a view.
+const DOCUMENTS_PER_COMMAND: usize = 512;
 
 impl<S: OrderedStore> Engine<S> {
-    /// Builds every view that is to be built and whose map this process knows. `is_wanted` says whether to go on.
-    pub(crate) fn build_views(&self, is_wanted: &dyn Fn() -> bool) {
+    /// Builds every unfinished view whose map function this process has. Stops when `keep_running` returns `false`.
+    pub(crate) fn build_views(&self, keep_running: &dyn Fn() -> bool) {
         for (name, state) in self.databases() {
             for view in self.known_views(&state) {
-                if view.record.state != ViewState::Building || !is_wanted() {
+                if view.record.state != ViewState::Building || !keep_running() {
                     continue;
                 }
-                match self.build(&name, &view, is_wanted) {
+                match self.build(&name, &view, keep_running) {
                     Ok(()) => {}
-                    // It is tried again, here or at the next start.
+                    // The build is retried, in this process or after the next start.
                     Err(
                         error @ (Error::Closed
                         | Error::Busy
@@ -40,7 +40,7 @@ impl<S: OrderedStore> Engine<S> {
                         | Error::Corrupt(_)
                         | Error::Storage(_)),
                     ) => {
-                        tracing::warn!(database = %name, view = %view.record.definition.name, %error, "a view was not built");
+                        tracing::warn!(database = %name, view = %view.record.definition.name, %error, "failed to build a view");
                     }
                     Err(error) => {
                         let database = name.clone();
@@ -56,7 +56,12 @@ impl<S: OrderedStore> Engine<S> {
         }
     }
 
-    fn build(&self, name: &DatabaseName, view: &Readable, is_wanted: &dyn Fn() -> bool) -> Result<(), Error> {
+    fn build(
+        &self,
+        name: &DatabaseName,
+        view: &ResolvedView,
+        keep_running: &dyn Fn() -> bool,
+    ) -> Result<(), Error> {
         let runtime = self.views.get(view.database.id, view.id);
         if view.record.definition.policy == ViewPolicy::Lazy {
             let mut up_to = runtime.up_to.lock().unwrap_or_else(PoisonError::into_inner);
@@ -64,37 +69,37 @@ impl<S: OrderedStore> Engine<S> {
             drop(up_to);
             self.add_documents(name, view, Vec::new(), true)
         } else {
-            self.build_eager_view(name, view, &runtime, is_wanted)
+            self.build_eager_view(name, view, &runtime, keep_running)
         }
     }
 
-    /// Maps all documents as of now, and gives when that is. The view's `up_to` is locked.
+    /// Maps all documents in a snapshot and returns its timestamp. The caller holds the view's `up_to` lock.
     pub(super) fn build_lazy_view(
         &self,
         name: &DatabaseName,
-        view: &Readable,
+        view: &ResolvedView,
         runtime: &ViewRuntime,
     ) -> Result<Timestamp, Error> {
         tracing::info!(database = %name, view = %view.record.definition.name, "building a view");
-        runtime.restart();
-        // What lies in slots answers until this is done, to whom stale entries will do.
-        let is_in_slots = matches!(stored(self.lazy_view(view))?, Some(LazyView::InSlots));
+        runtime.reset_progress();
+        // Entries in the documents' slots keep serving stale queries until this build is done.
+        let is_in_slots = matches!(store_result(self.lazy_position(view))?, Some(LazyView::InSlots));
         let mut pending = Pending::new(self.store.as_ref());
         if !is_in_slots {
             pending.delete_unread(keys::lazy_view(view.database.id, view.id));
         }
         for range in keys::view_ranges(view.database.id, Slot::LOCAL, view.id) {
-            stored(self.remove(&mut pending, range))?;
+            store_result(self.delete_range_if_present(&mut pending, range))?;
         }
         self.write_pending(std::mem::replace(&mut pending, Pending::new(self.store.as_ref())))?;
         let snapshot = self.store.snapshot();
-        let now = stored(self.scope.applied_at(&snapshot))?;
-        // Its partials are made at the end, at once.
+        let now = store_result(self.scope.applied_at(&snapshot))?;
+        // The partials are computed in one pass at the end.
         let mut record = view.record.clone();
         record.definition.reduces = false;
         for slot in view.database.slots.slots() {
-            let mut documents = stored(InSlot::scan(&snapshot, view, slot))?;
-            while let Some(document) = readable(view, documents.next())? {
+            let mut documents = store_result(SlotDocuments::scan(&snapshot, view, slot))?;
+            while let Some(document) = fail_if_corrupt(view, documents.next())? {
                 let entries = view.entries_of(&document)?;
                 views::replace(
                     &mut pending,
@@ -105,8 +110,8 @@ impl<S: OrderedStore> Engine<S> {
                     &entries,
                     Some(now),
                 )?;
-                let looked_at = runtime.documents.fetch_add(1, Ordering::Relaxed);
-                if looked_at.is_multiple_of(DOCUMENTS as u64) && self.progress.is_closed() {
+                let processed = runtime.documents.fetch_add(1, Ordering::Relaxed);
+                if processed.is_multiple_of(DOCUMENTS_PER_COMMAND as u64) && self.progress.is_closed() {
                     return Err(Error::Closed);
                 }
                 if pending.size() > BATCH_BYTES {
@@ -118,7 +123,7 @@ impl<S: OrderedStore> Engine<S> {
         drop(snapshot);
         pending.put_unread(
             keys::lazy_view(view.database.id, view.id),
-            stored(records::encode_lazy_view(now))?,
+            store_result(records::encode_lazy_view(now))?,
         );
         for slot in is_in_slots
             .then_some(view.database.slots)
@@ -130,47 +135,47 @@ impl<S: OrderedStore> Engine<S> {
             }
         }
         self.write_pending(pending)?;
-        self.make_partials(view)?;
+        self.rebuild_partials(view)?;
         Ok(now)
     }
 
-    /// Maps all documents; those that are changed meanwhile bring their entries along.
+    /// Maps all documents. Concurrent writes carry their own entries.
     fn build_eager_view(
         &self,
         name: &DatabaseName,
-        view: &Readable,
+        view: &ResolvedView,
         runtime: &ViewRuntime,
-        is_wanted: &dyn Fn() -> bool,
+        keep_running: &dyn Fn() -> bool,
     ) -> Result<(), Error> {
         tracing::info!(database = %name, view = %view.record.definition.name, "building a view");
-        runtime.restart();
+        runtime.reset_progress();
         let snapshot = self.store.snapshot();
         let mut found = Vec::new();
         let mut bytes = 0;
         for slot in view.database.slots.slots() {
-            let mut documents = stored(InSlot::scan(&snapshot, view, slot))?;
-            while let Some(document) = readable(view, documents.next())? {
+            let mut documents = store_result(SlotDocuments::scan(&snapshot, view, slot))?;
+            while let Some(document) = fail_if_corrupt(view, documents.next())? {
                 let entries = view.entries_of(&document)?;
-                let its_bytes = entries.iter().map(|entry| entry.key.len() + entry.value.len());
-                let its_bytes = document.id.as_str().len() + its_bytes.sum::<usize>();
-                // Nor could the document be written again.
-                if its_bytes > MAX_WRITE_BYTES {
+                let document_bytes = entries.iter().map(|entry| entry.key.len() + entry.value.len());
+                let document_bytes = document.id.as_str().len() + document_bytes.sum::<usize>();
+                // Such a document could not be written again either.
+                if document_bytes > MAX_WRITE_BYTES {
                     return Err(view.failed(format!(
-                        "what it has of the document {} has {its_bytes} bytes, and {MAX_WRITE_BYTES} is the most",
+                        "what it has of the document {} has {document_bytes} bytes, and {MAX_WRITE_BYTES} is the most",
                         document.id
                     )));
                 }
-                bytes += its_bytes;
+                bytes += document_bytes;
                 found.push(IndexedDocument {
                     id: document.id,
                     revision: document.revision,
                     entries,
                 });
                 runtime.documents.fetch_add(1, Ordering::Relaxed);
-                if found.len() == DOCUMENTS || bytes > BATCH_BYTES {
+                if found.len() == DOCUMENTS_PER_COMMAND || bytes > BATCH_BYTES {
                     bytes = 0;
                     self.add_documents(name, view, std::mem::take(&mut found), false)?;
-                    if !is_wanted() {
+                    if !keep_running() {
                         return Err(Error::Closed);
                     }
                 }
@@ -179,14 +184,14 @@ impl<S: OrderedStore> Engine<S> {
         }
         drop(snapshot);
         self.add_documents(name, view, found, false)?;
-        self.make_partials(view)?;
+        self.rebuild_partials(view)?;
         self.add_documents(name, view, Vec::new(), true)
     }
 
     fn add_documents(
         &self,
         name: &DatabaseName,
-        view: &Readable,
+        view: &ResolvedView,
         documents: Vec<IndexedDocument>,
         is_last: bool,
     ) -> Result<(), Error> {
@@ -197,31 +202,31 @@ impl<S: OrderedStore> Engine<S> {
             is_last,
         };
         self.propose(operation).map(|_| ()).map_err(|error| match error {
-            // The builder goes on when there is room, or writes are taken again.
+            // The build resumes once there is free space and writes are accepted again.
             error @ StorageError::DiskFull { .. } => Error::Storage(error.to_string()),
             error => error.into(),
         })
     }
 }
 
-/// A document that is damaged is not read better the next time: the view fails, and says why.
-fn readable<T>(view: &Readable, read: Result<T, StoreError>) -> Result<T, Error> {
+/// Fails the view if a document is corrupt, because a retry would not help.
+fn fail_if_corrupt<T>(view: &ResolvedView, read: Result<T, StoreError>) -> Result<T, Error> {
     match read {
         Err(error @ StoreError::Corrupt(_)) => Err(view.failed(error)),
-        read => stored(read),
+        read => store_result(read),
     }
 }
 
-/// The documents of a view's collection in one slot.
-struct InSlot<C> {
+/// Iterates over the documents of a view's collection in one slot.
+struct SlotDocuments<C> {
     base: usize,
     cursor: C,
 }
 
-impl<C: Cursor> InSlot<C> {
+impl<C: Cursor> SlotDocuments<C> {
     fn scan<'s, S: Snapshot<Cursor<'s> = C>>(
         snapshot: &'s S,
-        view: &Readable,
+        view: &ResolvedView,
         slot: Slot,
     ) -> Result<Self, StoreError> {
         let base = keys::collection(view.database.id, slot, &view.record.definition.collection, 0);

@@ -1,12 +1,12 @@
-//! Views: building them, keeping the lazy ones up to date, and answering from them.
+//! Views: building them, updating lazy ones, and serving queries.
 
 mod build;
 mod entries;
-mod moment;
 mod partials;
+mod point_in_time;
 mod query;
 #[cfg(test)]
-mod reads;
+mod read_cost_tests;
 mod update;
 
 use std::collections::HashMap;
@@ -18,8 +18,8 @@ use pliantdb_core::{
     Timestamp, ViewDefinition, ViewId, ViewName, ViewPolicy, ViewSchema, ViewStatus,
 };
 
-pub(crate) use self::moment::ViewsAt;
 use self::partials::MarkedFrom;
+pub(crate) use self::point_in_time::ViewsAt;
 use crate::catalog::{DatabaseEntry, DatabaseId, DatabaseState, ViewRecord, ViewState};
 use crate::engine::Engine;
 use crate::error::StorageError;
@@ -27,24 +27,23 @@ use crate::keys;
 use crate::records::{self, LazyView, corrupt};
 use crate::store::{OrderedStore, Snapshot, StoreError};
 
-/// What is kept in memory of each view.
+/// The in-memory state of all views.
 #[derive(Default)]
 pub(crate) struct ViewRuntimes {
     views: Mutex<HashMap<(DatabaseId, ViewId), Arc<ViewRuntime>>>,
 }
 
-/// What is kept in memory of a view.
+/// The in-memory state of one view.
 #[derive(Default)]
 pub(crate) struct ViewRuntime {
-    /// Up to when a lazy view has read the changes; `None` until that was looked up. Locked while it reads more, so
-    /// that only one does.
+    /// A lazy view's position in the change log, or `None` until it is loaded. The lock serializes updates.
     up_to: Mutex<Option<Timestamp>>,
-    /// Locked while its partials are made anew, so that only one does. Who looks for marks begins here, for on the way
-    /// to it RocksDB would have to pass what is left of each that was removed.
+    /// Where scans for stale markers start, so that RocksDB need not skip the tombstones of removed ones. The lock
+    /// serializes rebuilds of the partials.
     partials: Mutex<MarkedFrom>,
-    /// Documents that the building of it has looked at.
+    /// Documents that the build has processed.
     documents: AtomicU64,
-    /// Slots that the building of it has done.
+    /// Slots that the build has finished.
     slots_done: AtomicU16,
 }
 
@@ -54,32 +53,31 @@ impl ViewRuntimes {
         Arc::clone(views.entry((database, view)).or_default())
     }
 
-    /// Forgets the views of a database.
     pub(crate) fn forget(&self, database: DatabaseId) {
         let mut views = self.views.lock().unwrap_or_else(PoisonError::into_inner);
-        views.retain(|(of, _), _| *of != database);
+        views.retain(|(id, _), _| *id != database);
     }
 }
 
-/// A view that can answer.
-struct Readable {
+/// A view version resolved for reading.
+struct ResolvedView {
     database: DatabaseEntry,
     record: ViewRecord,
-    /// The version to read: that of the record, or the one before.
+    /// The version to read: the record's own, or its predecessor.
     id: ViewId,
     schematic: Arc<Schematic>,
 }
 
-/// Where a version of a view has its entries, and all that goes with them.
+/// Where a view version stores its entries and related records.
 #[derive(Clone, Copy)]
-enum Place {
-    /// In the local slot: what lazy views have.
+enum EntryLocation {
+    /// In the local slot, as lazy views do.
     Local,
     /// In the slots of their documents.
     Slots(SlotCount),
 }
 
-impl Place {
+impl EntryLocation {
     fn slots(self) -> impl Iterator<Item = Slot> {
         let (local, slots) = match self {
             Self::Local => (Some(Slot::LOCAL), None),
@@ -91,7 +89,7 @@ impl Place {
     }
 }
 
-impl Readable {
+impl ResolvedView {
     /// The current version of a view.
     fn current(state: &DatabaseState, record: &ViewRecord, schematic: &Arc<Schematic>) -> Self {
         Self {
@@ -119,34 +117,34 @@ impl Readable {
     }
 
     /// Where the view writes its entries.
-    fn place(&self) -> Place {
+    fn location(&self) -> EntryLocation {
         match self.is_lazy() {
-            true => Place::Local,
-            false => Place::Slots(self.database.slots),
+            true => EntryLocation::Local,
+            false => EntryLocation::Slots(self.database.slots),
         }
     }
 
-    /// Where the version that is to be read has its entries. One before the current may be of another policy, and what
-    /// was last built by a program that knew no local slot lies in slots.
-    fn place_in(&self, snapshot: &impl Snapshot) -> Result<Place, StoreError> {
+    /// Where the version being read has its entries. A previous version may have another policy, and a lazy view built
+    /// by a release without the local slot is stored in its documents' slots.
+    fn location_in(&self, snapshot: &impl Snapshot) -> Result<EntryLocation, StoreError> {
         let is_current = self.id == self.record.id;
         if is_current && !self.is_lazy() {
-            return Ok(self.place());
+            return Ok(self.location());
         }
         let key = keys::lazy_view(self.database.id, self.id);
         Ok(
             match snapshot.get(&key, records::decode_lazy_view)?.transpose()? {
-                Some(LazyView::Local(_)) => Place::Local,
-                Some(LazyView::InSlots) => Place::Slots(self.database.slots),
-                // It is being built, or was never lazy.
-                None if is_current => Place::Local,
-                None => Place::Slots(self.database.slots),
+                Some(LazyView::Local(_)) => EntryLocation::Local,
+                Some(LazyView::InSlots) => EntryLocation::Slots(self.database.slots),
+                // The view is being built, or was never lazy.
+                None if is_current => EntryLocation::Local,
+                None => EntryLocation::Slots(self.database.slots),
             },
         )
     }
 }
 
-/// What the program says of exactly this version of a view.
+/// Finds the code for exactly this version of a view.
 fn find<'s>(schematic: &'s Schematic, record: &ViewRecord) -> Option<&'s ViewSchema> {
     let collection = schematic.collection(&record.definition.collection)?;
     collection
@@ -162,15 +160,16 @@ fn failed(record: &ViewRecord, reason: impl std::fmt::Display) -> Error {
     }
 }
 
-/// An id out of a key.
-fn id_of(text: &[u8]) -> Result<DocumentId, StoreError> {
+/// Parses a document id from a key.
+fn parse_id(text: &[u8]) -> Result<DocumentId, StoreError> {
     let text = str::from_utf8(text).map_err(|error| corrupt("entry", error))?;
     text.parse().map_err(|error| corrupt("entry", error))
 }
 
 impl<S: OrderedStore> Engine<S> {
-    /// A view as a query wants it: built, and up to date. [`Rejection::ViewBuilding`] if that is to be waited for.
-    fn readable(&self, name: &DatabaseName, query: &Query) -> Result<Readable, Error> {
+    /// Resolves a view for a query and updates it as needed. Fails with [`Rejection::ViewBuilding`] if the caller must
+    /// wait for a build.
+    fn resolve_view(&self, name: &DatabaseName, query: &Query) -> Result<ResolvedView, Error> {
         let (state, schematic) = self.state_and_schematic(name)?;
         let record = state
             .makeup
@@ -179,75 +178,77 @@ impl<S: OrderedStore> Engine<S> {
                 collection: query.collection.clone(),
                 view: query.view.clone(),
             })?;
-        let mut readable = Readable::current(&state, record, &schematic);
+        let mut resolved = ResolvedView::current(&state, record, &schematic);
         let is_lazy = record.definition.policy == ViewPolicy::Lazy;
         if let (ViewState::Building, Some(previous), Freshness::Stale) =
             (&record.state, record.previous, query.freshness)
         {
-            readable.id = previous;
-            // A replica in which nobody has asked for it has nothing of it, not even outdated entries.
-            if !is_lazy || self.was_made_here(&readable)? {
-                return Ok(readable);
+            resolved.id = previous;
+            // A replica on which the view was never queried has no entries, not even stale ones.
+            if !is_lazy || self.has_local_entries(&resolved)? {
+                return Ok(resolved);
             }
         }
         match (&record.state, record.previous) {
             (ViewState::Failed(reason), _) => return Err(failed(record, reason)),
             (ViewState::Building, None) if query.freshness == Freshness::Stale => {}
             (ViewState::Building, _) => {
-                // Only who knows its map can build it.
-                readable.schema()?;
+                // Only a process that has the view's map function can build it.
+                resolved.schema()?;
                 let (collection, view) = (query.collection.clone(), query.view.clone());
                 return Err(Rejection::ViewBuilding { collection, view }.into());
             }
             (ViewState::Ready, _) => {
-                if is_lazy && (query.freshness != Freshness::Stale || !self.was_made_here(&readable)?) {
-                    let updated = self.update_lazy_view(name, &readable);
-                    self.unless_replaced(name, &readable, updated)?;
+                if is_lazy && (query.freshness != Freshness::Stale || !self.has_local_entries(&resolved)?) {
+                    let updated = self.update_lazy_view(name, &resolved);
+                    self.unless_replaced(name, &resolved, updated)?;
                 }
             }
         }
-        Ok(readable)
+        Ok(resolved)
     }
 
-    /// Whether this process, or one before, has made something of a lazy view.
-    fn was_made_here(&self, view: &Readable) -> Result<bool, Error> {
+    /// Whether this node has entries of a lazy view, from this process or an earlier one.
+    fn has_local_entries(&self, view: &ResolvedView) -> Result<bool, Error> {
         let runtime = self.views.get(view.database.id, view.id);
-        // Whoever holds it makes it just now.
+        // If the lock is held, another thread is updating the view right now.
         let is_known = runtime.up_to.try_lock().is_ok_and(|up_to| up_to.is_some());
-        Ok(is_known || stored(self.lazy_view(view))?.is_some())
+        Ok(is_known || store_result(self.lazy_position(view))?.is_some())
     }
 
-    /// What came of working on a view; if it failed because another version took its place meanwhile, that has to be waited
-    /// for.
+    /// Passes on the result of work on a view. If the work failed because a newer version replaced the view, returns
+    /// [`Rejection::ViewBuilding`] so that the caller waits for it.
     fn unless_replaced(
         &self,
         name: &DatabaseName,
-        view: &Readable,
+        view: &ResolvedView,
         done: Result<(), Error>,
     ) -> Result<(), Error> {
         let Err(error) = done else { return Ok(()) };
         let ViewDefinition {
-            collection, name: of, ..
+            collection,
+            name: view_name,
+            ..
         } = &view.record.definition;
         let state = self.state(name)?;
-        let current = state.makeup.view(collection, of);
+        let current = state.makeup.view(collection, view_name);
         match current.is_some_and(|current| current.id == view.record.id) {
             true => Err(error),
             false => {
-                let (collection, view) = (collection.clone(), of.clone());
+                let (collection, view) = (collection.clone(), view_name.clone());
                 Err(Rejection::ViewBuilding { collection, view }.into())
             }
         }
     }
 
-    /// Whether a view of a database is being built by this process.
-    pub(crate) fn builds_views(&self, name: &DatabaseName) -> Result<bool, Error> {
+    /// Whether a database has an unfinished view that this process can build.
+    pub(crate) fn has_views_to_build(&self, name: &DatabaseName) -> Result<bool, Error> {
         let views = self.known_views(&self.state(name)?);
         Ok(views.iter().any(|view| view.record.state == ViewState::Building))
     }
 
-    /// A lazy view as a query wants it, if it is so already.
-    fn readable_now(&self, name: &DatabaseName, query: &Query) -> Option<Readable> {
+    /// Resolves a lazy view for a query, only if it is already up to date.
+    fn resolve_if_current(&self, name: &DatabaseName, query: &Query) -> Option<ResolvedView> {
         let (state, schematic) = self.state_and_schematic(name).ok()?;
         let record = state.makeup.view(&query.collection, &query.view)?;
         let is_lazy = record.definition.policy == ViewPolicy::Lazy && record.state == ViewState::Ready;
@@ -256,20 +257,19 @@ impl<S: OrderedStore> Engine<S> {
         }
         let runtime = self.views.get(state.entry.id, record.id);
         let up_to = *runtime.up_to.try_lock().ok()?;
-        (up_to >= Some(self.progress.applied())).then(|| Readable::current(&state, record, &schematic))
+        (up_to >= Some(self.progress.applied())).then(|| ResolvedView::current(&state, record, &schematic))
     }
 
-    /// The views of a database whose map this process knows.
-    fn known_views(&self, state: &DatabaseState) -> Vec<Readable> {
+    /// The views of a database whose map function this process has.
+    fn known_views(&self, state: &DatabaseState) -> Vec<ResolvedView> {
         let schematic = self.schemas.current(state.entry.id, &state.makeup);
         let records = state.makeup.views.iter();
         records
             .filter(|record| find(&schematic, record).is_some())
-            .map(|record| Readable::current(state, record, &schematic))
+            .map(|record| ResolvedView::current(state, record, &schematic))
             .collect()
     }
 
-    /// How a view is doing.
     pub(crate) fn view_status(
         &self,
         name: &DatabaseName,
@@ -298,7 +298,7 @@ impl<S: OrderedStore> Engine<S> {
     }
 }
 
-/// What the store says, as an error of the database.
-fn stored<T>(result: Result<T, StoreError>) -> Result<T, Error> {
+/// Converts a store error into a database error.
+fn store_result<T>(result: Result<T, StoreError>) -> Result<T, Error> {
     Ok(result.map_err(StorageError::from)?)
 }

@@ -1,4 +1,4 @@
-//! Answering from views.
+//! View queries.
 
 use std::collections::BTreeSet;
 
@@ -8,26 +8,26 @@ use pliantdb_core::{
 };
 
 use super::entries::Entries;
-use super::partials::{InSlot, MarkedFrom, Reducing};
-use super::{Place, Readable, id_of, stored};
+use super::partials::{MarkedFrom, Reducer, SlotPartials};
+use super::{EntryLocation, ResolvedView, parse_id, store_result};
 use crate::engine::Engine;
 use crate::keys;
 use crate::machine::Scope;
 use crate::records::{self, corrupt};
 use crate::store::{KeyRange, OrderedStore, Snapshot, StoreError};
 
-/// An answer takes no more rows when it has so many bytes.
-pub(super) const ROWS_BYTES: usize = 4 << 20;
-/// What has more bytes, or asks for more keys, is not answered at once where nothing may wait.
-const FEW_BYTES: usize = 32 << 10;
-/// Each key is looked for by itself.
-const FEW_KEYS: usize = 16;
-/// So many documents are deleted in one transaction.
-const DELETES: usize = 500;
-/// A group of more entries is reduced by its partials.
+/// A response takes no more rows once it reaches this size.
+pub(super) const MAX_RESPONSE_BYTES: usize = 4 << 20;
+/// A query with more bytes or keys than these limits is not served inline on an async thread.
+const INLINE_MAX_BYTES: usize = 32 << 10;
+/// Each key needs its own seek.
+const INLINE_MAX_KEYS: usize = 16;
+/// Number of documents deleted per transaction.
+const DELETE_BATCH: usize = 500;
+/// A group with more entries than this is reduced from its partials.
 const LARGE_GROUP: usize = 128;
 
-/// Entries from the first, inclusive, to the second, exclusive.
+/// The half-open range of entries `start..end`.
 type EntryRange = (Vec<u8>, Option<Vec<u8>>);
 
 impl<S: OrderedStore> Engine<S> {
@@ -39,62 +39,62 @@ impl<S: OrderedStore> Engine<S> {
         with_documents: bool,
     ) -> Result<Rows, Error> {
         loop {
-            let view = self.readable(name, query)?;
+            let view = self.resolve_view(name, query)?;
             let snapshot = self.store.snapshot();
-            // A new version that took over meanwhile has removed it, or the replica went.
-            if stored(is_there(self.scope, &snapshot, &view))? {
-                return rows(&snapshot, &view, query, with_documents, ROWS_BYTES);
+            // If the version is gone, a newer one has replaced it or the replica was removed.
+            if store_result(version_exists(self.scope, &snapshot, &view))? {
+                return rows(&snapshot, &view, query, with_documents, MAX_RESPONSE_BYTES);
             }
             self.check_open()?;
         }
     }
 
-    /// [`Engine::query`] without documents, if that needs no disk and takes only a moment; `None` when it would have to
-    /// wait. Whatever fails here is tried again by who may wait.
+    /// A fast path for [`Engine::query`] without documents, for small queries that need no disk I/O. Returns `None`
+    /// otherwise, and on any error, so that the caller falls back to the blocking path.
     pub(crate) fn query_cached(&self, name: &DatabaseName, query: &Query) -> Option<Rows> {
-        let view = self.readable_now(name, query)?;
+        let view = self.resolve_if_current(name, query)?;
         let is_short = match &query.keys {
-            KeySelection::These(keys) => keys.len() <= FEW_KEYS,
+            KeySelection::These(keys) => keys.len() <= INLINE_MAX_KEYS,
             KeySelection::All | KeySelection::Range(..) => true,
         };
         if !is_short {
             return None;
         }
         let snapshot = self.store.snapshot_cached();
-        if !is_there(self.scope, &snapshot, &view).ok()? {
+        if !version_exists(self.scope, &snapshot, &view).ok()? {
             return None;
         }
-        let rows = rows(&snapshot, &view, query, false, FEW_BYTES).ok()?;
-        // Not a page, but what there was time for.
-        let is_cut = rows.next.is_some() && query.limit.is_none_or(|limit| rows.len() < limit);
-        (!is_cut && self.check_open().is_ok()).then_some(rows)
+        let rows = rows(&snapshot, &view, query, false, INLINE_MAX_BYTES).ok()?;
+        // The size limit cut the result short, so it is not a full page.
+        let is_truncated = rows.next.is_some() && query.limit.is_none_or(|limit| rows.len() < limit);
+        (!is_truncated && self.check_open().is_ok()).then_some(rows)
     }
 
     /// Reduces entries of a view to one value.
     pub(crate) fn reduce(&self, name: &DatabaseName, query: &Query) -> Result<Group, Error> {
-        let (view, marked_from, snapshot) = self.reducible(name, query)?;
+        let (view, marked_from, snapshot) = self.resolve_for_reduce(name, query)?;
         reduce_at(&snapshot, &view, &marked_from, query)
     }
 
     /// Reduces the entries of each key.
     pub(crate) fn reduce_grouped(&self, name: &DatabaseName, query: &Query) -> Result<Vec<Group>, Error> {
-        let (view, marked_from, snapshot) = self.reducible(name, query)?;
+        let (view, marked_from, snapshot) = self.resolve_for_reduce(name, query)?;
         reduce_grouped_at(&snapshot, &view, &marked_from, query)
     }
 
-    /// Deletes the documents behind entries of a view; those that are changed meanwhile stay.
+    /// Deletes the documents of the matching view entries, except those that are changed concurrently.
     pub(crate) fn delete_matching(&self, name: &DatabaseName, mut query: Query) -> Result<u64, Error> {
         let mut deleted = 0;
-        // What does not match any more must stay.
+        // A stale entry must not delete a document that no longer matches.
         query.freshness = Freshness::Current;
         let limit = query.limit;
         let (mut seen, mut rows_read) = (BTreeSet::new(), 0);
         loop {
-            query.limit = Some(limit.map_or(DELETES, |limit| DELETES.min(limit - rows_read)));
+            query.limit = Some(limit.map_or(DELETE_BATCH, |limit| DELETE_BATCH.min(limit - rows_read)));
             let rows = match rows_read {
-                // Nothing was deleted yet, so whoever asks can ask again.
+                // Nothing has been deleted yet, so the caller can retry.
                 0 => self.rows_to_delete(name, &query)?,
-                _ => self.when_built(name, || self.rows_to_delete(name, &query))?,
+                _ => self.retry_while_building(name, || self.rows_to_delete(name, &query))?,
             };
             rows_read += rows.len();
             let documents: Vec<Document> = rows
@@ -112,7 +112,7 @@ impl<S: OrderedStore> Engine<S> {
 
     fn rows_to_delete(&self, name: &DatabaseName, query: &Query) -> Result<Rows, Error> {
         let (query, with_documents) = (query.clone(), true);
-        match self.answer(
+        match self.handle_read(
             name,
             &Request::Query {
                 query,
@@ -124,7 +124,7 @@ impl<S: OrderedStore> Engine<S> {
         }
     }
 
-    /// Deletes documents as they were read: together, or each for itself if one of them was changed.
+    /// Deletes documents at the revisions that were read: in one transaction, or one by one if any has changed.
     fn delete_unchanged(
         &self,
         name: &DatabaseName,
@@ -154,14 +154,14 @@ impl<S: OrderedStore> Engine<S> {
         }
     }
 
-    /// A view whose values can be reduced, where its marks of stale entries begin, and a snapshot that has it.
-    fn reducible(
+    /// Resolves a view for a reduce. Also returns where its stale markers start, and a snapshot that contains it.
+    fn resolve_for_reduce(
         &self,
         name: &DatabaseName,
         query: &Query,
-    ) -> Result<(Readable, MarkedFrom, S::Snapshot<'_>), Error> {
+    ) -> Result<(ResolvedView, MarkedFrom, S::Snapshot<'_>), Error> {
         loop {
-            let view = self.readable(name, query)?;
+            let view = self.resolve_view(name, query)?;
             check_reducible(&view, query)?;
             if view.id == view.record.id {
                 let runtime = self.views.get(view.database.id, view.id);
@@ -170,7 +170,7 @@ impl<S: OrderedStore> Engine<S> {
             }
             let marked_from = self.marked_from(&view);
             let snapshot = self.store.snapshot();
-            if stored(is_there(self.scope, &snapshot, &view))? {
+            if store_result(version_exists(self.scope, &snapshot, &view))? {
                 return Ok((view, marked_from, snapshot));
             }
             self.check_open()?;
@@ -178,59 +178,59 @@ impl<S: OrderedStore> Engine<S> {
     }
 }
 
-/// Reduces entries of a view to one value. `marked_from` is older than the snapshot.
+/// Reduces entries of a view to one value. `marked_from` must be older than the snapshot.
 pub(super) fn reduce_at(
     snapshot: &impl Snapshot,
-    view: &Readable,
+    view: &ResolvedView,
     marked_from: &MarkedFrom,
     query: &Query,
 ) -> Result<Group, Error> {
     let mut values = Vec::new();
-    let place = stored(place(snapshot, view, query))?;
-    let slots = stored(open_slots(snapshot, view, place, marked_from))?;
+    let location = store_result(entry_location(snapshot, view, query))?;
+    let slots = store_result(open_slots(snapshot, view, location, marked_from))?;
     for (start, end) in ranges(query) {
         for slot in &slots {
-            stored(slot.values(&start, end.as_deref(), &mut values))?;
+            store_result(slot.values(&start, end.as_deref(), &mut values))?;
         }
     }
     Ok(Group {
         key: Vec::new(),
-        value: Reducing::of(view)?.reduce(values)?,
+        value: Reducer::new(view)?.reduce(values)?,
     })
 }
 
-/// Reduces the entries of each key. `marked_from` is older than the snapshot.
+/// Reduces the entries of each key. `marked_from` must be older than the snapshot.
 pub(super) fn reduce_grouped_at(
     snapshot: &impl Snapshot,
-    view: &Readable,
+    view: &ResolvedView,
     marked_from: &MarkedFrom,
     query: &Query,
 ) -> Result<Vec<Group>, Error> {
-    let schema = Reducing::of(view)?;
-    let place = stored(place(snapshot, view, query))?;
-    let slots = stored(open_slots(snapshot, view, place, marked_from))?;
+    let reducer = Reducer::new(view)?;
+    let location = store_result(entry_location(snapshot, view, query))?;
+    let slots = store_result(open_slots(snapshot, view, location, marked_from))?;
     let mut groups = Vec::new();
     for (start, end) in ranges(query) {
         let mut position = Some(start);
         while let Some(start) = position.take() {
-            let mut entries = stored(Entries::scan(
+            let mut entries = store_result(Entries::scan(
                 snapshot,
                 view,
-                place.slots(),
+                location.slots(),
                 &start,
                 end.as_deref(),
                 Order::Ascending,
             ))?;
             let mut group: Option<(Vec<u8>, Vec<Vec<u8>>)> = None;
-            while let Some((entry, value)) = stored(entries.entry())? {
-                let key = stored(key_of(entry))?;
+            while let Some((entry, value)) = store_result(entries.entry())? {
+                let key = store_result(key_of(entry))?;
                 match &mut group {
-                    Some((of, values)) if of == key => values.push(value.to_vec()),
+                    Some((group_key, values)) if group_key == key => values.push(value.to_vec()),
                     other => {
                         if let Some((key, values)) = other.replace((key.to_vec(), vec![value.to_vec()])) {
                             groups.push(Group {
                                 key,
-                                value: schema.reduce(values)?,
+                                value: reducer.reduce(values)?,
                             });
                         }
                     }
@@ -238,25 +238,25 @@ pub(super) fn reduce_grouped_at(
                 if let Some((key, values)) = &mut group
                     && values.len() == LARGE_GROUP
                 {
-                    // The rest of it is behind us at once.
+                    // Take the whole group from the partials, and skip to the next key.
                     values.clear();
-                    let behind = KeyRange::prefixed(key).end;
-                    let until = behind.as_deref().map_or(end.as_deref(), |behind| {
-                        Some(end.as_deref().map_or(behind, |end| end.min(behind)))
+                    let after_key = KeyRange::prefixed(key).end;
+                    let until = after_key.as_deref().map_or(end.as_deref(), |after_key| {
+                        Some(end.as_deref().map_or(after_key, |end| end.min(after_key)))
                     });
                     let from = start.as_slice().max(key.as_slice());
                     for slot in &slots {
-                        stored(slot.values(from, until, values))?;
+                        store_result(slot.values(from, until, values))?;
                     }
-                    position = behind.filter(|behind| end.as_ref().is_none_or(|end| behind < end));
+                    position = after_key.filter(|after_key| end.as_ref().is_none_or(|end| after_key < end));
                     break;
                 }
-                stored(entries.advance())?;
+                store_result(entries.advance())?;
             }
             if let Some((key, values)) = group {
                 groups.push(Group {
                     key,
-                    value: schema.reduce(values)?,
+                    value: reducer.reduce(values)?,
                 });
             }
         }
@@ -267,11 +267,11 @@ pub(super) fn reduce_grouped_at(
     Ok(groups)
 }
 
-/// Whether a query of a view can be reduced.
-pub(super) fn check_reducible(view: &Readable, query: &Query) -> Result<(), Error> {
+/// Checks that a view and query support a reduce.
+pub(super) fn check_reducible(view: &ResolvedView, query: &Query) -> Result<(), Error> {
     if query.limit.is_some() || query.after.is_some() {
         return Err(Error::invalid(
-            "a reduce takes all entries of its keys: leave out the limit and the place",
+            "a reduce covers all entries of its keys; omit the limit and the cursor",
         ));
     }
     match view.record.definition.reduces {
@@ -280,41 +280,45 @@ pub(super) fn check_reducible(view: &Readable, query: &Query) -> Result<(), Erro
     }
 }
 
-/// What each slot has of a view. `marked_from` is older than the snapshot.
+/// Opens a view's partials in each slot. `marked_from` must be older than the snapshot.
 fn open_slots<'s, S: Snapshot>(
     snapshot: &'s S,
-    view: &Readable,
-    place: Place,
+    view: &ResolvedView,
+    location: EntryLocation,
     marked_from: &MarkedFrom,
-) -> Result<Vec<InSlot<'s, S>>, StoreError> {
-    place
+) -> Result<Vec<SlotPartials<'s, S>>, StoreError> {
+    location
         .slots()
-        .map(|slot| InSlot::open(snapshot, view, slot, marked_from.get(&slot).copied()))
+        .map(|slot| SlotPartials::open(snapshot, view, slot, marked_from.get(&slot).copied()))
         .collect()
 }
 
-/// Where the entries are that a query reads.
-fn place(snapshot: &impl Snapshot, view: &Readable, query: &Query) -> Result<Place, StoreError> {
+/// Where the entries that a query reads are stored.
+fn entry_location(
+    snapshot: &impl Snapshot,
+    view: &ResolvedView,
+    query: &Query,
+) -> Result<EntryLocation, StoreError> {
     match query.freshness {
-        Freshness::Stale => view.place_in(snapshot),
-        // It was just brought up to date, in the store or over the snapshot.
-        _ => Ok(view.place()),
+        Freshness::Stale => view.location_in(snapshot),
+        // The view was just updated, in the store or in an overlay.
+        _ => Ok(view.location()),
     }
 }
 
-/// Reads entries of a view, about as many as `most_bytes` have.
+/// Reads entries of a view, up to about `max_bytes`.
 pub(super) fn rows(
     snapshot: &impl Snapshot,
-    view: &Readable,
+    view: &ResolvedView,
     query: &Query,
     with_documents: bool,
-    most_bytes: usize,
+    max_bytes: usize,
 ) -> Result<Rows, Error> {
     let mut rows = Rows::default();
     if query.limit == Some(0) {
         return Ok(rows);
     }
-    let place = stored(place(snapshot, view, query))?;
+    let location = store_result(entry_location(snapshot, view, query))?;
     let mut bytes = 0;
     let mut last = Vec::new();
     let mut ranges = ranges(query);
@@ -333,33 +337,33 @@ pub(super) fn rows(
         }
         let slot = match &query.keys {
             KeySelection::These(_) if view.record.definition.policy == ViewPolicy::Unique => {
-                stored(slot_of_owner(snapshot, view, &start))?
+                store_result(slot_of_owner(snapshot, view, &start))?
             }
             _ => None,
         };
         let scan = |slots: &mut dyn Iterator<Item = Slot>| {
             Entries::scan(snapshot, view, slots, &start, end.as_deref(), query.order)
         };
-        let mut entries = stored(match slot {
+        let mut entries = store_result(match slot {
             Some(slot) => scan(&mut slot.into_iter()),
-            None => scan(&mut place.slots()),
+            None => scan(&mut location.slots()),
         })?;
-        while let Some((entry, value)) = stored(entries.entry())? {
-            if bytes >= most_bytes || query.limit.is_some_and(|limit| rows.len() >= limit) {
+        while let Some((entry, value)) = store_result(entries.entry())? {
+            if bytes >= max_bytes || query.limit.is_some_and(|limit| rows.len() >= limit) {
                 rows.next = Some(RowCursor(last));
                 return Ok(rows);
             }
             let (key, id) =
-                stored(keys::split_entry(entry).ok_or_else(|| corrupt("entry", "it is cut short")))?;
+                store_result(keys::split_entry(entry).ok_or_else(|| corrupt("entry", "it is truncated")))?;
             let document = match with_documents {
-                true => match stored(id_of(id).and_then(|id| document(snapshot, view, &id)))? {
-                    // A lazy view was read before the documents, so one of them may have changed since.
+                true => match store_result(parse_id(id).and_then(|id| document(snapshot, view, &id)))? {
+                    // A lazy view was updated before this snapshot, so the document may have changed since.
                     Some(document) if emits(view, &document, key)? => Some(document),
                     _ => None,
                 },
                 false => None,
             };
-            // It is gone, or no longer emits this, since the view was last brought up to date.
+            // Skip a document that was deleted, or stopped emitting this key, since the view's last update.
             if document.is_some() || !with_documents {
                 let size = document
                     .as_ref()
@@ -369,34 +373,34 @@ pub(super) fn rows(
                 rows.push(key, id, value);
                 rows.documents.extend(document);
             }
-            stored(entries.advance())?;
+            store_result(entries.advance())?;
         }
     }
     Ok(rows)
 }
 
-/// Whether the version of a view that is to be read is one that the snapshot has.
-fn is_there(scope: Scope, snapshot: &impl Snapshot, view: &Readable) -> Result<bool, StoreError> {
-    let views = scope.makeup_at(snapshot, view.database)?.views;
+/// Whether the snapshot contains the view version being read.
+fn version_exists(scope: Scope, snapshot: &impl Snapshot, view: &ResolvedView) -> Result<bool, StoreError> {
+    let views = scope.metadata_at(snapshot, view.database)?.views;
     Ok(views
         .iter()
         .any(|record| record.id == view.id || record.previous == Some(view.id)))
 }
 
-/// Whether a document, as it is now, has a key in a view. Of a version before the current one only the stored entries are
-/// known, for the program no longer has its map.
-fn emits(view: &Readable, document: &Document, key: &[u8]) -> Result<bool, Error> {
-    let is_kept_up = view.record.definition.policy != ViewPolicy::Lazy;
-    if is_kept_up || view.id != view.record.id {
+/// Whether a document currently emits `key`. For a previous view version, only the stored entries are known, because
+/// its map function is no longer available.
+fn emits(view: &ResolvedView, document: &Document, key: &[u8]) -> Result<bool, Error> {
+    let is_eager = view.record.definition.policy != ViewPolicy::Lazy;
+    if is_eager || view.id != view.record.id {
         return Ok(true);
     }
     Ok(view.entries_of(document)?.iter().any(|entry| entry.key == key))
 }
 
-/// Where the entry of a key of a unique view lies, if there is one; `None` when that is not known.
+/// Finds the slot of a unique key's entry. `Some(None)` means that it has no entry, and `None` that this is unknown.
 fn slot_of_owner(
     snapshot: &impl Snapshot,
-    view: &Readable,
+    view: &ResolvedView,
     key: &[u8],
 ) -> Result<Option<Option<Slot>>, StoreError> {
     if view.id != view.record.id || pliantdb_core::key::encoded_length(key) != Some(key.len()) {
@@ -409,7 +413,7 @@ fn slot_of_owner(
 
 fn document(
     snapshot: &impl Snapshot,
-    view: &Readable,
+    view: &ResolvedView,
     id: &DocumentId,
 ) -> Result<Option<Document>, StoreError> {
     let key = keys::document(view.database, &view.record.definition.collection, id);
@@ -424,10 +428,10 @@ fn document(
 fn key_of(entry: &[u8]) -> Result<&[u8], StoreError> {
     keys::split_entry(entry)
         .map(|(key, _)| key)
-        .ok_or_else(|| corrupt("entry", "it is cut short"))
+        .ok_or_else(|| corrupt("entry", "it is truncated"))
 }
 
-/// The entries that a query asks for, in ascending order.
+/// The entry ranges that a query selects, in ascending order.
 fn ranges(query: &Query) -> Vec<EntryRange> {
     match &query.keys {
         KeySelection::All => vec![(Vec::new(), None)],

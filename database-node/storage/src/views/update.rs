@@ -1,11 +1,11 @@
-//! Lazy views: bringing them up to date with what was changed since they were last queried.
+//! Updates lazy views from the change log.
 
 use std::collections::BTreeSet;
 use std::sync::PoisonError;
 
 use pliantdb_core::{DatabaseName, Document, DocumentId, Error, Order, Timestamp, ViewEntry};
 
-use super::{Readable, ViewRuntime, stored};
+use super::{ResolvedView, ViewRuntime, store_result};
 use crate::catalog::{DatabaseState, ViewState};
 use crate::engine::Engine;
 use crate::feed::Changes;
@@ -14,56 +14,56 @@ use crate::machine::{Pending, views};
 use crate::records::{self, LazyView};
 use crate::store::{Cursor, KeyRange, OrderedStore, Snapshot, StoreError};
 
-/// How many documents are looked at between two places from where an update could go on.
-const DOCUMENTS: usize = 10_000;
-/// How many bytes are written at once.
+/// Number of documents processed between two resumable positions of an update.
+const DOCUMENTS_PER_STEP: usize = 10_000;
+/// Bytes written per batch.
 pub(super) const BATCH_BYTES: usize = 1 << 20;
 
 impl<S: OrderedStore> Engine<S> {
-    /// Lets all lazy views of a database show everything that was committed before now, as far as that can be done.
+    /// Updates all lazy views of a database to include everything committed so far. Failures are only logged.
     pub(crate) fn update_lazy_views(&self, name: &DatabaseName, state: &DatabaseState) {
         let views = self.known_views(state).into_iter();
         for view in views.filter(|view| view.is_ready() && view.is_lazy()) {
             let updated = self
                 .update_lazy_view(name, &view)
-                .and_then(|()| self.note_lazy_view(&view));
+                .and_then(|()| self.store_lazy_position(&view));
             if let Err(error) = updated {
-                tracing::warn!(database = %name, view = %view.record.definition.name, %error, "a view was not updated");
+                tracing::warn!(database = %name, view = %view.record.definition.name, %error, "failed to update a view");
             }
         }
     }
 
-    /// Stores up to when a lazy view has read the changes, also when none of them concerned it.
-    fn note_lazy_view(&self, view: &Readable) -> Result<(), Error> {
+    /// Stores a lazy view's position, even if no change affected the view.
+    fn store_lazy_position(&self, view: &ResolvedView) -> Result<(), Error> {
         let runtime = self.views.get(view.database.id, view.id);
         let up_to = runtime.up_to.lock().unwrap_or_else(PoisonError::into_inner);
         let mut pending = Pending::new(self.store.as_ref());
         if let Some(up_to) = *up_to {
             let key = keys::lazy_view(view.database.id, view.id);
-            pending.put_unread(key, stored(records::encode_lazy_view(up_to))?);
+            pending.put_unread(key, store_result(records::encode_lazy_view(up_to))?);
         }
         self.write_pending(pending)
     }
 
-    /// Removes the marks of eager views that nobody reduces, as far as there are many.
+    /// Refreshes the partials of eager views, so that stale markers do not pile up when no reduce runs.
     pub(crate) fn refresh_eager_views(&self, state: &DatabaseState) {
         let views = self.known_views(state).into_iter();
         for view in views.filter(|view| view.is_ready() && !view.is_lazy()) {
             let runtime = self.views.get(view.database.id, view.id);
             if let Err(error) = self.refresh_partials(&view, &runtime) {
-                tracing::warn!(view = %view.record.definition.name, %error, "stored partial results were not refreshed");
+                tracing::warn!(view = %view.record.definition.name, %error, "failed to refresh partial reduce results");
             }
         }
     }
 
-    /// Lets a lazy view show everything that was committed before now.
-    pub(super) fn update_lazy_view(&self, name: &DatabaseName, view: &Readable) -> Result<(), Error> {
+    /// Updates a lazy view to include everything committed so far.
+    pub(super) fn update_lazy_view(&self, name: &DatabaseName, view: &ResolvedView) -> Result<(), Error> {
         let runtime = self.views.get(view.database.id, view.id);
         let mut up_to = runtime.up_to.lock().unwrap_or_else(PoisonError::into_inner);
         if up_to.is_none() {
-            *up_to = Some(match stored(self.lazy_view(view))? {
+            *up_to = Some(match store_result(self.lazy_position(view))? {
                 Some(LazyView::Local(up_to)) => up_to,
-                // It was built by a program that put it elsewhere, or its building was interrupted.
+                // An older release built it in the documents' slots, or its build was interrupted.
                 Some(LazyView::InSlots) | None => self.build_lazy_view(name, view, &runtime)?,
             });
         }
@@ -76,9 +76,9 @@ impl<S: OrderedStore> Engine<S> {
         {
             match self.read_changes(view, since)? {
                 Some(now) if now > since => *up_to = Some(now),
-                // What was there is gone: the replica was removed.
+                // The position did not advance, so the replica was removed.
                 Some(_) => return Err(Error::Closed),
-                // What it would have to read is no longer kept: a view that was not queried for long.
+                // The view was not queried for so long that the changes it needs were trimmed.
                 None => *up_to = Some(self.build_lazy_view(name, view, &runtime)?),
             }
         }
@@ -86,31 +86,31 @@ impl<S: OrderedStore> Engine<S> {
         self.refresh_partials(view, &runtime)
     }
 
-    /// How far a lazy view is, as it was stored.
-    pub(super) fn lazy_view(&self, view: &Readable) -> Result<Option<LazyView>, StoreError> {
+    /// Reads a lazy view's stored position.
+    pub(super) fn lazy_position(&self, view: &ResolvedView) -> Result<Option<LazyView>, StoreError> {
         let key = keys::lazy_view(view.database.id, view.id);
         self.store.get(&key, records::decode_lazy_view)?.transpose()
     }
 
-    /// Maps the documents that were changed after `since`, and gives up to when that was done; `None` when the changes
-    /// are no longer kept.
-    fn read_changes(&self, view: &Readable, since: Timestamp) -> Result<Option<Timestamp>, Error> {
+    /// Maps the documents changed after `since` and returns the new position. Returns `None` if the changes were
+    /// trimmed.
+    fn read_changes(&self, view: &ResolvedView, since: Timestamp) -> Result<Option<Timestamp>, Error> {
         let snapshot = self.store.snapshot();
-        let now = stored(self.scope.applied_at(&snapshot))?;
-        let makeup = stored(self.scope.makeup_at(&snapshot, view.database))?;
-        if since.bits().saturating_add(1) < makeup.changes_from.bits() {
+        let now = store_result(self.scope.applied_at(&snapshot))?;
+        let metadata = store_result(self.scope.metadata_at(&snapshot, view.database))?;
+        if since.bits().saturating_add(1) < metadata.changes_from.bits() {
             return Ok(None);
         }
-        let mut changes = stored(Changes::between(&snapshot, view.database, since))?;
+        let mut changes = store_result(Changes::after(&snapshot, view.database, since))?;
         let mut changed = BTreeSet::new();
         let mut reached = now;
-        while let Some(transaction) = stored(changes.next())? {
+        while let Some(transaction) = store_result(changes.next())? {
             let of_collection = transaction
                 .changes
                 .into_iter()
                 .filter(|change| change.collection == view.record.definition.collection);
             changed.extend(of_collection.map(|change| change.id));
-            if changed.len() >= DOCUMENTS {
+            if changed.len() >= DOCUMENTS_PER_STEP {
                 reached = transaction.timestamp;
                 break;
             }
@@ -133,18 +133,21 @@ impl<S: OrderedStore> Engine<S> {
         }
         pending.put_unread(
             keys::lazy_view(view.database.id, view.id),
-            stored(records::encode_lazy_view(reached))?,
+            store_result(records::encode_lazy_view(reached))?,
         );
-        // Without entries there is nothing to lose: the next update may as well begin where this one did.
+        // With no entries to write, skip storing the position. The next update can safely start from the old one.
         if pending.length() > 1 || reached != now {
             self.write_pending(pending)?;
         }
         Ok(Some(reached))
     }
 
-    /// Removes what lies in a range, if there is anything: RocksDB keeps a note of each range that was removed, which every
-    /// cursor would have to look at.
-    pub(super) fn remove(&self, pending: &mut Pending<'_, S>, range: KeyRange) -> Result<(), StoreError> {
+    /// Deletes a range only if it is not empty, because every cursor must check each RocksDB range tombstone.
+    pub(super) fn delete_range_if_present(
+        &self,
+        pending: &mut Pending<'_, S>,
+        range: KeyRange,
+    ) -> Result<(), StoreError> {
         let snapshot = self.store.snapshot();
         if snapshot.scan(range.clone(), Order::Ascending)?.entry().is_some() {
             pending.delete_range(range);
@@ -157,15 +160,15 @@ impl<S: OrderedStore> Engine<S> {
     }
 }
 
-impl Readable {
+impl ResolvedView {
     fn is_ready(&self) -> bool {
         self.record.state == ViewState::Ready
     }
 
-    /// What a document emits as of a snapshot; nothing if there is no such document.
+    /// Returns a document's entries as of a snapshot, or none if it does not exist.
     pub(super) fn map(&self, snapshot: &impl Snapshot, id: &DocumentId) -> Result<Vec<ViewEntry>, Error> {
         let key = keys::document(self.database, &self.record.definition.collection, id);
-        let found = stored(
+        let found = store_result(
             snapshot
                 .get(&key, records::decode_document)
                 .and_then(Option::transpose),
@@ -179,7 +182,7 @@ impl Readable {
         }
     }
 
-    /// What a document emits.
+    /// Runs the map function on a document.
     pub(super) fn entries_of(&self, document: &Document) -> Result<Vec<ViewEntry>, Error> {
         let schema = self.schema()?;
         let collection = self.schematic.collection(&self.record.definition.collection);
@@ -194,8 +197,8 @@ impl Readable {
 }
 
 impl ViewRuntime {
-    /// Starts counting anew.
-    pub(super) fn restart(&self) {
+    /// Resets the build progress.
+    pub(super) fn reset_progress(&self) {
         self.documents.store(0, std::sync::atomic::Ordering::Relaxed);
         self.slots_done.store(0, std::sync::atomic::Ordering::Relaxed);
     }

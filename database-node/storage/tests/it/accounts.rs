@@ -1,4 +1,4 @@
-//! Users, roles and API keys as they are stored.
+//! Persistence of users, roles and API keys.
 
 use pliantdb_core::access::{
     AccountsChange, ApiKey, KeyHash, KeyOwner, Permission, UserChange, administrator,
@@ -29,7 +29,7 @@ fn set_user(name: &str) -> AccountsChange {
 }
 
 #[test]
-fn they_are_there_when_the_directory_is_opened_again() {
+fn accounts_survive_reopen() {
     for key in [None, Some(master_key(1))] {
         let root = tempfile::tempdir().unwrap();
         let storage = open(root.path(), key.clone()).unwrap();
@@ -62,7 +62,7 @@ fn they_are_there_when_the_directory_is_opened_again() {
             )
             .unwrap();
         }
-        // With the user, the key goes.
+        // Deleting the user deletes their key.
         change(
             &storage,
             AccountsChange::DeleteUser {
@@ -94,7 +94,7 @@ fn they_are_there_when_the_directory_is_opened_again() {
 }
 
 #[test]
-fn what_is_rejected_changes_nothing() {
+fn rejected_change_has_no_effect() {
     let root = tempfile::tempdir().unwrap();
     let storage = open(root.path(), None).unwrap();
     change(&storage, set_user("ada")).unwrap();
@@ -120,7 +120,7 @@ fn what_is_rejected_changes_nothing() {
 }
 
 #[test]
-fn a_dump_leaves_them_out() {
+fn dump_omits_accounts() {
     let root = tempfile::tempdir().unwrap();
     let storage = open(root.path(), None).unwrap();
     change(&storage, set_user("ada")).unwrap();

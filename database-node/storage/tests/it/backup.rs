@@ -16,8 +16,8 @@ fn local(path: &Path) -> BackupTarget {
     BackupTarget::open(path.to_str().unwrap(), []).unwrap()
 }
 
-/// A body that does not compress, so that files have the size that is wanted.
-fn noise(bytes: usize) -> String {
+/// A pseudo-random body that compresses poorly, so that files reach the intended size.
+fn random_body(bytes: usize) -> String {
     let mut seed = 7u64;
     let mut text = String::with_capacity(bytes + 2);
     text.push('"');
@@ -29,7 +29,7 @@ fn noise(bytes: usize) -> String {
     text
 }
 
-/// What a target must do; its objects lie as files below `files`.
+/// The checks that every backup target must pass. The target stores its objects as files under `files`.
 fn backs_up_and_restores(target: &BackupTarget, files: &Path) {
     let root = tempfile::tempdir().unwrap();
     let (data, restored) = (root.path().join("data"), root.path().join("restored"));
@@ -40,14 +40,14 @@ fn backs_up_and_restores(target: &BackupTarget, files: &Path) {
     let storage = open(&data, None).unwrap();
     put(&storage, "ada", "1815");
     // Large enough for several parts.
-    let large = noise(24 << 20);
+    let large = random_body(24 << 20);
     put(&storage, "large", &large);
     let first = backup(&storage, target).unwrap();
     assert_eq!(first.sent_files, first.backup.files.len());
     assert_eq!(first.sent_bytes, first.backup.bytes());
     assert!(first.backup.files.iter().any(|file| file.size > 16 << 20));
 
-    // Only what is new is sent again.
+    // The second backup is incremental.
     put(&storage, "ada", "1852");
     put(&storage, "later", "1");
     let second = backup(&storage, target).unwrap();
@@ -73,7 +73,7 @@ fn backs_up_and_restores(target: &BackupTarget, files: &Path) {
         (Some("1815"), None)
     );
     assert_eq!(get(&old, "large"), Some(large));
-    // It goes on from there, apart from the other.
+    // The restored storage diverges from the original and can back up to the same target.
     put(&old, "ada", "-1");
     let third = backup(&old, target).unwrap();
     drop(old);
@@ -92,10 +92,10 @@ fn backs_up_and_restores(target: &BackupTarget, files: &Path) {
     let unknown = verify(target, Some("20200101T000000.000Z-0000")).unwrap_err();
     assert!(unknown.to_string().contains(&second.backup.id), "{unknown}");
 
-    // Damage and loss, of every file in turn.
+    // Remove and corrupt each file in turn.
     let id = Some(first.backup.id.as_str());
     for file in &first.backup.files {
-        let (object, away) = (files.join("files").join(&file.sha256), root.path().join("away"));
+        let (object, moved) = (files.join("files").join(&file.sha256), root.path().join("away"));
         let attempt = root.path().join("attempt");
         let refused = |expected: &str| {
             for error in [
@@ -113,22 +113,22 @@ fn backs_up_and_restores(target: &BackupTarget, files: &Path) {
                 };
                 assert!(*name == file.path && object.ends_with(&file.sha256), "{error}");
                 assert!(error.to_string().contains(expected), "{error}");
-                assert!(!attempt.exists(), "nothing is left");
+                assert!(!attempt.exists(), "a failed restore leaves no directory");
             }
         };
-        fs::rename(&object, &away).unwrap();
+        fs::rename(&object, &moved).unwrap();
         refused("missing");
-        let mut bytes = fs::read(&away).unwrap();
+        let mut bytes = fs::read(&moved).unwrap();
         fs::write(&object, [&bytes[..], b"x"].concat()).unwrap();
         refused("should have");
-        // The log of the last writes is empty.
+        // The WAL file is empty, so it has no byte to flip.
         if !bytes.is_empty() {
             let middle = bytes.len() / 2;
             bytes[middle] ^= 1;
             fs::write(&object, &bytes).unwrap();
             refused("checksum");
         }
-        fs::rename(&away, &object).unwrap();
+        fs::rename(&moved, &object).unwrap();
     }
     verify(target, id).unwrap();
     let manifest = files.join("backups").join(format!("{}.json", first.backup.id));
@@ -143,8 +143,8 @@ fn backs_up_and_restores(target: &BackupTarget, files: &Path) {
 #[test]
 fn to_a_directory() {
     let root = tempfile::tempdir().unwrap();
-    let place = root.path().join("not/yet/there");
-    backs_up_and_restores(&local(&place), &place);
+    let location = root.path().join("not/yet/there");
+    backs_up_and_restores(&local(&location), &location);
 }
 
 #[test]
@@ -154,14 +154,14 @@ fn to_s3() {
 }
 
 #[test]
-fn a_target_that_fails_is_named_without_its_secret() {
+fn target_error_omits_secret() {
     let root = tempfile::tempdir().unwrap();
     let storage = open(&root.path().join("data"), None).unwrap();
     let s3 = S3::start();
     for (target, cause) in [
         (s3.open("a wrong secret"), "SignatureDoesNotMatch"),
         (s3.target_with_tls(), "InvalidContentType"),
-        (S3::target_elsewhere(), "Connection refused"),
+        (S3::unreachable_target(), "Connection refused"),
     ] {
         let error = backup(&storage, &target).unwrap_err();
         assert!(matches!(error, BackupError::Target { .. }), "{error}");
@@ -180,17 +180,17 @@ fn a_target_that_fails_is_named_without_its_secret() {
 }
 
 #[test]
-fn writes_go_on_and_a_backup_is_one_moment() {
+fn backup_is_consistent_under_concurrent_writes() {
     let root = tempfile::tempdir().unwrap();
-    let (data, place) = (root.path().join("data"), root.path().join("backups"));
+    let (data, location) = (root.path().join("data"), root.path().join("backups"));
     let storage = open(&data, None).unwrap();
-    let target = local(&place);
+    let target = local(&location);
     let (stop, mut ids) = (AtomicBool::new(false), Vec::new());
     let write = |storage: &Storage| {
         let database = storage.get(&DatabaseName::default_database()).unwrap();
         let mut n = 0u32;
         while !stop.load(Ordering::Relaxed) {
-            // Always both, one after the other.
+            // Always write both documents, in this order.
             for id in ["first", "second"] {
                 let body = Body::parse(format!("{n}").into_bytes()).unwrap();
                 database
@@ -228,13 +228,13 @@ fn writes_go_on_and_a_backup_is_one_moment() {
 #[test]
 fn an_encrypted_directory_stays_encrypted() {
     let root = tempfile::tempdir().unwrap();
-    let (data, place) = (root.path().join("data"), root.path().join("backups"));
+    let (data, location) = (root.path().join("data"), root.path().join("backups"));
     let storage = open(&data, Some(master_key(1))).unwrap();
     put(&storage, "ada", r#""the analytical engine""#);
-    let target = local(&place);
-    let made = backup(&storage, &target).unwrap().backup;
-    assert_eq!(made.master_key, Some(master_key(1).key_id()));
-    assert_eq!(files_with(&place, "analytical"), Vec::<String>::new());
+    let target = local(&location);
+    let manifest = backup(&storage, &target).unwrap().backup;
+    assert_eq!(manifest.master_key, Some(master_key(1).key_id()));
+    assert_eq!(files_with(&location, "analytical"), Vec::<String>::new());
     let restored = root.path().join("restored");
     restore(&target, None, &restored).unwrap();
     assert!(matches!(open(&restored, None), Err(StorageError::Encryption(_))));
@@ -246,7 +246,7 @@ fn an_encrypted_directory_stays_encrypted() {
 }
 
 #[test]
-fn restores_into_nothing_but_an_empty_directory() {
+fn restore_requires_empty_directory() {
     let root = tempfile::tempdir().unwrap();
     let data = root.path().join("data");
     let storage = open(&data, None).unwrap();
@@ -265,13 +265,13 @@ fn restores_into_nothing_but_an_empty_directory() {
 }
 
 #[test]
-fn an_interrupted_restore_is_not_taken_for_a_database() {
+fn interrupted_restore_cannot_be_opened() {
     let root = tempfile::tempdir().unwrap();
     let target = local(&root.path().join("backups"));
     backup(&open(&root.path().join("data"), None).unwrap(), &target).unwrap();
     let restored = root.path().join("restored");
     restore(&target, None, &restored).unwrap();
-    // What a power failure right before the end leaves.
+    // Simulate a power failure just before the restore's final rename.
     fs::rename(restored.join("FORMAT"), restored.join("FORMAT.restored")).unwrap();
     assert!(matches!(
         open(&restored, None),
@@ -280,38 +280,38 @@ fn an_interrupted_restore_is_not_taken_for_a_database() {
 }
 
 #[test]
-fn one_backup_at_a_time_and_what_a_killed_one_left_goes() {
+fn backups_are_exclusive_and_reopen_removes_leftovers() {
     let root = tempfile::tempdir().unwrap();
     let data = root.path().join("data");
-    let left: PathBuf = data.join("backup/state");
+    let leftover: PathBuf = data.join("backup/state");
     let storage = open(&data, None).unwrap();
     let target = local(&root.path().join("backups"));
-    fs::create_dir_all(&left).unwrap();
+    fs::create_dir_all(&leftover).unwrap();
     assert!(matches!(
         backup(&storage, &target),
         Err(BackupError::Running { .. })
     ));
     drop(storage);
     let storage = open(&data, None).unwrap();
-    assert!(!left.exists());
+    assert!(!leftover.exists());
     backup(&storage, &target).unwrap();
 }
 
 #[test]
-fn asynchronous_programs_back_up_on_a_blocking_thread() {
+fn async_programs_back_up_on_a_blocking_thread() {
     let root = tempfile::tempdir().unwrap();
-    let (data, place) = (root.path().join("data"), root.path().join("backups"));
+    let (data, location) = (root.path().join("data"), root.path().join("backups"));
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .build()
         .unwrap();
     runtime.block_on(async {
         let storage = AsyncStorage::open(&data).await.unwrap();
-        // Opened and dropped where nothing may block.
-        let target = Arc::new(local(&place));
-        let (of, to) = (storage.clone(), Arc::clone(&target));
-        let made = tokio::task::spawn_blocking(move || backup(of.blocking(), &to)).await;
-        made.unwrap().unwrap();
+        // The target must be safe to open and drop on an async thread.
+        let target = Arc::new(local(&location));
+        let (source, to) = (storage.clone(), Arc::clone(&target));
+        let manifest = tokio::task::spawn_blocking(move || backup(source.blocking(), &to)).await;
+        manifest.unwrap().unwrap();
     });
-    verify(&local(&place), None).unwrap();
+    verify(&local(&location), None).unwrap();
 }

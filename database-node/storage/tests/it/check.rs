@@ -1,4 +1,4 @@
-//! Checking a data directory.
+//! Integrity checks of a data directory.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::encryption::{content, master_key, open, put};
 use crate::store::{largest, rocks};
 
-/// A directory with so many documents, and its write-ahead log empty.
+/// Creates a cleanly closed directory with `documents` documents and an empty WAL.
 fn directory(path: &Path, documents: usize) {
     let storage = open(path, None).unwrap();
     for n in 0..documents {
@@ -30,7 +30,7 @@ fn documents(report: &CheckReport) -> u64 {
 }
 
 #[test]
-fn a_sound_directory_is_sound_and_stays_as_it_is() {
+fn check_passes_and_modifies_nothing() {
     for key in [None, Some(master_key(1))] {
         let root = tempfile::tempdir().unwrap();
         let storage = open(root.path(), key.clone()).unwrap();
@@ -40,7 +40,7 @@ fn a_sound_directory_is_sound_and_stays_as_it_is() {
             check(root.path(), key.as_deref()),
             Err(StorageError::DirectoryInUse { .. })
         ));
-        // What is in the log only is read too.
+        // Dropped without a close, so the check has to read the WAL.
         drop(storage);
         let stored = |path: &Path| {
             let mut files = content(path);
@@ -54,13 +54,13 @@ fn a_sound_directory_is_sound_and_stays_as_it_is() {
         assert!(report.databases[0].bytes > 100_000);
         assert!(before == stored(root.path()), "nothing was written");
     }
-    let nowhere = tempfile::tempdir().unwrap();
-    assert!(check(nowhere.path(), None).is_err());
-    assert_eq!(fs::read_dir(nowhere.path()).unwrap().count(), 0);
+    let empty = tempfile::tempdir().unwrap();
+    assert!(check(empty.path(), None).is_err());
+    assert_eq!(fs::read_dir(empty.path()).unwrap().count(), 0);
 }
 
 #[test]
-fn a_damaged_block_does_not_hide_the_rest() {
+fn check_continues_after_corrupt_block() {
     let root = tempfile::tempdir().unwrap();
     directory(root.path(), 1000);
     let path = largest(&root.path().join("state"), "sst");
@@ -85,13 +85,13 @@ fn a_damaged_block_does_not_hide_the_rest() {
 }
 
 #[test]
-fn acknowledged_writes_that_are_missing_are_a_fault_of_the_whole() {
+fn missing_acknowledged_writes_fail_the_check() {
     let root = tempfile::tempdir().unwrap();
     let storage = open(root.path(), None).unwrap();
     for n in 0..10 {
         put(&storage, &n.to_string(), "1");
     }
-    // Not closed, so that all is in the log.
+    // Not closed, so all writes are only in the WAL.
     drop(storage);
     check(root.path(), None).unwrap();
     let log = largest(&root.path().join("state"), "log");
@@ -104,19 +104,19 @@ fn acknowledged_writes_that_are_missing_are_a_fault_of_the_whole() {
 }
 
 #[test]
-fn records_that_cannot_be_are_named() {
+fn reports_invalid_records() {
     let root = tempfile::tempdir().unwrap();
     directory(root.path(), 1);
     let store = rocks(&root.path().join("state"));
     let mut batch = Batch::default();
-    // A document is: a version, a revision, and JSON.
+    // A document record is a version, a revision and the JSON body.
     let (slot, good) = (b"\0\0\0\x01\0\x06\x01orders\0", b"\x01\0\0\0\0\0\0\0\x01{}");
     let document = |id: &str| [&slot[..], id.as_bytes()].concat();
-    // The document of the test of keys, in the slot where it belongs.
+    // A valid document: "order-1" hashes to slot 6.
     batch.put(document("order-1"), *good);
     let is_elsewhere = |id: &String| SlotCount::default().slot_of(id.as_bytes()).get() != 6;
-    let astray = (0..).map(|n| format!("astray-{n}")).find(is_elsewhere).unwrap();
-    batch.put(document(&astray), *good);
+    let misplaced = (0..).map(|n| format!("astray-{n}")).find(is_elsewhere).unwrap();
+    batch.put(document(&misplaced), *good);
     batch.put(document("\u{1}"), *good);
     batch.put(b"\0\0\0\x01\0\x06\x01_x\0order-1", *good);
     batch.put(b"\0\0\0\x01\0\x06\x01two\0order-1", *b"\x01\0\0\0\0\0\0\0\x01{");
@@ -159,7 +159,7 @@ fn records_that_cannot_be_are_named() {
 }
 
 #[test]
-fn encrypted_values_that_were_swapped_are_named() {
+fn reports_swapped_encrypted_values() {
     let root = tempfile::tempdir().unwrap();
     let storage = open(root.path(), Some(master_key(1))).unwrap();
     put(&storage, "ada", "1");
@@ -204,9 +204,9 @@ impl Map for ByAge {
     }
 }
 
-/// Whatever is missing of a view, or too much, is named.
+/// Deletes one record of each keyspace in turn, and expects a missing or orphaned view entry.
 #[test]
-fn views_that_do_not_agree_with_their_documents_are_named() {
+fn reports_views_inconsistent_with_documents() {
     let root = tempfile::tempdir().unwrap();
     let database = Database::open::<User>(root.path()).unwrap();
     for age in 0..20 {

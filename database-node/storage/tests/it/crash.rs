@@ -1,4 +1,4 @@
-//! A crash between commits, and in one, on the store that forgets what was not synced.
+//! Crashes between and during commits, on the memory store, which drops unsynced writes.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use pliantdb_storage::store::{Batch, Durability, MemoryStore, OrderedStore};
 use crate::store::everything;
 
 #[test]
-fn what_was_applied_is_there_after_a_crash() {
+fn applied_commands_survive_crash() {
     let store = Arc::new(MemoryStore::default());
     let mut machine = StateMachine::open(Arc::clone(&store)).unwrap();
     let name = DatabaseName::default_database();

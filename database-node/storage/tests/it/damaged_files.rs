@@ -1,5 +1,4 @@
-//! Every file of a data directory damaged in every way: an error that says so, or the right answer; never a panic, and
-//! never another answer.
+//! Corrupts every kind of file in a data directory. Reads must return an error or correct data, and never panic.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,17 +13,17 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 use tempfile::TempDir;
 
-/// What happens to a file. Places are fractions of it.
+/// A way to corrupt a file. Offsets are fractions of its length.
 #[derive(Debug, Clone)]
 enum Damage {
     Deleted,
     Emptied,
-    Cut(f64),
+    Truncated(f64),
     Flipped(f64, u8),
     Zeroed(f64, usize),
     Removed(f64, usize),
-    Longer(Vec<u8>),
-    /// Another file of the same kind in its place.
+    Extended(Vec<u8>),
+    /// Replaced by another file of the same kind.
     Swapped(Index),
 }
 
@@ -33,11 +32,11 @@ fn damage() -> impl Strategy<Value = Damage> {
     prop_oneof![
         1 => Just(Damage::Deleted),
         1 => Just(Damage::Emptied),
-        3 => (0.0..1.0).prop_map(Damage::Cut),
+        3 => (0.0..1.0).prop_map(Damage::Truncated),
         6 => (0.0..1.0, 0..8u8).prop_map(|(at, bit)| Damage::Flipped(at, bit)),
         3 => (0.0..1.0, length()).prop_map(|(at, length)| Damage::Zeroed(at, length)),
         2 => (0.0..1.0, length()).prop_map(|(at, length)| Damage::Removed(at, length)),
-        1 => prop::collection::vec(any::<u8>(), 1..200).prop_map(Damage::Longer),
+        1 => prop::collection::vec(any::<u8>(), 1..200).prop_map(Damage::Extended),
         1 => any::<Index>().prop_map(Damage::Swapped),
     ]
 }
@@ -45,28 +44,28 @@ fn damage() -> impl Strategy<Value = Damage> {
 impl Damage {
     fn apply(&self, path: &Path, all: &[PathBuf]) {
         let mut bytes = fs::read(path).unwrap();
-        let place = |at: f64, length: usize| {
+        let range = |at: f64, length: usize| {
             let start = ((at * bytes.len() as f64) as usize).min(bytes.len());
             start..(start + length).min(bytes.len())
         };
         match self {
             Self::Deleted => return fs::remove_file(path).unwrap(),
             Self::Emptied => bytes.clear(),
-            Self::Cut(at) => bytes.truncate(place(*at, 0).start),
+            Self::Truncated(at) => bytes.truncate(range(*at, 0).start),
             Self::Flipped(at, bit) => {
-                let place = place(*at, 1);
-                bytes[place].iter_mut().for_each(|byte| *byte ^= 1 << bit);
+                let range = range(*at, 1);
+                bytes[range].iter_mut().for_each(|byte| *byte ^= 1 << bit);
             }
             Self::Zeroed(at, length) => {
-                let place = place(*at, *length);
-                bytes[place].fill(0);
+                let range = range(*at, *length);
+                bytes[range].fill(0);
             }
-            Self::Removed(at, length) => drop(bytes.drain(place(*at, *length))),
-            Self::Longer(more) => bytes.extend(more),
+            Self::Removed(at, length) => drop(bytes.drain(range(*at, *length))),
+            Self::Extended(more) => bytes.extend(more),
             Self::Swapped(other) => {
-                let alike = |other: &&PathBuf| other.extension() == path.extension();
-                let alike = all.iter().filter(alike).collect::<Vec<_>>();
-                bytes = fs::read(other.get(&alike)).unwrap();
+                let same_kind = |other: &&PathBuf| other.extension() == path.extension();
+                let same_kind = all.iter().filter(same_kind).collect::<Vec<_>>();
+                bytes = fs::read(other.get(&same_kind)).unwrap();
             }
         }
         fs::write(path, bytes).unwrap();
@@ -75,8 +74,8 @@ impl Damage {
 
 type Documents = BTreeMap<DocumentId, Body>;
 
-/// A directory with a file of every kind, and what is in it.
-static WHOLE: LazyLock<(TempDir, Documents)> = LazyLock::new(|| {
+/// An intact directory with every kind of file, and its documents.
+static INTACT: LazyLock<(TempDir, Documents)> = LazyLock::new(|| {
     let directory = tempfile::tempdir().unwrap();
     let mut documents = Documents::new();
     for generation in 0..4 {
@@ -92,7 +91,7 @@ static WHOLE: LazyLock<(TempDir, Documents)> = LazyLock::new(|| {
                 .unwrap();
             documents.insert(id, body);
         }
-        // The last is as a crash leaves it, with a log.
+        // Leave the last generation unclosed, so that it has a WAL.
         if generation < 3 {
             storage.close().unwrap();
         }
@@ -126,7 +125,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// The files that count, in order. RocksDB's own log and its lock say nothing.
+/// The files that hold state, sorted. RocksDB's info log and lock file are excluded.
 fn files(directory: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for folder in [directory.to_owned(), directory.join("state")] {
@@ -142,7 +141,7 @@ fn files(directory: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Opens the directory and reads everything in every way. An error is fine if it says something.
+/// Lists and gets every document. Panics on wrong data, and returns any error.
 fn read(path: &Path, expected: &Documents) -> Result<(), String> {
     let storage = open(path).map_err(|error| error.to_string())?;
     let database = storage
@@ -180,10 +179,10 @@ fn read(path: &Path, expected: &Documents) -> Result<(), String> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
     #[test]
-    fn are_an_error_or_do_no_harm(file in any::<Index>(), damage in damage()) {
-        let (whole, documents) = &*WHOLE;
+    fn corruption_gives_error_or_correct_data(file in any::<Index>(), damage in damage()) {
+        let (intact, documents) = &*INTACT;
         let directory = tempfile::tempdir().unwrap();
-        copy(whole.path(), directory.path());
+        copy(intact.path(), directory.path());
         let files = files(directory.path());
         let file = file.get(&files);
         damage.apply(file, &files);
@@ -197,7 +196,7 @@ proptest! {
 
 /// RocksDB loops forever on such a record.
 #[test]
-fn a_record_type_of_recycled_logs_is_an_error() {
+fn recyclable_log_record_type_is_an_error() {
     let memory = MemoryPlan::for_limit(16 << 20);
     for (kind, record_type) in [
         ("MANIFEST-", 5),
@@ -212,7 +211,7 @@ fn a_record_type_of_recycled_logs_is_an_error() {
             batch.put(key, b"value");
             store.write(&batch, Durability::Synced).unwrap();
         }
-        // A copy of the open store, so that it has a log.
+        // Copy the open store, so that the copy has a WAL.
         let damaged = tempfile::tempdir().unwrap();
         copy(directory.path(), damaged.path());
         let mut files = fs::read_dir(damaged.path())
@@ -234,10 +233,10 @@ fn a_record_type_of_recycled_logs_is_an_error() {
 }
 
 #[test]
-fn there_is_one_of_every_kind_and_without_damage_all_is_right() {
-    let (whole, documents) = &*WHOLE;
+fn fixture_is_readable_and_has_every_file_kind() {
+    let (intact, documents) = &*INTACT;
     let directory = tempfile::tempdir().unwrap();
-    copy(whole.path(), directory.path());
+    copy(intact.path(), directory.path());
     let files = files(directory.path());
     let kinds = [
         "FORMAT",

@@ -1,4 +1,4 @@
-//! The same commands leave the same bytes.
+//! The same commands produce identical store contents.
 
 use pliantdb_storage::store::MemoryStore;
 use proptest::prelude::*;
@@ -14,10 +14,10 @@ proptest! {
         sizes in prop::collection::vec(1..20usize, 1..4),
     ) {
         let script = script(&steps);
-        let whole = everything(&*run(MemoryStore::default(), &script, &[1000]));
-        prop_assert_eq!(&everything(&*run(MemoryStore::default(), &script, &sizes)), &whole);
-        prop_assert_eq!(&everything(&*run(encrypted(MemoryStore::default()), &script, &sizes)), &whole);
+        let expected = everything(&*run(MemoryStore::default(), &script, &[1000]));
+        prop_assert_eq!(&everything(&*run(MemoryStore::default(), &script, &sizes)), &expected);
+        prop_assert_eq!(&everything(&*run(encrypted(MemoryStore::default()), &script, &sizes)), &expected);
         let directory = tempfile::tempdir().unwrap();
-        prop_assert_eq!(&everything(&*run(rocks(directory.path()), &script, &sizes)), &whole);
+        prop_assert_eq!(&everything(&*run(rocks(directory.path()), &script, &sizes)), &expected);
     }
 }

@@ -26,7 +26,7 @@ fn sorted(dump: &str) -> Vec<&str> {
 }
 
 #[test]
-fn everything_comes_back() {
+fn dump_and_load_round_trip() {
     let root = tempfile::tempdir().unwrap();
     let storage = open(&root.path().join("a"), None).unwrap();
     let other: DatabaseName = "other".parse().unwrap();
@@ -72,10 +72,10 @@ fn everything_comes_back() {
     assert_eq!(check_dump(text.as_bytes()), Ok(totals));
     assert!(text.contains(r#"{   "π": 3.141592653589793238462643383279,    "text": "a\nb" }"#));
 
-    // Into an encrypted one, which is how a directory comes to be encrypted.
+    // Loading into an encrypted directory is how existing data gets encrypted.
     let loaded = open(&root.path().join("b"), Some(master_key(1))).unwrap();
     assert_eq!(load(&loaded, text.as_bytes()), Ok(totals));
-    // When it expires is the same to a few milliseconds.
+    // The expiry time is preserved approximately.
     let expires = |text: &str| -> (u64, String) {
         let (before, rest) = text.split_once("\"expires\":").unwrap();
         let (millis, rest) = rest.split_once('}').unwrap();
@@ -86,7 +86,7 @@ fn everything_comes_back() {
     assert_eq!(sorted(&loaded_without), sorted(&text_without));
     assert_eq!(get(&loaded, "null").as_deref(), Some("null"));
 
-    // What has expired since is not brought back.
+    // Keys that expired after the dump are not loaded.
     let past = text.replace(&format!("\"expires\":{before}"), "\"expires\":1000");
     let late = open(&root.path().join("c"), None).unwrap();
     load(&late, past.as_bytes()).unwrap();
@@ -108,7 +108,7 @@ const ADA: &str = "{\"collection\":\"people\",\"id\":\"ada\",\"body\":1815}\n";
 const END: &str = "{\"end\":{\"databases\":1,\"documents\":1,\"values\":0}}\n";
 
 #[test]
-fn a_wrong_line_is_named() {
+fn error_names_invalid_line() {
     let good = [HEADER, DATABASE, ADA, END].concat();
     let totals = Totals {
         databases: 1,
@@ -150,7 +150,7 @@ fn a_wrong_line_is_named() {
     }
     let not_utf8 = [HEADER.as_bytes(), b"\xff\n"].concat();
     assert!(line(2)(&check_dump(&*not_utf8).unwrap_err()));
-    // A line without an end is not read into memory without one.
+    // An unterminated line is not buffered without bound.
     let endless = std::io::repeat(b' ').take(300 << 20);
     assert!(line(1)(
         &check_dump(BufReader::with_capacity(1 << 20, endless)).unwrap_err()

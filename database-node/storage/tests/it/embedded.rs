@@ -1,4 +1,4 @@
-//! The embedded interface.
+//! The embedded API.
 
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
@@ -49,7 +49,7 @@ fn writes_reads_and_deletes() {
         "{error}"
     );
     let (third, _) = database.put(&users, &ada, body("1"), Precondition::None).unwrap();
-    assert!(third > second, "a revision never comes back");
+    assert!(third > second, "a revision is never reused");
 
     let (one, _) = database.push(&users, body("[]")).unwrap();
     let (other, _) = database.push(&users, body("[]")).unwrap();
@@ -57,7 +57,7 @@ fn writes_reads_and_deletes() {
 }
 
 #[test]
-fn keeps_databases_apart_and_over_a_restart() {
+fn databases_are_isolated_and_survive_restart() {
     let directory = tempfile::tempdir().unwrap();
     let storage = Storage::open(directory.path()).unwrap();
     let (database, users, ada) = default(&storage);
@@ -90,7 +90,7 @@ fn keeps_databases_apart_and_over_a_restart() {
     assert_eq!(
         database.get(&users, &ada).unwrap().unwrap().body,
         body("1"),
-        "reads go on"
+        "reads work after close"
     );
     drop((storage, database, second));
 
@@ -113,7 +113,7 @@ fn keeps_databases_apart_and_over_a_restart() {
 }
 
 #[test]
-fn groups_waiting_writes_into_one_sync() {
+fn group_commit_shares_one_sync() {
     let directory = tempfile::tempdir().unwrap();
     let commits = Arc::new(Mutex::new(Vec::new()));
     let seen = Arc::clone(&commits);
@@ -125,7 +125,7 @@ fn groups_waiting_writes_into_one_sync() {
     let storage = Storage::open_with(directory.path(), options).unwrap();
     let (database, ..) = default(&storage);
     let syncs = storage.stats().unwrap().store.wal_syncs;
-    let (answers, answered) = channel();
+    let (results_tx, results_rx) = channel();
     for n in 0..500 {
         let insert = Change {
             collection: "c".parse().unwrap(),
@@ -135,22 +135,22 @@ fn groups_waiting_writes_into_one_sync() {
             },
         };
         let operation = database.operation(Request::Transact(vec![insert])).unwrap();
-        let answers = answers.clone();
+        let results_tx = results_tx.clone();
         storage
-            .submit(operation, move |result| answers.send(result.is_ok()).unwrap())
+            .submit(operation, move |result| results_tx.send(result.is_ok()).unwrap())
             .unwrap();
     }
-    drop(answers);
-    assert_eq!(answered.iter().filter(|ok| *ok).count(), 500);
+    drop(results_tx);
+    assert_eq!(results_rx.iter().filter(|ok| *ok).count(), 500);
     let batches = commits.lock().unwrap()[1..].to_vec();
     assert_eq!(batches.iter().map(|commit| commit.commands).sum::<usize>(), 500);
     assert!(batches.len() < 100, "{} batches", batches.len());
     let synced = storage.stats().unwrap().store.wal_syncs - syncs;
-    assert_eq!(synced, batches.len() as u64, "one sync a batch");
+    assert_eq!(synced, batches.len() as u64, "one sync per batch");
 }
 
 #[test]
-fn refuses_writes_without_room_and_goes_on_reading() {
+fn full_disk_rejects_writes_and_allows_reads() {
     let directory = tempfile::tempdir().unwrap();
     let (users, ada) = ("users".parse().unwrap(), "ada".parse().unwrap());
     let open = |min_free_space| {
@@ -179,16 +179,16 @@ fn refuses_writes_without_room_and_goes_on_reading() {
     assert_eq!(database.get(&users, &ada).unwrap().unwrap().body, body("1"));
     database
         .delete(&users, &ada, Precondition::None)
-        .expect("deletes make room");
+        .expect("deletes are allowed because they free space");
     drop((storage, database));
 
     let storage = open(None);
     assert_eq!(storage.writable(), Ok(()));
 }
 
-/// A lost file is an error, twice: RocksDB itself would start empty and delete the rest.
+/// Opens twice, because RocksDB on its own would start empty and delete the remaining files.
 #[test]
-fn a_lost_file_is_never_an_empty_database() {
+fn missing_file_fails_open_without_data_loss() {
     for name in ["state", "CURRENT", "MANIFEST-"] {
         let (directory, aside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let storage = Storage::open(directory.path()).unwrap();

@@ -1,4 +1,4 @@
-//! Encryption at rest, as its owner and as a thief of the disk meet it.
+//! Encryption at rest, as seen through the API and in the raw files.
 
 use std::fs;
 use std::path::Path;
@@ -17,7 +17,7 @@ use pliantdb_storage::{Options, Storage, StorageError};
 
 use crate::store::{encrypted, everything, largest, rocks};
 
-/// A master key of that byte, by way of a file as users have it.
+/// A master key that repeats `byte`, loaded from a file as a user's would be.
 pub(crate) fn master_key(byte: u8) -> Arc<dyn KeyVault> {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(file.path(), format!("{byte:02x}").repeat(32)).unwrap();
@@ -55,7 +55,7 @@ pub(crate) fn get(storage: &Storage, id: &str) -> Option<String> {
     found.map(|document| document.body.as_str().to_owned())
 }
 
-/// The names of the files in which `text` stands.
+/// The paths of the files that contain `text`.
 pub(crate) fn files_with(path: &Path, text: &str) -> Vec<String> {
     let mut found = Vec::new();
     for entry in fs::read_dir(path).unwrap() {
@@ -73,7 +73,7 @@ pub(crate) fn files_with(path: &Path, text: &str) -> Vec<String> {
 }
 
 #[test]
-fn no_body_is_in_any_file_and_all_come_back() {
+fn bodies_are_encrypted_on_disk_and_round_trip() {
     for key in [None, Some(master_key(1))] {
         let encrypted = key.is_some();
         let root = tempfile::tempdir().unwrap();
@@ -101,7 +101,7 @@ fn no_body_is_in_any_file_and_all_come_back() {
         visible("in tables and blob files");
         assert!(
             files_with(root.path(), &"01".repeat(32)).is_empty(),
-            "nor is the key there"
+            "the master key is not stored"
         );
 
         let storage = open(root.path(), key.clone()).unwrap();
@@ -116,7 +116,7 @@ fn no_body_is_in_any_file_and_all_come_back() {
     }
 }
 
-/// Every file with its bytes.
+/// The path and bytes of every file under `path`.
 pub(crate) fn content(path: &Path) -> Vec<(String, Vec<u8>)> {
     let mut all = Vec::new();
     for entry in fs::read_dir(path).unwrap() {
@@ -132,15 +132,15 @@ pub(crate) fn content(path: &Path) -> Vec<(String, Vec<u8>)> {
 }
 
 #[test]
-fn a_key_that_does_not_fit_is_refused_before_anything_is_touched() {
-    let (plain, sealed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+fn wrong_key_is_rejected_without_modifying_files() {
+    let (plain, encrypted_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     drop(open(plain.path(), None).unwrap());
-    drop(open(sealed.path(), Some(master_key(1))).unwrap());
-    let before = (content(plain.path()), content(sealed.path()));
+    drop(open(encrypted_dir.path(), Some(master_key(1))).unwrap());
+    let before = (content(plain.path()), content(encrypted_dir.path()));
     let refused = |path: &Path, key| match open(path, key) {
         Err(StorageError::Encryption(error)) => error,
         Err(error) => panic!("{error}"),
-        Ok(_) => panic!("it was opened"),
+        Ok(_) => panic!("the open should have failed"),
     };
     let error = refused(plain.path(), Some(master_key(1)));
     assert_eq!(
@@ -150,26 +150,26 @@ fn a_key_that_does_not_fit_is_refused_before_anything_is_touched() {
         }
     );
     let (needed, given) = (master_key(1).key_id(), master_key(2).key_id());
-    let path = sealed.path().to_owned();
+    let path = encrypted_dir.path().to_owned();
     assert_eq!(
-        refused(sealed.path(), None),
+        refused(encrypted_dir.path(), None),
         EncryptionError::KeyMissing {
             path: path.clone(),
             needed: needed.clone()
         }
     );
     assert_eq!(
-        refused(sealed.path(), Some(master_key(2))),
+        refused(encrypted_dir.path(), Some(master_key(2))),
         EncryptionError::WrongKey { path, needed, given }
     );
-    assert!(before == (content(plain.path()), content(sealed.path())));
+    assert!(before == (content(plain.path()), content(encrypted_dir.path())));
 
-    // A header that says it is of the key, and is not.
-    let header = sealed.path().join("ENCRYPTION");
+    // A header that names the given key but was wrapped with another.
+    let header = encrypted_dir.path().join("ENCRYPTION");
     let text = fs::read_to_string(&header).unwrap();
-    let lying = text.replace(&master_key(1).key_id(), &master_key(2).key_id());
-    fs::write(&header, lying).unwrap();
-    let error = refused(sealed.path(), Some(master_key(2)));
+    let forged = text.replace(&master_key(1).key_id(), &master_key(2).key_id());
+    fs::write(&header, forged).unwrap();
+    let error = refused(encrypted_dir.path(), Some(master_key(2)));
     assert!(
         matches!(error, EncryptionError::Vault { action: "unwrap", .. }),
         "{error}"
@@ -183,7 +183,7 @@ fn a_key_that_does_not_fit_is_refused_before_anything_is_touched() {
     ];
     for damaged in damaged {
         fs::write(&header, damaged).unwrap();
-        let error = refused(sealed.path(), Some(master_key(1)));
+        let error = refused(encrypted_dir.path(), Some(master_key(1)));
         assert!(
             matches!(&error, EncryptionError::Header { path, .. } if path.ends_with("ENCRYPTION")),
             "{damaged:?}: {error}"
@@ -191,13 +191,13 @@ fn a_key_that_does_not_fit_is_refused_before_anything_is_touched() {
     }
     fs::remove_file(&header).unwrap();
     assert!(matches!(
-        open(sealed.path(), Some(master_key(1))),
+        open(encrypted_dir.path(), Some(master_key(1))),
         Err(StorageError::Incomplete { .. })
     ));
 }
 
 #[test]
-fn the_master_key_is_rotated_without_writing_the_data_anew() {
+fn master_key_rotation_does_not_rewrite_data() {
     let root = tempfile::tempdir().unwrap();
     let storage = open(root.path(), Some(master_key(1))).unwrap();
     put(&storage, "ada", "1815");
@@ -218,15 +218,15 @@ fn the_master_key_is_rotated_without_writing_the_data_anew() {
     let storage = open(root.path(), Some(master_key(2))).unwrap();
     assert_eq!(get(&storage, "ada").as_deref(), Some("1815"));
     drop(storage);
-    let nowhere = root.path().join("nowhere");
-    rotate_master_key(&nowhere, &*master_key(1), &*master_key(2)).unwrap_err();
-    assert!(!nowhere.exists());
+    let missing = root.path().join("nowhere");
+    rotate_master_key(&missing, &*master_key(1), &*master_key(2)).unwrap_err();
+    assert!(!missing.exists());
 }
 
-/// A vault elsewhere, which can be away, and can lie.
+/// A mock external vault that can be unavailable or unwrap to the wrong key.
 struct Vault {
-    away: AtomicBool,
-    lies: bool,
+    unavailable: AtomicBool,
+    returns_wrong_key: bool,
 }
 
 impl KeyVault for Vault {
@@ -239,10 +239,10 @@ impl KeyVault for Vault {
     }
 
     fn unwrap(&self, wrapped: &[u8]) -> Result<zeroize::Zeroizing<Vec<u8>>, VaultError> {
-        if self.away.load(Ordering::Relaxed) {
+        if self.unavailable.load(Ordering::Relaxed) {
             return Err(VaultError("it is sealed".to_owned()));
         }
-        let mask = if self.lies { 0x11 } else { 0x5a };
+        let mask = if self.returns_wrong_key { 0x11 } else { 0x5a };
         Ok(zeroize::Zeroizing::new(
             wrapped.iter().map(|byte| byte ^ mask).collect(),
         ))
@@ -250,11 +250,11 @@ impl KeyVault for Vault {
 }
 
 #[test]
-fn a_vault_may_keep_the_master_key() {
+fn external_vault_holds_master_key() {
     let root = tempfile::tempdir().unwrap();
     let vault = Arc::new(Vault {
-        away: AtomicBool::new(false),
-        lies: false,
+        unavailable: AtomicBool::new(false),
+        returns_wrong_key: false,
     });
     let storage = open(root.path(), Some(vault.clone())).unwrap();
     put(&storage, "ada", "1815");
@@ -263,18 +263,18 @@ fn a_vault_may_keep_the_master_key() {
         get(&open(root.path(), Some(vault.clone())).unwrap(), "ada").as_deref(),
         Some("1815")
     );
-    vault.away.store(true, Ordering::Relaxed);
+    vault.unavailable.store(true, Ordering::Relaxed);
     let error = open(root.path(), Some(vault)).map(|_| ()).unwrap_err();
     assert!(error.to_string().ends_with("it is sealed"), "{error}");
 
-    let liar = Vault {
-        away: AtomicBool::new(false),
-        lies: true,
+    let faulty = Vault {
+        unavailable: AtomicBool::new(false),
+        returns_wrong_key: true,
     };
     let new = tempfile::tempdir().unwrap();
-    let error = open(new.path(), Some(Arc::new(liar))).map(|_| ()).unwrap_err();
+    let error = open(new.path(), Some(Arc::new(faulty))).map(|_| ()).unwrap_err();
     assert!(error.to_string().contains("is not what it wrapped"), "{error}");
-    assert!(!new.path().join("FORMAT").exists(), "nothing was created with it");
+    assert!(!new.path().join("FORMAT").exists(), "no directory was created");
 }
 
 fn write(store: &impl OrderedStore, pairs: &[(&[u8], &[u8])]) {
@@ -286,7 +286,7 @@ fn write(store: &impl OrderedStore, pairs: &[(&[u8], &[u8])]) {
 }
 
 #[test]
-fn swapped_and_damaged_values_are_named() {
+fn swapped_and_corrupt_values_name_their_key() {
     let store = encrypted(MemoryStore::default());
     write(
         &store,
@@ -298,7 +298,7 @@ fn swapped_and_damaged_values_are_named() {
     );
     let raw = |key: &[u8]| store.inner().get(key, <[u8]>::to_vec).unwrap().unwrap();
     let (first, other) = (raw(b"\0\0\0\x01a"), raw(b"\0\0\0\x01b"));
-    assert_eq!(first.len(), b"first".len() + 43, "what encryption adds");
+    assert_eq!(first.len(), b"first".len() + 43, "encryption overhead");
     let faults = [
         (other, "written for another key"),
         (raw(b"\0\0\0\x02a"), "written for another key"),
@@ -339,7 +339,7 @@ fn swapped_and_damaged_values_are_named() {
 const WRAPPED: &[u8] = b"\0\0\0\0\x04\0\0\0\x01\0\x01";
 
 #[test]
-fn data_keys_are_damaged_missing_or_out_of_reach_by_name() {
+fn data_keys_are_hidden_protected_and_named_in_errors() {
     let key = SecretKey::generate().unwrap();
     let store = EncryptedStore::open(MemoryStore::default(), key.clone()).unwrap();
     write(&store, &[(b"\0\0\0\x01a", b"1")]);
@@ -353,7 +353,7 @@ fn data_keys_are_damaged_missing_or_out_of_reach_by_name() {
         Err(StoreError::Engine(_))
     ));
 
-    // Removing a range that goes over the keys leaves those of what stays.
+    // A range delete over the data keys' records keeps the keys of the remaining data.
     let mut batch = Batch::default();
     batch.delete_range(KeyRange {
         start: vec![],
@@ -396,9 +396,9 @@ fn deleting_a_database_destroys_its_key() {
     assert_eq!(
         crate::store::entries(&before, KeyRange::prefixed(b"")).len(),
         3,
-        "a snapshot still reads what it holds"
+        "an earlier snapshot can still decrypt its values"
     );
-    // What is found of it later, on the disk say, cannot be read, not even when the number is used again.
+    // Leftover ciphertext stays unreadable, even if the database number is reused.
     write(store.inner(), &[(b"\0\0\0\x01a", &old_value)]);
     assert!(store.get(b"\0\0\0\x01a", |_| ()).is_err());
     write(&store, &[(b"\0\0\0\x01b", b"new")]);
@@ -413,7 +413,7 @@ fn deleting_a_database_destroys_its_key() {
 }
 
 #[test]
-fn so_does_deleting_it_in_a_storage() {
+fn storage_delete_database_destroys_its_key() {
     let root = tempfile::tempdir().unwrap();
     let storage = open(root.path(), Some(master_key(1))).unwrap();
     let second = storage
@@ -435,20 +435,23 @@ fn so_does_deleting_it_in_a_storage() {
     assert_eq!(
         data_keys().len(),
         3,
-        "of the directory's records and of two databases"
+        "one for the directory's own records and one per database"
     );
     let storage = open(root.path(), Some(master_key(1))).unwrap();
     storage.delete_database("second").unwrap();
     drop(storage);
-    let left = data_keys();
-    assert!(left.len() == 2 && left.contains(&WRAPPED.to_vec()), "{left:?}");
+    let remaining = data_keys();
+    assert!(
+        remaining.len() == 2 && remaining.contains(&WRAPPED.to_vec()),
+        "{remaining:?}"
+    );
     assert_eq!(
         get(&open(root.path(), Some(master_key(1))).unwrap(), "ada").as_deref(),
         Some("1815")
     );
 }
 
-/// A store whose next write fails, and is there all the same.
+/// A store whose next write is applied but reports failure.
 struct Failing {
     store: MemoryStore,
     fails: AtomicBool,
@@ -492,7 +495,7 @@ impl OrderedStore for Failing {
 }
 
 #[test]
-fn a_failed_batch_that_comes_back_takes_no_key_away() {
+fn failed_but_applied_batch_keeps_data_keys_consistent() {
     let key = SecretKey::generate().unwrap();
     let failing = Failing {
         store: MemoryStore::default(),
@@ -513,7 +516,7 @@ fn a_failed_batch_that_comes_back_takes_no_key_away() {
 }
 
 #[test]
-fn a_damaged_file_is_found_by_its_checksum_first() {
+fn checksum_detects_corruption_before_decryption() {
     let root = tempfile::tempdir().unwrap();
     let key = SecretKey::generate().unwrap();
     let store = EncryptedStore::open(rocks(root.path()), key.clone()).unwrap();

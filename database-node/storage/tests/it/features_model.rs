@@ -1,5 +1,5 @@
-//! Everything that a database does, against a model that is too simple to be wrong: random steps with restarts in
-//! between, and after each restart and at the end all of it compared.
+//! Model-based test of all database features: runs random steps with restarts, and compares the full state after each
+//! restart and at the end.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,7 +20,7 @@ pub(crate) struct Stock;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Collection)]
 #[collection(name = "items", id = u64, views = [ByGroups, ByWeight, ByName])]
 pub(crate) struct Item {
-    /// Perhaps several, perhaps none.
+    /// Zero or more groups, so that a document emits a varying number of entries.
     pub(crate) groups: Vec<String>,
     pub(crate) weight: u32,
     /// Unique unless empty.
@@ -86,14 +86,14 @@ enum Change {
 enum Step {
     Transact(Vec<Change>),
     Set(usize, i64, KeyCondition),
-    /// Is gone in the next step.
-    SetBriefly(usize, i64),
-    SetForLong(usize, i64),
+    /// Sets a key that expires before the next step.
+    SetShortTtl(usize, i64),
+    SetLongTtl(usize, i64),
     Increment(usize, i64),
     DeleteKey(usize),
-    /// Queries the lazy view, so that it is brought up to date in steps.
+    /// Queries the views, so that the lazy one updates incrementally.
     Query,
-    /// Reads the feed on from where the last reading ended, in pages of so many.
+    /// Reads the next page of the feed, with this limit.
     ReadFeed(usize),
     Restart {
         flushes: bool,
@@ -131,8 +131,8 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         10 => prop::collection::vec(change(), 1..4).prop_map(Step::Transact),
         3 => (key(), 0..9i64, condition).prop_map(|(key, value, condition)| Step::Set(key, value, condition)),
-        1 => (key(), 0..9i64).prop_map(|(key, value)| Step::SetBriefly(key, value)),
-        1 => (key(), 0..9i64).prop_map(|(key, value)| Step::SetForLong(key, value)),
+        1 => (key(), 0..9i64).prop_map(|(key, value)| Step::SetShortTtl(key, value)),
+        1 => (key(), 0..9i64).prop_map(|(key, value)| Step::SetLongTtl(key, value)),
         3 => (key(), -3..9i64).prop_map(|(key, by)| Step::Increment(key, by)),
         1 => key().prop_map(Step::DeleteKey),
         2 => Just(Step::Query),
@@ -149,23 +149,23 @@ type Items = BTreeMap<u64, Item>;
 struct Model {
     items: Items,
     keys: BTreeMap<&'static str, i64>,
-    /// What the feed tells of each transaction, and how many of them were read.
+    /// The feed entry of each transaction. `read` counts those already consumed.
     feed: Vec<Vec<(u64, ChangeKind)>>,
     read: usize,
 }
 
 impl Model {
-    /// What a transaction tells the feed, or `None` when it is rejected.
+    /// Applies a transaction and returns its feed entry, or `None` if it is rejected.
     fn transact(&mut self, changes: &[Change]) -> Option<Vec<(u64, ChangeKind)>> {
         let mut items = self.items.clone();
-        let mut told = Vec::new();
+        let mut feed_entry = Vec::new();
         for change in changes {
             let (id, item) = match change {
                 Change::CheckExists(id) if items.contains_key(id) => continue,
                 Change::CheckAbsent(id) if !items.contains_key(id) => continue,
                 Change::Delete(id) => {
                     items.remove(id)?;
-                    told.push((*id, ChangeKind::Deleted));
+                    feed_entry.push((*id, ChangeKind::Deleted));
                     continue;
                 }
                 Change::Overwrite(id, item) => (id, item),
@@ -180,13 +180,13 @@ impl Model {
                 None => ChangeKind::Inserted,
                 Some(_) => ChangeKind::Updated,
             };
-            told.push((*id, kind));
+            feed_entry.push((*id, kind));
         }
         self.items = items;
-        if !told.is_empty() {
-            self.feed.push(told.clone());
+        if !feed_entry.is_empty() {
+            self.feed.push(feed_entry.clone());
         }
-        Some(told)
+        Some(feed_entry)
     }
 
     /// The entries of a view, sorted.
@@ -199,13 +199,13 @@ impl Model {
     }
 }
 
-struct Tested {
+struct SystemUnderTest {
     storage: Storage,
     database: Database,
     cursor: Option<FeedCursor>,
 }
 
-impl Tested {
+impl SystemUnderTest {
     fn open(path: &Path, cursor: Option<FeedCursor>) -> Self {
         let options = Options {
             memory_limit: Some(16 << 20),
@@ -269,12 +269,12 @@ impl Tested {
                     model.keys.insert(key, *value);
                 }
             }
-            Step::SetBriefly(key, value) => {
+            Step::SetShortTtl(key, value) => {
                 keys.set_for(KEYS[*key], value, Duration::from_millis(1)).unwrap();
                 std::thread::sleep(Duration::from_millis(5));
                 model.keys.remove(KEYS[*key]);
             }
-            Step::SetForLong(key, value) => {
+            Step::SetLongTtl(key, value) => {
                 keys.set_for(KEYS[*key], value, Duration::from_secs(3600))
                     .unwrap();
                 model.keys.insert(KEYS[*key], *value);
@@ -289,13 +289,13 @@ impl Tested {
                 let status = keys.delete(KEYS[*key]).unwrap().status;
                 assert_eq!(status == KeyStatus::Deleted, existed);
             }
-            Step::Query => self.views(model),
-            Step::ReadFeed(limit) => self.feed(model, *limit),
+            Step::Query => self.check_views(model),
+            Step::ReadFeed(limit) => self.check_feed(model, *limit),
             Step::Restart { .. } => unreachable!("done by the caller"),
         }
     }
 
-    fn views(&self, model: &Model) {
+    fn check_views(&self, model: &Model) {
         let rows = self.database.view::<ByGroups>().query().unwrap();
         let mut found = rows.into_iter().map(|row| (row.key, row.id)).collect::<Vec<_>>();
         assert!(found.is_sorted_by_key(|(key, _)| key.clone()));
@@ -308,7 +308,7 @@ impl Tested {
         let reduced = self.database.view::<ByGroups>().reduce_grouped().unwrap();
         assert_eq!(reduced, groups.into_iter().collect::<Vec<_>>());
 
-        // Eager ones are up to date without being asked to be.
+        // Eager views are current even for stale reads.
         let eager = || self.database.view::<ByWeight>().freshness(Freshness::Stale);
         let rows = eager().query().unwrap();
         let mut found = rows.into_iter().map(|row| (row.key, row.id)).collect::<Vec<_>>();
@@ -335,7 +335,7 @@ impl Tested {
         assert_eq!(found, model.view(named));
     }
 
-    fn feed(&mut self, model: &mut Model, limit: usize) {
+    fn check_feed(&mut self, model: &mut Model, limit: usize) {
         let from = self.cursor.map_or(FeedStart::Oldest, FeedStart::After);
         let page = self.database.changes(from, limit, Duration::ZERO).unwrap();
         assert!(page.transactions.len() <= limit);
@@ -354,7 +354,7 @@ impl Tested {
         self.cursor = Some(page.next);
     }
 
-    fn everything(&mut self, model: &mut Model) {
+    fn check_all(&mut self, model: &mut Model) {
         let items = self.database.collection::<Item>();
         let found = items.list().all().unwrap().into_iter();
         assert_eq!(
@@ -365,7 +365,7 @@ impl Tested {
             let found = items.get(&id).unwrap().map(|item| item.contents);
             assert_eq!(found.as_ref(), model.items.get(&id));
         }
-        self.views(model);
+        self.check_views(model);
         let keys = self.database.key_value("numbers");
         for key in KEYS {
             assert_eq!(
@@ -382,10 +382,10 @@ impl Tested {
         assert_eq!(listed, expected.collect::<Vec<_>>());
         while model.read < model.feed.len() {
             let before = model.read;
-            self.feed(model, 3);
+            self.check_feed(model, 3);
             assert!(model.read > before, "the feed ends early");
         }
-        self.feed(model, 3);
+        self.check_feed(model, 3);
     }
 }
 
@@ -399,20 +399,20 @@ proptest! {
     fn behaves_like_the_model(steps in prop::collection::vec(step(), 1..50)) {
         let directory = tempfile::tempdir().unwrap();
         let mut model = Model::default();
-        let mut tested = Tested::open(directory.path(), None);
+        let mut system = SystemUnderTest::open(directory.path(), None);
         for step in steps {
             if let Step::Restart { flushes } = step {
                 if flushes {
-                    tested.storage.close().unwrap();
+                    system.storage.close().unwrap();
                 }
-                let cursor = tested.cursor;
-                drop(tested);
-                tested = Tested::open(directory.path(), cursor);
-                tested.everything(&mut model);
+                let cursor = system.cursor;
+                drop(system);
+                system = SystemUnderTest::open(directory.path(), cursor);
+                system.check_all(&mut model);
             } else {
-                tested.step(&mut model, &step);
+                system.step(&mut model, &step);
             }
         }
-        tested.everything(&mut model);
+        system.check_all(&mut model);
     }
 }

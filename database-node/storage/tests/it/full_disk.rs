@@ -1,4 +1,4 @@
-//! A disk that is really full.
+//! Behaviour on a full file system.
 
 use std::path::Path;
 use std::process::Command;
@@ -16,11 +16,11 @@ use rand::{RngExt, SeedableRng};
 use crate::features_model::{ByGroups, ByWeight, Item, Stock};
 use crate::store::Kind;
 
-/// A small file system; gone when dropped.
-struct Mounted(tempfile::TempDir);
+/// A small tmpfs, unmounted on drop.
+struct Tmpfs(tempfile::TempDir);
 
-impl Mounted {
-    /// `None` without the right to mount.
+impl Tmpfs {
+    /// Returns `None` without permission to mount.
     fn new(size: &str) -> Option<Self> {
         let directory = tempfile::tempdir().unwrap();
         let mounted = Command::new("mount")
@@ -38,7 +38,7 @@ impl Mounted {
     }
 }
 
-impl Drop for Mounted {
+impl Drop for Tmpfs {
     fn drop(&mut self) {
         let _ = Command::new("umount").arg("-l").arg(self.path()).output();
     }
@@ -50,19 +50,19 @@ fn open(path: &Path) -> (Storage, Database) {
     (storage, database)
 }
 
-/// With default settings: writes are refused in time, the directory opens again as a crash leaves it, everything
-/// acknowledged is there, deletes are taken, and after them writes are.
+/// With default settings, writes are rejected before the disk fills. The directory reopens after a crash with every
+/// acknowledged write, accepts deletes, and then accepts writes again.
 #[test]
-fn starts_deletes_and_recovers() {
-    let Some(disk) = Mounted::new("300m") else {
-        eprintln!("skipped: a tmpfs cannot be mounted here (that takes root)");
+fn reopens_deletes_and_recovers() {
+    let Some(disk) = Tmpfs::new("300m") else {
+        eprintln!("skipped: mounting a tmpfs requires root");
         return;
     };
     let collection: CollectionName = "c".parse().unwrap();
     for megabytes in [10, 1] {
         let data = disk.path().join(megabytes.to_string());
         let id = |n: usize| -> DocumentId { n.to_string().parse().unwrap() };
-        // Not compressible: digits of a simple generator.
+        // Pseudo-random digits, which compress poorly.
         let body = |n: usize| {
             let mut text = String::from("\"");
             let mut state = n as u64 + 1;
@@ -106,11 +106,11 @@ fn starts_deletes_and_recovers() {
     }
 }
 
-/// Transactions and keys are refused whole, reads of every kind go on, and when there is room again so do writes.
+/// Transactions and key writes are rejected atomically, all reads work, and writes resume once there is free space.
 #[test]
-fn refuses_every_write_and_answers_every_read() {
-    let Some(disk) = Mounted::new("300m") else {
-        eprintln!("skipped: a tmpfs cannot be mounted here (that takes root)");
+fn rejects_every_write_and_serves_every_read() {
+    let Some(disk) = Tmpfs::new("300m") else {
+        eprintln!("skipped: mounting a tmpfs requires root");
         return;
     };
     let data = disk.path().join("data");
@@ -136,7 +136,7 @@ fn refuses_every_write_and_answers_every_read() {
     }
     database.key_value("n").increment("k", 5).unwrap();
 
-    // All but a little, so that nothing but the reserve keeps the disk from being full.
+    // Leave 2 MiB, which is within the free-space reserve.
     let ballast = disk.path().join("ballast");
     let free = usize::try_from(storage.stats().unwrap().disk_free).unwrap();
     std::fs::write(&ballast, vec![1; free - (2 << 20)]).unwrap();
@@ -162,9 +162,9 @@ fn refuses_every_write_and_answers_every_read() {
         assert_eq!(
             lazy().freshness(Freshness::Stale).reduce(),
             Ok(24),
-            "as it was when it was last asked"
+            "the stale view is as of its last query"
         );
-        // It is behind by a write, and there is no room to store that it caught up.
+        // The view is one write behind, and its update cannot be persisted.
         assert_eq!(lazy().reduce(), Ok(25));
         assert_eq!(lazy().query_with_documents().unwrap().len(), 25);
         let groups = database.view::<ByGroups>().reduce_grouped().unwrap();
@@ -181,7 +181,7 @@ fn refuses_every_write_and_answers_every_read() {
         assert_eq!(storage.names().len(), 1);
     };
     refuses_and_reads(&storage, &database);
-    // It opens as a crash leaves it, and is no different then.
+    // The behaviour is the same after a crash and reopen.
     drop((storage, database));
     let (storage, database) = open();
     refuses_and_reads(&storage, &database);
@@ -202,29 +202,29 @@ fn refuses_every_write_and_answers_every_read() {
     assert_eq!(database.view::<ByGroups>().reduce(), Ok(50));
 }
 
-/// The stores of a cluster's node: writes are refused while the disk is full, reads go on, and when there is room again
-/// writes do, without anybody doing anything. Nothing that was synced is lost.
+/// A cluster node's stores reject writes on a full disk, keep serving reads, and recover automatically once there is
+/// free space. No synced write is lost.
 #[test]
-fn stores_of_groups_recover() {
+fn cluster_stores_recover_automatically() {
     for kind in [Kind::State, Kind::Log] {
-        let Some(disk) = Mounted::new("64m") else {
-            eprintln!("skipped: a tmpfs cannot be mounted here (that takes root)");
+        let Some(disk) = Tmpfs::new("64m") else {
+            eprintln!("skipped: mounting a tmpfs requires root");
             return;
         };
         let (path, filler) = (disk.path().join("store"), disk.path().join("filler"));
         std::fs::create_dir(&path).unwrap();
         std::fs::write(&filler, vec![0; 32 << 20]).unwrap();
         let store = kind.open(&path);
-        let mut random = StdRng::seed_from_u64(7);
+        let mut rng = StdRng::seed_from_u64(7);
         let mut written = 0u32;
         // Not compressible.
         let mut write = |number: u32| {
             let mut value = vec![0; 100_000];
-            random.fill(&mut value[..]);
+            rng.fill(&mut value[..]);
             let mut batch = Batch::default();
             batch.put(number.to_be_bytes(), value);
             store.write(&batch, Durability::Buffered)?;
-            // The first is safe.
+            // Sync the first write, so that there is something durable to read.
             if number == 0 { store.sync() } else { Ok(0) }
         };
         let error = loop {
@@ -232,7 +232,7 @@ fn stores_of_groups_recover() {
                 Ok(_) => written += 1,
                 Err(error) => break error,
             }
-            assert!(written < 1000, "{kind:?} takes more than there is room for");
+            assert!(written < 1000, "{kind:?} accepted more data than the disk holds");
         };
         assert!(matches!(error, StoreError::NoSpace(_)), "{kind:?}: {error}");
         assert!(store.get(&0u32.to_be_bytes(), |_| ()).unwrap().is_some());
@@ -244,7 +244,7 @@ fn stores_of_groups_recover() {
             std::thread::sleep(Duration::from_millis(100));
         }
         store.sync().unwrap();
-        eprintln!("{kind:?} took writes again after {:?}", start.elapsed());
+        eprintln!("{kind:?} accepted writes again after {:?}", start.elapsed());
         drop(store);
         let store = kind.open(&path);
         for number in 0..=written {

@@ -1,7 +1,8 @@
-//! Stores whose process is killed while it writes: some of the first batches are left, each whole, and at least those
-//! that were synced.
+//! Kills a process while it writes to a store. A prefix of its batches must survive, each one complete, including all
+//! synced batches.
 //!
-//! `PLIANT_CRASH_ROUNDS` (40 of each kind) says how often, `PLIANT_CRASH_SEED` repeats what was drawn.
+//! `PLIANT_CRASH_ROUNDS` sets the rounds per store kind (default 40). `PLIANT_CRASH_SEED` repeats a run's random
+//! choices.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -18,17 +19,17 @@ use crate::store::Kind;
 
 const WORK: &str = "PLIANT_KILLED_STORE";
 
-/// What a process is to do: to write batches until it is killed.
+/// The parameters of the child process, which writes batches until it is killed.
 #[derive(Debug, Serialize, Deserialize)]
 struct Work {
     kind: Kind,
     path: PathBuf,
     seed: u64,
-    /// The most bytes of a value: small ones fill no memtable, large ones do.
-    largest: usize,
+    /// The maximum value size. Large values fill a memtable, and small ones do not.
+    max_value_size: usize,
 }
 
-/// Killed at the latest when it is dropped.
+/// A child process that is killed on drop.
 struct Process(Child);
 
 impl Drop for Process {
@@ -38,14 +39,14 @@ impl Drop for Process {
     }
 }
 
-fn value(number: u64, random: &mut StdRng, largest: usize) -> Vec<u8> {
+fn value(number: u64, rng: &mut StdRng, max_value_size: usize) -> Vec<u8> {
     let mut value = number.to_be_bytes().to_vec();
-    value.resize(8 + random.random_range(0..largest), number.to_be_bytes()[7]);
+    value.resize(8 + rng.random_range(0..max_value_size), number.to_be_bytes()[7]);
     value
 }
 
-/// The number of the last batch in a store, which has all before it.
-fn last(store: &RocksStore) -> u64 {
+/// Returns the number of the store's last batch, after checking that all earlier ones are present.
+fn check_prefix(store: &RocksStore) -> u64 {
     let number = |key: &[u8]| {
         let number = |value: &[u8]| u64::from_be_bytes(*value.first_chunk().unwrap());
         store.get(key, number).unwrap()
@@ -53,17 +54,17 @@ fn last(store: &RocksStore) -> u64 {
     let last = number(b"last").unwrap_or(0);
     for batch in 1..=last + 100 {
         for part in [b'a', b'b'] {
-            // A later one deletes every third.
-            let is_there = batch <= last && (batch % 3 > 0 || batch + 10 > last);
+            // Every third batch is deleted ten batches later.
+            let is_present = batch <= last && (batch % 3 > 0 || batch + 10 > last);
             let key = [&[part][..], &batch.to_be_bytes()].concat();
-            assert_eq!(number(&key), is_there.then_some(batch), "{batch} of {last}");
+            assert_eq!(number(&key), is_present.then_some(batch), "{batch} of {last}");
         }
     }
     last
 }
 
 #[test]
-fn the_first_batches_are_left_and_all_that_were_synced() {
+fn kill_leaves_prefix_with_all_synced_batches() {
     let number = |name| {
         let value = std::env::var(name).ok();
         value.map(|value| value.parse::<u64>().expect(name))
@@ -71,51 +72,51 @@ fn the_first_batches_are_left_and_all_that_were_synced() {
     let rounds = number("PLIANT_CRASH_ROUNDS").unwrap_or(40);
     let seed = number("PLIANT_CRASH_SEED").unwrap_or_else(rand::random);
     eprintln!("{rounds} rounds, PLIANT_CRASH_SEED={seed}");
-    let mut random = StdRng::seed_from_u64(seed);
+    let mut rng = StdRng::seed_from_u64(seed);
     for kind in [Kind::State, Kind::Log] {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("store");
-        let (mut held, mut lost, mut beyond) = (0, 0, 0);
+        let (mut recovered, mut lost, mut kept_unsynced) = (0, 0, 0);
         for round in 0..rounds {
             std::fs::create_dir_all(&path).unwrap();
             let work = Work {
                 kind,
                 path: path.clone(),
-                seed: random.random(),
-                largest: [30, 3000, 100_000][random.random_range(0..3)],
+                seed: rng.random(),
+                max_value_size: [30, 3000, 100_000][rng.random_range(0..3)],
             };
-            let (synced, written) = kill(&work, Duration::from_micros(random.random_range(0..60_000)));
+            let (synced, written) = kill(&work, Duration::from_micros(rng.random_range(0..60_000)));
             if !path.join("CURRENT").exists() {
                 // It was killed while it created the store.
-                assert_eq!(held, 0);
+                assert_eq!(recovered, 0);
                 std::fs::remove_dir_all(&path).unwrap();
                 continue;
             }
             let store = kind.open(&path);
-            let found = last(&store);
+            let found = check_prefix(&store);
             assert!(
-                found >= synced.max(held),
+                found >= synced.max(recovered),
                 "{found} of {synced} in round {round} of {work:?}"
             );
-            // What was handed to the kernel outlives the process.
+            // A write that reached the kernel survives the process.
             assert!(
                 kind == Kind::State || found >= written,
                 "{found} of {written} in round {round} of {work:?}"
             );
-            (lost, beyond) = (
+            (lost, kept_unsynced) = (
                 lost + u64::from(found < written),
-                beyond + u64::from(found > synced),
+                kept_unsynced + u64::from(found > synced),
             );
-            held = found;
+            recovered = found;
         }
         eprintln!(
-            "{kind:?}: {held} batches; in {lost} rounds some were lost, in {beyond} more were left than synced"
+            "{kind:?}: {recovered} batches; {lost} rounds lost unsynced batches, {kept_unsynced} rounds kept some"
         );
     }
 }
 
-/// Starts a process and kills it so long after it begins to write: gives the last batch that it said was synced, and the
-/// last that it said was written.
+/// Starts a child and kills it `after` its first write. Returns the last batches that it reported as synced and as
+/// written.
 fn kill(work: &Work, after: Duration) -> (u64, u64) {
     let arguments = [
         "--exact",
@@ -134,25 +135,25 @@ fn kill(work: &Work, after: Duration) -> (u64, u64) {
         .unwrap();
     let mut process = Process(child);
     let reports = BufReader::new(process.0.stderr.take().unwrap());
-    let (begun, begins) = channel();
+    let (started_tx, started_rx) = channel();
     let reader = std::thread::spawn(move || {
         let (mut synced, mut written) = (0, 0);
         for line in reports.lines().map_while(Result::ok) {
-            // The last line may be cut short: of a number, what is left is no larger.
+            // The last line may be truncated, which can only make its number smaller.
             match line
                 .split_once(' ')
-                .and_then(|(what, number)| Some((what, number.parse().ok()?)))
+                .and_then(|(event, number)| Some((event, number.parse().ok()?)))
             {
                 Some(("synced", number)) => synced = synced.max(number),
                 Some(("written", number)) => written = written.max(number),
-                _ => eprintln!("a process says: {line}"),
+                _ => eprintln!("child output: {line}"),
             }
-            let _ = begun.send(());
+            let _ = started_tx.send(());
         }
         (synced, written)
     });
-    // If it is killed before it has opened the store, that is as good.
-    let _ = begins.recv_timeout(after * 10);
+    // A kill before the store is open is a valid case too.
+    let _ = started_rx.recv_timeout(after * 10);
     std::thread::sleep(after);
     process.0.kill().unwrap();
     process.0.wait().unwrap();
@@ -160,39 +161,39 @@ fn kill(work: &Work, after: Duration) -> (u64, u64) {
 }
 
 #[test]
-#[ignore = "the process that another test starts and kills"]
+#[ignore = "the child process of another test"]
 fn process() {
-    let work = std::env::var(WORK).expect("started by the test that kills it");
+    let work = std::env::var(WORK).expect("set by the parent test");
     let work: Work = serde_json::from_str(&work).unwrap();
     write(&work, &work.path);
 }
 
 fn write(work: &Work, path: &Path) {
     let store = work.kind.open(path);
-    let mut random = StdRng::seed_from_u64(work.seed);
-    let report = |what: &str, number: u64| {
-        let line = format!("{what} {number}\n");
+    let mut rng = StdRng::seed_from_u64(work.seed);
+    let report = |event: &str, number: u64| {
+        let line = format!("{event} {number}\n");
         std::io::stderr().write_all(line.as_bytes()).unwrap();
     };
-    let mut number = last(&store);
+    let mut number = check_prefix(&store);
     loop {
         number += 1;
         let mut batch = Batch::default();
         batch.put(*b"last", number.to_be_bytes());
         for part in [b'a', b'b'] {
             let key = |number: u64| [&[part][..], &number.to_be_bytes()].concat();
-            batch.put(key(number), value(number, &mut random, work.largest));
+            batch.put(key(number), value(number, &mut rng, work.max_value_size));
             if let Some(old) = number.checked_sub(10).filter(|old| *old > 0 && old % 3 == 0) {
                 batch.delete(key(old));
             }
         }
-        let durability = match random.random_bool(0.05) {
+        let durability = match rng.random_bool(0.05) {
             true => Durability::Synced,
             false => Durability::Buffered,
         };
         store.write(&batch, durability).unwrap();
         report("written", number);
-        if durability == Durability::Synced || random.random_bool(0.03) {
+        if durability == Durability::Synced || rng.random_bool(0.03) {
             store.sync().unwrap();
             report("synced", number);
         }

@@ -1,4 +1,4 @@
-//! Large writes leave the threads of an asynchronous program free.
+//! Large writes do not block the async runtime's threads.
 
 use pliantdb_core::{Collection, Connection, DocumentId, Emit, Map, StorageConnection, Transaction, View};
 use pliantdb_storage::AsyncStorage;
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[collection(name = "texts", views = [ByThread])]
 struct Text(String);
 
-/// By the thread that has mapped them.
+/// Keys each document by the thread that mapped it.
 #[derive(View)]
 #[view(collection = Text, name = "by-thread", key = String, policy = eager)]
 struct ByThread;

@@ -1,5 +1,5 @@
-//! Lazy views, which lie outside the slots; in directories that an earlier version has written, in the slots of the
-//! documents.
+//! Lazy views. Their entries are stored in the local slot. Directories from earlier versions have them in the
+//! documents' slots, which is the legacy layout.
 
 use std::path::Path;
 use std::time::Duration;
@@ -37,8 +37,8 @@ impl Reduce for ByCorners {
     }
 }
 
-/// A directory with documents and the view, up to date.
-fn written(path: &Path) {
+/// Creates a directory with documents and an up-to-date view.
+fn create_directory(path: &Path) {
     let database = Database::open::<Shape>(path).unwrap();
     for id in 0..DOCUMENTS {
         let corners = (id % 7) as u32;
@@ -51,7 +51,7 @@ fn written(path: &Path) {
     database.storage().unwrap().close().unwrap();
 }
 
-/// The keys of entries that lie in slots, and of those that lie in the local slot.
+/// Counts the view records in document slots and in the local slot.
 fn entries(path: &Path) -> (usize, usize) {
     let all = everything(&rocks(&path.join("state")));
     let of_views = all
@@ -61,8 +61,8 @@ fn entries(path: &Path) -> (usize, usize) {
     (in_slots.len(), local.len())
 }
 
-/// Puts everything of the view where versions before had it. What lies in the local slot stays if it was being moved.
-fn as_before(path: &Path, is_moving: bool) {
+/// Converts the view to the legacy layout. `is_moving` keeps the local copy too, as an interrupted migration does.
+fn convert_to_legacy_layout(path: &Path, is_moving: bool) {
     let store = rocks(&path.join("state"));
     let mut batch = Batch::default();
     for (key, value) in everything(&store) {
@@ -77,7 +77,7 @@ fn as_before(path: &Path, is_moving: bool) {
             let id = match key[6] {
                 4 => &rest[pliantdb_core::key::encoded_length(rest).unwrap()..],
                 5 => rest,
-                // Without partials and marks every entry is read, which is right too.
+                // Partial reductions and their markers are optional: without them, a query reads every entry.
                 _ => continue,
             };
             let slot = SlotCount::default().slot_of(id).get();
@@ -92,7 +92,7 @@ fn ids(database: &Database, freshness: Freshness) -> Vec<(u32, u64)> {
     rows.into_iter().map(|row| (row.key, row.id)).collect()
 }
 
-/// What the view says when the documents are `of`.
+/// The view's rows for these document ids.
 fn expected(of: impl Iterator<Item = u64>) -> Vec<(u32, u64)> {
     let mut rows: Vec<_> = of.map(|id| ((id % 7) as u32, id)).collect();
     rows.sort_unstable();
@@ -100,12 +100,12 @@ fn expected(of: impl Iterator<Item = u64>) -> Vec<(u32, u64)> {
 }
 
 #[test]
-fn what_lay_in_slots_answers_and_moves_with_the_next_query() {
+fn legacy_layout_is_readable_and_migrates_on_query() {
     let root = tempfile::tempdir().unwrap();
-    written(root.path());
+    create_directory(root.path());
     let (in_slots, local) = entries(root.path());
     assert!(in_slots == 0 && local >= 600, "{in_slots} {local}");
-    as_before(root.path(), false);
+    convert_to_legacy_layout(root.path(), false);
     assert_eq!(entries(root.path()), (600, 0));
     let report = check(root.path(), None).unwrap();
     assert!(report.is_sound(), "{:?}", report.faults);
@@ -114,7 +114,7 @@ fn what_lay_in_slots_answers_and_moves_with_the_next_query() {
     let shapes = database.collection::<Shape>();
     shapes.delete_by_id(&5).unwrap();
     shapes.insert_as(&1000, Shape { corners: 6 }).unwrap();
-    // As it was left, for who takes that.
+    // A stale read sees the legacy entries unchanged.
     assert_eq!(ids(&database, Freshness::Stale), expected(0..DOCUMENTS));
     let stale = || database.view::<ByCorners>().freshness(Freshness::Stale);
     assert_eq!(stale().reduce(), Ok((0..DOCUMENTS).sum()));
@@ -134,12 +134,12 @@ fn what_lay_in_slots_answers_and_moves_with_the_next_query() {
     assert_eq!(ids(&database, Freshness::Stale), expected(now()));
 }
 
-/// Until all of it is in its new place, the old one counts.
+/// The legacy entries stay authoritative until the migration completes.
 #[test]
-fn a_move_that_was_interrupted_is_made_again() {
+fn interrupted_migration_is_repeated() {
     let root = tempfile::tempdir().unwrap();
-    written(root.path());
-    as_before(root.path(), true);
+    create_directory(root.path());
+    convert_to_legacy_layout(root.path(), true);
     let report = check(root.path(), None).unwrap();
     assert!(report.is_sound(), "{:?}", report.faults);
     let database = Database::open::<Shape>(root.path()).unwrap();
@@ -160,14 +160,14 @@ fn ids_in(snapshot: &DatabaseSnapshot, freshness: Freshness) -> Vec<(u32, u64)> 
     rows.into_iter().map(|row| (row.key, row.id)).collect()
 }
 
-/// Where its entries lie, and whether there is room to move them or to store what it has yet to read.
+/// Covers each layout, with and without the free space to migrate or update the view.
 #[test]
-fn a_snapshot_shows_one_moment_of_it_wherever_it_lies() {
+fn snapshot_is_consistent_in_every_layout() {
     for (is_in_slots, is_moving) in [(false, false), (true, false), (true, true)] {
         let root = tempfile::tempdir().unwrap();
-        written(root.path());
+        create_directory(root.path());
         if is_in_slots {
-            as_before(root.path(), is_moving);
+            convert_to_legacy_layout(root.path(), is_moving);
         }
         let database = Database::open::<Shape>(root.path()).unwrap();
         let shapes = database.collection::<Shape>();
@@ -176,10 +176,10 @@ fn a_snapshot_shows_one_moment_of_it_wherever_it_lies() {
         shapes.overwrite(&6, Shape { corners: 6 }).unwrap();
         database.storage().unwrap().close().unwrap();
         drop(database);
-        let left = entries(root.path());
+        let before = entries(root.path());
         let now = || (0..DOCUMENTS).filter(|id| *id != 5).chain([1000]);
 
-        // A disk that is full: nothing can be stored.
+        // Simulate a full disk.
         let options = Options {
             min_free_space: Some(1 << 60),
             ..Options::default()
@@ -203,9 +203,9 @@ fn a_snapshot_shows_one_moment_of_it_wherever_it_lies() {
         assert_eq!(groups[6], (6, now().filter(|id| id % 7 == 6).sum()));
         database.storage().unwrap().close().unwrap();
         drop((database, snapshot));
-        assert_eq!(entries(root.path()), left);
+        assert_eq!(entries(root.path()), before);
 
-        // With room it is where it should be, before and after the moment.
+        // With free space the view migrates, and the snapshot ignores later writes.
         let database = Database::open::<Shape>(root.path()).unwrap();
         let snapshot = database.snapshot().unwrap();
         database.collection::<Shape>().delete_by_id(&7).unwrap();
@@ -223,9 +223,9 @@ fn a_snapshot_shows_one_moment_of_it_wherever_it_lies() {
     }
 }
 
-/// A query of what is up to date and in memory waits for no thread; with one that has to read the changes it is right too.
+/// A query of a current, cached view needs no blocking thread. A query that has to catch up is correct too.
 #[test]
-fn an_asynchronous_query_is_answered_at_once_if_it_can_be() {
+fn async_query_of_current_view_needs_no_blocking_thread() {
     let root = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
@@ -241,26 +241,26 @@ fn an_asynchronous_query_is_answered_at_once_if_it_can_be() {
         }
         let count = || async { database.view::<ByCorners>().query().await.unwrap().len() };
         assert_eq!(count().await, 10);
-        // The only thread that may wait is busy.
+        // Occupy the only blocking thread.
         let (release, held) = std::sync::mpsc::channel::<()>();
         let busy = tokio::task::spawn_blocking(move || held.recv());
-        let at_once = tokio::time::timeout(Duration::from_secs(60), count()).await;
+        let immediate = tokio::time::timeout(Duration::from_secs(60), count()).await;
         release.send(()).unwrap();
         busy.await.unwrap().unwrap();
-        assert_eq!(at_once, Ok(10));
+        assert_eq!(immediate, Ok(10));
         shapes.insert_as(&10, Shape { corners: 4 }).await.unwrap();
         assert_eq!(count().await, 11);
     });
 }
 
-/// The version after it, which is built only when the test lets it.
+/// The view's next version, whose build the test can block.
 mod later {
     use std::sync::Mutex;
 
     use super::*;
 
-    /// Held while nothing is to be built.
-    pub(super) static HELD: Mutex<()> = Mutex::new(());
+    /// The build blocks while this is locked.
+    pub(super) static BUILD_GATE: Mutex<()> = Mutex::new(());
 
     #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Collection)]
     #[collection(name = "shapes", id = u64, views = [ByCorners])]
@@ -274,7 +274,7 @@ mod later {
 
     impl Map for ByCorners {
         fn map(id: &u64, shape: &Shape, emit: &mut Emit<Self>) {
-            drop(HELD.lock().unwrap());
+            drop(BUILD_GATE.lock().unwrap());
             emit.entry(shape.corners + 1, *id);
         }
     }
@@ -286,23 +286,23 @@ mod later {
     }
 }
 
-/// Wherever the version before lies, it answers until the next one is built, and nothing is left of it then.
+/// In either layout, the old version serves stale reads until the new one is built, and is then deleted.
 #[test]
-fn the_version_before_answers_from_where_it_lies() {
+fn old_version_serves_stale_reads_during_rebuild() {
     for is_in_slots in [true, false] {
         let root = tempfile::tempdir().unwrap();
-        written(root.path());
+        create_directory(root.path());
         if is_in_slots {
-            as_before(root.path(), false);
+            convert_to_legacy_layout(root.path(), false);
         }
-        let held = later::HELD.lock().unwrap();
+        let held = later::BUILD_GATE.lock().unwrap();
         let database = Database::open::<later::Shape>(root.path()).unwrap();
         let view = || database.view::<later::ByCorners>();
         let stale = || view().freshness(Freshness::Stale);
         let rows = stale().query().unwrap().into_iter();
         let rows: Vec<_> = rows.map(|row| (row.key, row.id)).collect();
         let sum = stale().reduce();
-        // First, for who closes the database waits for the builder.
+        // Release before asserting: closing the database waits for the builder.
         drop(held);
         assert_eq!(rows, expected(0..DOCUMENTS));
         assert_eq!(sum, Ok((0..DOCUMENTS).sum()));

@@ -1,4 +1,4 @@
-//! Listings over slots equal a sorted map.
+//! A listing across slots behaves like a sorted map.
 
 use std::collections::BTreeMap;
 
@@ -60,7 +60,7 @@ fn equals_a_sorted_map() {
         let name: DatabaseName = format!("case{}", case.get()).parse().unwrap();
         let database = storage.create(&name, SlotCount::try_from(slots).unwrap()).unwrap();
         let collection = "c".parse().unwrap();
-        // Neighbours that must not show.
+        // An adjacent collection, which must not appear in the listing.
         let other = fill(&database, &"c.".parse().unwrap(), &ids[..ids.len() / 2]);
         let model = fill(&database, &collection, &ids);
         let expected = model
@@ -75,7 +75,7 @@ fn equals_a_sorted_map() {
 }
 
 #[test]
-fn a_page_ends_when_its_bytes_are_enough() {
+fn page_ends_at_byte_limit() {
     let directory = tempfile::tempdir().unwrap();
     let storage = Storage::open(directory.path()).unwrap();
     let database = storage.get(&DatabaseName::default_database()).unwrap();
@@ -105,7 +105,11 @@ fn a_page_ends_when_its_bytes_are_enough() {
             },
         )
         .unwrap();
-    assert_eq!(page.documents.len(), 1, "never none, or nobody would get on");
+    assert_eq!(
+        page.documents.len(),
+        1,
+        "a page has at least one document, so that paging makes progress"
+    );
     let bounded = Listing {
         max_first: 1,
         ..Listing::default()
@@ -114,7 +118,7 @@ fn a_page_ends_when_its_bytes_are_enough() {
     assert_eq!((page.documents.len(), page.too_large), (0, Some(2)));
 }
 
-/// Large bodies, for which cursors are closed and opened again, among small ones.
+/// Mixes small bodies with large ones, which make the listing close and reopen its cursors.
 #[test]
 fn lists_large_bodies_in_order() {
     let directory = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! Tests of the storage from outside, in one binary because linking RocksDB takes long.
+//! The storage's integration tests, in one binary because linking RocksDB is slow.
 
 #![allow(
     clippy::expect_used,
@@ -9,6 +9,7 @@
 )]
 
 mod accounts;
+mod async_waits;
 mod backup;
 mod check;
 mod crash;
@@ -20,16 +21,15 @@ mod encryption;
 mod features_model;
 mod full_disk;
 mod groups;
+mod idempotency;
 mod killed;
 mod killed_stores;
 mod large_writes;
 mod lazy_views;
 mod listing;
 mod model;
-mod once;
 mod s3;
 mod snapshots;
 mod store;
 mod torn_log;
 mod view_builds;
-mod waiting;

@@ -1,4 +1,4 @@
-//! The state machine against a model that is too simple to be wrong.
+//! Model-based test of the state machine.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,9 +15,9 @@ use proptest::prelude::*;
 
 use crate::store::rocks;
 
-/// A precondition before the revisions are known.
+/// A symbolic precondition, resolved once the revisions are known.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Wanted {
+pub(crate) enum Condition {
     Nothing,
     Absent,
     Exists,
@@ -28,27 +28,27 @@ pub(crate) enum Wanted {
 #[derive(Debug, Clone)]
 pub(crate) enum Step {
     Create(usize),
-    Put(usize, usize, usize, Wanted),
-    Delete(usize, usize, usize, Wanted),
-    /// A put or a delete of the request of that number, made at most once.
+    Put(usize, usize, usize, Condition),
+    Delete(usize, usize, usize, Condition),
+    /// A put or delete with this request number, applied at most once.
     Once(u64, Box<Step>),
     Forget(usize, u64),
 }
 
 pub(crate) fn step() -> impl Strategy<Value = Step> {
-    let wanted = || {
+    let condition = || {
         prop_oneof![
-            3 => Just(Wanted::Nothing),
-            1 => Just(Wanted::Absent),
-            1 => Just(Wanted::Exists),
-            2 => Just(Wanted::Current),
-            1 => Just(Wanted::Stale),
+            3 => Just(Condition::Nothing),
+            1 => Just(Condition::Absent),
+            1 => Just(Condition::Exists),
+            2 => Just(Condition::Current),
+            1 => Just(Condition::Stale),
         ]
     };
     let write = || {
         prop_oneof![
-            2 => (0..3usize, 0..2usize, 0..4usize, wanted()).prop_map(|(d, c, i, w)| Step::Put(d, c, i, w)),
-            1 => (0..3usize, 0..2usize, 0..4usize, wanted()).prop_map(|(d, c, i, w)| Step::Delete(d, c, i, w)),
+            2 => (0..3usize, 0..2usize, 0..4usize, condition()).prop_map(|(d, c, i, w)| Step::Put(d, c, i, w)),
+            1 => (0..3usize, 0..2usize, 0..4usize, condition()).prop_map(|(d, c, i, w)| Step::Delete(d, c, i, w)),
         ]
     };
     prop_oneof![
@@ -59,19 +59,19 @@ pub(crate) fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// How many requests there are, and how many milliseconds lie between them: some are expired, some ahead.
+/// The number of request ids and their spacing in milliseconds, chosen so that some are expired and some in the future.
 const REQUESTS: u64 = 6;
-const BETWEEN_REQUESTS: u64 = 250_000;
-/// How many milliseconds a step takes.
-const STEP: u64 = 20_000;
+const REQUEST_SPACING_MS: u64 = 250_000;
+/// The clock advance per step, in milliseconds.
+const STEP_MS: u64 = 20_000;
 
-type Place = (usize, usize, usize);
+type DocumentKey = (usize, usize, usize);
 
 /// Which databases exist, and which revision each document has.
 #[derive(Default)]
 struct Model {
     databases: [bool; 3],
-    documents: BTreeMap<Place, Revision>,
+    documents: BTreeMap<DocumentKey, Revision>,
     remembered: BTreeMap<(DatabaseName, Slot, RequestId), Outcome>,
 }
 
@@ -83,7 +83,11 @@ fn name(database: usize) -> DatabaseName {
     ["a", "b", "c"][database].parse().unwrap()
 }
 
-fn change((_, collection, id): Place, precondition: Precondition, action: DocumentAction) -> DocumentChange {
+fn change(
+    (_, collection, id): DocumentKey,
+    precondition: Precondition,
+    action: DocumentAction,
+) -> DocumentChange {
     DocumentChange {
         collection: ["x", "x.y"][collection].parse().unwrap(),
         id: ["1", "1/2", "é", "10"][id].parse().unwrap(),
@@ -92,20 +96,20 @@ fn change((_, collection, id): Place, precondition: Precondition, action: Docume
     }
 }
 
-fn transact(place: Place, precondition: Precondition, action: DocumentAction) -> Operation {
+fn transact(key: DocumentKey, precondition: Precondition, action: DocumentAction) -> Operation {
     Operation::Transact {
-        database: name(place.0),
-        changes: vec![change(place, precondition, action)],
+        database: name(key.0),
+        changes: vec![change(key, precondition, action)],
     }
 }
 
-/// The commands for the steps, and what the model says that each comes to.
+/// The command for each step, with the result that the model predicts.
 pub(crate) fn script(steps: &[Step]) -> Vec<(Command, CommandResult)> {
     let mut model = Model::default();
     let mut script = Vec::new();
     for (n, step) in steps.iter().enumerate() {
         let timestamp =
-            Timestamp::from_bits(Timestamp::at_millis(n as u64 * STEP).bits() + 1000 + 3 * n as u64);
+            Timestamp::from_bits(Timestamp::at_millis(n as u64 * STEP_MS).bits() + 1000 + 3 * n as u64);
         let (operation, result) = model.step(step, Revision::at(timestamp));
         script.push((Command::new(timestamp, operation), result));
     }
@@ -126,17 +130,17 @@ impl Model {
                 };
                 (Operation::CreateDatabase { name, slots: slots() }, result)
             }
-            Step::Put(database, collection, id, wanted) => {
-                let place = (database, collection, id);
-                // As with a generated id, of which there can be no document.
+            Step::Put(database, collection, id, condition) => {
+                let key = (database, collection, id);
+                // Use `Create` as a write with a generated id does, where the document cannot exist.
                 let is_new = id < 2
-                    && matches!(wanted, Wanted::Nothing | Wanted::Absent)
-                    && !self.documents.contains_key(&place);
-                let (precondition, holds) = self.check(place, wanted);
+                    && matches!(condition, Condition::Nothing | Condition::Absent)
+                    && !self.documents.contains_key(&key);
+                let (precondition, holds) = self.check(key, condition);
                 let result = holds.map(|current| {
-                    self.documents.insert(place, revision);
+                    self.documents.insert(key, revision);
                     Outcome::Transacted(vec![ChangeOutcome::Written {
-                        id: change(place, precondition, DocumentAction::Check).id,
+                        id: change(key, precondition, DocumentAction::Check).id,
                         revision,
                         created: current.is_none(),
                     }])
@@ -147,20 +151,20 @@ impl Model {
                     true => DocumentAction::Create { body, emitted },
                     false => DocumentAction::Put { body, emitted },
                 };
-                (transact(place, precondition, action), result)
+                (transact(key, precondition, action), result)
             }
-            Step::Delete(database, collection, id, wanted) => {
-                let place = (database, collection, id);
-                let (precondition, holds) = self.check(place, wanted);
+            Step::Delete(database, collection, id, condition) => {
+                let key = (database, collection, id);
+                let (precondition, holds) = self.check(key, condition);
                 let result = holds.and_then(|_| {
                     let DocumentChange { collection, id, .. } =
-                        change(place, precondition, DocumentAction::Delete);
+                        change(key, precondition, DocumentAction::Delete);
                     self.documents
-                        .remove(&place)
+                        .remove(&key)
                         .ok_or(Rejection::UnknownDocument { collection, id })?;
                     Ok(Outcome::Transacted(vec![ChangeOutcome::Deleted]))
                 });
-                (transact(place, precondition, DocumentAction::Delete), result)
+                (transact(key, precondition, DocumentAction::Delete), result)
             }
             Step::Once(request, ref write) => {
                 let before = self.documents.clone();
@@ -168,26 +172,26 @@ impl Model {
                 let Operation::Transact { database, changes } = write else {
                     unreachable!()
                 };
-                let id = RequestId::new(request * BETWEEN_REQUESTS, request.into());
+                let id = RequestId::new(request * REQUEST_SPACING_MS, request.into());
                 let slot = slots().slot_of(changes[0].id.as_str().as_bytes());
-                let place = (database.clone(), slot, id);
+                let key = (database.clone(), slot, id);
                 let now = revision.timestamp().millis();
                 let is_expired = u128::from(now.abs_diff(id.millis())) > DEDUPLICATION_WINDOW.as_millis();
-                let (result, is_made) = match (result, self.remembered.get(&place)) {
+                let (result, is_applied) = match (result, self.remembered.get(&key)) {
                     (Err(unknown @ Rejection::UnknownDatabase { .. }), _) => (Err(unknown), false),
                     _ if is_expired => (Err(Rejection::RequestExpired { id, now }), false),
                     (_, Some(outcome)) => (Ok(outcome.clone()), false),
                     (result, None) => (result, true),
                 };
                 match &result {
-                    Ok(outcome) if is_made => drop(self.remembered.insert(place, outcome.clone())),
+                    Ok(outcome) if is_applied => drop(self.remembered.insert(key, outcome.clone())),
                     _ => self.documents = before,
                 }
                 let write = WriteAction::Transact(changes);
                 (Operation::write(database, write, Some(id)), result)
             }
             Step::Forget(database, before) => {
-                // What is refused by now can be forgotten or not: it makes no difference.
+                // Expired requests are rejected anyway, so forgetting them has no visible effect.
                 let result = match self.databases[database] {
                     true => Ok(Outcome::Done),
                     false => Err(Rejection::UnknownDatabase {
@@ -200,28 +204,32 @@ impl Model {
         }
     }
 
-    fn check(&self, place: Place, wanted: Wanted) -> (Precondition, Result<Option<Revision>, Rejection>) {
-        let current = self.documents.get(&place).copied();
+    fn check(
+        &self,
+        key: DocumentKey,
+        condition: Condition,
+    ) -> (Precondition, Result<Option<Revision>, Rejection>) {
+        let current = self.documents.get(&key).copied();
         let never = Revision::at(Timestamp::from_bits(1));
-        let (precondition, holds) = match wanted {
-            Wanted::Nothing => (Precondition::None, true),
-            Wanted::Absent => (Precondition::Absent, current.is_none()),
-            Wanted::Exists => (Precondition::Exists, current.is_some()),
-            Wanted::Current => (
+        let (precondition, holds) = match condition {
+            Condition::Nothing => (Precondition::None, true),
+            Condition::Absent => (Precondition::Absent, current.is_none()),
+            Condition::Exists => (Precondition::Exists, current.is_some()),
+            Condition::Current => (
                 Precondition::Revision(current.unwrap_or(never)),
                 current.is_some(),
             ),
-            Wanted::Stale => (Precondition::Revision(never), false),
+            Condition::Stale => (Precondition::Revision(never), false),
         };
-        let result = if !self.databases[place.0] {
+        let result = if !self.databases[key.0] {
             Err(Rejection::UnknownDatabase {
-                database: name(place.0),
+                database: name(key.0),
             })
         } else if holds {
             Ok(current)
         } else {
             Err(Rejection::PreconditionFailed {
-                id: change(place, precondition, DocumentAction::Check).id,
+                id: change(key, precondition, DocumentAction::Check).id,
                 wanted: precondition,
                 current,
             })
@@ -230,7 +238,7 @@ impl Model {
     }
 }
 
-/// Applies the script in batches of the given sizes, over and over.
+/// Applies the script in batches, cycling through `sizes`.
 pub(crate) fn run<S: OrderedStore>(store: S, script: &[(Command, CommandResult)], sizes: &[usize]) -> Arc<S> {
     let store = Arc::new(store);
     let mut machine = StateMachine::open(Arc::clone(&store)).unwrap();
@@ -248,7 +256,7 @@ pub(crate) fn run<S: OrderedStore>(store: S, script: &[(Command, CommandResult)]
             break;
         }
         if *size == 1 {
-            // Whatever it knows must be in the store.
+            // Reopen, to check that all state is in the store.
             machine = StateMachine::open(Arc::clone(&store)).unwrap();
         }
     }
@@ -271,7 +279,7 @@ proptest! {
 }
 
 #[test]
-fn refuses_commands_it_cannot_apply_and_changes_nothing() {
+fn rejects_inapplicable_commands_without_changes() {
     let store = Arc::new(MemoryStore::default());
     let mut machine = StateMachine::open(Arc::clone(&store)).unwrap();
     let create = |at, database| {

@@ -17,7 +17,7 @@ const BUCKET: &str = "backups";
 pub(crate) struct S3 {
     root: tempfile::TempDir,
     endpoint: String,
-    /// Ends the server when dropped.
+    /// Stops the server when dropped.
     _runtime: Runtime,
 }
 
@@ -53,7 +53,7 @@ impl S3 {
         }
     }
 
-    /// By the way that users take: a URL and settings.
+    /// Opens a target as a user does, from a URL and settings.
     pub(crate) fn open(&self, secret: &str) -> BackupTarget {
         let settings = [
             ("AWS_ENDPOINT", self.endpoint.as_str()),
@@ -71,17 +71,17 @@ impl S3 {
         self.open("engine of 1837")
     }
 
-    /// Where the objects of the target lie as files.
+    /// The directory that holds the target's objects.
     pub(crate) fn files(&self) -> PathBuf {
         self.root.path().join(BUCKET).join("of/the/node")
     }
 
-    /// Nobody answers there any more.
-    pub(crate) fn target_elsewhere() -> BackupTarget {
+    /// A target that refuses connections.
+    pub(crate) fn unreachable_target() -> BackupTarget {
         Self::target_at("http://127.0.0.1:1")
     }
 
-    /// The server, as if it spoke TLS.
+    /// A target that uses TLS against this plaintext server.
     pub(crate) fn target_with_tls(&self) -> BackupTarget {
         Self::target_at(&self.endpoint.replace("http:", "https:"))
     }

@@ -1,4 +1,4 @@
-//! What holds a snapshot, besides what the conformance suite says of it.
+//! Snapshot behaviour that the conformance suite does not cover.
 
 use pliantdb_storage::{
     Collection, Connection, Emit, Map, Options, Reduce, Storage, StorageConnection, StorageError,
@@ -44,9 +44,8 @@ fn text(id: u32, round: u32) -> Text {
     Text { round, text }
 }
 
-/// Through flushes and compactions, with everything that the storage has closed around it.
 #[test]
-fn stays_through_compactions_and_keeps_the_storage_open() {
+fn survives_compaction_and_keeps_storage_open() {
     let directory = tempfile::tempdir().unwrap();
     let open = || {
         let memory_limit = Some(16 << 20);

@@ -1,4 +1,4 @@
-//! What every store must do, over each of them.
+//! The `OrderedStore` contract, checked against every implementation.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,7 +20,7 @@ fn plan() -> MemoryPlan {
     MemoryPlan::for_limit(16 << 20)
 }
 
-/// What a store on RocksDB is for.
+/// The role of a RocksDB store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Kind {
     Database,
@@ -64,7 +64,7 @@ pub(crate) fn entries(snapshot: &impl Snapshot, range: KeyRange) -> Entries {
         cursor.advance().unwrap();
     }
     cursor.advance().unwrap();
-    assert_eq!(cursor.entry(), None, "past the end it stays past the end");
+    assert_eq!(cursor.entry(), None, "an exhausted cursor stays exhausted");
     entries
 }
 
@@ -154,7 +154,7 @@ fn conforms(store: &impl OrderedStore) {
     assert_eq!(get(store, b""), Some(b"the empty key".to_vec()));
 }
 
-/// The keys `from..to` of two bytes, and one before and behind them that stays.
+/// Writes the two-byte keys `k` + `from..to`, and one sentinel key on each side.
 fn fill(store: &impl OrderedStore, from: u8, to: u8) {
     let mut batch = put(&[(b"k", b"before"), (b"l", b"behind")]);
     for n in from..to {
@@ -180,18 +180,18 @@ fn deletes_ranges(store: &impl OrderedStore) {
     batch.put(*b"k\x15", *b"put after");
     batch.put(*b"k\x16", *b"deleted after");
     batch.delete(*b"k\x16");
-    // Nothing lies in these.
+    // Empty ranges.
     batch.delete_range(range(b"k", b"k"));
     batch.delete_range(range(b"l", b"k"));
     assert_eq!(store.write(&batch, Durability::Synced), Ok(2));
-    let left = [&b"k"[..], b"k\0", b"k\x15", b"k\x62", b"k\x63", b"l"];
-    assert_eq!(keys_of(everything(store)), left);
+    let remaining = [&b"k"[..], b"k\0", b"k\x15", b"k\x62", b"k\x63", b"l"];
+    assert_eq!(keys_of(everything(store)), remaining);
     assert_eq!(get(store, b"k\x15"), Some(b"put after".to_vec()));
     assert_eq!(get(store, b"k\x14"), None);
     assert_eq!(
         entries(&before, KeyRange::prefixed(b"")).len(),
         102,
-        "a snapshot stays"
+        "the snapshot is unaffected"
     );
 
     // A range that begins in the middle of a deleted one, and one within another of the same batch.
@@ -201,10 +201,10 @@ fn deletes_ranges(store: &impl OrderedStore) {
     batch.put(*b"k\x0d", *b"again");
     batch.delete_range(range(b"k\x0e", b"k\x10"));
     store.write(&batch, Durability::Synced).unwrap();
-    let left = [&b"k"[..], b"k\0", b"k\x0a", b"k\x0b", b"k\x0d", b"l"];
-    assert_eq!(keys_of(everything(store)), left);
+    let remaining = [&b"k"[..], b"k\0", b"k\x0a", b"k\x0b", b"k\x0d", b"l"];
+    assert_eq!(keys_of(everything(store)), remaining);
 
-    // Without an end, over what the batch itself adds at the end too.
+    // An unbounded range also covers a key that the same batch put after all others.
     let mut batch = put(&[(b"\xff\xff\xff", b"1")]);
     batch.delete_range(KeyRange {
         start: b"k\0".to_vec(),
@@ -217,7 +217,7 @@ fn deletes_ranges(store: &impl OrderedStore) {
     batch.delete_range(KeyRange::prefixed(b""));
     store.write(&batch, Durability::Synced).unwrap();
     assert_eq!(everything(store), []);
-    // Behind everything that there is.
+    // A range beyond every key.
     let mut batch = Batch::default();
     batch.delete_range(KeyRange::prefixed(b"\xff"));
     store.write(&batch, Durability::Synced).unwrap();
@@ -252,8 +252,8 @@ fn encrypted_stores_conform() {
     deletes_ranges(&encrypted(rocks(directory.path())));
 }
 
-/// `crash` gives the store as it is found afterwards.
-fn loses_in_a_crash_what_was_not_synced<S: OrderedStore>(store: S, crash: impl Fn(S) -> S) {
+/// `crash` returns the store as it is after recovery.
+fn check_crash_loses_unsynced_writes<S: OrderedStore>(store: S, crash: impl Fn(S) -> S) {
     store.write(&put(&[(b"a", b"1")]), Durability::Buffered).unwrap();
     store.write(&put(&[(b"b", b"1")]), Durability::Synced).unwrap();
     store
@@ -268,22 +268,22 @@ fn loses_in_a_crash_what_was_not_synced<S: OrderedStore>(store: S, crash: impl F
 }
 
 #[test]
-fn memory_loses_in_a_crash_what_was_not_synced() {
+fn memory_crash_loses_unsynced_writes() {
     let crash = |store: MemoryStore| {
         store.crash();
         store
     };
-    loses_in_a_crash_what_was_not_synced(MemoryStore::default(), crash);
+    check_crash_loses_unsynced_writes(MemoryStore::default(), crash);
     let key = SecretKey::generate().unwrap();
     let open = |store| EncryptedStore::open(store, key.clone()).unwrap();
-    loses_in_a_crash_what_was_not_synced(open(MemoryStore::default()), |store| {
+    check_crash_loses_unsynced_writes(open(MemoryStore::default()), |store| {
         open(crash(store.into_inner()))
     });
 }
 
-/// What a disk had written by itself before the crash: the first of the batches, each whole.
+/// Simulates a disk that wrote back a prefix of the unsynced batches before the crash.
 #[test]
-fn memory_keeps_in_a_crash_as_many_batches_as_it_is_told() {
+fn memory_crash_keeps_requested_batches() {
     for kept in 0..=4 {
         let store = MemoryStore::default();
         store.write(&put(&[(b"a", b"0")]), Durability::Synced).unwrap();
@@ -307,18 +307,18 @@ fn memory_keeps_in_a_crash_as_many_batches_as_it_is_told() {
         assert_eq!(
             get(&store, b"a"),
             Some(vec![last]),
-            "what survived one crash survives the next"
+            "data that survived one crash survives the next"
         );
         assert_eq!(
             entries(&before, KeyRange::prefixed(b"")).len(),
             4,
-            "a snapshot stays"
+            "the snapshot is unaffected"
         );
     }
 }
 
 #[test]
-fn memory_fails_as_it_is_told_and_counts() {
+fn memory_injects_faults_and_counts_operations() {
     let store = MemoryStore::default();
     let batch = put(&[(b"a1", b"1"), (b"b1", b"2")]);
     store.write(&batch, Durability::Buffered).unwrap();
@@ -351,7 +351,7 @@ fn memory_fails_as_it_is_told_and_counts() {
     assert_eq!(store.counters(), expected);
 }
 
-/// A snapshot may outlive whoever opened the store.
+/// A kept snapshot can outlive every other handle to the store.
 #[test]
 fn a_kept_snapshot_keeps_its_store_open() {
     fn check<S: OrderedStore>(store: S) {
@@ -388,7 +388,7 @@ fn a_kept_snapshot_keeps_its_store_open() {
 }
 
 #[test]
-fn memory_takes_back_the_deletion_of_a_range_that_was_not_synced() {
+fn memory_crash_reverts_unsynced_range_delete() {
     let store = MemoryStore::default();
     fill(&store, 0, 10);
     let mut batch = Batch::default();
@@ -402,9 +402,9 @@ fn memory_takes_back_the_deletion_of_a_range_that_was_not_synced() {
     assert_eq!(keys_of(everything(&store)), [b"l"]);
 }
 
-/// From the log, and from tables.
+/// Covers recovery from the WAL and from tables.
 #[test]
-fn rocks_keeps_the_deletion_of_a_range() {
+fn rocks_persists_range_delete() {
     for (flush, kind) in [false, true]
         .into_iter()
         .flat_map(|flush| Kind::ALL.map(|kind| (flush, kind)))
@@ -431,7 +431,7 @@ fn rocks_keeps_the_deletion_of_a_range() {
 }
 
 #[test]
-fn rocks_keeps_what_was_synced() {
+fn rocks_persists_synced_writes() {
     for (kind, syncs_per_batch) in Kind::ALL.into_iter().zip([1, 0, 1]) {
         let directory = tempfile::tempdir().unwrap();
         let store = kind.open(directory.path());
@@ -444,9 +444,9 @@ fn rocks_keeps_what_was_synced() {
     }
 }
 
-/// Its batches are safe when they are in tables.
+/// State batches become durable when they are flushed to tables.
 #[test]
-fn the_state_has_no_log_of_its_own() {
+fn state_store_has_no_wal() {
     let directory = tempfile::tempdir().unwrap();
     let store = Kind::State.open(directory.path());
     let tables = || {
@@ -478,7 +478,7 @@ fn the_state_has_no_log_of_its_own() {
 }
 
 #[test]
-fn rocks_names_damage_in_a_table_and_in_the_log() {
+fn rocks_reports_corrupt_table_and_wal() {
     let cases = [
         ("sst", true, Kind::Database),
         ("log", false, Kind::Database),
@@ -528,7 +528,6 @@ fn key() -> impl Strategy<Value = Vec<u8>> {
     prop::collection::vec(prop_oneof![Just(0u8), Just(1), Just(255)], 0..4)
 }
 
-/// A change to make.
 #[derive(Debug, Clone)]
 enum Change {
     Put(Vec<u8>, Vec<u8>),
@@ -612,9 +611,9 @@ proptest! {
     }
 }
 
-/// What is in memory is read without a disk; what is not is an error, and not nothing.
+/// A cache-only snapshot reads from memory. Uncached data gives an error rather than `None`.
 #[test]
-fn a_cached_snapshot_reads_what_is_in_memory() {
+fn cached_snapshot_reads_only_from_memory() {
     let directory = tempfile::tempdir().unwrap();
     let store = rocks(directory.path());
     store.write(&put(&[(b"a", b"1")]), Durability::Synced).unwrap();

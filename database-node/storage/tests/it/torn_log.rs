@@ -1,5 +1,5 @@
-//! Logs as a power failure leaves them, and logs that the disk has damaged: the ones come up again with everything
-//! that was acknowledged, the others are an error; docs/decisions/0006-torn-log.md.
+//! WAL recovery. A log torn by a power failure opens with every acknowledged write, and a log that the disk corrupted
+//! is an error. See docs/decisions/0006-torn-log.md.
 
 use std::fs;
 use std::ops::Range;
@@ -14,40 +14,40 @@ use tempfile::TempDir;
 
 use crate::store::{Entries, everything, largest};
 
-/// Which log is damaged.
+/// The kind of WAL under test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Use {
+enum LogKind {
     Database,
-    /// Of consensus groups, in a new file.
+    /// The Raft log store's WAL, in a new file.
     Log,
-    /// The same, in a file that was another log before.
+    /// The Raft log store's WAL, in a recycled file.
     Recycled,
 }
 
-/// A log as it is on the disk after some writes, of which the last may not have been acknowledged.
-struct Written {
-    of: Use,
+/// A WAL on disk after some writes, the last of which may be unacknowledged.
+struct LogFixture {
+    kind: LogKind,
     directory: TempDir,
     path: PathBuf,
-    /// After each batch: the length of the log, what the store holds, and the file SYNCED.
+    /// After each batch: the log's length, the store's contents, and the `SYNCED` file.
     after: Vec<(usize, Entries, Vec<u8>)>,
     durabilities: Vec<Durability>,
-    /// The log after each batch, if it does not only grow.
+    /// The log's bytes after each batch. Only for a recycled file, which is overwritten in place.
     logs: Vec<Vec<u8>>,
     log: Vec<u8>,
 }
 
-impl Written {
-    /// Batches of these sizes; the first is always synced.
-    fn new(of: Use, batches: &[(usize, bool)]) -> Self {
+impl LogFixture {
+    /// Writes one batch per `(size, is_synced)`. The first is always synced.
+    fn new(kind: LogKind, batches: &[(usize, bool)]) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let store = match of {
-            Use::Database => RocksStore::create(directory.path(), plan()).unwrap(),
-            Use::Log => RocksStore::create_log(directory.path(), plan()).unwrap(),
-            Use::Recycled => RocksStore::create_log(directory.path(), small()).unwrap(),
+        let store = match kind {
+            LogKind::Database => RocksStore::create(directory.path(), plan()).unwrap(),
+            LogKind::Log => RocksStore::create_log(directory.path(), plan()).unwrap(),
+            LogKind::Recycled => RocksStore::create_log(directory.path(), small()).unwrap(),
         };
-        if of == Use::Recycled {
-            use_up_a_log(&store, directory.path());
+        if kind == LogKind::Recycled {
+            force_recycling(&store, directory.path());
         }
         let path = newest_log(directory.path());
         let (mut after, mut durabilities, mut logs) = (Vec::new(), Vec::new(), Vec::new());
@@ -60,25 +60,27 @@ impl Written {
                 false => Durability::Buffered,
             };
             store.write(&batch, durability).unwrap();
-            let length = match of {
-                Use::Recycled => {
+            let length = match kind {
+                LogKind::Recycled => {
                     logs.push(fs::read(&path).unwrap());
                     end_of_log(&logs[n], &path)
                 }
-                Use::Database | Use::Log => usize::try_from(fs::metadata(&path).unwrap().len()).unwrap(),
+                LogKind::Database | LogKind::Log => {
+                    usize::try_from(fs::metadata(&path).unwrap().len()).unwrap()
+                }
             };
             let synced = fs::read(directory.path().join("SYNCED")).unwrap();
             after.push((length, everything(&store), synced));
             durabilities.push(durability);
         }
-        assert_eq!(newest_log(directory.path()), path, "all is in one log");
+        assert_eq!(newest_log(directory.path()), path, "all batches are in one log");
         drop(store);
-        let log = match of {
-            Use::Recycled => logs[batches.len() - 1].clone(),
-            Use::Database | Use::Log => fs::read(&path).unwrap(),
+        let log = match kind {
+            LogKind::Recycled => logs[batches.len() - 1].clone(),
+            LogKind::Database | LogKind::Log => fs::read(&path).unwrap(),
         };
         Self {
-            of,
+            kind,
             directory,
             path,
             after,
@@ -88,23 +90,22 @@ impl Written {
         }
     }
 
-    /// Goes back to the moment when the batch of that number was written and not acknowledged; returns the last
-    /// that was.
+    /// Rewinds to when `batch` was written but not acknowledged. Returns the last acknowledged batch.
     fn crash_in(&mut self, batch: usize) -> usize {
         let acknowledged = (0..batch)
             .rev()
             .find(|n| self.durabilities[*n] == Durability::Synced);
         let acknowledged = acknowledged.expect("the first is synced");
-        match self.of {
-            Use::Recycled => self.log.clone_from(&self.logs[batch]),
-            Use::Database | Use::Log => self.log.truncate(self.after[batch].0),
+        match self.kind {
+            LogKind::Recycled => self.log.clone_from(&self.logs[batch]),
+            LogKind::Database | LogKind::Log => self.log.truncate(self.after[batch].0),
         }
         self.set_synced(Some(acknowledged));
         self.after.truncate(batch + 1);
         acknowledged
     }
 
-    /// SYNCED as it was after that batch.
+    /// Restores `SYNCED` to its state after `batch`, or deletes it for `None`.
     fn set_synced(&self, batch: Option<usize>) {
         let path = self.directory.path().join("SYNCED");
         match batch {
@@ -119,29 +120,29 @@ impl Written {
     }
 
     fn open_again(&self) -> Result<RocksStore, StoreError> {
-        match self.of {
-            Use::Database => RocksStore::open(self.directory.path(), plan()),
-            Use::Log | Use::Recycled => RocksStore::open_log(self.directory.path(), plan()),
+        match self.kind {
+            LogKind::Database => RocksStore::open(self.directory.path(), plan()),
+            LogKind::Log | LogKind::Recycled => RocksStore::open_log(self.directory.path(), plan()),
         }
     }
 
-    /// How many batches the store holds: all of the first ones, whole and right.
-    fn held(&self, store: &RocksStore) -> usize {
+    /// The number of recovered batches. Panics unless they are an intact prefix.
+    fn recovered(&self, store: &RocksStore) -> usize {
         let found = everything(store);
         if found.is_empty() {
             return 0;
         }
-        let held = self.after.iter().position(|(_, entries, _)| *entries == found);
-        held.expect("batches are whole, right, and the first ones") + 1
+        let recovered = self.after.iter().position(|(_, entries, _)| *entries == found);
+        recovered.expect("the store holds an intact prefix of the batches") + 1
     }
 }
 
-/// Enough that nothing is flushed, so all is in one log.
+/// Large enough that nothing is flushed, so that all writes stay in one log.
 fn plan() -> MemoryPlan {
     MemoryPlan::for_limit(1 << 30)
 }
 
-/// Enough for one test, and soon used up.
+/// Large enough for one test, but quick to fill so that logs are recycled.
 fn small() -> MemoryPlan {
     MemoryPlan {
         write_buffer: 5 << 20,
@@ -163,19 +164,19 @@ fn newest_log(directory: &Path) -> PathBuf {
     logs.max_by_key(|log| number(log)).unwrap()
 }
 
-/// Writes until the newest log lies in a file that was another log before, full of what was there then.
-fn use_up_a_log(store: &RocksStore, directory: &Path) {
+/// Writes until the newest log is in a recycled file that is full of stale records.
+fn force_recycling(store: &RocksStore, directory: &Path) {
     let mut log = newest_log(directory);
     for n in 0..10_000 {
         let mut batch = Batch::default();
-        // Gone again, so that the store is empty.
+        // Delete in the same batch, so that the store stays empty.
         batch.put(*b"filler", filler(n, 3000 + n % 7 * 10_000));
         batch.delete(*b"filler");
         store.write(&batch, Durability::Buffered).unwrap();
         let newest = newest_log(directory);
         if newest != log {
             log = newest;
-            // Of a new file, what was written is all.
+            // Only a recycled file is this large right after the switch.
             if fs::metadata(&log).unwrap().len() > 4 << 20 {
                 store.sync().unwrap();
                 return;
@@ -185,7 +186,7 @@ fn use_up_a_log(store: &RocksStore, directory: &Path) {
     panic!("no log was recycled");
 }
 
-/// Where the log ends in a file that has had another.
+/// The end offset of the current log in a recycled file.
 fn end_of_log(bytes: &[u8], log: &Path) -> usize {
     let number = number(log).to_le_bytes();
     let mut at = 0;
@@ -202,8 +203,12 @@ fn end_of_log(bytes: &[u8], log: &Path) -> usize {
     }
 }
 
-fn any_use() -> impl Strategy<Value = Use> {
-    prop_oneof![Just(Use::Database), Just(Use::Log), Just(Use::Recycled)]
+fn any_log_kind() -> impl Strategy<Value = LogKind> {
+    prop_oneof![
+        Just(LogKind::Database),
+        Just(LogKind::Log),
+        Just(LogKind::Recycled)
+    ]
 }
 
 /// Not compressible, and different for every batch.
@@ -219,12 +224,12 @@ fn filler(n: usize, size: usize) -> Vec<u8> {
     bytes
 }
 
-/// What happens to a part of a log. Places are fractions of the part.
+/// A way to corrupt part of a log. Offsets are fractions of that part.
 #[derive(Debug, Clone)]
 enum Damage {
-    Cut(f64),
+    Truncated(f64),
     Zeroed(f64, usize),
-    /// Pages as they were in an earlier use: what lies so many bytes before.
+    /// Stale pages, simulated by copying from the given distance earlier in the file.
     Stale(f64, usize, usize),
     Flipped(f64, u8),
     Random(f64, Vec<u8>),
@@ -233,7 +238,7 @@ enum Damage {
 fn damage() -> impl Strategy<Value = Damage> {
     let length = || prop_oneof![Just(1usize), Just(512), Just(4096), Just(32768), 1..100_000usize];
     prop_oneof![
-        3 => (0.0..1.0).prop_map(Damage::Cut),
+        3 => (0.0..1.0).prop_map(Damage::Truncated),
         3 => (0.0..1.0, length()).prop_map(|(at, length)| Damage::Zeroed(at, length)),
         3 => (0.0..1.0, length(), prop_oneof![Just(4096usize), Just(32768), Just(65536), 1..100_000usize])
             .prop_map(|(at, length, before)| Damage::Stale(at, length, before)),
@@ -243,8 +248,8 @@ fn damage() -> impl Strategy<Value = Damage> {
 }
 
 impl Damage {
-    /// Where, in whole pages of the disk for what comes in pages.
-    fn place(at: f64, part: &Range<usize>, length: usize, page: usize) -> Range<usize> {
+    /// The affected byte range, aligned to disk pages if it spans at least one.
+    fn range(at: f64, part: &Range<usize>, length: usize, page: usize) -> Range<usize> {
         let start = part.start + (at * part.len() as f64) as usize;
         let aligned = if length >= page {
             start / page * page
@@ -260,18 +265,18 @@ impl Damage {
             return;
         }
         match self {
-            Self::Cut(at) => log.truncate(Self::place(*at, &part, 1, 2).start),
-            Self::Zeroed(at, length) => log[Self::place(*at, &part, *length, 512)].fill(0),
+            Self::Truncated(at) => log.truncate(Self::range(*at, &part, 1, 2).start),
+            Self::Zeroed(at, length) => log[Self::range(*at, &part, *length, 512)].fill(0),
             Self::Stale(at, length, before) => {
-                let place = Self::place(*at, &part, *length, 512);
-                for at in place {
+                let range = Self::range(*at, &part, *length, 512);
+                for at in range {
                     log[at] = at.checked_sub(*before).map_or(0, |from| log[from]);
                 }
             }
-            Self::Flipped(at, bit) => log[Self::place(*at, &part, 1, 2).start] ^= 1 << bit,
+            Self::Flipped(at, bit) => log[Self::range(*at, &part, 1, 2).start] ^= 1 << bit,
             Self::Random(at, bytes) => {
-                let place = Self::place(*at, &part, bytes.len(), 512);
-                log[place.clone()].copy_from_slice(&bytes[..place.len()]);
+                let range = Self::range(*at, &part, bytes.len(), 512);
+                log[range.clone()].copy_from_slice(&bytes[..range.len()]);
             }
         }
     }
@@ -285,128 +290,126 @@ fn batches() -> impl Strategy<Value = Vec<(usize, bool)>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
 
-    /// Whatever a power failure makes of the bytes that were not synced, the store opens with all that was.
+    /// However a power failure corrupts the unsynced bytes, the store opens with every synced batch.
     #[test]
-    fn a_torn_end_costs_nothing_acknowledged(
-        of in any_use(),
+    fn torn_tail_loses_no_acknowledged_write(
+        kind in any_log_kind(),
         batches in batches(),
         crash in any::<prop::sample::Index>(),
         damages in prop::collection::vec(damage(), 0..4),
-        known in prop::option::of(any::<prop::sample::Index>()),
+        synced_batch in prop::option::of(any::<prop::sample::Index>()),
     ) {
-        let mut written = Written::new(of, &batches);
+        let mut fixture = LogFixture::new(kind, &batches);
         let last = 1 + crash.index(batches.len() - 1);
-        let acknowledged = written.crash_in(last);
-        // After a power failure SYNCED may be as old as it likes.
-        written.set_synced(known.map(|known| known.index(acknowledged + 1)));
-        let torn = written.after[acknowledged].0..written.after[last].0;
+        let acknowledged = fixture.crash_in(last);
+        // After a power failure, SYNCED can be arbitrarily stale.
+        fixture.set_synced(synced_batch.map(|synced_batch| synced_batch.index(acknowledged + 1)));
+        let torn = fixture.after[acknowledged].0..fixture.after[last].0;
         for damage in &damages {
-            damage.apply(&mut written.log, &torn);
+            damage.apply(&mut fixture.log, &torn);
         }
-        let store = written.open().unwrap();
-        let held = written.held(&store);
-        prop_assert!(held > acknowledged, "{} of {}", held, acknowledged + 1);
-        let is_left = held <= last && written.log.len() > written.after[held - 1].0;
-        // Behind the end of a recycled log there is always something.
-        if is_left && (of != Use::Recycled || !store.torn().is_empty()) {
+        let store = fixture.open().unwrap();
+        let recovered = fixture.recovered(&store);
+        prop_assert!(recovered > acknowledged, "{} of {}", recovered, acknowledged + 1);
+        let has_tail = recovered <= last && fixture.log.len() > fixture.after[recovered - 1].0;
+        // A recycled log always has stale bytes past its end.
+        if has_tail && (kind != LogKind::Recycled || !store.torn().is_empty()) {
             prop_assert_eq!(store.torn().len(), 1);
             let torn = &store.torn()[0];
             let kept = fs::read(&torn.kept).unwrap();
-            prop_assert!(written.log.ends_with(&kept) && torn.length == kept.len() as u64 && !kept.is_empty());
+            prop_assert!(fixture.log.ends_with(&kept) && torn.length == kept.len() as u64 && !kept.is_empty());
         }
-        // It goes on, and what is written now is there the next time.
+        // The store accepts new writes, and they survive a reopen.
         let mut batch = Batch::default();
         batch.put(*b"after", *b"the crash");
         store.write(&batch, Durability::Synced).unwrap();
         let after = everything(&store);
         drop(store);
-        let store = written.open_again().unwrap();
+        let store = fixture.open_again().unwrap();
         prop_assert!(everything(&store) == after && store.torn().is_empty());
     }
 
-    /// Damage to what was acknowledged is an error, or does no harm.
+    /// Corruption of acknowledged writes is either an error or harmless.
     #[test]
-    fn damage_is_never_silent(
-        of in any_use(),
+    fn corruption_is_never_silent(
+        kind in any_log_kind(),
         batches in batches(),
         damages in prop::collection::vec(damage(), 1..3),
     ) {
-        let mut written = Written::new(of, &batches);
-        let acknowledged = written.durabilities.iter().rposition(|d| *d == Durability::Synced).unwrap();
-        let part = 0..written.after[acknowledged].0;
+        let mut fixture = LogFixture::new(kind, &batches);
+        let acknowledged = fixture.durabilities.iter().rposition(|d| *d == Durability::Synced).unwrap();
+        let part = 0..fixture.after[acknowledged].0;
         for damage in &damages {
-            damage.apply(&mut written.log, &part);
+            damage.apply(&mut fixture.log, &part);
         }
-        match written.open() {
-            Ok(store) => prop_assert!(written.held(&store) > acknowledged),
+        match fixture.open() {
+            Ok(store) => prop_assert!(fixture.recovered(&store) > acknowledged),
             Err(error) => prop_assert!(matches!(error, StoreError::Corrupt(_)), "{}", error),
         }
     }
 
-    /// Without SYNCED the last writes of a log, if none behind them is intact, cannot be told from torn ones: what is
-    /// cut off is told and kept. Where one behind is intact it is an error. What was cut off between two writes leaves
-    /// no trace.
+    /// Without SYNCED, corrupt final writes look like a torn tail, so they are truncated, reported and saved.
+    /// Corruption followed by an intact write is an error. Truncation between two writes is undetectable.
     #[test]
-    fn damage_is_never_silent_without_the_file(
-        of in any_use(),
+    fn corruption_is_never_silent_without_synced_file(
+        kind in any_log_kind(),
         batches in batches(),
-        damage in damage().prop_filter("leaves a trace", |damage| !matches!(damage, Damage::Cut(_))),
+        damage in damage().prop_filter("leaves a trace", |damage| !matches!(damage, Damage::Truncated(_))),
     ) {
         let batches = batches.iter().map(|(size, _)| (*size, true)).collect::<Vec<_>>();
-        let mut written = Written::new(of, &batches);
-        let part = 0..written.log.len();
-        damage.apply(&mut written.log, &part);
-        written.set_synced(None);
-        match written.open() {
+        let mut fixture = LogFixture::new(kind, &batches);
+        let part = 0..fixture.log.len();
+        damage.apply(&mut fixture.log, &part);
+        fixture.set_synced(None);
+        match fixture.open() {
             Ok(store) => {
-                let held = written.held(&store);
-                // Behind the end of a recycled log there is always something, which is kept, but nobody is told.
-                let is_told = match of {
-                    Use::Recycled => written.directory.path().join("torn").exists(),
-                    Use::Database | Use::Log => store.torn().len() == 1,
+                let recovered = fixture.recovered(&store);
+                // A recycled log always has stale bytes past its end, so they are saved but not reported.
+                let is_reported = match kind {
+                    LogKind::Recycled => fixture.directory.path().join("torn").exists(),
+                    LogKind::Database | LogKind::Log => store.torn().len() == 1,
                 };
-                prop_assert!(held == batches.len() || is_told);
+                prop_assert!(recovered == batches.len() || is_reported);
                 let is_small = matches!(damage, Damage::Flipped(..) | Damage::Zeroed(_, 1) | Damage::Stale(_, 1, _));
-                prop_assert!(!is_small || held >= batches.len() - 1, "only the last can be taken for torn");
+                prop_assert!(!is_small || recovered >= batches.len() - 1, "only the last batch can be mistaken for a torn tail");
             }
             Err(error) => prop_assert!(matches!(error, StoreError::Corrupt(_)), "{}", error),
         }
     }
 }
 
-/// A page in the middle of a large last write never came to the disk, though its end did.
+/// A page in the middle of a large final write never reached the disk, but the write's end did.
 #[test]
-fn a_hole_in_the_last_write_is_cut_off_and_kept() {
-    let mut written = Written::new(Use::Database, &[(10, true), (300_000, true)]);
-    written.crash_in(1);
-    written.log[100_000..104_096].fill(0);
-    let store = written.open().unwrap();
-    assert_eq!(written.held(&store), 1);
+fn hole_in_unacknowledged_write_is_truncated_and_saved() {
+    let mut fixture = LogFixture::new(LogKind::Database, &[(10, true), (300_000, true)]);
+    fixture.crash_in(1);
+    fixture.log[100_000..104_096].fill(0);
+    let store = fixture.open().unwrap();
+    assert_eq!(fixture.recovered(&store), 1);
     let [torn] = store.torn() else {
         panic!("{:?}", store.torn())
     };
-    assert_eq!(torn.from, written.after[0].0 as u64);
-    assert_eq!(fs::read(&torn.kept).unwrap(), written.log[written.after[0].0..]);
+    assert_eq!(torn.from, fixture.after[0].0 as u64);
+    assert_eq!(fs::read(&torn.kept).unwrap(), fixture.log[fixture.after[0].0..]);
 }
 
-/// The same, but the write was acknowledged.
 #[test]
-fn a_hole_in_an_acknowledged_write_is_an_error_and_nothing_is_dropped() {
-    let mut written = Written::new(Use::Database, &[(10, true), (300_000, true)]);
-    written.log[100_000..104_096].fill(0);
+fn hole_in_acknowledged_write_is_an_error() {
+    let mut fixture = LogFixture::new(LogKind::Database, &[(10, true), (300_000, true)]);
+    fixture.log[100_000..104_096].fill(0);
     for _ in 0..2 {
-        let error = written.open().map(|_| ()).unwrap_err();
+        let error = fixture.open().map(|_| ()).unwrap_err();
         assert!(matches!(error, StoreError::Corrupt(_)), "{error}");
-        let log = log(&written.directory);
+        let log = log(&fixture.directory);
         for part in [log.to_str().unwrap(), "acknowledged", "backup"] {
             assert!(error.to_string().contains(part), "{error}");
         }
-        assert!(fs::read(log).unwrap() == written.log, "nothing was dropped");
+        assert!(fs::read(log).unwrap() == fixture.log, "nothing was dropped");
     }
-    assert!(!written.directory.path().join("torn").exists());
+    assert!(!fixture.directory.path().join("torn").exists());
 }
 
-/// RocksDB itself skips a block of zeroes without a word, and the writes in it, if no record spans its borders.
+/// On its own, RocksDB silently skips a zeroed block and its writes if no record spans the block's boundaries.
 #[test]
 fn a_zeroed_block_is_an_error() {
     let write = |directory: &TempDir, sizes: &[usize]| {
@@ -431,44 +434,44 @@ fn a_zeroed_block_is_an_error() {
     assert!(matches!(error, StoreError::Corrupt(_)), "{error}");
 }
 
-/// A log that lost its end, or is gone, is shorter than what was acknowledged.
+/// A truncated or missing log is shorter than the acknowledged length.
 #[test]
-fn a_log_cut_between_two_writes_is_an_error() {
-    let mut written = Written::new(Use::Database, &[(100, true); 5]);
-    written.log.truncate(written.after[2].0);
+fn truncation_between_writes_is_an_error() {
+    let mut fixture = LogFixture::new(LogKind::Database, &[(100, true); 5]);
+    fixture.log.truncate(fixture.after[2].0);
     for _ in 0..2 {
-        let error = written.open().map(|_| ()).unwrap_err();
+        let error = fixture.open().map(|_| ()).unwrap_err();
         assert!(error.to_string().contains("missing"), "{error}");
     }
 }
 
-/// A write that was not synced lies before one that is whole, and both were torn by the same power failure.
+/// An unsynced write and the complete write after it are both in flight during one power failure.
 #[test]
-fn writes_that_wait_for_a_sync_are_torn_together() {
-    let mut written = Written::new(Use::Database, &[(100, true), (5000, false), (100, true)]);
-    assert_eq!(written.crash_in(2), 0);
-    written.log[written.after[0].0..][..4096].fill(0);
-    let store = written.open().unwrap();
-    assert_eq!((written.held(&store), store.torn().len()), (1, 1));
+fn unsynced_writes_are_torn_together() {
+    let mut fixture = LogFixture::new(LogKind::Database, &[(100, true), (5000, false), (100, true)]);
+    assert_eq!(fixture.crash_in(2), 0);
+    fixture.log[fixture.after[0].0..][..4096].fill(0);
+    let store = fixture.open().unwrap();
+    assert_eq!((fixture.recovered(&store), store.torn().len()), (1, 1));
 }
 
-/// A process that was killed while it opened a torn log.
+/// Simulates a process that was killed while it recovered a torn log.
 #[test]
-fn an_interrupted_cut_is_done_again() {
-    let mut written = Written::new(Use::Database, &[(100, true), (300_000, true)]);
-    written.crash_in(1);
-    written.log.truncate(200_000);
-    let torn = written.directory.path().join("torn");
+fn interrupted_truncation_is_repeated() {
+    let mut fixture = LogFixture::new(LogKind::Database, &[(100, true), (300_000, true)]);
+    fixture.crash_in(1);
+    fixture.log.truncate(200_000);
+    let torn = fixture.directory.path().join("torn");
     fs::create_dir(&torn).unwrap();
     fs::write(
-        torn.join(kept_name(&log(&written.directory), written.after[0].0)),
+        torn.join(kept_name(&log(&fixture.directory), fixture.after[0].0)),
         "half",
     )
     .unwrap();
-    let store = written.open().unwrap();
+    let store = fixture.open().unwrap();
     assert_eq!(
         fs::read(&store.torn()[0].kept).unwrap(),
-        written.log[written.after[0].0..]
+        fixture.log[fixture.after[0].0..]
     );
 }
 
@@ -476,25 +479,25 @@ fn kept_name(log: &Path, from: usize) -> String {
     format!("{}-{from}", log.file_stem().unwrap().to_str().unwrap())
 }
 
-/// Only the newest of what was torn is kept, and nothing else that lies there is touched.
+/// Only the newest torn tails are kept. Other files in the directory are not touched.
 #[test]
-fn what_was_torn_long_ago_is_removed() {
-    let mut written = Written::new(Use::Database, &[(100, true), (300_000, true)]);
-    written.crash_in(1);
-    written.log.truncate(200_000);
-    let torn = written.directory.path().join("torn");
+fn old_torn_tails_are_pruned() {
+    let mut fixture = LogFixture::new(LogKind::Database, &[(100, true), (300_000, true)]);
+    fixture.crash_in(1);
+    fixture.log.truncate(200_000);
+    let torn = fixture.directory.path().join("torn");
     fs::create_dir(&torn).unwrap();
-    let newest = kept_name(&log(&written.directory), written.after[0].0);
+    let newest = kept_name(&log(&fixture.directory), fixture.after[0].0);
     for old in ["000000-5", "000000-10", "000001-0", "000001-7", "a note"] {
         fs::write(torn.join(old), "old").unwrap();
     }
     for before in 1..=6 {
         fs::write(torn.join(format!("000002-{before}")), "old").unwrap();
     }
-    let store = written.open().unwrap();
+    let store = fixture.open().unwrap();
     assert_eq!(
         fs::read(&store.torn()[0].kept).unwrap(),
-        written.log[written.after[0].0..]
+        fixture.log[fixture.after[0].0..]
     );
     let pieces = fs::read_dir(&torn)
         .unwrap()
@@ -507,20 +510,19 @@ fn what_was_torn_long_ago_is_removed() {
     assert_eq!(kept, expected);
 }
 
-/// Room that was taken for the log and never written.
+/// Space that was allocated to the log but never written.
 #[test]
-fn zeroes_behind_the_last_write_do_no_harm() {
+fn trailing_zeroes_are_harmless() {
     for length in [1, 6, 7, 5000, 100_000] {
-        let mut written = Written::new(Use::Database, &[(500, true); 20]);
-        written.log.extend(vec![0; length]);
-        let store = written.open().unwrap();
-        assert_eq!(written.held(&store), 20, "{length} zeroes");
+        let mut fixture = LogFixture::new(LogKind::Database, &[(500, true); 20]);
+        fixture.log.extend(vec![0; length]);
+        let store = fixture.open().unwrap();
+        assert_eq!(fixture.recovered(&store), 20, "{length} zeroes");
     }
 }
 
-/// Whoever opens a storage is told.
 #[test]
-fn a_storage_tells_what_was_torn() {
+fn storage_reports_torn_logs() {
     let directory = tempfile::tempdir().unwrap();
     let open = || {
         let storage = Storage::open(directory.path()).unwrap();
@@ -535,13 +537,13 @@ fn a_storage_tells_what_was_torn() {
     drop((storage, database));
     let log = largest(&directory.path().join("state"), "log");
     let mut bytes = fs::read(&log).unwrap();
-    let whole = bytes.len() as u64;
+    let intact_length = bytes.len() as u64;
     bytes.extend_from_within(..100);
     fs::write(&log, bytes).unwrap();
     let (storage, database) = open();
     let [torn] = storage.torn_logs() else {
         panic!("{:?}", storage.torn_logs())
     };
-    assert_eq!((torn.from, torn.length), (whole, 100));
+    assert_eq!((torn.from, torn.length), (intact_length, 100));
     assert!(database.get(&collection, &id).unwrap().is_some());
 }

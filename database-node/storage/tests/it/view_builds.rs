@@ -1,10 +1,10 @@
-//! Building views out of the documents there are.
+//! Building views from existing documents.
 
 use pliantdb_core::{Collection, Connection, DocumentId, Emit, Map, View, ViewStatus};
 use pliantdb_storage::{Database, MAX_WRITE_BYTES};
 use serde::{Deserialize, Serialize};
 
-/// As an earlier program had them.
+/// The collection before the view was added.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Collection)]
 #[collection(name = "books")]
 struct Plain(String);
@@ -13,7 +13,7 @@ struct Plain(String);
 #[collection(name = "books", views = [Pages])]
 struct Book(String);
 
-/// So greedy that one document makes more entries than a write may have.
+/// Emits more bytes for one document than a single write allows.
 #[derive(View)]
 #[view(collection = Book, name = "pages", key = u32, value = String, policy = eager)]
 struct Pages;
@@ -27,7 +27,7 @@ impl Map for Pages {
 }
 
 #[test]
-fn a_view_that_makes_too_much_of_a_document_fails_once_and_says_so() {
+fn oversized_map_output_fails_build_and_names_document() {
     let folder = tempfile::tempdir().unwrap();
     let database = Database::open::<Plain>(folder.path()).unwrap();
     let text = "a".repeat(1 << 20);
@@ -37,9 +37,9 @@ fn a_view_that_makes_too_much_of_a_document_fails_once_and_says_so() {
 
     let database = Database::open::<Book>(folder.path()).unwrap();
     let error = database.view::<Pages>().query().unwrap_err().to_string();
-    let most = MAX_WRITE_BYTES.to_string();
+    let limit = MAX_WRITE_BYTES.to_string();
     assert!(
-        error.contains(book.id.as_str()) && error.contains(&most),
+        error.contains(book.id.as_str()) && error.contains(&limit),
         "{error}"
     );
     let status = database.view::<Pages>().status();

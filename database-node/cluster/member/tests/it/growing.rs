@@ -18,7 +18,7 @@ use pliantdb_storage::backup::{BackupTarget, backup_node, restore};
 use pliantdb_storage::check::check;
 use pliantdb_storage::encryption::KeyVault;
 use pliantdb_storage::memory::MemoryPlan;
-use pliantdb_storage::node::{GrowthStep, Inventory, NodeDirectory, NodeOptions, Opened};
+use pliantdb_storage::node::{ConversionStep, Inventory, NodeDirectory, NodeOptions, Opened};
 use pliantdb_storage::{Database, Options, Storage, StorageError};
 use serde::{Deserialize, Serialize};
 
@@ -515,13 +515,13 @@ async fn a_storage_cannot_join_and_stays_what_it_is() {
     assert!(check(&path, None).unwrap().is_sound());
 }
 
-const STEPS: [GrowthStep; 6] = [
-    GrowthStep::Flush,
-    GrowthStep::Leave,
-    GrowthStep::Found,
-    GrowthStep::HandOver,
-    GrowthStep::FlushState,
-    GrowthStep::Arrive,
+const STEPS: [ConversionStep; 6] = [
+    ConversionStep::Flush,
+    ConversionStep::Leave,
+    ConversionStep::Found,
+    ConversionStep::HandOver,
+    ConversionStep::FlushState,
+    ConversionStep::Arrive,
 ];
 
 const DIRECTORY: &str = "PLIANT_TEST_GROWING_DIRECTORY";
@@ -549,7 +549,7 @@ fn grows_until_it_is_killed() {
         attributes: std::collections::BTreeMap::new(),
         apply_version: pliantdb_core::APPLY_VERSION,
     };
-    let founding = founder.found_with(growth.heritage()).unwrap();
+    let founding = founder.found_with(growth.contents()).unwrap();
     let finished = growth.finish(&founding, &mut |taken| {
         if taken == STEPS[step] {
             std::process::abort();

@@ -2,7 +2,7 @@
 
 use pliantdb_core::{Clock, Command, Timestamp};
 use pliantdb_storage::group::{GroupState, LogEntry, Position};
-use pliantdb_storage::node::Heritage;
+use pliantdb_storage::node::StandaloneContents;
 use pliantdb_storage::{DatabaseEntry, DatabaseId};
 
 use super::*;
@@ -12,12 +12,12 @@ const LAST_MS: u64 = 1_900_000_000_000;
 
 const NAME: &str = "inherited";
 
-fn heritage() -> Heritage {
+fn heritage() -> StandaloneContents {
     let entry = DatabaseEntry {
         id: DatabaseId::FIRST,
         slots: SlotCount::try_from(4).unwrap(),
     };
-    Heritage {
+    StandaloneContents {
         databases: vec![(NAME.parse().unwrap(), entry)],
         last_database: 3,
         accounts: Default::default(),

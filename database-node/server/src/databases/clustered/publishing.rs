@@ -146,13 +146,13 @@ impl Clustered {
     /// Tells those who subscribe here that so many messages of a database did not come; gives how many they are.
     pub(super) fn lose_here(&self, group: GroupId, messages: u64) -> u64 {
         let here = self.groups.get(group).database();
-        let told = here.map(|database| database.blocking().lose_messages(messages));
+        let told = here.map(|database| database.blocking().notify_messages_lost(messages));
         // It may be going just now.
         let by_apis = told.and_then(Result::ok).unwrap_or(0);
         by_apis
             + self
                 .number(group)
-                .map_or(0, |number| self.subscribers.broker.lose(number, messages))
+                .map_or(0, |number| self.subscribers.broker.notify_lost(number, messages))
     }
 
     /// Hands a message to those who subscribe to it here.

@@ -80,7 +80,7 @@ fn tend(cluster: &Weak<Clustered>, retention: Duration) {
                 if renews && let Err(error) = cluster.schemas.renew(database) {
                     tracing::debug!(group = %group.id, %error, "the database gets its schema later");
                 }
-                if let Err(error) = database.tend(retention, &is_wanted) {
+                if let Err(error) = database.run_maintenance(retention, &is_wanted) {
                     tracing::debug!(group = %group.id, %error, "the database is looked after later");
                 }
             }

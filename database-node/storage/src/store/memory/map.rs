@@ -1,27 +1,27 @@
-//! An ordered map that costs little to copy.
+//! A copy-on-write ordered map.
 
 use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::store::KeyRange;
 
-/// A leaf that has grown to more entries is cut in two.
-const LEAF: usize = 64;
+/// A leaf that grows beyond this many entries is split.
+const MAX_LEAF_ENTRIES: usize = 64;
 
 type Leaf = Vec<(Arc<[u8]>, Arc<[u8]>)>;
 
-/// An ordered map of byte strings. A copy shares everything with the original until one of them changes, and then all
-/// but the list of leaves and the leaf in question: with `n` entries, a change after a copy costs `n / 64` pointers.
+/// An ordered map of byte strings that is cheap to clone. Clones share all data. A change copies only the list of
+/// leaves and the affected leaf, so with `n` entries the first change after a clone copies `n / 64` pointers.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Map {
-    /// None is empty.
+    /// No leaf is empty.
     leaves: Arc<Vec<Arc<Leaf>>>,
 }
 
-/// A place between two entries: the leaf, and the entry in it that comes next. One past the last entry of the last leaf
-/// is the end.
+/// A position between two entries, given as the leaf and index of the next entry. The end is one past the last entry of
+/// the last leaf.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) struct Position {
     leaf: usize,
     entry: usize,
 }
@@ -35,7 +35,7 @@ fn find(leaf: &Leaf, key: &[u8]) -> Result<usize, usize> {
 }
 
 impl Map {
-    /// The leaf that has `key` if any has.
+    /// The index of the only leaf that can contain `key`.
     fn leaf_of(&self, key: &[u8]) -> usize {
         self.leaves
             .partition_point(|leaf| first(leaf) <= key)
@@ -49,9 +49,9 @@ impl Map {
     }
 
     pub(super) fn insert(&mut self, key: &[u8], value: &[u8]) {
-        let at = self.leaf_of(key);
+        let index = self.leaf_of(key);
         let leaves = Arc::make_mut(&mut self.leaves);
-        let Some(leaf) = leaves.get_mut(at) else {
+        let Some(leaf) = leaves.get_mut(index) else {
             leaves.push(Arc::new(vec![(key.into(), value.into())]));
             return;
         };
@@ -62,38 +62,42 @@ impl Map {
                 .skip(found)
                 .take(1)
                 .for_each(|entry| entry.1 = value.into()),
-            Err(place) => leaf.insert(place, (key.into(), value.into())),
+            Err(position) => leaf.insert(position, (key.into(), value.into())),
         }
-        if leaf.len() > LEAF {
-            // What grows at its end leaves full leaves behind.
-            let is_last_of_all = at + 1 == leaves.len();
-            let Some(leaf) = leaves.get_mut(at).map(Arc::make_mut) else {
+        if leaf.len() > MAX_LEAF_ENTRIES {
+            // Split the last leaf unevenly, so that sequential inserts leave full leaves.
+            let is_last_of_all = index + 1 == leaves.len();
+            let Some(leaf) = leaves.get_mut(index).map(Arc::make_mut) else {
                 return;
             };
-            let middle = if is_last_of_all { LEAF } else { LEAF / 2 };
+            let middle = if is_last_of_all {
+                MAX_LEAF_ENTRIES
+            } else {
+                MAX_LEAF_ENTRIES / 2
+            };
             let rest = leaf.split_off(middle);
-            leaves.insert(at + 1, Arc::new(rest));
+            leaves.insert(index + 1, Arc::new(rest));
         }
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) {
-        let at = self.leaf_of(key);
-        let found = self.leaves.get(at).and_then(|leaf| find(leaf, key).ok());
+        let index = self.leaf_of(key);
+        let found = self.leaves.get(index).and_then(|leaf| find(leaf, key).ok());
         let Some(found) = found else { return };
         let leaves = Arc::make_mut(&mut self.leaves);
-        let Some(leaf) = leaves.get_mut(at).map(Arc::make_mut) else {
+        let Some(leaf) = leaves.get_mut(index).map(Arc::make_mut) else {
             return;
         };
         leaf.remove(found);
         if leaf.is_empty() {
-            leaves.remove(at);
+            leaves.remove(index);
         }
     }
 
-    /// Removes the keys from `start` up to, not including, `end`.
+    /// Removes the keys in `start..end`.
     pub(super) fn remove_range(&mut self, start: &[u8], end: Option<&[u8]>) {
-        let from = self.place(Bound::Included(start));
-        let to = self.place(end.map_or(Bound::Unbounded, Bound::Excluded));
+        let from = self.position(Bound::Included(start));
+        let to = self.position(end.map_or(Bound::Unbounded, Bound::Excluded));
         if from >= to {
             return;
         }
@@ -114,16 +118,16 @@ impl Map {
         leaves.retain(|leaf| !leaf.is_empty());
     }
 
-    /// The places where a range begins and ends.
-    pub(super) fn places(&self, range: &KeyRange) -> (Place, Place) {
+    /// The start and end positions of a range.
+    pub(super) fn positions(&self, range: &KeyRange) -> (Position, Position) {
         let end = range.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        (self.place(Bound::Included(&range.start)), self.place(end))
+        (self.position(Bound::Included(&range.start)), self.position(end))
     }
 
-    /// The place before `key`, whether it is there or not; or the end.
-    fn place(&self, key: Bound<&[u8]>) -> Place {
+    /// The position before `key`, whether or not it exists. The end if unbounded.
+    fn position(&self, key: Bound<&[u8]>) -> Position {
         let (Bound::Included(key) | Bound::Excluded(key)) = key else {
-            return Place {
+            return Position {
                 leaf: self.leaves.len(),
                 entry: 0,
             };
@@ -132,46 +136,46 @@ impl Map {
         let entry = self.leaves.get(leaf).map_or(0, |leaf| match find(leaf, key) {
             Ok(entry) | Err(entry) => entry,
         });
-        self.settled(Place { leaf, entry })
+        self.normalize(Position { leaf, entry })
     }
 
-    /// The same place, in the leaf of the entry that comes next.
-    fn settled(&self, place: Place) -> Place {
-        match self.leaves.get(place.leaf) {
-            Some(leaf) if place.entry >= leaf.len() => Place {
-                leaf: place.leaf + 1,
+    /// Moves a position at the end of a leaf to the start of the next leaf.
+    fn normalize(&self, position: Position) -> Position {
+        match self.leaves.get(position.leaf) {
+            Some(leaf) if position.entry >= leaf.len() => Position {
+                leaf: position.leaf + 1,
                 entry: 0,
             },
-            _ => place,
+            _ => position,
         }
     }
 
-    /// The entry behind a place.
-    pub(super) fn entry(&self, place: Place) -> Option<(&[u8], &[u8])> {
-        let (key, value) = self.leaves.get(place.leaf)?.get(place.entry)?;
+    /// The entry after a position.
+    pub(super) fn entry(&self, position: Position) -> Option<(&[u8], &[u8])> {
+        let (key, value) = self.leaves.get(position.leaf)?.get(position.entry)?;
         Some((key, value))
     }
 
-    /// The place behind the entry that is behind a place.
-    pub(super) fn next(&self, place: Place) -> Place {
-        self.settled(Place {
-            entry: place.entry + 1,
-            ..place
+    /// The position one entry later.
+    pub(super) fn next(&self, position: Position) -> Position {
+        self.normalize(Position {
+            entry: position.entry + 1,
+            ..position
         })
     }
 
-    /// The place before the entry that is before a place; the first has itself.
-    pub(super) fn previous(&self, place: Place) -> Place {
-        match (place.entry.checked_sub(1), place.leaf.checked_sub(1)) {
-            (Some(entry), _) => Place { entry, ..place },
-            (None, Some(leaf)) => Place {
+    /// The position one entry earlier. The first position maps to itself.
+    pub(super) fn previous(&self, position: Position) -> Position {
+        match (position.entry.checked_sub(1), position.leaf.checked_sub(1)) {
+            (Some(entry), _) => Position { entry, ..position },
+            (None, Some(leaf)) => Position {
                 leaf,
                 entry: self
                     .leaves
                     .get(leaf)
                     .map_or(0, |leaf| leaf.len().saturating_sub(1)),
             },
-            (None, None) => place,
+            (None, None) => position,
         }
     }
 }
@@ -205,18 +209,18 @@ mod tests {
 
     fn check(map: &Map, model: &Model) {
         let range = KeyRange::prefixed(b"");
-        let (mut place, end) = map.places(&range);
+        let (mut position, end) = map.positions(&range);
         let mut entries = Vec::new();
-        while place < end {
-            let (key, value) = map.entry(place).unwrap();
+        while position < end {
+            let (key, value) = map.entry(position).unwrap();
             entries.push((key.to_vec(), value.to_vec()));
-            place = map.next(place);
+            position = map.next(position);
         }
         assert_eq!(entries, model.clone().into_iter().collect::<Vec<_>>());
         assert!(
             map.leaves
                 .iter()
-                .all(|leaf| !leaf.is_empty() && leaf.len() <= LEAF)
+                .all(|leaf| !leaf.is_empty() && leaf.len() <= MAX_LEAF_ENTRIES)
         );
         for (key, value) in model {
             assert_eq!(map.get(key), Some(value.as_slice()));
@@ -225,7 +229,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn is_a_map_and_copies_stay(changes in prop::collection::vec(change(), 0..400)) {
+        fn matches_a_btree_map_and_clones_are_independent(changes in prop::collection::vec(change(), 0..400)) {
             let (mut map, mut model) = (Map::default(), Model::new());
             let mut copies = Vec::new();
             for change in changes {

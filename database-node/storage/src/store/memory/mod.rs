@@ -1,19 +1,19 @@
-//! The store in memory, which loses what was not synced when told to crash.
+//! An in-memory store that loses unsynced writes in a simulated crash.
 
 mod map;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
-use map::{Map, Place};
+use map::{Map, Position};
 use pliantdb_core::Order;
 
 use super::{
     Batch, BatchNumber, Change, Cursor, Durability, Holds, KeyRange, OrderedStore, Snapshot, StoreError,
 };
 
-/// An [`OrderedStore`] in memory, for tests and simulation. [`MemoryStore::crash`] does to it what a power
-/// failure does to a disk, and [`MemoryStore::set_fault`] what a bad or full disk does.
+/// An in-memory [`OrderedStore`] for tests and simulation. [`MemoryStore::crash`] simulates a power failure, and
+/// [`MemoryStore::set_fault`] a full or faulty disk.
 #[derive(Debug, Default)]
 pub struct MemoryStore {
     state: Mutex<State>,
@@ -21,45 +21,45 @@ pub struct MemoryStore {
     reads: AtomicU64,
 }
 
-/// What a disk does wrong.
+/// A simulated disk fault.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Fault {
-    /// Nothing.
+    /// No fault.
     #[default]
     None,
-    /// It is full: writes and syncs are [`StoreError::NoSpace`] and change nothing.
+    /// The disk is full: writes and syncs fail with [`StoreError::NoSpace`] and change nothing.
     NoSpace,
-    /// It is full after so many more batches and syncs: then as [`Fault::NoSpace`].
+    /// Becomes [`Fault::NoSpace`] after a number of further writes and syncs.
     NoSpaceAfter {
-        /// How many it still takes.
+        /// How many more succeed.
         batches: u64,
     },
-    /// Every value of a key with this prefix is damaged: reading it is [`StoreError::Corrupt`].
+    /// Reading any key with this prefix fails with [`StoreError::Corrupt`].
     Corrupt {
         /// The prefix.
         prefix: Vec<u8>,
     },
 }
 
-/// What a [`MemoryStore`] has done since it was made.
+/// Operation counts of a [`MemoryStore`] since its creation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Values read by their keys, snapshots of the whole store not included.
+    /// Point reads, excluding reads through snapshots.
     pub reads: u64,
     /// Batches written.
     pub batches: u64,
-    /// Bytes of their keys and values.
+    /// Bytes of keys and values written.
     pub bytes: u64,
-    /// Times that something was synced: by a batch that was to be, or by itself.
+    /// Syncs, both explicit and as part of a synced write.
     pub syncs: u64,
 }
 
 #[derive(Debug, Default)]
 struct State {
     current: Map,
-    /// What a crash leaves.
+    /// The state that survives a crash.
     synced: Map,
-    /// Written since, in order.
+    /// The batches written since the last sync, in order.
     unsynced: Vec<Batch>,
     written: BatchNumber,
     durable: BatchNumber,
@@ -76,7 +76,7 @@ impl State {
     }
 }
 
-fn change(map: &mut Map, batch: &Batch) {
+fn apply_batch(map: &mut Map, batch: &Batch) {
     for change in batch.changes() {
         match change {
             Change::Put(key, value) => map.insert(key, value),
@@ -87,19 +87,19 @@ fn change(map: &mut Map, batch: &Batch) {
 }
 
 impl MemoryStore {
-    /// Forgets every batch that was not synced.
+    /// Discards all unsynced batches.
     pub fn crash(&self) {
         self.crash_keeping(0);
     }
 
-    /// Forgets every batch that was not synced, but the first so many of them: a crash may come when some had reached
-    /// the disk by themselves. They survive the next crash too.
+    /// Discards all unsynced batches except the first `batches`, which reached the disk without a sync. Those become
+    /// durable.
     pub fn crash_keeping(&self, batches: usize) {
         let mut state = self.state();
         let State { synced, unsynced, .. } = &mut *state;
         let kept = batches.min(unsynced.len());
         for batch in unsynced.iter().take(kept) {
-            change(synced, batch);
+            apply_batch(synced, batch);
         }
         unsynced.clear();
         state.current = state.synced.clone();
@@ -107,18 +107,18 @@ impl MemoryStore {
         state.written = state.durable;
     }
 
-    /// How many batches a crash can take back.
+    /// The number of batches that a crash could lose.
     #[must_use]
     pub fn unsynced(&self) -> usize {
         self.state().unsynced.len()
     }
 
-    /// Lets the disk go wrong from now on, snapshots that were taken before included; [`Fault::None`] mends it.
+    /// Injects a fault, which also affects existing snapshots. [`Fault::None`] clears it.
     pub fn set_fault(&self, fault: Fault) {
         *self.fault.write().unwrap_or_else(PoisonError::into_inner) = fault;
     }
 
-    /// What was done so far.
+    /// Returns the operation counts.
     #[must_use]
     pub fn counters(&self) -> Counters {
         Counters {
@@ -131,7 +131,7 @@ impl MemoryStore {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn room(&self) -> Result<(), StoreError> {
+    fn check_space(&self) -> Result<(), StoreError> {
         let mut fault = self.fault.write().unwrap_or_else(PoisonError::into_inner);
         match &mut *fault {
             Fault::NoSpaceAfter { batches } if *batches > 0 => {
@@ -139,15 +139,15 @@ impl MemoryStore {
                 Ok(())
             }
             Fault::NoSpace | Fault::NoSpaceAfter { .. } => {
-                Err(StoreError::NoSpace("of the store in memory".to_owned()))
+                Err(StoreError::NoSpace("simulated by the in-memory store".to_owned()))
             }
             Fault::None | Fault::Corrupt { .. } => Ok(()),
         }
     }
 }
 
-/// Refuses a key whose value is damaged.
-fn intact(fault: &RwLock<Fault>, key: &[u8]) -> Result<(), StoreError> {
+/// Fails if the injected fault corrupts this key's value.
+fn check_intact(fault: &RwLock<Fault>, key: &[u8]) -> Result<(), StoreError> {
     match &*fault.read().unwrap_or_else(PoisonError::into_inner) {
         Fault::Corrupt { prefix } if key.starts_with(prefix) => {
             let key = key.escape_ascii();
@@ -180,9 +180,9 @@ impl OrderedStore for MemoryStore {
     }
 
     fn write(&self, batch: &Batch, durability: Durability) -> Result<BatchNumber, StoreError> {
-        self.room()?;
+        self.check_space()?;
         let mut state = self.state();
-        change(&mut state.current, batch);
+        apply_batch(&mut state.current, batch);
         state.unsynced.push(batch.clone());
         state.written += 1;
         state.counters.batches += 1;
@@ -194,7 +194,7 @@ impl OrderedStore for MemoryStore {
     }
 
     fn sync(&self) -> Result<BatchNumber, StoreError> {
-        self.room()?;
+        self.check_space()?;
         Ok(self.state().sync())
     }
 
@@ -207,7 +207,7 @@ impl OrderedStore for MemoryStore {
     }
 }
 
-/// A [`MemoryStore`] as it was.
+/// A snapshot of a [`MemoryStore`].
 #[derive(Debug)]
 pub struct MemorySnapshot {
     map: Map,
@@ -218,12 +218,12 @@ impl Snapshot for MemorySnapshot {
     type Cursor<'a> = MemoryCursor<'a>;
 
     fn get<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, StoreError> {
-        intact(&self.fault, key)?;
+        check_intact(&self.fault, key)?;
         Ok(self.map.get(key).map(read))
     }
 
     fn scan(&self, range: KeyRange, order: Order) -> Result<MemoryCursor<'_>, StoreError> {
-        let (start, end) = self.map.places(&range);
+        let (start, end) = self.map.positions(&range);
         let cursor = MemoryCursor {
             snapshot: self,
             // A range may end before it starts.
@@ -240,29 +240,29 @@ impl Snapshot for MemorySnapshot {
 #[derive(Debug)]
 pub struct MemoryCursor<'a> {
     snapshot: &'a MemorySnapshot,
-    /// What is left to read lies between these.
-    start: Place,
-    end: Place,
+    /// The bounds of the unread entries.
+    start: Position,
+    end: Position,
     order: Order,
 }
 
 impl MemoryCursor<'_> {
-    /// Refuses a damaged value.
+    /// Fails if the current value is corrupt.
     fn check(&self) -> Result<(), StoreError> {
         self.entry()
-            .map_or(Ok(()), |(key, _)| intact(&self.snapshot.fault, key))
+            .map_or(Ok(()), |(key, _)| check_intact(&self.snapshot.fault, key))
     }
 }
 
 impl Cursor for MemoryCursor<'_> {
     fn entry(&self) -> Option<(&[u8], &[u8])> {
         let map = &self.snapshot.map;
-        let place = match self.order {
+        let position = match self.order {
             _ if self.start >= self.end => return None,
             Order::Ascending => self.start,
             Order::Descending => map.previous(self.end),
         };
-        map.entry(place)
+        map.entry(position)
     }
 
     fn advance(&mut self) -> Result<(), StoreError> {

@@ -1,4 +1,4 @@
-//! The store on RocksDB.
+//! The RocksDB store.
 
 mod ingestion;
 mod options;
@@ -26,33 +26,33 @@ const BACKOFF_LEVEL0_FILES: u64 = 12;
 /// previous one. Smaller batches are too sparse to gain from it.
 const MIN_SORTED_CHANGES: usize = 2048;
 
-/// An [`OrderedStore`] in a directory, on RocksDB.
+/// An [`OrderedStore`] backed by a RocksDB directory.
 ///
-/// There are three kinds, which differ in what makes a batch safe, and in nothing that is read:
-/// - [`RocksStore::create`], [`RocksStore::open`]: everything of an embedded database, with a write-ahead log.
-/// - [`RocksStore::create_state`], [`RocksStore::open_state`]: what the logs of consensus groups have changed. It has no
-///   log of its own: batches are in memory until a sync, or RocksDB by itself, writes them to tables, in their order.
-/// - [`RocksStore::create_log`], [`RocksStore::open_log`]: those logs. It has a write-ahead log, and little memory.
+/// There are three kinds. They differ only in how a batch becomes durable:
+/// - [`RocksStore::create`], [`RocksStore::open`]: all data of an embedded database, with a write-ahead log (WAL).
+/// - [`RocksStore::create_state`], [`RocksStore::open_state`]: the applied state of consensus groups, without a WAL.
+///   Batches stay in memory until a sync, or RocksDB itself, flushes them to tables in order.
+/// - [`RocksStore::create_log`], [`RocksStore::open_log`]: those groups' Raft logs, with a WAL and little memory.
 pub struct RocksStore {
     db: DB,
     kind: Kind,
     memory: MemoryPlan,
     cache: Cache,
-    /// How to read, and how to read what needs no disk: made once, for making them costs a tenth of a read.
-    reading: ReadOptions,
-    reading_cached: ReadOptions,
-    /// The number of the last batch; locked while one is written, so numbers follow the log's order.
+    /// Options for normal and for cache-only reads. They are reused, because creating them costs a tenth of a read.
+    read_options: ReadOptions,
+    cached_read_options: ReadOptions,
+    /// The number of the last batch. Locked during a write, so that the numbers follow WAL order.
     written: Mutex<BatchNumber>,
     durable: AtomicU64,
-    /// Up to which sequence number of RocksDB's the log is synced, and the file that says so.
+    /// The RocksDB sequence number up to which the WAL is synced.
     synced: AtomicU64,
-    /// `None` when it is open for reading only.
+    /// Persists `synced`. `None` if the store is read-only or has no WAL.
     synced_file: Option<SyncedFile>,
-    /// Counted here, for RocksDB's own statistics cost a fifth of a read.
+    /// Counted here, because RocksDB's own statistics cost a fifth of a read.
     wal_syncs: AtomicU64,
     wal_bytes: AtomicU64,
     torn: Vec<TornLog>,
-    /// Last, so that it is held until RocksDB is closed.
+    /// Declared last, so that it is held until RocksDB is closed.
     held: Option<Arc<dyn Any + Send + Sync>>,
 }
 
@@ -65,7 +65,7 @@ pub struct RocksStats {
     pub memtable_bytes: u64,
     /// Bytes in the block cache, memtables included.
     pub cache_bytes: u64,
-    /// About how many keys there are.
+    /// The estimated number of keys.
     pub estimated_keys: u64,
     /// Times the write-ahead log was synced to disk since the store was opened.
     pub wal_syncs: u64,
@@ -73,20 +73,20 @@ pub struct RocksStats {
     pub wal_bytes: u64,
     /// Failed flushes and compactions since the store was opened.
     pub background_errors: u64,
-    /// About how many bytes compactions have yet to rewrite.
+    /// Estimated bytes that compactions have yet to rewrite.
     pub pending_compaction_bytes: u64,
-    /// Compactions that run.
+    /// Compactions in progress.
     pub running_compactions: u64,
-    /// Snapshots that somebody reads from.
+    /// Open snapshots.
     pub snapshots: u64,
-    /// Flushes that run.
+    /// Flushes in progress.
     pub running_flushes: u64,
-    /// Whether no writes are taken until a compaction or flush has ended.
+    /// Whether writes are stalled until a compaction or flush finishes.
     pub is_stalled: bool,
 }
 
 impl RocksStats {
-    /// Of a node's two stores together: these are of its state, those of its logs, whose keys do not count.
+    /// Combines a node's state store statistics with those of its log store, whose keys are not counted.
     #[must_use]
     pub(crate) fn with_logs(self, logs: Self) -> Self {
         Self {
@@ -107,30 +107,30 @@ impl RocksStats {
 }
 
 impl RocksStore {
-    /// The most bytes that a memtable of logs has; there are two when one is being flushed.
+    /// Maximum memtable size of a log store. Two memtables exist during a flush.
     pub(crate) const LOG_BUFFER: usize = options::LOG_BUFFER;
 
     /// Creates a store in `path`.
     ///
     /// # Errors
-    /// As [`RocksStore::open`], and [`StoreError::Engine`] when there is a store.
+    /// As [`RocksStore::open`], and [`StoreError::Engine`] if a store already exists.
     pub fn create(path: &Path, memory: MemoryPlan) -> Result<Self, StoreError> {
         Self::open_with(path, memory, Kind::Database, create)
     }
 
-    /// Opens the store in `path`. It must be there: a store made in place of one that lost a file would be empty,
-    /// and would delete what is left of the other.
+    /// Opens the existing store in `path`. It never creates one, because a new store in place of one that lost a file
+    /// would be empty and would delete the remaining files.
     ///
     /// # Errors
-    /// [`StoreError::Corrupt`] when what is there is damaged, [`StoreError::NoSpace`] on a full disk, and
-    /// [`StoreError::Engine`] for the rest.
+    /// [`StoreError::Corrupt`] if the store is corrupt, [`StoreError::NoSpace`] on a full disk, otherwise
+    /// [`StoreError::Engine`].
     pub fn open(path: &Path, memory: MemoryPlan) -> Result<Self, StoreError> {
         Self::open_with(path, memory, Kind::Database, open)
     }
 
-    /// Creates a store for the state of consensus groups in the directory `path`. A crash leaves some of the first batches, and at
-    /// least those that were synced: a sync writes all that is in memory to tables, and so does a batch that is to be
-    /// synced. If that fails the batch is visible all the same, and not safe.
+    /// Creates a store for the state of consensus groups in `path`. A crash preserves a prefix of the batches that
+    /// includes all synced ones. A sync, or a synced write, flushes the memtables to tables. If that flush fails, the
+    /// batch is still visible but not durable.
     ///
     /// # Errors
     /// As [`RocksStore::create`].
@@ -138,7 +138,7 @@ impl RocksStore {
         Self::open_with(path, memory, Kind::State, create)
     }
 
-    /// Opens the store for the state of consensus groups in `path`; it must be there.
+    /// Opens the existing state store in `path`.
     ///
     /// # Errors
     /// As [`RocksStore::open`].
@@ -146,8 +146,8 @@ impl RocksStore {
         Self::open_with(path, memory, Kind::State, open)
     }
 
-    /// Creates a store for the logs of consensus groups in the directory `path`, which are written at their ends and cut off at their
-    /// beginnings: many ranges are deleted, and what is in memory is little and soon gone.
+    /// Creates a store for the Raft logs of consensus groups in `path`. It is tuned for appending and prefix
+    /// truncation: many range deletions, and small, short-lived memtables.
     ///
     /// # Errors
     /// As [`RocksStore::create`].
@@ -155,7 +155,7 @@ impl RocksStore {
         Self::open_with(path, memory, Kind::Log, create)
     }
 
-    /// Opens the store for the logs of consensus groups in `path`; it must be there.
+    /// Opens the existing log store in `path`.
     ///
     /// # Errors
     /// As [`RocksStore::open`].
@@ -163,7 +163,7 @@ impl RocksStore {
         Self::open_with(path, memory, Kind::Log, open)
     }
 
-    /// Opens the store in `path` for reading; nothing in it is changed, and writes fail.
+    /// Opens the store in `path` read-only. Nothing in it is changed, and writes fail.
     ///
     /// # Errors
     /// As [`RocksStore::open`].
@@ -172,13 +172,13 @@ impl RocksStore {
         let acknowledged = SyncedFile::read(path).map_err(failed)?;
         record_types::check_logs(path)?;
         let open = |options: &mut Options| DB::open_for_read_only(options, path, false);
-        let store = Self::open_by(path, memory, Kind::Database, open)?;
-        check_end(acknowledged, store.db.latest_sequence_number())?;
+        let store = Self::open_db(path, memory, Kind::Database, open)?;
+        check_recovered(acknowledged, store.db.latest_sequence_number())?;
         Ok(store)
     }
 
-    /// Opens a store that [`RocksStore::checkpoint`] has made in `path` of one without a log, as one with a log. Its files stay
-    /// as they are: what is written comes into new ones.
+    /// Opens a [`RocksStore::checkpoint`] of a state store as a store with a WAL. Its table files stay unchanged, and
+    /// writes go to new files.
     ///
     /// # Errors
     /// As [`RocksStore::open`].
@@ -193,31 +193,32 @@ impl RocksStore {
         path: &Path,
         memory: MemoryPlan,
         kind: Kind,
-        how: fn(&mut Options),
+        configure: fn(&mut Options),
     ) -> Result<Self, StoreError> {
         let open = |options: &mut Options| {
-            how(options);
+            configure(options);
             DB::open(options, path)
         };
         if !kind.has_wal() {
-            return Self::open_by(path, memory, kind, open);
+            return Self::open_db(path, memory, kind, open);
         }
         let failed = |error| StoreError::Engine(format!("cannot use SYNCED in {}: {error}", path.display()));
         let acknowledged = SyncedFile::read(path).map_err(failed)?;
         let wal::Repaired { torn, end } = wal::repair(path, acknowledged, kind.recycles_wal())?;
-        let mut store = Self::open_by(path, memory, kind, open)?;
-        // What the log held is in tables now.
+        let mut store = Self::open_db(path, memory, kind, open)?;
+        // Opening has flushed the WAL's contents to tables.
         let recovered = store.db.latest_sequence_number();
-        // Of what is intact RocksDB must have read everything too. Where logs are not recycled it says what it cannot read.
+        // RocksDB must also have recovered every intact batch. Without WAL recycling, it reports unreadable ones
+        // itself.
         let end = if kind.recycles_wal() { end } else { 0 };
-        check_end(acknowledged.max(end), recovered)?;
+        check_recovered(acknowledged.max(end), recovered)?;
         let synced_file = SyncedFile::open(path).map_err(failed)?;
         synced_file.write(recovered);
         (store.synced_file, store.torn) = (Some(synced_file), torn);
         Ok(store)
     }
 
-    fn open_by(
+    fn open_db(
         path: &Path,
         memory: MemoryPlan,
         kind: Kind,
@@ -226,17 +227,17 @@ impl RocksStore {
         record_types::check_manifest(path)?;
         let cache = Cache::new_lru_cache(memory.cache);
         let mut options = options(&cache, memory, kind).map_err(store_error)?;
-        let db = open(&mut options).map_err(|error| explain_log(store_error(error)))?;
-        let mut reading_cached = ReadOptions::default();
-        reading_cached.set_read_tier(ReadTier::BlockCache);
+        let db = open(&mut options).map_err(|error| explain_wal_corruption(store_error(error)))?;
+        let mut cached_read_options = ReadOptions::default();
+        cached_read_options.set_read_tier(ReadTier::BlockCache);
         Ok(Self {
             synced: AtomicU64::new(db.latest_sequence_number()),
             db,
             kind,
             memory,
             cache,
-            reading: ReadOptions::default(),
-            reading_cached,
+            read_options: ReadOptions::default(),
+            cached_read_options,
             written: Mutex::new(0),
             durable: AtomicU64::new(0),
             synced_file: None,
@@ -247,19 +248,19 @@ impl RocksStore {
         })
     }
 
-    /// Holds something until it is closed, as the lock of its directory: a store lives as long as anybody reads from it.
+    /// Keeps `held`, such as the directory lock, alive until the store closes. A store lives as long as it has readers.
     pub(crate) fn hold(&mut self, held: Arc<dyn Any + Send + Sync>) {
         self.held = Some(held);
     }
 
-    /// What a crash tore of the logs and was cut off when the store was opened, newest first.
+    /// The torn WAL tails that were truncated when the store was opened, newest first.
     #[must_use]
     pub fn torn(&self) -> &[TornLog] {
         &self.torn
     }
 
-    /// Takes note that everything written so far is on the disk.
-    fn note_synced(&self, written: BatchNumber) {
+    /// Records that everything written so far is durable.
+    fn record_synced(&self, written: BatchNumber) {
         let sequence = self.db.latest_sequence_number();
         if let Some(file) = &self.synced_file {
             file.write(sequence);
@@ -269,23 +270,23 @@ impl RocksStore {
         self.durable.store(written, Ordering::Release);
     }
 
-    /// Writes what is in memory to table files, of which at least the batches up to `number` are, and takes note.
+    /// Flushes the memtables, and records that all batches up to `number` are durable.
     fn flush_up_to(&self, number: BatchNumber) -> Result<(), StoreError> {
         self.flush()?;
         self.durable.fetch_max(number, Ordering::AcqRel);
         Ok(())
     }
 
-    /// Writes what is in memory to table files, so that the next start has no log to replay.
+    /// Flushes the memtables to table files, so that the next start has no WAL to replay.
     ///
     /// # Errors
-    /// Any [`StoreError`]; nothing is lost, the log still has everything.
+    /// Any [`StoreError`]. No data is lost, because the log still has it.
     pub fn flush(&self) -> Result<(), StoreError> {
         self.db.flush().map_err(store_error)
     }
 
-    /// The store as it is now, as a store in `path`, which must not exist and lie on the same file system: table
-    /// files get a second name there. What is in memory is written to tables before.
+    /// Creates a point-in-time copy of the store in `path`, which must not exist and must be on the same file system.
+    /// The memtables are flushed first, and table files are hard-linked.
     ///
     /// # Errors
     /// Any [`StoreError`].
@@ -303,8 +304,8 @@ impl RocksStore {
         Ok(files.into_iter().filter_map(|file| file.start_key).collect())
     }
 
-    /// A key after `start` and every one that is stored or in `batch`; RocksDB knows no range without an end. While
-    /// it is used, nothing else may be written.
+    /// Returns a key greater than `start`, all stored keys and all keys in `batch`, because RocksDB has no unbounded
+    /// range deletion. No other write may happen while it is in use.
     fn past_the_end(&self, batch: &Batch, start: &[u8]) -> Result<Vec<u8>, StoreError> {
         let mut iterator = self.db.raw_iterator();
         iterator.seek_to_last();
@@ -317,7 +318,7 @@ impl RocksStore {
         Ok([last, &[0]].concat())
     }
 
-    /// Sizes and counters as they are now.
+    /// Returns the current sizes and counters.
     #[must_use]
     pub fn stats(&self) -> RocksStats {
         let property = |name| self.db.property_int_value(name).ok().flatten().unwrap_or(0);
@@ -338,20 +339,20 @@ impl RocksStore {
     }
 }
 
-/// Refuses a store that has less than was acknowledged: a log was cut short, or is gone.
-fn check_end(acknowledged: u64, recovered: u64) -> Result<(), StoreError> {
+/// Rejects a store that recovered less than was acknowledged, which means that a WAL file was truncated or lost.
+fn check_recovered(acknowledged: u64, recovered: u64) -> Result<(), StoreError> {
     if recovered >= acknowledged {
         return Ok(());
     }
     Err(StoreError::Corrupt(format!(
-        "acknowledged writes are missing: the log of the last writes was safe on the disk up to sequence number \
-         {acknowledged}, and now ends with {recovered}. It was cut short, or an older copy was put in its place. Keep \
-         a copy of the whole data directory, check the disk, and restore a backup"
+        "acknowledged writes are missing: the write-ahead log was synced up to sequence number \
+         {acknowledged}, but ends at {recovered}. It was truncated or replaced by an older copy. Keep a copy \
+         of the whole data directory, check the disk, and restore a backup"
     )))
 }
 
-/// Says what a damaged log means, for nobody can tell from RocksDB's words, which name every file but that one.
-fn explain_log(error: StoreError) -> StoreError {
+/// Explains WAL corruption. RocksDB's message names the corrupt file in every case except this one.
+fn explain_wal_corruption(error: StoreError) -> StoreError {
     match error {
         StoreError::Corrupt(text)
             if !["MANIFEST", ".sst", ".blob"]
@@ -359,17 +360,17 @@ fn explain_log(error: StoreError) -> StoreError {
                 .any(|file| text.contains(file)) =>
         {
             StoreError::Corrupt(format!(
-                "{text}. As no file is named, the log of the last writes cannot be read to its end. If the machine lost power, it may be its last \
-             write, torn, which was never acknowledged; otherwise the disk has damaged acknowledged writes. Nothing \
-             was dropped, for this cannot be told apart here. Keep a copy of the whole data directory, check the \
-             disk, and restore a backup"
+                "{text}. No file is named, so the write-ahead log cannot be read to its end. After a power \
+                 failure, this may be a torn last write that was never acknowledged; otherwise the disk has \
+                 damaged acknowledged writes. The two cases cannot be distinguished here, so nothing was \
+                 dropped. Keep a copy of the whole data directory, check the disk, and restore a backup"
             ))
         }
         error => error,
     }
 }
 
-/// Sorts RocksDB's errors, which carry their kind in the text only.
+/// Classifies a RocksDB error. A full disk can be recognized only from the message.
 fn store_error(error: rocksdb::Error) -> StoreError {
     let kind = error.kind();
     let text = error.into_string();
@@ -387,7 +388,10 @@ impl OrderedStore for RocksStore {
     type Kept = KeptRocksSnapshot;
 
     fn get<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, StoreError> {
-        let value = self.db.get_pinned_opt(key, &self.reading).map_err(store_error)?;
+        let value = self
+            .db
+            .get_pinned_opt(key, &self.read_options)
+            .map_err(store_error)?;
         Ok(value.map(|value| read(&value)))
     }
 
@@ -396,7 +400,7 @@ impl OrderedStore for RocksStore {
         key: &[u8],
         read: impl FnOnce(&[u8]) -> T,
     ) -> Result<Option<Option<T>>, StoreError> {
-        match self.db.get_pinned_opt(key, &self.reading_cached) {
+        match self.db.get_pinned_opt(key, &self.cached_read_options) {
             Ok(value) => Ok(Some(value.map(|value| read(&value)))),
             Err(error) if error.kind() == ErrorKind::Incomplete => Ok(None),
             Err(error) => Err(store_error(error)),
@@ -427,7 +431,7 @@ impl OrderedStore for RocksStore {
             .flatten();
         let unsorted = sorted.is_none().then(|| batch.changes());
         let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
-        // With the room it needs, for it would grow by doubling; 32 bytes are ample for the rest of a change.
+        // Preallocate to avoid regrowth. 32 bytes are ample for the overhead of a change.
         let mut rocks = WriteBatch::with_capacity_bytes(batch.size() + 32 * batch.len() + 64);
         if self.kind.has_wal() {
             rocks.put_log_data(wal::synced_note(self.synced.load(Ordering::Acquire)));
@@ -455,14 +459,14 @@ impl OrderedStore for RocksStore {
             return Ok(number);
         }
         rocks.put_log_data(wal::checksum_note(rocks.data()));
-        // RocksDB syncs the log before it shows a batch to readers, so nobody reads what a crash can undo.
+        // RocksDB syncs the WAL before it makes a batch visible, so readers never see a write that a crash can undo.
         options.set_sync(durability == Durability::Synced);
         let logged = rocks.size_in_bytes() as u64;
         self.db.write_opt(rocks, &options).map_err(store_error)?;
         self.wal_bytes.fetch_add(logged, Ordering::Relaxed);
         *written += 1;
         if durability == Durability::Synced {
-            self.note_synced(*written);
+            self.record_synced(*written);
         }
         Ok(*written)
     }
@@ -471,12 +475,12 @@ impl OrderedStore for RocksStore {
         let written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
         if !self.kind.has_wal() {
             let number = *written;
-            // Others go on writing meanwhile.
+            // Let other writers continue during the flush.
             drop(written);
             return self.flush_up_to(number).map(|()| number);
         }
         self.db.flush_wal(true).map_err(store_error)?;
-        self.note_synced(*written);
+        self.record_synced(*written);
         Ok(*written)
     }
 
@@ -494,7 +498,7 @@ impl OrderedStore for RocksStore {
         is_filling_last_memtable || level0.ok().flatten().unwrap_or(0) >= BACKOFF_LEVEL0_FILES
     }
 
-    /// A flush frees the log, and lets compaction see what was deleted.
+    /// A flush frees the WAL, and lets compaction process the deletions.
     fn make_room(&self) -> Result<(), StoreError> {
         self.flush()
     }

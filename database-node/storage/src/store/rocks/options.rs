@@ -1,4 +1,4 @@
-//! How RocksDB is set up for what a store is for.
+//! RocksDB options for each kind of store.
 
 use rocksdb::{
     BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, LogLevel, Options, WriteBufferManager,
@@ -7,12 +7,11 @@ use rocksdb::{
 use crate::memory::MemoryPlan;
 use crate::open_files;
 
-/// The most bytes that a memtable of logs has.
+/// Maximum memtable size of a log store.
 pub(super) const LOG_BUFFER: usize = 8 << 20;
-/// The most ranges that are deleted in a memtable of logs.
-const LOG_RANGES: usize = 1000;
+/// Maximum number of range deletions in a log store's memtable.
+const MAX_LOG_RANGE_DELETIONS: usize = 1000;
 
-/// What a store is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Database,
@@ -21,30 +20,27 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// Whether files of its write-ahead log are used again: a sync then has no new size of a file to write down, which
-    /// makes it about half as long.
+    /// Whether WAL files are recycled. An fsync then needs no file size update, which roughly halves its latency.
     pub(super) fn recycles_wal(self) -> bool {
         self == Self::Log
     }
 
-    /// Whether it has a write-ahead log.
     pub(super) fn has_wal(self) -> bool {
         self != Self::State
     }
 }
 
-/// For a store that must not be there.
+/// Requires that the store does not exist yet.
 pub(super) fn create(options: &mut Options) {
     options.create_if_missing(true);
     options.set_error_if_exists(true);
 }
 
-/// For a store that must be there.
+/// Requires that the store exists.
 pub(super) fn open(options: &mut Options) {
     options.create_if_missing(false);
 }
 
-/// The options of a store of that kind.
 pub(super) fn options(cache: &Cache, memory: MemoryPlan, kind: Kind) -> Result<Options, rocksdb::Error> {
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(cache);
@@ -57,14 +53,16 @@ pub(super) fn options(cache: &Cache, memory: MemoryPlan, kind: Kind) -> Result<O
     blocks.set_cache_index_and_filter_blocks_with_high_priority(true);
     blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
 
-    // A memtable looks for the place of a key beside the last one of the same slot and space (its first seven bytes), for
-    // the log of changes and generated ids grow with time. There is no method for this option.
-    let mut by_name = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.7".to_owned();
+    // Start a memtable insert near the previous one in the same slot and space (the first seven key bytes), because
+    // change log keys and generated ids increase over time. This option has no setter.
+    let mut option_string = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.7".to_owned();
     if kind == Kind::Log {
-        // Reading in a memtable looks at all ranges that were deleted in it.
-        by_name.push_str(&format!(";memtable_max_range_deletions={LOG_RANGES}"));
+        // Every memtable read checks all of its range deletions.
+        option_string.push_str(&format!(
+            ";memtable_max_range_deletions={MAX_LOG_RANGE_DELETIONS}"
+        ));
     }
-    let mut options = Options::default().get_options_from_string(by_name)?;
+    let mut options = Options::default().get_options_from_string(option_string)?;
     options.set_block_based_table_factory(&blocks);
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_bottommost_compression_type(DBCompressionType::Zstd);
@@ -76,33 +74,32 @@ pub(super) fn options(cache: &Cache, memory: MemoryPlan, kind: Kind) -> Result<O
     }));
     options.set_bytes_per_sync(1 << 20);
 
-    // Large bodies lie in files of their own: compaction moves only where they are, and a block, which a cursor
-    // holds, stays small.
+    // Large bodies go to blob files. Compaction then moves only references, and the blocks that cursors pin stay small.
     options.set_enable_blob_files(true);
     options.set_min_blob_size(64 * 1024);
     options.set_blob_file_size(memory.table_file as u64);
     options.set_blob_compression_type(DBCompressionType::Lz4);
     options.set_enable_blob_gc(true);
-    // Compaction copies what lives in the oldest of them, garbage or not: of few, for that takes room. When half of
-    // those is garbage, it is done without waiting for a compaction.
+    // Compaction copies the live blobs of the oldest files, however little garbage they hold. Limit that to a few
+    // files, because it needs disk space. Force it when half of those files is garbage.
     options.set_blob_gc_age_cutoff(0.05);
     options.set_blob_gc_force_threshold(0.5);
     options.set_target_file_size_base(memory.table_file as u64);
     options.set_max_bytes_for_level_base(4 * memory.table_file as u64);
-    // A table of which half is deletions is compacted soon, for they free room only then.
+    // Compact a table early if half of it is tombstones, because only compaction frees their space.
     options.add_compact_on_deletion_collector_factory(1024, 512, 0.5);
 
-    // Also a memtable says quickly that it does not have a key: every insert asks, and so does every read of what lies in
-    // tables. A hundredth of it are ten bits or more for a key.
+    // A memtable bloom filter speeds up misses, which every insert and every read from the tables causes. 1 % of the
+    // memtable gives at least ten bits per key.
     options.set_memtable_prefix_bloom_ratio(0.01);
     options.set_memtable_whole_key_filtering(true);
     let write_buffer = match kind {
         Kind::Database | Kind::State => memory.write_buffer,
-        // What is in it can soon be cut off, and must be read anew after a crash.
+        // Log entries are truncated soon, and the memtable's contents must be replayed after a crash.
         Kind::Log => memory.write_buffer.min(LOG_BUFFER),
     };
     options.set_write_buffer_size(write_buffer);
-    // One is filled while the other is flushed; then writes wait, so that memory stays within the plan.
+    // One memtable fills while the other is flushed. Beyond that, writes stall to keep memory within the plan.
     options.set_max_write_buffer_number(2);
     let all_buffers = 2 * write_buffer;
     options.set_write_buffer_manager(&WriteBufferManager::new_write_buffer_manager_with_cache(
@@ -111,19 +108,18 @@ pub(super) fn options(cache: &Cache, memory: MemoryPlan, kind: Kind) -> Result<O
         cache.clone(),
     ));
 
-    // A torn record at the end of the log is a write that was never acknowledged. Damage anywhere else is
-    // refused: the default mode would silently drop acknowledged writes that follow it.
+    // A torn record at the end of the WAL was never acknowledged. Corruption anywhere else is an error: the default
+    // mode would silently drop the acknowledged writes after it.
     options.set_wal_recovery_mode(match kind.recycles_wal() {
         false => DBRecoveryMode::TolerateCorruptedTailRecords,
-        // Without this RocksDB does not recycle. What it drops by it was cut off before, or is found to be missing.
+        // RocksDB recycles only in this mode. Anything it would drop was already truncated, or is detected as missing.
         true => DBRecoveryMode::PointInTime,
     });
     if kind.recycles_wal() {
-        // More than there can be at once: between logs that are kept, none is removed, so their batches follow each
-        // other.
+        // More than can exist at once. No WAL between retained ones is removed, so their batches are consecutive.
         options.set_recycle_log_file_num(16);
     }
-    // Finds a log file that is missing or cut short, which no checksum within it can tell.
+    // Detects a missing or truncated WAL file, which the checksums inside it cannot.
     options.set_track_and_verify_wals_in_manifest(kind.has_wal());
     options.set_paranoid_checks(true);
 

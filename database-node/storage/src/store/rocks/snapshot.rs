@@ -1,4 +1,4 @@
-//! Reading a store as it was.
+//! RocksDB snapshots and cursors.
 
 use std::sync::Arc;
 
@@ -9,10 +9,10 @@ use self_cell::self_cell;
 use super::{RocksStore, store_error};
 use crate::store::{Cursor, Holds, KeyRange, OrderedStore, Snapshot, StoreError};
 
-/// A [`RocksStore`] as it was.
+/// A snapshot of a [`RocksStore`].
 pub struct RocksSnapshot<'a> {
     pub(super) snapshot: rocksdb::Snapshot<'a>,
-    /// How far down it reads.
+    /// Whether reads may go to disk, or only to the cache.
     pub(super) tier: ReadTier,
 }
 
@@ -36,7 +36,7 @@ impl Snapshot for RocksSnapshot<'_> {
     }
 
     fn scan(&self, range: KeyRange, order: Order) -> Result<RocksCursor<'_>, StoreError> {
-        // RocksDB gives nothing, not an error, when the upper bound lies below the start.
+        // If the upper bound is below the start, RocksDB returns an empty scan and no error.
         let mut options = self.options();
         if let Some(end) = range.end {
             options.set_iterate_upper_bound(end);
@@ -47,7 +47,7 @@ impl Snapshot for RocksSnapshot<'_> {
         let mut iterator = self.snapshot.raw_iterator_opt(options);
         match order {
             Order::Ascending => iterator.seek(&range.start),
-            // To the last key below the upper bound.
+            // Seeks to the last key below the upper bound.
             Order::Descending => iterator.seek_to_last(),
         }
         iterator.status().map_err(store_error)?;
@@ -56,19 +56,19 @@ impl Snapshot for RocksSnapshot<'_> {
 }
 
 self_cell!(
-    struct Kept {
+    struct OwnedSnapshot {
         owner: Arc<dyn Holds<RocksStore>>,
         #[covariant]
         dependent: RocksSnapshot,
     }
 );
 
-/// A [`RocksStore`] as it was, which is kept open.
-pub struct KeptRocksSnapshot(Kept);
+/// An owned snapshot of a [`RocksStore`], which keeps the store open.
+pub struct KeptRocksSnapshot(OwnedSnapshot);
 
 impl KeptRocksSnapshot {
     pub(super) fn take(holder: Arc<dyn Holds<RocksStore>>) -> Self {
-        Self(Kept::new(holder, |holder| holder.held().snapshot()))
+        Self(OwnedSnapshot::new(holder, |holder| holder.held().snapshot()))
     }
 }
 
@@ -102,7 +102,7 @@ impl Cursor for RocksCursor<'_> {
                 Order::Descending => self.iterator.prev(),
             }
         }
-        // One that has failed is not valid.
+        // A failed iterator is also invalid, so check its status.
         match self.iterator.valid() {
             true => Ok(()),
             false => self.iterator.status().map_err(store_error),

@@ -1,17 +1,17 @@
-//! How RocksDB lays out a log: blocks of 32 KiB with fragments, of which records are made, each a batch.
+//! RocksDB's WAL format: 32 KiB blocks of fragments. Fragments make up records, and each record is a batch.
 //!
 //! ```text
-//! fragment   crc32c, masked (u32)   of all behind the length
+//! fragment   crc32c, masked (u32)   of everything after the length
 //!            length (u16)           of the payload; a fragment never crosses the end of a block
 //!            type (u8)              1 = a whole record, 2, 3, 4 = the first, a middle, the last part of one;
-//!                                   5 to 8 = the same in a log whose file may have been another log before
-//!            log (u32)              of types 5 to 8: the number of the log, or what fits of it
+//!                                   5 to 8 = the same in a recycled file
+//!            log (u32)              types 5 to 8 only: the low 32 bits of the log number
 //!            payload
 //! batch      sequence number of its first change (u64), number of changes (u32), changes
 //! ```
-//! Numbers are little-endian. Ours are the first and the last entry of a batch, which RocksDB carries in the log and
-//! otherwise ignores: up to which sequence number the log was synced when the batch was written, and a checksum of
-//! the whole batch, for those of fragments do not notice when one is in another's place.
+//! Numbers are little-endian. PliantDB adds a first and a last entry to each batch, which RocksDB logs but otherwise
+//! ignores. The first is the sequence number up to which the log was synced when the batch was written. The last is a
+//! checksum of the whole batch, because fragment checksums do not detect a misplaced fragment.
 
 use std::io::{self, Read};
 
@@ -19,14 +19,14 @@ use xxhash_rust::xxh3::xxh3_64;
 
 const BLOCK: usize = 32 * 1024;
 const FRAGMENT_HEADER: usize = 7;
-/// Of a fragment that has the number of its log.
+/// Header length of a fragment that includes its log number.
 const NUMBERED_HEADER: usize = FRAGMENT_HEADER + 4;
 const BATCH_HEADER: usize = 12;
-/// RocksDB's tag of an entry that it ignores.
+/// RocksDB's tag for an entry that it ignores.
 const LOG_DATA: u8 = 3;
 const SYNCED: u8 = 1;
 const CHECKSUM: u8 = 2;
-/// An entry of ours in the log: RocksDB's tag, the length, our tag, a number.
+/// Length of one of our entries: RocksDB's tag, the length, our tag, a number.
 const ENTRY: usize = 2 + NOTE;
 const NOTE: usize = 9;
 
@@ -35,7 +35,7 @@ pub(crate) fn synced_note(sequence: u64) -> [u8; NOTE] {
     note(SYNCED, sequence)
 }
 
-/// The last entry of the batch that so far has these bytes.
+/// The last entry of a batch, computed from its bytes so far.
 pub(crate) fn checksum_note(batch: &[u8]) -> [u8; NOTE] {
     note(CHECKSUM, xxh3_64(batch.get(BATCH_HEADER..).unwrap_or_default()))
 }
@@ -46,28 +46,28 @@ fn note(tag: u8, number: u64) -> [u8; NOTE] {
     note
 }
 
-/// What a log holds, from its beginning to its end.
+/// An item found while scanning a log.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Found {
-    /// A record of which every fragment is intact.
+pub(super) enum LogItem {
+    /// A record whose fragments are all intact.
     Record { start: u64, bytes: Vec<u8> },
-    /// A record of which some fragments are intact, but not all; without bytes if the first is not.
-    Begun { start: u64, bytes: Vec<u8> },
-    /// Bytes that are no fragment.
-    Damage { start: u64 },
-    /// An intact fragment of the log that the file was before.
+    /// A record with only some intact fragments. `bytes` is empty if the first fragment is missing.
+    Partial { start: u64, bytes: Vec<u8> },
+    /// Bytes that are not a valid fragment.
+    Corruption { start: u64 },
+    /// An intact fragment of an earlier log in a recycled file.
     Old { start: u64 },
-    /// An intact fragment of a kind that this program does not write.
+    /// An intact fragment of a type that PliantDB does not write.
     Foreign { start: u64 },
 }
 
-/// Calls `found` with everything in a log, in order. `number` is that of the log when its fragments have it. Behind a damaged place it looks for the next intact fragment at
-/// every byte, for the damaged length cannot be trusted.
-pub(super) fn read(mut log: impl Read, number: Option<u32>, found: impl FnMut(Found)) -> io::Result<()> {
+/// Calls `visit` for every item in a log, in order. `number` is the log number if its fragments include it. After
+/// corruption, it searches byte by byte for the next intact fragment, because the length field cannot be trusted.
+pub(super) fn read(mut log: impl Read, number: Option<u32>, visit: impl FnMut(LogItem)) -> io::Result<()> {
     let mut reader = Reader {
         number,
         record: None,
-        found,
+        visit,
     };
     let mut block = Vec::with_capacity(BLOCK);
     let mut base = 0;
@@ -77,60 +77,60 @@ pub(super) fn read(mut log: impl Read, number: Option<u32>, found: impl FnMut(Fo
         reader.block(base, &block);
         base += length as u64;
         if length < BLOCK {
-            reader.give_up();
+            reader.abandon_record();
             return Ok(());
         }
     }
 }
 
 struct Reader<F> {
-    /// The number that fragments of the log have.
+    /// The log number that its fragments carry.
     number: Option<u32>,
-    /// Where the record in the making begins, and its bytes so far.
+    /// The offset and bytes so far of the record being assembled.
     record: Option<(u64, Vec<u8>)>,
-    found: F,
+    visit: F,
 }
 
-impl<F: FnMut(Found)> Reader<F> {
+impl<F: FnMut(LogItem)> Reader<F> {
     fn block(&mut self, base: u64, block: &[u8]) {
-        let (mut at, mut is_lost) = (0, false);
+        let (mut at, mut is_resyncing) = (0, false);
         let header = self.number.map_or(FRAGMENT_HEADER, |_| NUMBERED_HEADER);
         while let Some(rest) = block.get(at..).filter(|rest| rest.len() >= header) {
             let start = base + at as u64;
             let found = fragment(rest, self.number);
             if let Some(Fragment::Own { kind, payload }) = found {
-                is_lost = false;
+                is_resyncing = false;
                 self.fragment(start, kind, payload);
                 at += header + payload.len();
                 continue;
             }
-            if !is_lost {
-                self.damage(start);
+            if !is_resyncing {
+                self.report_corruption(start);
             }
-            is_lost = true;
+            is_resyncing = true;
             at += match found {
                 Some(Fragment::Old { length }) => {
-                    (self.found)(Found::Old { start });
+                    (self.visit)(LogItem::Old { start });
                     length
                 }
                 _ => 1,
             };
         }
-        // In a whole block, what is too short for a header is padding.
-        if block.len() < BLOCK && at < block.len() && !is_lost {
-            self.damage(base + at as u64);
+        // In a full block, a remainder too short for a header is padding.
+        if block.len() < BLOCK && at < block.len() && !is_resyncing {
+            self.report_corruption(base + at as u64);
         }
     }
 
     fn fragment(&mut self, start: u64, kind: u8, payload: &[u8]) {
         match (kind, self.record.take()) {
-            (1, begun) => {
-                self.begun(begun);
+            (1, partial) => {
+                self.report_partial(partial);
                 let bytes = payload.to_vec();
-                (self.found)(Found::Record { start, bytes });
+                (self.visit)(LogItem::Record { start, bytes });
             }
-            (2, begun) => {
-                self.begun(begun);
+            (2, partial) => {
+                self.report_partial(partial);
                 self.record = Some((start, payload.to_vec()));
             }
             (3, Some((start, mut bytes))) => {
@@ -139,71 +139,71 @@ impl<F: FnMut(Found)> Reader<F> {
             }
             (4, Some((start, mut bytes))) => {
                 bytes.extend_from_slice(payload);
-                (self.found)(Found::Record { start, bytes });
+                (self.visit)(LogItem::Record { start, bytes });
             }
-            // Its beginning is not there.
+            // The record's first fragment is missing.
             (3 | 4, None) => {
                 let bytes = Vec::new();
-                (self.found)(Found::Begun { start, bytes });
+                (self.visit)(LogItem::Partial { start, bytes });
             }
-            (_, begun) => {
-                self.begun(begun);
-                (self.found)(Found::Foreign { start });
+            (_, partial) => {
+                self.report_partial(partial);
+                (self.visit)(LogItem::Foreign { start });
             }
         }
     }
 
-    fn damage(&mut self, start: u64) {
-        self.give_up();
-        (self.found)(Found::Damage { start });
+    fn report_corruption(&mut self, start: u64) {
+        self.abandon_record();
+        (self.visit)(LogItem::Corruption { start });
     }
 
-    /// The record in the making will not be whole any more.
-    fn give_up(&mut self) {
+    /// Reports the record being assembled as incomplete.
+    fn abandon_record(&mut self) {
         let begun = self.record.take();
-        self.begun(begun);
+        self.report_partial(begun);
     }
 
-    fn begun(&mut self, record: Option<(u64, Vec<u8>)>) {
+    fn report_partial(&mut self, record: Option<(u64, Vec<u8>)>) {
         if let Some((start, bytes)) = record {
-            (self.found)(Found::Begun { start, bytes });
+            (self.visit)(LogItem::Partial { start, bytes });
         }
     }
 }
 
 /// An intact fragment.
 enum Fragment<'b> {
-    /// Of this log, or of a kind that this program does not write.
+    /// A fragment of this log, or of a type that PliantDB does not write.
     Own { kind: u8, payload: &'b [u8] },
-    /// Of an earlier log in the same file; its length, all in all.
+    /// A fragment of an earlier log in the same file, with its total length.
     Old { length: usize },
 }
 
-/// The fragment that `bytes` begin with, if it is intact. `number` is that of the log when its fragments have it.
+/// Parses the fragment at the start of `bytes`, if it is intact. `number` is the log number if fragments include it.
 fn fragment(bytes: &[u8], number: Option<u32>) -> Option<Fragment<'_>> {
     let (checksum, rest) = bytes.split_first_chunk()?;
     let (length, rest) = rest.split_first_chunk()?;
     let kind = *rest.first()?;
-    let of_log = match kind {
+    let number_len = match kind {
         5..=8 | 11 | 131 => 4,
-        // All others that RocksDB knows; a zero is room that was never written.
+        // All other types that RocksDB knows. Type zero is space that was never written.
         1..=4 | 9 | 10 | 130 => 0,
         _ => return None,
     };
-    let checked = rest.get(..1 + of_log + usize::from(u16::from_le_bytes(*length)))?;
+    let checked = rest.get(..1 + number_len + usize::from(u16::from_le_bytes(*length)))?;
     let checksum = u32::from_le_bytes(*checksum).wrapping_sub(0xa282_ead8);
     if crc32c::crc32c(checked) != checksum.rotate_left(15) {
         return None;
     }
-    let payload = checked.get(1 + of_log..)?;
+    let payload = checked.get(1 + number_len..)?;
     let Some(number) = number else {
         return Some(Fragment::Own { kind, payload });
     };
-    // Of what looks like a fragment without a number, nothing tells that it is not a part of a value.
-    let found = checked.get(1..).filter(|_| of_log > 0)?.first_chunk()?;
+    // Something that looks like a fragment but has no log number could be part of a value.
+    let found = checked.get(1..).filter(|_| number_len > 0)?.first_chunk()?;
     match u32::from_le_bytes(*found) == number {
         true => Some(Fragment::Own {
-            // As it is without a number.
+            // Map to the equivalent non-recycled type.
             kind: if matches!(kind, 5..=8) { kind - 4 } else { kind },
             payload,
         }),
@@ -213,20 +213,20 @@ fn fragment(bytes: &[u8], number: Option<u32>) -> Option<Fragment<'_>> {
     }
 }
 
-/// What the beginning of a batch says.
+/// The header of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Batch {
     /// The sequence number of its first change.
     pub(super) first: u64,
-    /// That of its last.
+    /// The sequence number of its last change.
     pub(super) last: u64,
-    /// Up to which the log was synced when it was written. 0 in a log from before there were such notes.
+    /// The sequence number up to which the log was synced when it was written. 0 in older logs without this entry.
     pub(super) synced: u64,
 }
 
 impl Batch {
-    /// Reads the beginning of a record; `None` when it is too short, or no batch.
-    pub(super) fn begun(record: &[u8]) -> Option<Self> {
+    /// Parses the start of a record. Returns `None` if it is too short or not a batch.
+    pub(super) fn parse_header(record: &[u8]) -> Option<Self> {
         let (first, rest) = record.split_first_chunk()?;
         let (count, rest) = rest.split_first_chunk()?;
         let (first, count) = (u64::from_le_bytes(*first), u32::from_le_bytes(*count));
@@ -237,9 +237,9 @@ impl Batch {
         })
     }
 
-    /// Reads a whole record; `None` when it is not what was written.
-    pub(super) fn whole(record: &[u8]) -> Option<Self> {
-        let batch = Self::begun(record)?;
+    /// Parses a complete record. Returns `None` if it fails the batch checksum.
+    pub(super) fn parse_verified(record: &[u8]) -> Option<Self> {
+        let batch = Self::parse_header(record)?;
         if number(SYNCED, record.get(BATCH_HEADER..)?).is_some() {
             let (before, last) = record.split_at_checked(record.len().checked_sub(ENTRY)?)?;
             let checksum = xxh3_64(before.get(BATCH_HEADER..)?);
@@ -251,7 +251,7 @@ impl Batch {
     }
 }
 
-/// The number in our entry with that tag, if `bytes` begin with one.
+/// Returns the number in our entry with this tag, if `bytes` starts with one.
 fn number(tag: u8, bytes: &[u8]) -> Option<u64> {
     let number = bytes.strip_prefix(&[LOG_DATA, NOTE as u8, tag])?.first_chunk()?;
     Some(u64::from_le_bytes(*number))
@@ -261,7 +261,7 @@ fn number(tag: u8, bytes: &[u8]) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// The fragments of one record that lies in a log from its beginning, with the log's number if it is to have one.
+    /// Encodes a log with one record, including the log number if given.
     fn log(record: &[u8], number: Option<u32>) -> Vec<u8> {
         let mut log = Vec::new();
         let header = number.map_or(FRAGMENT_HEADER, |_| NUMBERED_HEADER);
@@ -297,7 +297,7 @@ mod tests {
         batch
     }
 
-    fn found(log: &[u8], number: Option<u32>) -> Vec<Found> {
+    fn read_items(log: &[u8], number: Option<u32>) -> Vec<LogItem> {
         let mut all = Vec::new();
         read(log, number, |found| all.push(found)).unwrap();
         all
@@ -312,36 +312,41 @@ mod tests {
                 last: 7,
                 synced: 6,
             };
-            assert_eq!(Batch::whole(&bytes), Some(expected));
+            assert_eq!(Batch::parse_verified(&bytes), Some(expected));
             for number in [None, Some(7)] {
                 let bytes = bytes.clone();
                 assert_eq!(
-                    found(&log(&bytes, number), number),
-                    [Found::Record { start: 0, bytes }]
+                    read_items(&log(&bytes, number), number),
+                    [LogItem::Record { start: 0, bytes }]
                 );
             }
         }
-        assert_eq!(found(b"", None), []);
+        assert_eq!(read_items(b"", None), []);
     }
 
     #[test]
-    fn tells_an_earlier_log_in_the_same_file() {
+    fn recognizes_an_earlier_log_in_a_recycled_file() {
         let (new, old) = (log(&batch(100), Some(8)), log(&batch(40_000), Some(7)));
-        // The new log has taken the beginning of the file.
+        // The new log has overwritten the start of the file.
         let file = [&new, &old[new.len()..]].concat();
         let bytes = batch(100);
         let start = new.len() as u64;
-        let damage = |start| Found::Damage { start };
-        let (block, record) = (BLOCK as u64, Found::Record { start: 0, bytes });
-        let expected = [record, damage(start), damage(block), Found::Old { start: block }];
-        assert_eq!(found(&file, Some(8)), expected);
-        // A log of the other kind is none of this, and the other way about.
-        assert_eq!(found(&log(&batch(10), None), Some(8))[0], damage(0));
-        assert_eq!(found(&new, None)[0], Found::Foreign { start: 0 });
+        let damage = |start| LogItem::Corruption { start };
+        let (block, record) = (BLOCK as u64, LogItem::Record { start: 0, bytes });
+        let expected = [
+            record,
+            damage(start),
+            damage(block),
+            LogItem::Old { start: block },
+        ];
+        assert_eq!(read_items(&file, Some(8)), expected);
+        // Fragments without a log number do not belong to a recycled log, and vice versa.
+        assert_eq!(read_items(&log(&batch(10), None), Some(8))[0], damage(0));
+        assert_eq!(read_items(&new, None)[0], LogItem::Foreign { start: 0 });
     }
 
     #[test]
-    fn logs() {
+    fn fuzz_read() {
         let numbers = [None, Some(7), Some(8)];
         let seeds = [0, 33_000, 66_000]
             .into_iter()
@@ -352,12 +357,12 @@ mod tests {
             .with_type::<(u8, pliantdb_fuzzing::Input)>()
             .for_each(|(number, input)| {
                 let log = pliantdb_fuzzing::bytes(input, &seeds);
-                for found in found(&log, numbers[usize::from(*number) % 3]) {
-                    let (Found::Record { start, bytes } | Found::Begun { start, bytes }) = found else {
+                for found in read_items(&log, numbers[usize::from(*number) % 3]) {
+                    let (LogItem::Record { start, bytes } | LogItem::Partial { start, bytes }) = found else {
                         continue;
                     };
                     assert!(start < log.len() as u64 && bytes.len() <= log.len());
-                    let (begun, whole) = (Batch::begun(&bytes), Batch::whole(&bytes));
+                    let (begun, whole) = (Batch::parse_header(&bytes), Batch::parse_verified(&bytes));
                     assert!(whole.is_none() || whole == begun);
                 }
             });

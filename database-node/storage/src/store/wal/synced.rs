@@ -1,8 +1,8 @@
-//! The file `SYNCED`, which says up to which sequence number the log was synced.
+//! The `SYNCED` file, which records the sequence number up to which the WAL was synced.
 //!
-//! It is written after each sync of the log and before the write is acknowledged, in place, and not synced itself:
-//! that would cost as much as the write. So after the end of a process it is exact, and after a power failure it may
-//! be some seconds old, but never ahead of the log, unless the disk has lost what it said was safe.
+//! It is overwritten in place after each WAL sync, before the write is acknowledged. It is not synced itself, which
+//! would cost as much as the write. After a process exit it is exact. After a power failure it may be a few seconds
+//! old, but is never ahead of the WAL, unless the disk has lost data that it reported as durable.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -14,12 +14,11 @@ const VERSION: &[u8; 4] = b"PLS1";
 /// The version, the number (u64, little-endian), and the crc32c of both.
 const LENGTH: usize = 16;
 
-/// The open file.
 #[derive(Debug)]
 pub(crate) struct SyncedFile(File);
 
 impl SyncedFile {
-    /// What it says; 0 when it is not there or says nothing that can be relied on.
+    /// Returns the recorded sequence number, or 0 if the file is missing or invalid.
     pub(crate) fn read(store: &Path) -> io::Result<u64> {
         match fs::read(store.join(NAME)) {
             Ok(bytes) => Ok(decode(&bytes).unwrap_or(0)),
@@ -34,10 +33,11 @@ impl SyncedFile {
         Ok(Self(file.open(store.join(NAME))?))
     }
 
-    /// Writes it. Without it less damage would be noticed, but nothing is lost: an error is none of the write's.
+    /// Records a sequence number. A failure only weakens corruption detection and loses no data, so it does not fail
+    /// the write.
     pub(crate) fn write(&self, sequence: u64) {
         if let Err(error) = self.0.write_all_at(&encode(sequence), 0) {
-            tracing::debug!(%error, "cannot note how far the log is synced");
+            tracing::debug!(%error, "failed to record the synced position of the write-ahead log");
         }
     }
 }
@@ -61,10 +61,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gives_back_what_was_written_and_nothing_else() {
+    fn round_trips_and_ignores_a_corrupt_file() {
         let directory = tempfile::tempdir().unwrap();
         let read = || SyncedFile::read(directory.path()).unwrap();
-        assert_eq!(read(), 0, "it is not there");
+        assert_eq!(read(), 0, "the file does not exist");
         for sequence in [u64::MAX, 7, 1 << 40] {
             SyncedFile::open(directory.path()).unwrap().write(sequence);
             assert_eq!(read(), sequence);

@@ -15,8 +15,8 @@ use pliantdb_storage::{StateStore, StorageError};
 use tempfile::TempDir;
 
 use super::log::apply;
-use super::script::logged;
-use super::transfer::{chunks, some_log};
+use super::script::log_entry;
+use super::transfer::{chunks, sample_log};
 use super::{GROUP, create, requests, shard};
 use crate::encryption::{master_key, open};
 
@@ -58,7 +58,7 @@ fn put(id: &str, bytes: usize) -> Operation {
 struct Nodes {
     replica: GroupState<StateStore>,
     source: NodeDirectory,
-    maker: NodeDirectory,
+    coordinator: NodeDirectory,
     key: Option<Arc<dyn KeyVault>>,
     target: BackupTarget,
     root: TempDir,
@@ -67,15 +67,15 @@ struct Nodes {
 impl Nodes {
     fn new(key: Option<Arc<dyn KeyVault>>) -> Self {
         let root = tempfile::tempdir().unwrap();
-        let [source, maker] =
+        let [source, coordinator] =
             ["source", "maker"].map(|name| open_node(&root.path().join(name), key.as_deref()));
         let mut replica = create(source.state(), GROUP, shard(0, 8));
-        apply(&mut replica, &some_log(), &[10]);
+        apply(&mut replica, &sample_log(), &[10]);
         let target = BackupTarget::open(root.path().join("backups").to_str().unwrap(), []).unwrap();
         Self {
             replica,
             source,
-            maker,
+            coordinator,
             key,
             target,
             root,
@@ -83,7 +83,7 @@ impl Nodes {
     }
 
     fn put(&mut self, id: &str, bytes: usize) {
-        let entry = logged(self.replica.position().index + 1, put(id, bytes));
+        let entry = log_entry(self.replica.position().index + 1, put(id, bytes));
         let results = self.replica.apply(&[entry]).unwrap();
         assert!(matches!(results[..], [Some(Ok(_))]), "{results:?}");
     }
@@ -114,7 +114,7 @@ impl Nodes {
         // Key-value entries expire by the clock, which differs between a replica and a storage.
         for request in requests().into_iter().take(4) {
             assert!(
-                database.execute(request.clone()) == self.replica.answer(&request),
+                database.execute(request.clone()) == self.replica.handle_read(&request),
                 "{request:?}"
             );
         }
@@ -125,9 +125,9 @@ impl Nodes {
 fn an_imported_database_is_restored() {
     for key in [None, Some(master_key(1))] {
         let nodes = Nodes::new(key);
-        let maker = nodes.maker.copy_source();
-        assert!(maker.snapshot(GROUP).unwrap().is_none());
-        let backup = NodeBackup::begin(&maker).unwrap();
+        let coordinator = nodes.coordinator.copy_source();
+        assert!(coordinator.snapshot(GROUP).unwrap().is_none());
+        let backup = NodeBackup::begin(&coordinator).unwrap();
         assert_eq!(backup.position(GROUP).unwrap(), None);
         nodes.import_and_restore(backup, 500);
     }
@@ -139,17 +139,17 @@ fn a_database_larger_than_one_table_file_is_restored() {
     for number in 0..MemoryPlan::for_limit(0).table_file / (1 << 20) + 4 {
         nodes.put(&number.to_string(), 1 << 20);
     }
-    let maker = nodes.maker.copy_source();
-    nodes.import_and_restore(NodeBackup::begin(&maker).unwrap(), 1 << 20);
+    let coordinator = nodes.coordinator.copy_source();
+    nodes.import_and_restore(NodeBackup::begin(&coordinator).unwrap(), 1 << 20);
 }
 
 #[test]
 fn an_import_replaces_an_outdated_or_half_installed_replica() {
     for is_installing in [false, true] {
         let nodes = Nodes::new(Some(master_key(1)));
-        let store = nodes.maker.state();
+        let store = nodes.coordinator.state();
         let mut outdated = create(store, GROUP, shard(0, 8));
-        apply(&mut outdated, &[logged(1, put("only-here", 10))], &[1]);
+        apply(&mut outdated, &[log_entry(1, put("only-here", 10))], &[1]);
         let outdated_chunks = chunks(&outdated.snapshot(), 1);
         drop(outdated);
         if is_installing {
@@ -159,8 +159,8 @@ fn an_import_replaces_an_outdated_or_half_installed_replica() {
             let mut installation = Installation::begin(&**store, GROUP).unwrap();
             installation.write_next(&**store).unwrap();
         }
-        let maker = nodes.maker.copy_source();
-        let backup = NodeBackup::begin(&maker).unwrap();
+        let coordinator = nodes.coordinator.copy_source();
+        let backup = NodeBackup::begin(&coordinator).unwrap();
         assert_eq!(backup.position(GROUP).unwrap().is_none(), is_installing);
         nodes.import_and_restore(backup, 500);
     }
@@ -169,9 +169,9 @@ fn an_import_replaces_an_outdated_or_half_installed_replica() {
 #[test]
 fn an_interrupted_import_makes_no_backup_and_can_be_retried() {
     let nodes = Nodes::new(Some(master_key(1)));
-    let maker = nodes.maker.copy_source();
+    let coordinator = nodes.coordinator.copy_source();
     let interrupted = || {
-        let mut backup = NodeBackup::begin(&maker).unwrap();
+        let mut backup = NodeBackup::begin(&coordinator).unwrap();
         let mut sent = chunks(&nodes.snapshot(), 100).into_iter().take(3);
         let imported = backup.import(GROUP, shard(0, 8).entry, |_| sent.next().ok_or("connection lost"));
         assert!(matches!(imported, Err(ImportError::Fetch("connection lost"))));
@@ -195,8 +195,8 @@ fn an_import_refuses_missing_damaged_and_foreign_chunks() {
     let mut mixed = chunks(&nodes.snapshot(), 100);
     mixed[0] = good[0].clone();
 
-    let maker = nodes.maker.copy_source();
-    let mut backup = NodeBackup::begin(&maker).unwrap();
+    let coordinator = nodes.coordinator.copy_source();
+    let mut backup = NodeBackup::begin(&coordinator).unwrap();
     for sent in [skipped, damaged, mixed] {
         let mut sent = sent.into_iter();
         let imported = backup.import(GROUP, shard(0, 8).entry, |_| sent.next().ok_or("no more chunks"));

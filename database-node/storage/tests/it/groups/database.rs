@@ -1,4 +1,4 @@
-//! Everything that can be asked of a database, of a replica.
+//! The full `Database` API on top of a replica.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -27,7 +27,7 @@ struct Shape {
     name: String,
 }
 
-/// Lazy.
+/// A lazy view.
 #[derive(View)]
 #[view(collection = Shape, name = "by-corners", key = u32, value = u64, reduce)]
 struct ByCorners;
@@ -78,7 +78,7 @@ fn shape(id: u64) -> Shape {
     }
 }
 
-/// The next version, by which colours are told from one another by their first letter.
+/// The next schema version, which keys colours by their first letter.
 mod later {
     use super::*;
 
@@ -114,15 +114,15 @@ fn store(directory: &TempDir) -> Store {
     Arc::new(encrypted(Kind::State.open(directory.path())))
 }
 
-/// Has what is proposed applied at once, as a group of one replica would.
-struct Alone {
+/// A proposer that applies every operation immediately, like a single-replica group.
+struct SingleReplica {
     state: Mutex<Option<(State, Clock)>>,
     published: Mutex<Vec<Message>>,
     is_disk_full: AtomicBool,
 }
 
-impl Alone {
-    fn of(state: State) -> Arc<Self> {
+impl SingleReplica {
+    fn new(state: State) -> Arc<Self> {
         let clock = Clock::after(state.position().timestamp);
         Arc::new(Self {
             state: Mutex::new(Some((state, clock))),
@@ -136,8 +136,8 @@ impl Alone {
         self.with(|state| state.database(proposer, Arc::default()).unwrap())
     }
 
-    fn with<T>(&self, look: impl FnOnce(&State) -> T) -> T {
-        look(&self.state.lock().unwrap().as_ref().unwrap().0)
+    fn with<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+        read(&self.state.lock().unwrap().as_ref().unwrap().0)
     }
 
     fn apply(&self, operation: Operation, ahead_ms: u64) -> Result<Outcome, StorageError> {
@@ -145,23 +145,23 @@ impl Alone {
         let Some((state, clock)) = state.as_mut() else {
             return Err(StorageError::Closed);
         };
-        let wall = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
+        let wall_clock = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
         let entry = LogEntry {
             index: state.position().index + 1,
             term: 1,
-            command: Some(Command::new(clock.next(wall + ahead_ms), operation)),
+            command: Some(Command::new(clock.next(wall_clock + ahead_ms), operation)),
             config: None,
         };
         Ok(state.apply(&[entry])?.remove(0).unwrap()?)
     }
 
-    /// The replica goes.
-    fn end(&self) {
+    /// Drops the replica's state.
+    fn close(&self) {
         drop(self.state.lock().unwrap().take());
     }
 }
 
-impl Proposer for Alone {
+impl Proposer for SingleReplica {
     fn try_submit(
         &self,
         operation: Operation,
@@ -192,11 +192,13 @@ impl Proposer for Alone {
     }
 }
 
-fn tend(database: &Database) {
-    database.tend(Duration::from_secs(3600), &|| true).unwrap();
+fn run_maintenance(database: &Database) {
+    database
+        .run_maintenance(Duration::from_secs(3600), &|| true)
+        .unwrap();
 }
 
-fn has_all(database: &Database, shapes: u64) {
+fn assert_has_shapes(database: &Database, shapes: u64) {
     assert_eq!(
         database.collection::<Shape>().list().all().unwrap().len() as u64,
         shapes
@@ -219,8 +221,8 @@ fn changes(database: &Database, from: FeedStart, wait: Duration) -> Result<Chang
     }
 }
 
-/// Sends the shard of one store to another.
-fn send(from: &Alone, to: &Store) -> State {
+/// Transfers a snapshot of `from` to another store and installs it.
+fn transfer_snapshot(from: &SingleReplica, to: &Store) -> State {
     let sent = from.with(|state| chunks(&state.snapshot(), 4000));
     for (number, chunk) in (0..).zip(sent) {
         group::stage(&**to, GROUP, 9, number, &chunk).unwrap();
@@ -229,20 +231,20 @@ fn send(from: &Alone, to: &Store) -> State {
 }
 
 #[test]
-fn a_replica_answers_what_an_embedded_database_answers() {
+fn replica_serves_full_database_api() {
     let directory = tempfile::tempdir().unwrap();
-    let alone = Alone::of(create(&store(&directory), GROUP, shard(0, 8)));
-    let database = alone.database();
+    let replica = SingleReplica::new(create(&store(&directory), GROUP, shard(0, 8)));
+    let database = replica.database();
     let shapes = database.collection::<Shape>();
     database.define_schema::<Shape>().unwrap();
     assert_eq!(database.schema().unwrap().unwrap().views.len(), 3);
     assert!(database.has_views_to_build().unwrap());
-    tend(&database);
+    run_maintenance(&database);
     assert!(!database.has_views_to_build().unwrap());
     for id in 0..300 {
         shapes.insert_as(&id, shape(id)).unwrap();
     }
-    has_all(&database, 300);
+    assert_has_shapes(&database, 300);
     assert!(shapes.insert_as(&300, shape(5)).is_err(), "the name is taken");
     let page = changes(&database, FeedStart::Oldest, Duration::ZERO).unwrap();
     assert_eq!(page.transactions.len(), 300);
@@ -252,14 +254,14 @@ fn a_replica_answers_what_an_embedded_database_answers() {
     assert_eq!(database.view::<ByCorners>().key(&99).query().unwrap().len(), 1);
     let next = changes(&database, FeedStart::After(page.next), Duration::ZERO).unwrap();
     assert_eq!(next.transactions.len(), 1);
-    let moment = database.snapshot().unwrap();
+    let snapshot = database.snapshot().unwrap();
     fifth.contents.corners = 5;
     shapes.update(&fifth).unwrap();
     database.refresh();
-    has_all(&database, 300);
-    assert_eq!(moment.view::<ByCorners>().key(&99).query().unwrap().len(), 1);
+    assert_has_shapes(&database, 300);
+    assert_eq!(snapshot.view::<ByCorners>().key(&99).query().unwrap().len(), 1);
     assert_eq!(
-        moment
+        snapshot
             .collection::<Shape>()
             .get(&5)
             .unwrap()
@@ -269,42 +271,51 @@ fn a_replica_answers_what_an_embedded_database_answers() {
         99
     );
 
-    // What a node made for itself does not travel, and is made anew where the snapshot arrives.
+    // Node-local view data is not part of a snapshot. The receiver rebuilds it.
     let target = tempfile::tempdir().unwrap();
-    let there = Alone::of(send(&alone, &store(&target)));
-    let copy = there.database();
-    assert!(copy.view::<ByCorners>().query().is_err(), "nobody knows its map");
+    let receiver = SingleReplica::new(transfer_snapshot(&replica, &store(&target)));
+    let copy = receiver.database();
+    assert!(
+        copy.view::<ByCorners>().query().is_err(),
+        "the map function is not registered"
+    );
     assert!(copy.learn_schema::<Shape>().unwrap());
-    has_all(&copy, 300);
+    assert_has_shapes(&copy, 300);
     copy.collection::<Shape>().insert_as(&300, shape(300)).unwrap();
-    has_all(&copy, 301);
-    has_all(&database, 300);
+    assert_has_shapes(&copy, 301);
+    assert_has_shapes(&database, 300);
 }
 
 #[test]
-fn messages_go_to_other_nodes_once() {
+fn messages_are_forwarded_once() {
     let directory = tempfile::tempdir().unwrap();
-    let alone = Alone::of(create(&store(&directory), GROUP, shard(0, 8)));
-    let database = alone.database();
+    let replica = SingleReplica::new(create(&store(&directory), GROUP, shard(0, 8)));
+    let database = replica.database();
     let here = database.subscribe(&["**"]).unwrap();
     assert_eq!(database.publish("a", &1), Ok(3));
     assert_eq!(here.receive().unwrap().payload.read::<u32>().unwrap(), 1);
-    let published = std::mem::take(&mut *alone.published.lock().unwrap());
+    let published = std::mem::take(&mut *replica.published.lock().unwrap());
     assert_eq!(published.len(), 1);
 
-    // The same database, as long as somebody has it.
-    assert_eq!(alone.database().deliver(&published[0]), Ok(1));
+    // While a handle exists, `database()` returns the same instance.
+    assert_eq!(replica.database().deliver(&published[0]), Ok(1));
     assert_eq!(here.receive().unwrap().topic.as_str(), "a");
-    assert!(alone.published.lock().unwrap().is_empty(), "not published again");
+    assert!(
+        replica.published.lock().unwrap().is_empty(),
+        "not published again"
+    );
     drop(database);
-    assert!(matches!(here.receive(), Err(Error::Closed)), "nobody can publish");
+    assert!(
+        matches!(here.receive(), Err(Error::Closed)),
+        "the last handle was dropped"
+    );
 }
 
 #[test]
-fn what_expires_goes_by_the_time_of_the_log() {
+fn expiry_follows_log_time() {
     let directory = tempfile::tempdir().unwrap();
-    let alone = Alone::of(create(&store(&directory), GROUP, shard(0, 8)));
-    let database = alone.database();
+    let replica = SingleReplica::new(create(&store(&directory), GROUP, shard(0, 8)));
+    let database = replica.database();
     let before = database.now_ms();
     let values = database.key_value("n");
     values.set("k", &1).unwrap();
@@ -312,33 +323,33 @@ fn what_expires_goes_by_the_time_of_the_log() {
         .expire("k", Expiry::After(Duration::from_secs(60)))
         .unwrap();
     assert_eq!(values.get::<u32>("k"), Ok(Some(1)));
-    // A leader whose wall is ahead.
+    // Simulate a leader whose wall clock is ahead.
     let define = Operation::DefineSchema {
         database: database.name().clone(),
         schema: "s".parse().unwrap(),
         views: Vec::new(),
     };
-    alone.apply(define, 3_600_000).unwrap();
+    replica.apply(define, 3_600_000).unwrap();
     assert!(database.now_ms() >= before + 3_600_000);
     assert_eq!(values.get::<u32>("k"), Ok(None));
 }
 
 #[test]
-fn a_replica_that_is_removed_ends_its_database() {
+fn removing_replica_closes_its_database() {
     let directory = tempfile::tempdir().unwrap();
     let store = store(&directory);
-    let alone = Alone::of(create(&store, GROUP, shard(0, 8)));
-    let database = alone.database();
+    let replica = SingleReplica::new(create(&store, GROUP, shard(0, 8)));
+    let database = replica.database();
     let shapes = database.collection::<Shape>();
     database.define_schema::<Shape>().unwrap();
-    tend(&database);
+    run_maintenance(&database);
     for id in 0..10 {
         shapes.insert_as(&id, shape(id)).unwrap();
     }
-    has_all(&database, 10);
+    assert_has_shapes(&database, 10);
     shapes.insert_as(&10, shape(10)).unwrap();
     let subscriber = database.subscribe(&["**"]).unwrap();
-    let moment = database.snapshot().unwrap();
+    let snapshot = database.snapshot().unwrap();
     let now = changes(&database, FeedStart::Now, Duration::ZERO).unwrap().next;
     let waiting = std::thread::spawn({
         let database = database.clone();
@@ -346,7 +357,7 @@ fn a_replica_that_is_removed_ends_its_database() {
     });
     let receiving = std::thread::spawn(move || subscriber.receive());
     std::thread::sleep(Duration::from_millis(50));
-    alone.end();
+    replica.close();
     GroupState::destroy(&store, GROUP).unwrap();
 
     assert_eq!(waiting.join().unwrap(), Err(Error::Closed));
@@ -362,31 +373,31 @@ fn a_replica_that_is_removed_ends_its_database() {
     assert_eq!(database.snapshot().map(drop), Err(Error::Closed));
     assert_eq!(database.schema().map(drop), Err(Error::Closed));
     assert_eq!(
-        database.tend(Duration::from_secs(3600), &|| true),
+        database.run_maintenance(Duration::from_secs(3600), &|| true),
         Err(StorageError::Closed)
     );
     let name = (shapes_collection(), "5".parse().unwrap());
     assert_eq!(database.get(&name.0, &name.1), Err(StorageError::Closed));
     assert_eq!(
-        moment.collection::<Shape>().list().all().unwrap().len(),
+        snapshot.collection::<Shape>().list().all().unwrap().len(),
         11,
-        "what is kept of it is"
+        "an earlier snapshot stays readable"
     );
-    drop(moment);
+    drop(snapshot);
     database.refresh();
-    assert_eq!(replica_keys(&store), 0, "what was made beside it is gone too");
+    assert_eq!(replica_keys(&store), 0, "node-local data is removed too");
     assert!(GroupState::open(&store, GROUP).unwrap().is_none());
 }
 
 #[test]
-fn whoever_reads_a_view_when_the_replica_is_removed_is_told() {
+fn concurrent_view_reads_get_closed_on_removal() {
     let directory = tempfile::tempdir().unwrap();
     let store = store(&directory);
     for _ in 0..40 {
-        let alone = Alone::of(create(&store, GROUP, shard(0, 8)));
-        let database = alone.database();
+        let replica = SingleReplica::new(create(&store, GROUP, shard(0, 8)));
+        let database = replica.database();
         database.define_schema::<Shape>().unwrap();
-        tend(&database);
+        run_maintenance(&database);
         for id in 0..5 {
             database.collection::<Shape>().insert_as(&id, shape(id)).unwrap();
         }
@@ -408,7 +419,7 @@ fn whoever_reads_a_view_when_the_replica_is_removed_is_told() {
             })
             .collect();
         std::thread::sleep(Duration::from_millis(2));
-        alone.end();
+        replica.close();
         GroupState::destroy(&store, GROUP).unwrap();
         for reader in readers {
             assert_eq!(reader.join().unwrap(), Error::Closed);
@@ -416,19 +427,19 @@ fn whoever_reads_a_view_when_the_replica_is_removed_is_told() {
     }
 }
 
-/// The same for tasks, which wait for writes, changes and messages without a thread.
+/// The async API, which waits for writes, changes and messages without a thread.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_asynchronous_database_of_a_replica() {
+async fn async_database_on_replica() {
     let directory = tempfile::tempdir().unwrap();
     let store = store(&directory);
-    let alone = Alone::of(create(&store, GROUP, shard(0, 8)));
-    let database = AsyncDatabase::from(alone.database());
+    let replica = SingleReplica::new(create(&store, GROUP, shard(0, 8)));
+    let database = AsyncDatabase::from(replica.database());
     database
         .run(|database| database.define_schema::<Shape>())
         .await
         .unwrap();
     database
-        .run(|database| Ok(database.tend(Duration::from_secs(3600), &|| true)?))
+        .run(|database| Ok(database.run_maintenance(Duration::from_secs(3600), &|| true)?))
         .await
         .unwrap();
     let writes = (0..200).map(|id| {
@@ -449,14 +460,14 @@ async fn an_asynchronous_database_of_a_replica() {
         .get_within(&collection, &ids.documents[0].id, 1 << 20)
         .await;
     assert!(matches!(found, Ok(Found::Document(_))), "{found:?}");
-    let moment = database.snapshot().await.unwrap();
+    let snapshot = database.snapshot().await.unwrap();
 
     let now = database.changes(FeedStart::Now, 1, Duration::ZERO).await.unwrap();
     let waiting = tokio::spawn(database.changes(FeedStart::After(now.next), 1, Duration::from_secs(60)));
     let subscriber = database.subscribe(&["**"]).await.unwrap();
     let receiving = tokio::spawn(async move { subscriber.receive().await });
     tokio::time::sleep(Duration::from_millis(50)).await;
-    alone.end();
+    replica.close();
     GroupState::destroy(&store, GROUP).unwrap();
     assert_eq!(waiting.await.unwrap(), Err(Error::Closed));
     assert_eq!(receiving.await.unwrap(), Err(Error::Closed));
@@ -474,7 +485,7 @@ async fn an_asynchronous_database_of_a_replica() {
     assert_eq!(view.query().await.map(drop), Err(Error::Closed));
     assert_eq!(database.publish("a", &1).await, Err(Error::Closed));
     assert_eq!(database.snapshot().await.map(drop), Err(Error::Closed));
-    assert_eq!(moment.view::<ByColour>().reduce().await, Ok(200));
+    assert_eq!(snapshot.view::<ByColour>().reduce().await, Ok(200));
 }
 
 fn shapes_collection() -> CollectionName {
@@ -485,22 +496,22 @@ fn replica_keys(store: &Store) -> usize {
     everything(&**store).len()
 }
 
-/// Whoever has the database of a replica that is replaced sees what that had, or that it is gone.
+/// A handle to a replaced replica returns the old data or `Closed`, never the new replica's data.
 #[test]
-fn a_replica_that_is_replaced_is_not_taken_for_the_next() {
+fn stale_handle_never_reads_replacement_replica() {
     let elsewhere = tempfile::tempdir().unwrap();
-    let other = Alone::of(create(&store(&elsewhere), GROUP, shard(0, 8)));
+    let other = SingleReplica::new(create(&store(&elsewhere), GROUP, shard(0, 8)));
     let ahead = other.database();
     ahead.define_schema::<Shape>().unwrap();
-    tend(&ahead);
+    run_maintenance(&ahead);
     for id in 0..50 {
         ahead.collection::<Shape>().insert_as(&id, shape(id)).unwrap();
     }
     let directory = tempfile::tempdir().unwrap();
     let here = store(&directory);
-    let mut alone = Alone::of(send(&other, &here));
+    let mut replica = SingleReplica::new(transfer_snapshot(&other, &here));
     for round in 0..8u64 {
-        let database = alone.database();
+        let database = replica.database();
         assert!(database.learn_schema::<Shape>().unwrap());
         let expected = 50 + round;
         let readers: Vec<_> = (0..4)
@@ -517,7 +528,7 @@ fn a_replica_that_is_replaced_is_not_taken_for_the_next() {
                             1 => database.view::<ByColour>().reduce(),
                             2 => database.view::<ByCorners>().query().map(|rows| rows.len() as u64),
                             3 => database.collection::<Shape>().get(&expected).map(|next| {
-                                // That one is of the next life.
+                                // This document exists only in the next incarnation.
                                 expected + u64::from(next.is_some())
                             }),
                             _ => database.snapshot().and_then(|at| at.view::<ByColour>().reduce()),
@@ -542,78 +553,78 @@ fn a_replica_that_is_replaced_is_not_taken_for_the_next() {
         for (number, chunk) in (0..).zip(sent) {
             group::stage(&*here, GROUP, round.into(), number, &chunk).unwrap();
         }
-        alone.end();
-        let next = Alone::of(group::install(&here, GROUP).unwrap());
+        replica.close();
+        let next = SingleReplica::new(group::install(&here, GROUP).unwrap());
         let fresh = next.database();
         fresh.learn_schema::<Shape>().unwrap();
-        has_all(&fresh, expected + 1);
+        assert_has_shapes(&fresh, expected + 1);
         for reader in readers {
             reader.join().unwrap();
         }
         let write = database.collection::<Shape>().insert_as(&1000, shape(1000));
         assert_eq!(write.map(drop), Err(Error::Closed));
-        has_all(&fresh, expected + 1);
-        alone = next;
+        assert_has_shapes(&fresh, expected + 1);
+        replica = next;
     }
 }
 
 #[test]
-fn views_that_are_replaced_leave_nothing_beside() {
+fn dropped_views_leave_no_local_entries() {
     let directory = tempfile::tempdir().unwrap();
     let store = store(&directory);
-    let alone = Alone::of(create(&store, GROUP, shard(0, 8)));
-    let database = alone.database();
+    let replica = SingleReplica::new(create(&store, GROUP, shard(0, 8)));
+    let database = replica.database();
     database.define_schema::<Shape>().unwrap();
-    tend(&database);
+    run_maintenance(&database);
     for id in 0..20 {
         database.collection::<Shape>().insert_as(&id, shape(id)).unwrap();
     }
-    has_all(&database, 20);
-    let beside = || everything(&*store).len() - replicated(&*store).len();
-    assert!(beside() > 20);
-    // Another node gives it a schema without views.
+    assert_has_shapes(&database, 20);
+    let local_entries = || everything(&*store).len() - replicated(&*store).len();
+    assert!(local_entries() > 20);
+    // Another node defines a schema without views.
     let define = Operation::DefineSchema {
         database: database.name().clone(),
         schema: database.schema().unwrap().unwrap().name,
         views: Vec::new(),
     };
-    alone.apply(define, 0).unwrap();
-    assert_eq!(beside(), 0);
+    replica.apply(define, 0).unwrap();
+    assert_eq!(local_entries(), 0);
     database.refresh();
-    let gone = database.view::<ByCorners>().query().unwrap_err();
-    assert!(matches!(gone, Error::UnknownView { .. }), "{gone:?}");
-    assert_eq!(beside(), 0);
+    let error = database.view::<ByCorners>().query().unwrap_err();
+    assert!(matches!(error, Error::UnknownView { .. }), "{error:?}");
+    assert_eq!(local_entries(), 0);
 }
 
 #[test]
-fn views_are_read_when_there_is_no_room_for_their_entries() {
+fn views_are_readable_on_full_disk() {
     let directory = tempfile::tempdir().unwrap();
-    let alone = Alone::of(create(&store(&directory), GROUP, shard(0, 8)));
-    let database = alone.database();
+    let replica = SingleReplica::new(create(&store(&directory), GROUP, shard(0, 8)));
+    let database = replica.database();
     database.define_schema::<Shape>().unwrap();
-    tend(&database);
+    run_maintenance(&database);
     for id in 0..10 {
         database.collection::<Shape>().insert_as(&id, shape(id)).unwrap();
     }
-    has_all(&database, 10);
-    alone.is_disk_full.store(true, Ordering::Relaxed);
-    // What has room is for the group to say.
+    assert_has_shapes(&database, 10);
+    replica.is_disk_full.store(true, Ordering::Relaxed);
+    // The group decides whether a write has space, not the local check.
     for id in 10..20 {
         database.collection::<Shape>().insert_as(&id, shape(id)).unwrap();
     }
-    has_all(&database, 20);
-    alone.is_disk_full.store(false, Ordering::Relaxed);
-    has_all(&database, 20);
+    assert_has_shapes(&database, 20);
+    replica.is_disk_full.store(false, Ordering::Relaxed);
+    assert_has_shapes(&database, 20);
 }
 
 #[test]
-fn a_schema_that_another_node_defines_is_used_at_once() {
+fn schema_from_another_node_applies_immediately() {
     let directory = tempfile::tempdir().unwrap();
-    let alone = Alone::of(create(&store(&directory), GROUP, shard(0, 8)));
-    let database = alone.database();
+    let replica = SingleReplica::new(create(&store(&directory), GROUP, shard(0, 8)));
+    let database = replica.database();
     assert!(
         !database.learn_schema::<later::Shape>().unwrap(),
-        "it has none yet"
+        "the database has no schema yet"
     );
     let collection = shapes_collection();
     let any = database
@@ -621,13 +632,13 @@ fn a_schema_that_another_node_defines_is_used_at_once() {
         .unwrap();
     database.delete(&collection, &any.0, Precondition::None).unwrap();
     database.define_schema::<Shape>().unwrap();
-    tend(&database);
+    run_maintenance(&database);
     let shapes = database.collection::<Shape>();
     for id in 0..20 {
         shapes.insert_as(&id, shape(id)).unwrap();
     }
-    has_all(&database, 20);
-    let moment = database.snapshot().unwrap();
+    assert_has_shapes(&database, 20);
+    let snapshot = database.snapshot().unwrap();
 
     let later = Schematic::of::<later::Shape>().unwrap();
     let define = Operation::DefineSchema {
@@ -635,7 +646,7 @@ fn a_schema_that_another_node_defines_is_used_at_once() {
         schema: later.name().unwrap().clone(),
         views: later.views().map(|view| view.definition().clone()).collect(),
     };
-    alone.apply(define, 0).unwrap();
+    replica.apply(define, 0).unwrap();
     let next = later::Shape {
         corners: 3,
         colour: "green".to_owned(),
@@ -646,19 +657,19 @@ fn a_schema_that_another_node_defines_is_used_at_once() {
         .insert_as(&20, next)
         .unwrap();
     assert!(database.has_views_to_build().unwrap());
-    tend(&database);
+    run_maintenance(&database);
     let green = database.view::<later::ByColour>().key(&"g".to_owned());
     assert_eq!(green.reduce(), Ok(11));
-    assert_eq!(moment.view::<ByColour>().reduce(), Ok(20));
-    assert_eq!(moment.view::<ByCorners>().reduce(), Ok((0..20).sum()));
+    assert_eq!(snapshot.view::<ByColour>().reduce(), Ok(20));
+    assert_eq!(snapshot.view::<ByCorners>().reduce(), Ok((0..20).sum()));
 }
 
 #[test]
-fn part_of_a_database_does_not_answer_for_the_whole() {
+fn partial_shard_cannot_open_database() {
     let directory = tempfile::tempdir().unwrap();
-    let alone = Alone::of(create(&store(&directory), GROUP, shard(2, 8)));
-    let proposer = Arc::clone(&alone) as Arc<dyn Proposer>;
-    let refused = alone.with(|state| state.database(proposer, Arc::default()).map(drop));
+    let replica = SingleReplica::new(create(&store(&directory), GROUP, shard(2, 8)));
+    let proposer = Arc::clone(&replica) as Arc<dyn Proposer>;
+    let refused = replica.with(|state| state.database(proposer, Arc::default()).map(drop));
     assert!(
         matches!(refused, Err(StorageError::InvalidShard(_))),
         "{refused:?}"

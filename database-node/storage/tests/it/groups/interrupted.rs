@@ -1,4 +1,4 @@
-//! A store that a crash interrupts.
+//! A store with crash injection.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -7,44 +7,43 @@ use pliantdb_storage::store::{
     Batch, BatchNumber, Durability, Holds, MemorySnapshot, MemoryStore, OrderedStore, StoreError,
 };
 
-/// A store that makes so many writes and syncs, and then none until it is mended.
+/// Allows a set number of writes and syncs, then fails them all until it is restarted.
 #[derive(Debug)]
-pub(super) struct Interrupted {
+pub(super) struct InterruptibleStore {
     pub(super) store: MemoryStore,
-    left: AtomicUsize,
+    remaining: AtomicUsize,
 }
 
-impl Default for Interrupted {
+impl Default for InterruptibleStore {
     fn default() -> Self {
         Self {
             store: MemoryStore::default(),
-            left: AtomicUsize::new(usize::MAX),
+            remaining: AtomicUsize::new(usize::MAX),
         }
     }
 }
 
-impl Interrupted {
-    /// Makes so many more.
+impl InterruptibleStore {
     pub(super) fn interrupt_after(&self, writes: usize) {
-        self.left.store(writes, Ordering::Relaxed);
+        self.remaining.store(writes, Ordering::Relaxed);
     }
 
-    /// Comes up again with the first so many of the batches that were not synced.
+    /// Simulates a restart that keeps the first `batches` unsynced batches.
     pub(super) fn crash_keeping(&self, batches: usize) {
         self.store.crash_keeping(batches);
-        self.left.store(usize::MAX, Ordering::Relaxed);
+        self.remaining.store(usize::MAX, Ordering::Relaxed);
     }
 
-    fn go_on(&self) -> Result<(), StoreError> {
-        let left = self.left.load(Ordering::Relaxed);
-        let left = left.checked_sub(1);
-        let left = left.ok_or_else(|| StoreError::Engine("interrupted".to_owned()))?;
-        self.left.store(left, Ordering::Relaxed);
+    fn consume_write(&self) -> Result<(), StoreError> {
+        let remaining = self.remaining.load(Ordering::Relaxed);
+        let remaining = remaining.checked_sub(1);
+        let remaining = remaining.ok_or_else(|| StoreError::Engine("interrupted".to_owned()))?;
+        self.remaining.store(remaining, Ordering::Relaxed);
         Ok(())
     }
 }
 
-impl OrderedStore for Interrupted {
+impl OrderedStore for InterruptibleStore {
     type Snapshot<'a> = MemorySnapshot;
     type Kept = MemorySnapshot;
 
@@ -61,12 +60,12 @@ impl OrderedStore for Interrupted {
     }
 
     fn write(&self, batch: &Batch, durability: Durability) -> Result<BatchNumber, StoreError> {
-        self.go_on()?;
+        self.consume_write()?;
         self.store.write(batch, durability)
     }
 
     fn sync(&self) -> Result<BatchNumber, StoreError> {
-        self.go_on()?;
+        self.consume_write()?;
         self.store.sync()
     }
 

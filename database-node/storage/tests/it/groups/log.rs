@@ -1,4 +1,4 @@
-//! Logs that are applied.
+//! Applying log entries to a group's state.
 
 use std::sync::Arc;
 
@@ -13,19 +13,19 @@ use pliantdb_storage::machine::{CommandResult, StateMachine};
 use pliantdb_storage::store::{Fault, MemoryStore, OrderedStore, StoreError};
 use proptest::prelude::*;
 
-use super::script::{command, cut, logged, of_no_shard, script, views};
-use super::{GROUP, answers, create, data, replicated, shard};
+use super::script::{command, log_entry, non_shard_operations, script, split_batches, views};
+use super::{GROUP, create, data, read_all, replicated, shard};
 use crate::features_model::Stock;
 use crate::store::{Kind, encrypted, everything};
 
-/// Applies a log, cut into pieces, and gives the results.
+/// Applies a log in batches of these sizes and returns the results.
 pub(super) fn apply<S: OrderedStore>(
     state: &mut GroupState<S>,
     log: &[LogEntry],
     sizes: &[usize],
 ) -> Vec<Option<CommandResult>> {
     let mut results = Vec::new();
-    for piece in cut(log, sizes) {
+    for piece in split_batches(log, sizes) {
         results.extend(state.apply(piece).unwrap());
         assert_eq!(state.position().index, piece.last().unwrap().index);
     }
@@ -48,7 +48,7 @@ fn transact(changes: Vec<DocumentChange>) -> Operation {
     Operation::write("shop".parse().unwrap(), WriteAction::Transact(changes), None)
 }
 
-/// The first id of a document of that slot.
+/// The first document id that hashes to `slot`.
 fn in_slot(shard: &Shard, slot: u16) -> String {
     let slot_of = |id: &String| shard.entry.slots.slot_of(id.as_bytes()).get();
     let mut ids = (0..).map(|n| n.to_string());
@@ -58,9 +58,9 @@ fn in_slot(shard: &Shard, slot: u16) -> String {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
-    /// A group and an embedded database that make the same commands come to the same, and have the same.
+    /// The same commands give the same results and data in a group and in an embedded database.
     #[test]
-    fn a_group_of_all_slots_is_as_an_embedded_database(
+    fn full_shard_matches_embedded_database(
         log in script(60),
         sizes in prop::collection::vec(1..10usize, 1..4),
     ) {
@@ -83,13 +83,13 @@ proptest! {
         prop_assert_eq!(data(&*store, &shard), data(&*embedded, &shard));
         let catalog = machine.catalog();
         let catalog = catalog.read().unwrap();
-        prop_assert_eq!(&state.makeup(), &catalog.get(&shard.database).unwrap().makeup);
+        prop_assert_eq!(&state.metadata(), &catalog.get(&shard.database).unwrap().makeup);
         prop_assert_eq!(state.position().timestamp, machine.applied().timestamp);
     }
 
-    /// Also on every store, and when it is opened anew in between.
+    /// Covers every store, and reopens the state between batches.
     #[test]
-    fn the_same_entries_leave_the_same_bytes_however_they_are_cut(
+    fn apply_is_deterministic_across_batch_sizes(
         log in script(40),
         sizes in prop::collection::vec(1..10usize, 1..4),
     ) {
@@ -97,12 +97,12 @@ proptest! {
             let store = Arc::new(store);
             drop(create(&store, GROUP, shard(0, 8)));
             let mut results = Vec::new();
-            for piece in cut(log, sizes) {
+            for piece in split_batches(log, sizes) {
                 let mut state = GroupState::open(&store, GROUP).unwrap().unwrap();
                 results.extend(state.apply(piece).unwrap());
                 assert_eq!(state.last_batch(), store.written());
                 let again = GroupState::open(&store, GROUP).unwrap().unwrap();
-                assert_eq!((again.position(), again.makeup()), (state.position(), state.makeup()));
+                assert_eq!((again.position(), again.metadata()), (state.position(), state.metadata()));
             }
             (results, store)
         }
@@ -117,9 +117,9 @@ proptest! {
         prop_assert!((results, everything(&*store)) == expected);
     }
 
-    /// Groups that lie beside each other in one store each change what is theirs, and refuse the rest.
+    /// Groups that share a store change only their own slots, and reject writes to others.
     #[test]
-    fn a_shard_changes_its_own_slots_only(
+    fn shard_changes_only_its_own_slots(
         logs in [script(40), script(40)],
         middle in 1..8u16,
         sizes in prop::collection::vec(1..10usize, 1..4),
@@ -128,15 +128,15 @@ proptest! {
         let store = Arc::new(MemoryStore::default());
         let ids = [GroupId::new(3), GroupId::new(u64::MAX)];
         let mut states = [0, 1].map(|n| create(&store, ids[n], shards[n].clone()));
-        let mut came_to = [Vec::new(), Vec::new()];
-        let pieces = logs.each_ref().map(|log| cut(log, &sizes));
+        let mut all_results = [Vec::new(), Vec::new()];
+        let pieces = logs.each_ref().map(|log| split_batches(log, &sizes));
         for round in 0..pieces[0].len().max(pieces[1].len()) {
             for n in [0, 1] {
                 let Some(piece) = pieces[n].get(round) else { continue };
                 let other = data(&*store, &shards[1 - n]);
                 let all = replicated(&*store).len() - data(&*store, &shards[n]).len();
                 let results = states[n].apply(piece).unwrap();
-                came_to[n].extend(results.clone());
+                all_results[n].extend(results.clone());
                 for result in results.into_iter().flatten() {
                     if let Err(Rejection::WrongShard { slot, first_slot, end_slot }) = result {
                         prop_assert_eq!((first_slot, end_slot), (shards[n].first_slot, shards[n].end_slot));
@@ -144,30 +144,30 @@ proptest! {
                     }
                 }
                 prop_assert!(data(&*store, &shards[1 - n]) == other);
-                // The makeup comes when a schema is defined.
+                // Defining a schema adds one record, the `makeup`.
                 let now = replicated(&*store).len() - data(&*store, &shards[n]).len();
                 prop_assert!(now == all || now == all + 1);
             }
         }
-        // Each is as it would be alone, and goes without a trace.
+        // Each group matches an isolated run, and destroying it leaves no keys.
         for n in [0, 1] {
-            let alone = Arc::new(MemoryStore::default());
-            let mut state = create(&alone, ids[n], shards[n].clone());
-            prop_assert_eq!(&apply(&mut state, &logs[n], &[1]), &came_to[n]);
-            prop_assert!(data(&*alone, &shards[n]) == data(&*store, &shards[n]));
-            prop_assert_eq!(answers(&states[n]), answers(&state));
+            let isolated = Arc::new(MemoryStore::default());
+            let mut state = create(&isolated, ids[n], shards[n].clone());
+            prop_assert_eq!(&apply(&mut state, &logs[n], &[1]), &all_results[n]);
+            prop_assert!(data(&*isolated, &shards[n]) == data(&*store, &shards[n]));
+            prop_assert_eq!(read_all(&states[n]), read_all(&state));
         }
-        let second = answers(&states[1]);
+        let second = read_all(&states[1]);
         GroupState::destroy(&store, ids[0]).unwrap();
         prop_assert_eq!(GroupState::list(&*store).unwrap(), [ids[1]]);
-        prop_assert_eq!(answers(&states[1]), second);
+        prop_assert_eq!(read_all(&states[1]), second);
         GroupState::destroy(&store, ids[1]).unwrap();
         prop_assert!(everything(&*store).is_empty());
     }
 
-    /// Position and data are of one moment, whichever that is, and the log brings back the rest.
+    /// After any crash, position and data are consistent, and replaying the log restores the rest.
     #[test]
-    fn a_crash_takes_back_whole_batches(
+    fn crash_loses_only_whole_batches(
         log in script(40),
         sizes in prop::collection::vec(1..6usize, 1..4),
         crashes in prop::collection::vec((0..6usize, any::<bool>()), 1..8),
@@ -177,10 +177,10 @@ proptest! {
         store.sync().unwrap();
         let mut crashes = crashes.into_iter();
         let mut expected = Vec::new();
-        while let Some(piece) = cut(&log[state.position().index as usize..], &sizes).first() {
+        while let Some(piece) = split_batches(&log[state.position().index as usize..], &sizes).first() {
             let results = state.apply(piece).unwrap();
             let from = piece[0].index as usize - 1;
-            // What is applied again comes to the same.
+            // Replayed entries give the same results.
             for (at, result) in (from..).zip(results) {
                 match expected.get(at) {
                     Some(before) => prop_assert_eq!(before, &result),
@@ -198,19 +198,19 @@ proptest! {
                 prop_assert!(safe.is_none_or(|safe| *state.position() == safe));
             }
         }
-        let whole = Arc::new(MemoryStore::default());
-        let mut again = create(&whole, GROUP, shard(0, 8));
+        let reference = Arc::new(MemoryStore::default());
+        let mut again = create(&reference, GROUP, shard(0, 8));
         prop_assert_eq!(apply(&mut again, &log, &[1000]), expected);
-        prop_assert!(everything(&*whole) == everything(&*store));
+        prop_assert!(everything(&*reference) == everything(&*store));
     }
 }
 
 #[test]
-fn applies_commands_of_all_versions_that_it_knows() {
+fn applies_every_supported_version() {
     let store = Arc::new(MemoryStore::default());
     let mut state = create(&store, GROUP, shard(0, 8));
     let of = |index, version| {
-        let mut entry = logged(index, transact(vec![put("a")]));
+        let mut entry = log_entry(index, transact(vec![put("a")]));
         entry.command.as_mut().unwrap().version = version;
         entry
     };
@@ -235,26 +235,26 @@ fn applies_commands_of_all_versions_that_it_knows() {
 }
 
 #[test]
-fn refuses_entries_it_cannot_apply_and_changes_nothing() {
+fn rejects_inapplicable_entries_without_changes() {
     let store = Arc::new(MemoryStore::default());
     let mut state = create(&store, GROUP, shard(0, 8));
-    state.apply(&[logged(1, transact(vec![put("a")]))]).unwrap();
+    state.apply(&[log_entry(1, transact(vec![put("a")]))]).unwrap();
     let before = (everything(&*store), state.position().clone(), state.last_batch());
-    let mut unknown = logged(3, transact(vec![put("c")]));
+    let mut unknown = log_entry(3, transact(vec![put("c")]));
     unknown.command.as_mut().unwrap().version = APPLY_VERSION + 1;
-    let mut late = logged(3, transact(vec![put("c")]));
+    let mut late = log_entry(3, transact(vec![put("c")]));
     late.command.as_mut().unwrap().timestamp = command(2, transact(Vec::new())).timestamp;
-    let second = || logged(2, transact(vec![put("b")]));
+    let second = || log_entry(2, transact(vec![put("b")]));
     let gap = StorageError::EntryOrder {
         found: 3,
         expected: 2,
     };
-    assert_eq!(state.apply(&[logged(3, transact(Vec::new()))]), Err(gap));
+    assert_eq!(state.apply(&[log_entry(3, transact(Vec::new()))]), Err(gap));
     let again = StorageError::EntryOrder {
         found: 1,
         expected: 2,
     };
-    assert_eq!(state.apply(&[logged(1, transact(Vec::new()))]), Err(again));
+    assert_eq!(state.apply(&[log_entry(1, transact(Vec::new()))]), Err(again));
     let twice = StorageError::EntryOrder {
         found: 2,
         expected: 3,
@@ -290,7 +290,7 @@ fn refuses_entries_it_cannot_apply_and_changes_nothing() {
 }
 
 #[test]
-fn keeps_the_configuration_that_entries_and_force_set() {
+fn persists_logged_and_forced_configuration() {
     let store = Arc::new(MemoryStore::default());
     let mut state = create(&store, GROUP, shard(0, 8));
     let first = LogEntry {
@@ -326,7 +326,7 @@ fn keeps_the_configuration_that_entries_and_force_set() {
 }
 
 #[test]
-fn rejects_what_is_not_of_its_shard() {
+fn rejects_operations_outside_its_shard() {
     let store = Arc::new(MemoryStore::default());
     let shard = shard(2, 4);
     let mut state = create(&store, GROUP, shard.clone());
@@ -335,12 +335,12 @@ fn rejects_what_is_not_of_its_shard() {
     let mut result = |operation| {
         index += 1;
         state
-            .apply(&[logged(index, operation)])
+            .apply(&[log_entry(index, operation)])
             .unwrap()
             .remove(0)
             .unwrap()
     };
-    for operation in of_no_shard() {
+    for operation in non_shard_operations() {
         assert_eq!(result(operation), Err(Rejection::NotOfShard));
     }
     let wrong = |slot| {
@@ -363,27 +363,27 @@ fn rejects_what_is_not_of_its_shard() {
     assert_eq!(result(elsewhere), Err(unknown));
     assert_eq!(everything(&*store).len(), before, "nothing was written");
     assert!(result(transact(vec![put(&own)])).is_ok());
-    // What another shard remembers of a request is nothing to this one.
+    // Another shard's deduplication record has no effect on this one.
     let (request, write) = (RequestId::new(0, 1), WriteAction::Transact(vec![put(&other)]));
     let once = Operation::write(shard.database.clone(), write, Some(request));
-    let mut beside = create(&store, GroupId::new(8), super::shard(4, 8));
+    let mut neighbour = create(&store, GroupId::new(8), super::shard(4, 8));
     assert!(
-        beside
-            .apply(&[logged(1, once.clone())])
+        neighbour
+            .apply(&[log_entry(1, once.clone())])
             .unwrap()
             .remove(0)
             .unwrap()
             .is_ok()
     );
     assert_eq!(result(once), wrong(4));
-    // A unique key lies where it is looked for, which may be elsewhere.
+    // A unique key is stored in the slot that it hashes to, which may be in another shard.
     let define = Operation::DefineSchema {
         database: shard.database.clone(),
         schema: "shop".parse().unwrap(),
         views: views(1),
     };
     assert_eq!(result(define), Ok(Outcome::Done));
-    // A lazy view is a node's own affair.
+    // A lazy view is node-local, so the log cannot build it.
     let build = |documents| Operation::BuildView {
         database: shard.database.clone(),
         view: ViewId::from(3),
@@ -400,31 +400,32 @@ fn rejects_what_is_not_of_its_shard() {
 }
 
 #[test]
-fn answers_what_lies_in_its_slots() {
+fn serves_reads_only_for_its_slots() {
     let store = Arc::new(MemoryStore::default());
     let shards = [shard(0, 4), shard(4, 8)];
     let mut states = [0, 1].map(|n| create(&store, GroupId::new(n as u64), shards[n].clone()));
     let ids = [in_slot(&shards[0], 1), in_slot(&shards[1], 5)];
     for (state, id) in states.iter_mut().zip(&ids) {
-        state.apply(&[logged(1, transact(vec![put(id)]))]).unwrap();
+        state.apply(&[log_entry(1, transact(vec![put(id)]))]).unwrap();
     }
     let get = |ids: &[&String]| Request::Get {
         collection: "plain".parse().unwrap(),
         ids: ids.iter().map(|id: &&String| id.parse().unwrap()).collect(),
     };
     for n in [0, 1] {
-        let Ok(Response::Documents(found)) = states[n].answer(&get(&[&ids[n]])) else {
+        let Ok(Response::Documents(found)) = states[n].handle_read(&get(&[&ids[n]])) else {
             panic!()
         };
         assert_eq!(found[0].id.as_str(), ids[n]);
-        let both = states[n].answer(&get(&[&ids[n], &ids[1 - n]]));
+        let both = states[n].handle_read(&get(&[&ids[n], &ids[1 - n]]));
         assert!(
             matches!(both, Err(Error::Rejected(Rejection::WrongShard { .. }))),
             "{both:?}"
         );
-        let found_in = answers(&states[n]);
-        let [Response::Count(0), _, Response::Count(1), Response::Page(page), _] = found_in.as_slice() else {
-            panic!("{found_in:?}")
+        let responses = read_all(&states[n]);
+        let [Response::Count(0), _, Response::Count(1), Response::Page(page), _] = responses.as_slice()
+        else {
+            panic!("{responses:?}")
         };
         assert_eq!(page.documents, found);
     }
@@ -435,22 +436,22 @@ fn answers_what_lies_in_its_slots() {
             view: "by-age".parse().unwrap(),
         },
     ] {
-        let answer = states[0].answer(&refused);
-        assert!(matches!(answer, Err(Error::Invalid(_))), "{answer:?}");
+        let response = states[0].handle_read(&refused);
+        assert!(matches!(response, Err(Error::Invalid(_))), "{response:?}");
     }
     store.set_fault(Fault::Corrupt {
         prefix: vec![0, 0, 0, 1, 0, 1],
     });
-    let answer = states[0].answer(&get(&[&ids[0]]));
-    assert!(matches!(answer, Err(Error::Corrupt(_))), "{answer:?}");
+    let response = states[0].handle_read(&get(&[&ids[0]]));
+    assert!(matches!(response, Err(Error::Corrupt(_))), "{response:?}");
     assert!(
-        states[1].answer(&get(&[&ids[1]])).is_ok(),
-        "the other group goes on"
+        states[1].handle_read(&get(&[&ids[1]])).is_ok(),
+        "the other group is unaffected"
     );
 }
 
 #[test]
-fn values_expire_by_the_time_of_the_log() {
+fn values_expire_by_log_time() {
     let store = Arc::new(MemoryStore::default());
     let mut state = create(&store, GROUP, shard(0, 8));
     let (namespace, key): (pliantdb_core::NamespaceName, pliantdb_core::KeyName) =
@@ -465,7 +466,7 @@ fn values_expire_by_the_time_of_the_log() {
             condition: KeyCondition::Always,
         },
     };
-    state.apply(&[logged(1, set)]).unwrap();
+    state.apply(&[log_entry(1, set)]).unwrap();
     let get = Request::GetKey {
         namespace: namespace.clone(),
         key: key.clone(),
@@ -474,12 +475,12 @@ fn values_expire_by_the_time_of_the_log() {
         namespace: namespace.clone(),
         listing: KeyListing::default(),
     };
-    assert!(matches!(state.answer(&get), Ok(Response::Value(Some(_)))));
+    assert!(matches!(state.handle_read(&get), Ok(Response::Value(Some(_)))));
     assert_eq!(state.expired_keys(9), Ok(Vec::new()));
-    state.apply(&[logged(2, transact(Vec::new()))]).unwrap();
-    assert_eq!(state.answer(&get), Ok(Response::Value(None)));
+    state.apply(&[log_entry(2, transact(Vec::new()))]).unwrap();
+    assert_eq!(state.handle_read(&get), Ok(Response::Value(None)));
     assert_eq!(
-        state.answer(&list),
+        state.handle_read(&list),
         Ok(Response::Keys(pliantdb_core::KeyPage::default()))
     );
     let expired = state.expired_keys(9).unwrap();
@@ -488,7 +489,7 @@ fn values_expire_by_the_time_of_the_log() {
         database: shard(0, 8).database,
         keys: expired,
     };
-    state.apply(&[logged(3, expire)]).unwrap();
+    state.apply(&[log_entry(3, expire)]).unwrap();
     assert_eq!(
         (state.expired_keys(9), data(&*store, &shard(0, 8))),
         (Ok(Vec::new()), Vec::new())
@@ -496,7 +497,7 @@ fn values_expire_by_the_time_of_the_log() {
 }
 
 #[test]
-fn refuses_shards_that_cannot_be_and_slots_that_are_taken() {
+fn rejects_invalid_and_overlapping_shards() {
     let store = Arc::new(MemoryStore::default());
     let other = GroupId::new(8);
     let make = |group, shard| GroupState::create(&store, group, shard, Position::default()).map(|_| ());
@@ -523,9 +524,9 @@ fn refuses_shards_that_cannot_be_and_slots_that_are_taken() {
     assert!(GroupState::open(&store, GroupId::new(9)).unwrap().is_none());
 }
 
-/// What is proposed has what the views of the shard need, and the same ids whenever it is made of the same request.
+/// An operation includes the view entries that the shard needs, and the same request always gives the same ids.
 #[test]
-fn makes_operations_of_requests() {
+fn converts_requests_to_operations() {
     let store = Arc::new(MemoryStore::default());
     let shard = shard(0, 8);
     let mut state = create(&store, GROUP, shard.clone());
@@ -535,7 +536,7 @@ fn makes_operations_of_requests() {
         schema: schematic.name().unwrap().clone(),
         views: schematic.views().map(|view| view.definition().clone()).collect(),
     };
-    state.apply(&[logged(1, define)]).unwrap();
+    state.apply(&[log_entry(1, define)]).unwrap();
     let insert = |body: &str| {
         let body = Body::parse(body.as_bytes().to_vec()).unwrap();
         let (collection, id) = (
@@ -545,29 +546,33 @@ fn makes_operations_of_requests() {
         let action = ChangeAction::Insert { id, body };
         Request::Transact(vec![Change { collection, action }])
     };
-    let whole = r#"{"groups":["a"],"weight":1,"name":""}"#;
+    let item = r#"{"groups":["a"],"weight":1,"name":""}"#;
     let request = RequestId::new(super::at(40_000).millis(), 1);
-    let make = |state: &GroupState<_>| state.operation(&schematic, insert(whole), Some(request));
+    let make = |state: &GroupState<_>| state.operation(&schematic, insert(item), Some(request));
     let operation = make(&state).unwrap();
     assert_eq!(make(&state), Ok(operation.clone()));
     for index in [2, 3] {
         let result = state
-            .apply(&[logged(index, operation.clone())])
+            .apply(&[log_entry(index, operation.clone())])
             .unwrap()
             .remove(0);
         assert!(matches!(result, Some(Ok(Outcome::Transacted(_)))), "{result:?}");
     }
     let collection = "items".parse().unwrap();
     let listing = pliantdb_core::Listing::default();
-    let count = state.answer(&Request::Count { collection, listing });
+    let count = state.handle_read(&Request::Count { collection, listing });
     assert_eq!(count, Ok(Response::Count(1)));
     let error = state.operation(&schematic, insert("1"), None).unwrap_err();
     assert!(matches!(error, Error::OtherType { .. }), "{error}");
-    // Without the schema it has nothing for the views.
-    let blind = state
-        .operation(&Schematic::default(), insert(whole), None)
+    // Without the schema, the operation has no view entries.
+    let without_views = state
+        .operation(&Schematic::default(), insert(item), None)
         .unwrap();
-    let result = state.apply(&[logged(4, blind)]).unwrap().remove(0).unwrap();
+    let result = state
+        .apply(&[log_entry(4, without_views)])
+        .unwrap()
+        .remove(0)
+        .unwrap();
     assert!(
         matches!(
             result,

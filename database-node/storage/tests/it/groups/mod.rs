@@ -20,7 +20,7 @@ use crate::store::{Entries, entries, everything};
 
 const GROUP: GroupId = GroupId::new(7);
 
-/// Of the first database, which has eight slots.
+/// A shard of the first database, which has eight slots.
 fn shard(first_slot: u16, end_slot: u16) -> Shard {
     Shard {
         database: "shop".parse().unwrap(),
@@ -37,14 +37,14 @@ fn create<S: OrderedStore>(store: &Arc<S>, group: GroupId, shard: Shard) -> Grou
     GroupState::create(store, group, shard, Position::default()).unwrap()
 }
 
-/// Everything in a store but what is local to a node: spaces 7 and 8 of a database's slots.
+/// All entries except the node-local keyspaces 7 and 8 of a database's slots.
 fn replicated(store: &impl OrderedStore) -> Entries {
     let mut found = everything(store);
     found.retain(|(key, _)| key[..4] == [0; 4] || !matches!(key[6], 7 | 8));
     found
 }
 
-/// What every replica of a shard has in its slots.
+/// The replicated entries in a shard's slots.
 fn data(store: &impl OrderedStore, shard: &Shard) -> Entries {
     let bound = |slot: u16| {
         let id = shard.entry.id.get().to_be_bytes();
@@ -79,11 +79,11 @@ fn requests() -> Vec<Request> {
     requests
 }
 
-/// Everything that can be read of a shard.
-fn answers<S: OrderedStore>(state: &GroupState<S>) -> Vec<Response> {
+/// The responses to [`requests`].
+fn read_all<S: OrderedStore>(state: &GroupState<S>) -> Vec<Response> {
     requests()
         .iter()
-        .map(|request| state.answer(request).unwrap())
+        .map(|request| state.handle_read(request).unwrap())
         .collect()
 }
 

@@ -1,4 +1,4 @@
-//! Commands of all kinds, at random.
+//! Proptest strategies for logs with every kind of command.
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use proptest::prelude::*;
 
 use super::at;
 
-/// How many milliseconds lie between two entries.
-const STEP: u64 = 20_000;
+/// The time between two entries, in milliseconds.
+const STEP_MS: u64 = 20_000;
 
 /// The views of the collection `orders`: a reducing one, a unique one, and a lazy one.
 pub(super) fn views(version: u64) -> Vec<ViewDefinition> {
@@ -51,9 +51,9 @@ fn key(key: u8) -> (pliantdb_core::NamespaceName, pliantdb_core::KeyName) {
     ("n".parse().unwrap(), format!("k{key}").parse().unwrap())
 }
 
-/// What a document emits to each version of each view that there can be: the ids of views depend on what was defined before.
+/// Emits entries for every possible view id, because ids depend on earlier schema definitions.
 fn emitted() -> impl Strategy<Value = Vec<Emitted>> {
-    let of_view = |most: i64| prop::collection::vec(0..most, 0..3);
+    let of_view = |max: i64| prop::collection::vec(0..max, 0..3);
     (of_view(4), prop::option::of(0..30i64)).prop_map(|(numbers, code)| {
         let by_number = |view| Emitted {
             view: ViewId::from(view),
@@ -95,7 +95,7 @@ fn key_action() -> impl Strategy<Value = KeyAction> {
     let expiry = prop_oneof![
         Just(Expiry::Never),
         Just(Expiry::Keep),
-        (0..10u64).prop_map(|steps| Expiry::After(Duration::from_millis(steps * STEP))),
+        (0..10u64).prop_map(|steps| Expiry::After(Duration::from_millis(steps * STEP_MS))),
     ];
     prop_oneof![
         3 => (0..100u8, expiry).prop_map(|(value, expiry)| KeyAction::Set {
@@ -124,8 +124,8 @@ fn operation() -> impl Strategy<Value = Operation> {
     let request = || (0..6u64).prop_map(|n| RequestId::new(n * 250_000, n.into()));
     let indexed = (0..12u8, 0..3u64, 0..4i64).prop_map(|(id, n, number)| IndexedDocument {
         id: format!("d{id}").parse().unwrap(),
-        // Now and then the one that the document has.
-        revision: Revision::at(Timestamp::from_bits(at(n * STEP).bits() + n)),
+        // Sometimes matches the document's current revision.
+        revision: Revision::at(Timestamp::from_bits(at(n * STEP_MS).bits() + n)),
         entries: vec![entry(number)],
     });
     prop_oneof![
@@ -137,7 +137,7 @@ fn operation() -> impl Strategy<Value = Operation> {
         }),
         1 => (0..60u64).prop_map(move |step| Operation::TrimChanges {
             database: database(),
-            before: at(step * STEP),
+            before: at(step * STEP_MS),
         }),
         1 => (0..1_600_000u64).prop_map(move |before| Operation::ForgetRequests {
             database: database(),
@@ -160,8 +160,8 @@ fn operation() -> impl Strategy<Value = Operation> {
     ]
 }
 
-/// What changes databases or accounts, which no shard does.
-pub(super) fn of_no_shard() -> [Operation; 3] {
+/// Operations on databases and accounts, which every shard rejects.
+pub(super) fn non_shard_operations() -> [Operation; 3] {
     [
         Operation::CreateDatabase {
             name: "other".parse().unwrap(),
@@ -177,13 +177,13 @@ pub(super) fn of_no_shard() -> [Operation; 3] {
     ]
 }
 
-/// A log that begins with the schema and goes on with anything.
-pub(super) fn script(most: usize) -> impl Strategy<Value = Vec<LogEntry>> {
+/// A log that defines the schema and continues with random entries.
+pub(super) fn script(max: usize) -> impl Strategy<Value = Vec<LogEntry>> {
     let entry = (
         prop::option::weighted(0.95, operation()),
         prop::option::weighted(0.05, any::<u8>()),
     );
-    prop::collection::vec(entry, 1..most).prop_map(|steps| {
+    prop::collection::vec(entry, 1..max).prop_map(|steps| {
         let first = (Some(define(1)), Some(7));
         let steps = std::iter::once(first).chain(steps);
         (1..)
@@ -198,13 +198,14 @@ pub(super) fn script(most: usize) -> impl Strategy<Value = Vec<LogEntry>> {
     })
 }
 
-/// The command of an entry.
 pub(super) fn command(index: u64, operation: Operation) -> Command {
-    Command::new(Timestamp::from_bits(at(index * STEP).bits() + index), operation)
+    Command::new(
+        Timestamp::from_bits(at(index * STEP_MS).bits() + index),
+        operation,
+    )
 }
 
-/// An entry with a command.
-pub(super) fn logged(index: u64, operation: Operation) -> LogEntry {
+pub(super) fn log_entry(index: u64, operation: Operation) -> LogEntry {
     LogEntry {
         index,
         term: 1,
@@ -213,16 +214,16 @@ pub(super) fn logged(index: u64, operation: Operation) -> LogEntry {
     }
 }
 
-/// Cuts a log into pieces of these sizes, over and over.
-pub(super) fn cut<'l>(mut log: &'l [LogEntry], sizes: &[usize]) -> Vec<&'l [LogEntry]> {
-    let mut pieces = Vec::new();
+/// Splits a log into batches, cycling through `sizes`.
+pub(super) fn split_batches<'l>(mut log: &'l [LogEntry], sizes: &[usize]) -> Vec<&'l [LogEntry]> {
+    let mut batches = Vec::new();
     for size in sizes.iter().cycle() {
         if log.is_empty() {
             break;
         }
-        let (piece, rest) = log.split_at((*size).min(log.len()));
-        pieces.push(piece);
+        let (batch, rest) = log.split_at((*size).min(log.len()));
+        batches.push(batch);
         log = rest;
     }
-    pieces
+    batches
 }

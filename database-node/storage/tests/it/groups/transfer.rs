@@ -1,4 +1,4 @@
-//! Snapshots that are sent, received and installed.
+//! Sending, staging and installing snapshots.
 
 use std::sync::Arc;
 
@@ -13,13 +13,12 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 
-use super::interrupted::Interrupted;
+use super::interrupted::InterruptibleStore;
 use super::log::apply;
-use super::script::{logged, script};
-use super::{GROUP, answers, create, data, replicated, shard};
+use super::script::{log_entry, script};
+use super::{GROUP, create, data, read_all, replicated, shard};
 use crate::store::{Kind, encrypted, everything};
 
-/// All chunks of a snapshot.
 pub(super) fn chunks<S: OrderedStore>(snapshot: &GroupSnapshot<S>, limit: usize) -> Vec<Chunk> {
     let (mut chunks, mut after) = (Vec::new(), Some(Vec::new()));
     while let Some(at) = after {
@@ -30,13 +29,13 @@ pub(super) fn chunks<S: OrderedStore>(snapshot: &GroupSnapshot<S>, limit: usize)
     chunks
 }
 
-/// Always the same one.
-pub(super) fn some_log() -> Vec<LogEntry> {
+/// A fixed pseudo-random log.
+pub(super) fn sample_log() -> Vec<LogEntry> {
     let tree = script(300).new_tree(&mut TestRunner::deterministic());
     tree.unwrap().current()
 }
 
-/// Where a crash comes: after so many writes, with so many of the unsynced batches left.
+/// Crash points, as (writes before the crash, unsynced batches that survive).
 fn crashes() -> impl Strategy<Value = Vec<(usize, usize)>> {
     prop::collection::vec((0..8usize, 0..6usize), 0..12)
 }
@@ -44,28 +43,28 @@ fn crashes() -> impl Strategy<Value = Vec<(usize, usize)>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
-    /// A shard is sent while it goes on, in chunks of any size, to a replica that may have an older one and that crashes at
-    /// any step. It then has what the source had, and comes to the same from there.
+    /// The source keeps applying entries while it sends chunks of any size. The target may hold an older replica and
+    /// may crash at any step. It must end with the snapshot's state, and then replay the log to the same results.
     #[test]
-    fn a_snapshot_makes_a_replica_of_the_shard(
+    fn snapshot_transfer_survives_crashes(
         log in script(60),
-        marks in [any::<prop::sample::Index>(), any::<prop::sample::Index>(), any::<prop::sample::Index>()],
+        positions in [any::<prop::sample::Index>(), any::<prop::sample::Index>(), any::<prop::sample::Index>()],
         has_older in any::<bool>(),
         limits in prop::collection::vec(prop_oneof![Just(0usize), 1..300usize, Just(1 << 20)], 1..5),
         crashes in crashes(),
     ) {
-        let mut marks = marks.map(|mark| mark.index(log.len() + 1));
-        marks.sort_unstable();
-        let [older, taken, applied] = marks;
+        let mut positions = positions.map(|position| position.index(log.len() + 1));
+        positions.sort_unstable();
+        let [older, taken, applied] = positions;
         let shard = shard(0, 8);
         let source = Arc::new(MemoryStore::default());
         let mut state = create(&source, GROUP, shard.clone());
         let mut results = apply(&mut state, &log[..taken], &[3]);
         let snapshot = state.snapshot();
-        let expected = (data(&*source, &shard), state.makeup(), state.position().clone(), answers(&state));
+        let expected = (data(&*source, &shard), state.metadata(), state.position().clone(), read_all(&state));
         results.extend(apply(&mut state, &log[taken..applied], &[2]));
 
-        let target = Arc::new(Interrupted::default());
+        let target = Arc::new(InterruptibleStore::default());
         if has_older {
             let mut old = create(&target, GROUP, shard.clone());
             apply(&mut old, &log[..older], &[5]);
@@ -85,31 +84,31 @@ proptest! {
                 }
                 None => target.interrupt_after(usize::MAX),
             }
-            let mut go_on = || loop {
+            let mut resume = || loop {
                 if is_installing(&*target, GROUP).unwrap() {
                     assert!(GroupState::open(&target, GROUP).unwrap().is_none());
                     return install(&target, GROUP);
                 }
-                let has = staged(&*target, GROUP).unwrap();
-                let (number, after) = match has {
-                    Some(has) if has.is_complete => return install(&target, GROUP),
-                    Some(has) => (has.chunks, has.next.unwrap()),
+                let progress = staged(&*target, GROUP).unwrap();
+                let (number, after) = match progress {
+                    Some(progress) if progress.is_complete => return install(&target, GROUP),
+                    Some(progress) => (progress.chunks, progress.next.unwrap()),
                     None => (0, Vec::new()),
                 };
                 let limit = *limits.next().unwrap();
                 let chunk = snapshot.chunk(&after, limit).unwrap();
-                // Sent while the source goes on.
+                // The source applies more entries during the transfer.
                 if let Some(entries) = rest.next() {
                     results.extend(sent.apply(entries).unwrap());
                 }
                 stage(&*target, GROUP, 1, number, &chunk)?;
             };
-            match go_on() {
+            match resume() {
                 Ok(new) => break new,
                 Err(error) => prop_assert!(matches!(error, StorageError::Commit(_)), "{}", error),
             }
             target.crash_keeping(kept);
-            // There is the old one, whole, or none.
+            // Outside an installation, the target has either its old state or the complete new one.
             if !is_installing(&*target, GROUP).unwrap() {
                 let now = (data(&*target, &shard), GroupState::open(&target, GROUP).unwrap().map(|old| old.position().clone()));
                 prop_assert!(now == before || now.1.as_ref() == Some(&expected.2));
@@ -118,23 +117,23 @@ proptest! {
         for entries in rest {
             results.extend(sent.apply(entries).unwrap());
         }
-        let has = (data(&*target, &shard), new.makeup(), new.position().clone(), answers(&new));
-        prop_assert!(has == expected);
+        let actual = (data(&*target, &shard), new.metadata(), new.position().clone(), read_all(&new));
+        prop_assert!(actual == expected);
         prop_assert_eq!(new.shard(), &shard);
-        prop_assert_eq!(target.durable(), target.written(), "it is synced");
+        prop_assert_eq!(target.durable(), target.written(), "the installation is synced");
         prop_assert!(staged(&*target, GROUP).unwrap().is_none() && !is_installing(&*target, GROUP).unwrap());
         target.crash_keeping(0);
         let mut new = GroupState::open(&target, GROUP).unwrap().unwrap();
         prop_assert_eq!(&apply(&mut new, &log[taken..], &[4]), &results[taken..]);
         prop_assert!(data(&*target, &shard) == data(&*source, &shard));
-        prop_assert_eq!(answers(&new), answers(&sent));
-        prop_assert_eq!(new.makeup(), sent.makeup());
+        prop_assert_eq!(read_all(&new), read_all(&sent));
+        prop_assert_eq!(new.metadata(), sent.metadata());
         prop_assert!(replicated(&*target) == replicated(&*source));
     }
 
-    /// Of chunks that are not what comes next, none is taken, and nothing is changed.
+    /// Any chunk other than the next one is rejected without changes.
     #[test]
-    fn what_is_not_the_next_chunk_is_refused(
+    fn unexpected_chunk_is_rejected(
         log in script(60),
         limit in 1..200usize,
         staged_before in any::<prop::sample::Index>(),
@@ -146,10 +145,10 @@ proptest! {
         let mut state = create(&source, GROUP, shard(0, 8));
         apply(&mut state, &log, &[7]);
         let good = chunks(&state.snapshot(), limit);
-        // Of the same shard a moment later, and of another group.
+        // Chunks from a later snapshot of the same shard, and from another group.
         let next = log.len() as u64 + 1;
-        let nothing = pliantdb_core::Operation::ForgetRequests { database: shard(0, 8).database, before: 0 };
-        state.apply(&[logged(next, nothing)]).unwrap();
+        let no_op = pliantdb_core::Operation::ForgetRequests { database: shard(0, 8).database, before: 0 };
+        state.apply(&[log_entry(next, no_op)]).unwrap();
         let later = chunks(&state.snapshot(), limit);
         let elsewhere = Arc::new(MemoryStore::default());
         let mut foreign = create(&elsewhere, GroupId::new(6), shard(0, 8));
@@ -170,21 +169,21 @@ proptest! {
         };
         let right = &good[number as usize];
         let mut damaged = right.clone();
-        let place = at.index(damaged.bytes.len());
-        damaged.bytes[place] ^= 1 << bit;
+        let offset = at.index(damaged.bytes.len());
+        damaged.bytes[offset] ^= 1 << bit;
         refused(1, number, &damaged);
         let mut short = right.clone();
-        short.bytes.truncate(place);
+        short.bytes.truncate(offset);
         refused(1, number, &short);
         let mut long = right.clone();
         long.bytes.push(0);
         refused(1, number, &long);
-        let mut misled = right.clone();
-        misled.next = match misled.next {
+        let mut wrong_cursor = right.clone();
+        wrong_cursor.next = match wrong_cursor.next {
             Some(_) => None,
             None => Some(b"more".to_vec()),
         };
-        refused(1, number, &misled);
+        refused(1, number, &wrong_cursor);
         refused(1, number + 1, right);
         refused(1, number, &foreign[number as usize]);
         if number > 0 {
@@ -197,13 +196,13 @@ proptest! {
         if other != number as usize {
             refused(1, number, &good[other]);
         }
-        // The chunk itself is taken, and once more.
+        // The right chunk is accepted, and so is its retry.
         for _ in 0..2 {
             stage(&target, GROUP, 1, number, right).unwrap();
         }
-        let has = staged(&target, GROUP).unwrap().unwrap();
-        prop_assert_eq!((has.snapshot, has.chunks, &has.next), (1, number + 1, &right.next));
-        prop_assert_eq!(has.is_complete, number as usize + 1 == good.len());
+        let progress = staged(&target, GROUP).unwrap().unwrap();
+        prop_assert_eq!((progress.snapshot, progress.chunks, &progress.next), (1, number + 1, &right.next));
+        prop_assert_eq!(progress.is_complete, number as usize + 1 == good.len());
         // A new snapshot starts over.
         stage(&target, GROUP, 2, 0, &later[0]).unwrap();
         let fresh = MemoryStore::default();
@@ -213,9 +212,9 @@ proptest! {
         prop_assert!(everything(&target).is_empty());
     }
 
-    /// A chunk has its limit and one entry at most; all chunks together have every entry once.
+    /// A chunk exceeds its limit by at most one entry. Together, the chunks contain every entry once.
     #[test]
-    fn chunks_are_as_large_as_asked(log in script(60), limit in 0..2000usize) {
+    fn chunks_respect_size_limit(log in script(60), limit in 0..2000usize) {
         let store = Arc::new(MemoryStore::default());
         let mut state = create(&store, GROUP, shard(0, 8));
         apply(&mut state, &log, &[7]);
@@ -228,23 +227,23 @@ proptest! {
                 Some(next) => rest.iter().position(|(key, _)| key == next).unwrap() + 1,
                 None => rest.len(),
             };
-            let (entries, behind) = rest.split_at(count);
+            let (entries, tail) = rest.split_at(count);
             prop_assert!(count <= 1 || size(&entries[..count - 1]) < limit.max(1));
             prop_assert!(chunk.next.is_none() || size(entries) >= limit);
-            rest = behind;
+            rest = tail;
         }
         prop_assert!(rest.is_empty());
     }
 }
 
-/// Real stores, encrypted at both ends, each with keys of its own.
+/// Uses RocksDB stores, each encrypted with its own keys.
 #[test]
-fn goes_from_store_to_store() {
+fn transfers_between_encrypted_stores() {
     let directories = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let [source, target] = directories
         .each_ref()
         .map(|directory| Arc::new(encrypted(Kind::State.open(directory.path()))));
-    let log = some_log();
+    let log = sample_log();
     let mut state = create(&source, GROUP, shard(0, 8));
     apply(&mut state, &log, &[10]);
     let snapshot = state.snapshot();
@@ -261,21 +260,25 @@ fn goes_from_store_to_store() {
 }
 
 #[test]
-fn an_installation_is_finished_before_anything_else() {
+fn interrupted_installation_must_complete_first() {
     let source = Arc::new(MemoryStore::default());
     let mut state = create(&source, GROUP, shard(0, 8));
-    let log = some_log();
+    let log = sample_log();
     apply(&mut state, &log, &[10]);
     let sent = chunks(&state.snapshot(), 500);
-    let target = Arc::new(Interrupted::default());
+    let target = Arc::new(InterruptibleStore::default());
     let error = install(&target, GROUP).map(|_| ()).unwrap_err();
     assert_eq!(error, StorageError::NothingStaged(GROUP));
     for (number, chunk) in (0..).zip(&sent) {
         let error = install(&target, GROUP).map(|_| ()).unwrap_err();
-        assert_eq!(error, StorageError::NothingStaged(GROUP), "not all are there");
+        assert_eq!(
+            error,
+            StorageError::NothingStaged(GROUP),
+            "chunks are still missing"
+        );
         stage(&*target, GROUP, 1, number, chunk).unwrap();
     }
-    // After the marker, the wipe and a chunk.
+    // Crash after the marker, the wipe and one chunk.
     target.interrupt_after(3);
     assert!(matches!(install(&target, GROUP), Err(StorageError::Commit(_))));
     target.crash_keeping(usize::MAX);
@@ -292,7 +295,7 @@ fn an_installation_is_finished_before_anything_else() {
         make(group, shard(0, 1)),
         Err(StorageError::SlotsTaken { group, by })
     );
-    // What was staged can be damaged, and then only another copy helps.
+    // Corrupt staged chunks fail the installation, which only a new transfer can fix.
     let chunks = b"\0\0\0\0\x03\0\0\0\0\0\0\0\x07\x06".to_vec();
     target.store.set_fault(Fault::Corrupt { prefix: chunks });
     let error = install(&target, GROUP).map(|_| ()).unwrap_err();
@@ -314,12 +317,12 @@ fn an_installation_is_finished_before_anything_else() {
     assert!(everything(&*target).is_empty());
 }
 
-/// Chunk by chunk, with what others write between.
+/// Another group writes between the installed chunks.
 #[test]
-fn others_go_on_while_a_snapshot_is_installed() {
+fn other_groups_write_during_installation() {
     let source = Arc::new(MemoryStore::default());
     let mut state = create(&source, GROUP, shard(0, 8));
-    let log = some_log();
+    let log = sample_log();
     apply(&mut state, &log, &[10]);
     let target = Arc::new(MemoryStore::default());
     for (number, chunk) in (0..).zip(chunks(&state.snapshot(), 50)) {
@@ -343,9 +346,9 @@ fn others_go_on_while_a_snapshot_is_installed() {
     assert_eq!(other.position().index, log[between - 1].index);
 }
 
-/// A replica whose slots another group of the store has meanwhile.
+/// Another group in the store takes the slots after the snapshot is staged.
 #[test]
-fn nothing_is_installed_over_another_group() {
+fn installation_rejects_slots_of_another_group() {
     let source = Arc::new(MemoryStore::default());
     let state = create(&source, GROUP, shard(0, 8));
     let [chunk] = chunks(&state.snapshot(), 500).try_into().unwrap();
@@ -363,7 +366,7 @@ fn nothing_is_installed_over_another_group() {
 }
 
 #[test]
-fn is_asked_for_by_its_own_cursors_only() {
+fn rejects_cursors_outside_the_shard() {
     let source = Arc::new(MemoryStore::default());
     let state = create(&source, GROUP, shard(2, 4));
     let snapshot = state.snapshot();

@@ -1,4 +1,4 @@
-//! What must be stored, from what was tried and what was answered.
+//! The oracle: derives the expected stored state from the reported attempts and responses.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -10,42 +10,42 @@ use pliantdb_core::{
 use pliantdb_storage::{Database, Listing, Storage, TakeSnapshot};
 
 use super::report::{
-    Answer, Attempt, Change, Lifetime, Report, Text, Value, Wanted, collection, counter, database_name, key,
-    namespace, namespace_of, shared,
+    Attempt, Change, Condition, Lifetime, Report, Text, Value, WriteResult, collection, counter,
+    database_name, key, namespace, namespace_of, shared,
 };
 
-/// Everything that was told about a directory.
+/// Everything reported about one directory.
 #[derive(Default)]
 pub(super) struct History {
     writers: BTreeMap<usize, Writer>,
-    /// The document and the key that several threads count up.
+    /// The shared counters: one document and one key.
     document: Counter,
     key: Counter,
     feed: Feed,
-    /// The time of the last write before the load that runs.
+    /// The timestamp of the last write before the current run.
     before: Timestamp,
-    /// That of the last write ever.
+    /// The timestamp of the latest write.
     last: Timestamp,
     pub(super) tally: Tally,
 }
 
-/// How much was seen, so that nobody takes a test that does nothing for one that passes.
+/// Coverage counts, which show that the test did not pass vacuously.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     acknowledged: u64,
     rejected: u64,
     refused: u64,
-    unanswered_and_stored: u64,
-    unanswered_and_not_stored: u64,
-    sent_again: u64,
+    pending_and_stored: u64,
+    pending_and_lost: u64,
+    retried: u64,
 }
 
-/// A thread that writes documents and databases which are its own, so it is known what each attempt comes to.
+/// A thread that writes only its own documents and databases, so that each attempt's outcome is predictable.
 #[derive(Default)]
 struct Writer {
     state: State,
-    /// Attempts without an answer, in the order in which they are committed.
-    waiting: VecDeque<Attempt>,
+    /// Attempts without a response, in commit order.
+    pending: VecDeque<Attempt>,
     last: Timestamp,
 }
 
@@ -58,28 +58,28 @@ struct State {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Stored {
-    /// `None` as long as nobody was told.
+    /// `None` if the write was never acknowledged.
     revision: Option<Revision>,
     text: Text,
 }
 
-/// Something that several threads count up.
+/// A value that several threads increment.
 #[derive(Default)]
 struct Counter {
-    /// Which thread waits for an answer to what.
-    waiting: BTreeMap<usize, Attempt>,
+    /// The in-flight attempt of each thread.
+    pending: BTreeMap<usize, Attempt>,
     stored: u64,
-    /// Since `stored` was read.
+    /// Increments acknowledged since `stored` was read.
     acknowledged: u64,
-    /// The most that anybody has read.
+    /// The highest value that any thread has read.
     read: u64,
 }
 
-/// What an attempt comes to.
+/// The predicted outcome of an attempt.
 #[derive(Debug, PartialEq, Eq)]
 enum Expected {
     Done,
-    /// For each change, whether it created, overwrote (`Some`) or deleted the document.
+    /// Per change: `Some(true)` if it created the document, `Some(false)` if it overwrote it, `None` if it deleted it.
     Transacted(Vec<Option<bool>>),
     Rejected {
         current: Option<Revision>,
@@ -87,54 +87,54 @@ enum Expected {
 }
 
 impl History {
-    pub(super) fn take(&mut self, report: Report) {
+    pub(super) fn record(&mut self, report: Report) {
         match report {
             Report::Try(thread, attempt @ (Attempt::Count(..) | Attempt::Increment(_))) => {
                 let counter = match attempt {
                     Attempt::Count(..) => &mut self.document,
                     _ => &mut self.key,
                 };
-                assert!(counter.waiting.insert(thread, attempt).is_none());
+                assert!(counter.pending.insert(thread, attempt).is_none());
             }
             Report::Try(thread, attempt) => {
-                self.writers.entry(thread).or_default().waiting.push_back(attempt);
+                self.writers.entry(thread).or_default().pending.push_back(attempt);
             }
-            Report::Answer(thread, answer) => self.answer(thread, &answer),
+            Report::WriteResult(thread, response) => self.response(thread, &response),
             Report::Counted(number) => self.document.read = self.document.read.max(number),
             Report::Opened | Report::Closing | Report::Closed => {}
         }
     }
 
-    fn answer(&mut self, thread: usize, answer: &Answer) {
-        let revision = answer.revision();
+    fn response(&mut self, thread: usize, response: &WriteResult) {
+        let revision = response.revision();
         if let Some(at) = revision.map(Revision::timestamp) {
             assert!(
                 at > self.before,
-                "{at:?} was before the restart, {:?}",
+                "{at:?} is not later than the last write before the restart, {:?}",
                 self.before
             );
             self.last = self.last.max(at);
         }
-        match answer {
-            Answer::Done(_) => self.tally.acknowledged += 1,
-            Answer::Rejected(_) => self.tally.rejected += 1,
-            Answer::Refused => self.tally.refused += 1,
+        match response {
+            WriteResult::Done(_) => self.tally.acknowledged += 1,
+            WriteResult::Rejected(_) => self.tally.rejected += 1,
+            WriteResult::Closed => self.tally.refused += 1,
         }
         for counter in [&mut self.document, &mut self.key] {
-            if counter.waiting.remove(&thread).is_some() {
-                counter.acknowledged += u64::from(matches!(answer, Answer::Done(_)));
+            if counter.pending.remove(&thread).is_some() {
+                counter.acknowledged += u64::from(matches!(response, WriteResult::Done(_)));
                 return;
             }
         }
         let writer = self.writers.get_mut(&thread).unwrap();
-        let attempt = writer.waiting.pop_front().unwrap();
+        let attempt = writer.pending.pop_front().unwrap();
         if let Some(at) = revision.map(Revision::timestamp) {
-            assert!(at > writer.last, "the writes of one thread go on in time");
+            assert!(at > writer.last, "the timestamps of one thread's writes increase");
             writer.last = at;
         }
-        let found = match answer {
-            Answer::Refused => return,
-            Answer::Done(Outcome::Transacted(outcomes)) => Expected::Transacted(
+        let found = match response {
+            WriteResult::Closed => return,
+            WriteResult::Done(Outcome::Transacted(outcomes)) => Expected::Transacted(
                 outcomes
                     .iter()
                     .map(|outcome| match outcome {
@@ -143,32 +143,33 @@ impl History {
                     })
                     .collect(),
             ),
-            Answer::Done(_) => Expected::Done,
-            Answer::Rejected(Rejection::PreconditionFailed { current, .. }) => {
+            WriteResult::Done(_) => Expected::Done,
+            WriteResult::Rejected(Rejection::PreconditionFailed { current, .. }) => {
                 Expected::Rejected { current: *current }
             }
-            Answer::Rejected(_) => Expected::Rejected { current: None },
+            WriteResult::Rejected(_) => Expected::Rejected { current: None },
         };
         let expected = writer.state.apply(&attempt, revision);
         assert_eq!(found, expected, "thread {thread} tried {attempt:?}");
     }
 
-    /// Checks what is stored, after whatever ended the process, and goes on from there.
+    /// Checks the recovered state against the history, and adopts it as the new baseline.
     pub(super) fn check(&mut self, storage: &Storage) {
         for (number, writer) in &mut self.writers {
             let stored = State::read(storage, *number);
-            while !writer.state.is(&stored) {
-                let Some(attempt) = writer.waiting.pop_front() else {
+            while !writer.state.matches(&stored) {
+                let Some(attempt) = writer.pending.pop_front() else {
                     panic!(
-                        "thread {number}: expected, with every attempt that was not answered, {:#?}\nbut stored is {stored:#?}",
+                        "thread {number}: even with all in-flight attempts applied, expected {:#?}\nbut \
+                         found {stored:#?}",
                         writer.state
                     );
                 };
                 writer.state.apply(&attempt, None);
-                self.tally.unanswered_and_stored += 1;
+                self.tally.pending_and_stored += 1;
             }
-            self.tally.unanswered_and_not_stored += writer.waiting.len() as u64;
-            writer.waiting.clear();
+            self.tally.pending_and_lost += writer.pending.len() as u64;
+            writer.pending.clear();
             let revisions = stored.documents.values().filter_map(|stored| stored.revision);
             self.last = revisions.map(Revision::timestamp).fold(self.last, Ord::max);
             writer.state = stored;
@@ -176,13 +177,13 @@ impl History {
         let database = storage.get(&DatabaseName::default_database()).unwrap();
         let found = database.get(&shared(), &counter()).unwrap();
         self.document.check(found.map(|found| found.body));
-        // Whether they were made or not: after this they were, and once.
-        for (thread, attempt) in std::mem::take(&mut self.key.waiting) {
+        // Retry in-flight increments. Whether or not they were applied before, each must now count exactly once.
+        for (thread, attempt) in std::mem::take(&mut self.key.pending) {
             for _ in 0..2 {
                 storage.execute(attempt.operation(thread)).unwrap();
             }
             self.key.acknowledged += 1;
-            self.tally.sent_again += 1;
+            self.tally.retried += 1;
         }
         let (namespace, key) = (namespace(), key());
         match database.execute(Request::GetKey { namespace, key }).unwrap() {
@@ -201,11 +202,11 @@ impl History {
 }
 
 impl State {
-    /// Changes the state as the attempt does, and says what it comes to.
+    /// Applies an attempt to the model and returns its predicted outcome.
     fn apply(&mut self, attempt: &Attempt, revision: Option<Revision>) -> Expected {
         match attempt {
             Attempt::Create(number) => {
-                assert!(self.databases.insert(*number), "each has a number of its own");
+                assert!(self.databases.insert(*number), "database numbers are unique");
                 Expected::Done
             }
             Attempt::Transact(changes) => {
@@ -229,24 +230,26 @@ impl State {
                 Expected::Done
             }
             Attempt::Expire => Expected::Done,
-            Attempt::Count(..) | Attempt::Increment(_) => unreachable!("not of the thread's own"),
+            Attempt::Count(..) | Attempt::Increment(_) => {
+                unreachable!("counter attempts are tracked separately")
+            }
         }
     }
 
     fn holds(&self, change: &Change) -> bool {
         let current = self.documents.get(&change.id);
-        let holds = match change.wanted {
-            Wanted::Nothing => true,
-            Wanted::Absent => current.is_none(),
-            Wanted::Exists => current.is_some(),
-            Wanted::Revision(wanted) => current.is_some_and(|found| found.revision == Some(wanted)),
+        let holds = match change.condition {
+            Condition::Nothing => true,
+            Condition::Absent => current.is_none(),
+            Condition::Exists => current.is_some(),
+            Condition::Revision(expected) => current.is_some_and(|found| found.revision == Some(expected)),
         };
-        // Only what is there can be deleted.
+        // Deleting a missing document is rejected.
         holds && (change.text.is_some() || current.is_some())
     }
 
-    /// Whether `stored` is this, as far as it is known.
-    fn is(&self, stored: &Self) -> bool {
+    /// Whether `stored` matches this state, ignoring unknown revisions.
+    fn matches(&self, stored: &Self) -> bool {
         self.databases == stored.databases
             && self.has_keys(stored)
             && self.documents.keys().eq(stored.documents.keys())
@@ -260,10 +263,10 @@ impl State {
                 })
     }
 
-    /// Whether the keys stored are those of this, without some of those that live for a short time only.
+    /// Whether the stored keys match, allowing short-lived ones to have expired.
     fn has_keys(&self, stored: &Self) -> bool {
-        let lives_short = |value: &Value| matches!(value.lifetime, Lifetime::Short(_));
-        let mut kept = self.keys.iter().filter(|(_, value)| !lives_short(value));
+        let is_short_lived = |value: &Value| matches!(value.lifetime, Lifetime::Short(_));
+        let mut kept = self.keys.iter().filter(|(_, value)| !is_short_lived(value));
         kept.all(|(id, value)| stored.keys.get(id) == Some(value))
             && stored
                 .keys
@@ -271,7 +274,7 @@ impl State {
                 .all(|(id, value)| self.keys.get(id) == Some(value))
     }
 
-    /// What is stored, each document read twice: in the listing and by its id.
+    /// Reads the stored state. Each document is read both in a listing and by id.
     fn read(storage: &Storage, writer: usize) -> Self {
         let database = storage.get(&DatabaseName::default_database()).unwrap();
         let page = database
@@ -288,17 +291,17 @@ impl State {
         for document in page.documents {
             let id = document.id.as_str().parse().unwrap();
             let got = database.get(&collection(writer), &document.id).unwrap();
-            assert_eq!(got.as_ref(), Some(&document), "listed and got");
+            assert_eq!(got.as_ref(), Some(&document), "list and get agree");
             let text = Text::of(&document.body).filter(|text| text.body() == document.body);
             let text = text.unwrap_or_else(|| panic!("the document {id} of {writer} is damaged"));
             let revision = Some(document.revision);
             state.documents.insert(id, Stored { revision, text });
         }
-        // One moment, or a value could expire in between.
+        // Use a snapshot, or a value could expire between the two reads.
         let snapshot = database.snapshot().unwrap();
         let keys = snapshot.key_value(namespace_of(writer).as_str());
         for (key, value) in keys.list().all::<Value>().unwrap() {
-            assert_eq!(keys.get(key.as_str()).unwrap(), Some(value), "listed and got");
+            assert_eq!(keys.get(key.as_str()).unwrap(), Some(value), "list and get agree");
             state.keys.insert(key.as_str().parse().unwrap(), value);
         }
         for name in storage.names() {
@@ -319,7 +322,7 @@ impl Counter {
         let found = found.map_or(0, |found| found.as_str().parse().unwrap());
         let (least, most) = (
             self.stored + self.acknowledged,
-            self.stored + self.acknowledged + self.waiting.len() as u64,
+            self.stored + self.acknowledged + self.pending.len() as u64,
         );
         assert!(
             (least..=most).contains(&found),
@@ -327,7 +330,7 @@ impl Counter {
         );
         assert!(
             found >= self.read,
-            "the counter is {found}, and somebody has read {}",
+            "the counter is {found}, but a thread read {}",
             self.read
         );
         *self = Self {
@@ -337,16 +340,16 @@ impl Counter {
     }
 }
 
-/// The changes of documents, read on after each restart from where the check before ended.
+/// Follows the change feed, resuming after each restart from the previous check's cursor.
 #[derive(Default)]
 struct Feed {
     cursor: Option<FeedCursor>,
-    /// The last change of each document: when, and whether it is there since.
+    /// Per document: the timestamp of its last change, and whether it exists afterwards.
     last: BTreeMap<(CollectionName, DocumentId), (Timestamp, bool)>,
 }
 
 impl Feed {
-    /// The feed tells of every document that is stored, and of nothing else.
+    /// Checks that the feed agrees with the stored documents.
     fn check(&mut self, database: &Database) {
         loop {
             let from = self.cursor.map_or(FeedStart::Oldest, FeedStart::After);
@@ -361,27 +364,27 @@ impl Feed {
             }
             for transaction in page.transactions {
                 for change in transaction.changes {
-                    let is_there = change.kind != ChangeKind::Deleted;
-                    let place = (change.collection, change.id);
-                    let before = self.last.insert(place, (transaction.timestamp, is_there));
+                    let exists = change.kind != ChangeKind::Deleted;
+                    let document = (change.collection, change.id);
+                    let before = self.last.insert(document, (transaction.timestamp, exists));
                     assert!(
                         before.is_none_or(|(before, _)| before < transaction.timestamp),
-                        "in order"
+                        "changes are in timestamp order"
                     );
                     assert_eq!(
-                        before.is_some_and(|(_, was_there)| was_there),
+                        before.is_some_and(|(_, existed)| existed),
                         change.kind != ChangeKind::Inserted,
                         "no change is missing"
                     );
                 }
             }
         }
-        for ((collection, id), (at, is_there)) in &self.last {
+        for ((collection, id), (at, exists)) in &self.last {
             let found = database
                 .get(collection, id)
                 .unwrap()
                 .map(|found| found.revision.timestamp());
-            assert_eq!(found, is_there.then_some(*at), "{collection} {id}");
+            assert_eq!(found, exists.then_some(*at), "{collection} {id}");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The process that is killed: it writes from several threads, and tells of each attempt before and of each answer
-//! after.
+//! The child process. It writes from several threads, and reports each attempt before submitting it and each response
+//! afterwards.
 
 use std::sync::mpsc::channel;
 use std::time::Duration;
@@ -10,14 +10,14 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::report::{
-    Answer, Attempt, Change, KEYS, Lifetime, Load, Report, Text, Value, Wanted, collection, counter,
+    Attempt, Change, Condition, KEYS, Lifetime, Load, Report, Text, Value, WriteResult, collection, counter,
     document, shared,
 };
 use super::{options, views};
 
-/// How many documents each thread has.
+/// Documents per thread.
 const DOCUMENTS: u8 = 40;
-/// How many databases a thread creates at most in one load.
+/// The maximum number of databases that a thread creates in one run.
 const DATABASES: u64 = 3;
 
 pub(super) fn run(load: &Load) {
@@ -32,14 +32,14 @@ pub(super) fn run(load: &Load) {
             let storage = &storage;
             scope.spawn(move || Writer::new(load, storage, writer).write());
         }
-        for counting in load.writers..load.writers + load.counters {
+        for thread in load.writers..load.writers + load.counters {
             let storage = &storage;
             let database = storage.get(&DatabaseName::default_database()).unwrap();
-            scope.spawn(move || count(counting, storage, &database));
+            scope.spawn(move || count(thread, storage, &database));
         }
         if load.views {
-            let random = StdRng::seed_from_u64(load.seed);
-            scope.spawn(|| views::write(&storage, random));
+            let rng = StdRng::seed_from_u64(load.seed);
+            scope.spawn(|| views::write(&storage, rng));
         }
         if let Some(after) = load.close_after {
             std::thread::sleep(Duration::from_millis(after));
@@ -56,7 +56,7 @@ struct Writer<'a> {
     storage: &'a Storage,
     database: Database,
     number: usize,
-    random: StdRng,
+    rng: StdRng,
     tokens: u64,
     databases: u64,
 }
@@ -68,35 +68,35 @@ impl<'a> Writer<'a> {
             storage,
             database: storage.get(&DatabaseName::default_database()).unwrap(),
             number,
-            random: StdRng::seed_from_u64(load.seed ^ (number as u64) << 32),
+            rng: StdRng::seed_from_u64(load.seed ^ (number as u64) << 32),
             tokens: 0,
             databases: 0,
         }
     }
 
-    /// Writes until the storage is closed, several at a time: they are committed in order.
+    /// Submits pipelined writes, which commit in order, until the storage is closed.
     fn write(mut self) {
         loop {
-            let (answers, answered) = channel();
-            let at_once = if self.random.random_bool(0.5) { 1 } else { 16 };
-            // All are drawn first, so that none rests on a revision that nobody was told of.
-            let attempts = (0..at_once).map(|_| self.draw()).collect::<Vec<_>>();
+            let (responses_tx, responses_rx) = channel();
+            let pipeline_depth = if self.rng.random_bool(0.5) { 1 } else { 16 };
+            // Generate all attempts first, so that none depends on a revision that has not been reported.
+            let attempts = (0..pipeline_depth).map(|_| self.roll()).collect::<Vec<_>>();
             let mut refused = None;
             for attempt in attempts {
                 Report::Try(self.number, attempt.clone()).send();
                 let operation = attempt.operation(self.number);
-                let done = answers.clone();
+                let done = responses_tx.clone();
                 let submitted = self
                     .storage
-                    .submit(operation, move |result| done.send(answer(result)).unwrap());
+                    .submit(operation, move |result| done.send(to_response(result)).unwrap());
                 if let Err(error) = submitted {
-                    refused = Some(answer(Err(error)));
+                    refused = Some(to_response(Err(error)));
                     break;
                 }
             }
-            drop(answers);
-            for answer in answered.into_iter().chain(refused.clone()) {
-                Report::Answer(self.number, answer).send();
+            drop(responses_tx);
+            for response in responses_rx.into_iter().chain(refused.clone()) {
+                Report::WriteResult(self.number, response).send();
             }
             if refused.is_some() {
                 return;
@@ -104,30 +104,30 @@ impl<'a> Writer<'a> {
         }
     }
 
-    fn draw(&mut self) -> Attempt {
-        let id = self.random.random_range(0..DOCUMENTS);
-        match self.random.random_range(0..100) {
+    fn roll(&mut self) -> Attempt {
+        let id = self.rng.random_range(0..DOCUMENTS);
+        match self.rng.random_range(0..100) {
             0 if self.databases < DATABASES => {
                 self.databases += 1;
                 Attempt::Create(self.load.number * DATABASES + self.databases)
             }
             1..15 => {
                 let token = self.load.number << 32 | self.tokens;
-                let lifetime = match self.random.random_range(0..4) {
+                let lifetime = match self.rng.random_range(0..4) {
                     0 => Lifetime::Forever,
                     1 => Lifetime::Long,
-                    _ => Lifetime::Short(self.random.random_range(0..300)),
+                    _ => Lifetime::Short(self.rng.random_range(0..300)),
                 };
                 self.tokens += 1;
-                let is_kept = self.random.random_bool(0.8);
+                let is_kept = self.rng.random_bool(0.8);
                 let value = is_kept.then_some(Value { token, lifetime });
-                Attempt::Key(self.random.random_range(0..KEYS), value)
+                Attempt::Key(self.rng.random_range(0..KEYS), value)
             }
             15 => Attempt::Expire,
-            draw => {
-                // Of different documents, so that the order within a transaction says nothing.
-                let most = if draw < 40 { 5 } else { 1 };
-                let changes = (0..most).map(|n| self.change((id + n * 7) % DOCUMENTS));
+            roll => {
+                // The changes touch different documents, so their order does not matter.
+                let count = if roll < 40 { 5 } else { 1 };
+                let changes = (0..count).map(|n| self.change((id + n * 7) % DOCUMENTS));
                 Attempt::Transact(changes.collect())
             }
         }
@@ -136,34 +136,34 @@ impl<'a> Writer<'a> {
     fn change(&mut self, id: u8) -> Change {
         Change {
             id,
-            text: self.random.random_bool(0.75).then(|| self.text()),
-            wanted: self.wanted(id),
+            text: self.rng.random_bool(0.75).then(|| self.text()),
+            condition: self.condition(id),
         }
     }
 
-    fn wanted(&mut self, id: u8) -> Wanted {
-        match self.random.random_range(0..16) {
-            0 => Wanted::Absent,
-            1 => Wanted::Exists,
-            // The current revision, unless one of those that wait changes it.
+    fn condition(&mut self, id: u8) -> Condition {
+        match self.rng.random_range(0..16) {
+            0 => Condition::Absent,
+            1 => Condition::Exists,
+            // The current revision, unless an in-flight attempt changes it.
             2..5 => {
                 let found = self
                     .database
                     .get(&collection(self.number), &document(id))
                     .unwrap();
-                found.map_or(Wanted::Absent, |found| Wanted::Revision(found.revision))
+                found.map_or(Condition::Absent, |found| Condition::Revision(found.revision))
             }
-            _ => Wanted::Nothing,
+            _ => Condition::Nothing,
         }
     }
 
-    /// Mostly small; some span blocks of the log, some become blobs.
+    /// Mostly small bodies. Some span WAL blocks, and some become blobs.
     fn text(&mut self) -> Text {
         self.tokens += 1;
-        let size = match self.random.random_range(0..100) {
+        let size = match self.rng.random_range(0..100) {
             0 => 100_000,
-            1..6 => self.random.random_range(1_000..60_000),
-            _ => self.random.random_range(20..600),
+            1..6 => self.rng.random_range(1_000..60_000),
+            _ => self.rng.random_range(20..600),
         };
         Text {
             token: format!("{}-{}-{}", self.load.number, self.number, self.tokens),
@@ -172,35 +172,35 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Counts a document or a key up, in competition with others, until the storage is closed.
-fn count(counting: usize, storage: &Storage, database: &Database) {
-    let keys = counting.is_multiple_of(2);
+/// Increments a shared document or key, racing other threads, until the storage is closed.
+fn count(thread: usize, storage: &Storage, database: &Database) {
+    let keys = thread.is_multiple_of(2);
     loop {
         let found = database.get(&shared(), &counter()).unwrap();
         let attempt = match found {
             _ if keys => Attempt::Increment(RequestId::new(storage.now_ms(), rand::random())),
-            None => Attempt::Count(1, Wanted::Absent),
+            None => Attempt::Count(1, Condition::Absent),
             Some(found) => {
                 let number = found.body.as_str().parse().unwrap();
                 Report::Counted(number).send();
-                Attempt::Count(number + 1, Wanted::Revision(found.revision))
+                Attempt::Count(number + 1, Condition::Revision(found.revision))
             }
         };
-        Report::Try(counting, attempt.clone()).send();
-        let answer = answer(storage.execute(attempt.operation(counting)));
-        let is_closed = answer == Answer::Refused;
-        Report::Answer(counting, answer).send();
+        Report::Try(thread, attempt.clone()).send();
+        let response = to_response(storage.execute(attempt.operation(thread)));
+        let is_closed = response == WriteResult::Closed;
+        Report::WriteResult(thread, response).send();
         if is_closed {
             return;
         }
     }
 }
 
-fn answer(result: Result<Outcome, StorageError>) -> Answer {
+fn to_response(result: Result<Outcome, StorageError>) -> WriteResult {
     match result {
-        Ok(outcome) => Answer::Done(outcome),
-        Err(StorageError::Rejected(rejection)) => Answer::Rejected(rejection),
-        Err(StorageError::Closed) => Answer::Refused,
+        Ok(outcome) => WriteResult::Done(outcome),
+        Err(StorageError::Rejected(rejection)) => WriteResult::Rejected(rejection),
+        Err(StorageError::Closed) => WriteResult::Closed,
         Err(error) => panic!("{error}"),
     }
 }

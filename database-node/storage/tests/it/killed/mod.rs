@@ -1,7 +1,7 @@
-//! Processes that write and are killed, over and over, on the same directory.
+//! Repeatedly kills a process that writes to the same directory, and checks the recovered data.
 //!
-//! `PLIANT_CRASH_ROUNDS` (300) says how many, `PLIANT_CRASH_SEED` repeats what was drawn; the moment at which the
-//! kernel ends a process is its own.
+//! `PLIANT_CRASH_ROUNDS` sets the number of rounds (default 300). `PLIANT_CRASH_SEED` repeats a run's random choices,
+//! but not the exact timing of the kills.
 
 mod history;
 mod load;
@@ -28,10 +28,10 @@ use history::History;
 use report::{Load, Report};
 
 const LOAD: &str = "PLIANT_CRASH_LOAD";
-/// Longer than anything takes.
-const HUNG: Duration = Duration::from_secs(60);
+/// A child that runs this long is considered hung.
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// From when the time until the kill counts.
+/// The phase whose start begins the delay before the kill.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Opening,
@@ -39,13 +39,13 @@ enum Phase {
     Closing,
 }
 
-/// How many processes were killed in which phase, and how many came to their end before.
+/// The number of processes killed in each phase, and of those that exited first.
 #[derive(Debug, Default)]
-struct Ends {
+struct ExitCounts {
     opening: u64,
     writing: u64,
     closing: u64,
-    by_themselves: u64,
+    completed: u64,
 }
 
 #[test]
@@ -58,43 +58,43 @@ fn nothing_acknowledged_is_lost_when_the_process_is_killed() {
     let rounds = number("PLIANT_CRASH_ROUNDS").unwrap_or(300);
     let seed = number("PLIANT_CRASH_SEED").unwrap_or_else(rand::random);
     eprintln!("{rounds} rounds, PLIANT_CRASH_SEED={seed}");
-    let mut random = StdRng::seed_from_u64(seed);
+    let mut rng = StdRng::seed_from_u64(seed);
     let (mut directory, mut history) = (Directory::new(false), History::default());
-    let (mut ends, mut tallies) = (Ends::default(), Vec::new());
-    // How long opening takes here, to kill within that time.
+    let (mut exits, mut tallies) = (ExitCounts::default(), Vec::new());
+    // A running estimate of the time to open, so that kills can land within it.
     let mut opening = Duration::from_millis(100);
     for round in 0..rounds {
-        if round > 0 && random.random_bool(0.04) {
+        if round > 0 && rng.random_bool(0.04) {
             directory.check();
-            directory = Directory::new(random.random_bool(0.4));
+            directory = Directory::new(rng.random_bool(0.4));
             tallies.push(std::mem::take(&mut history).tally);
         }
-        let is_closing = random.random_bool(0.2);
+        let is_closing = rng.random_bool(0.2);
         let load = Load {
             path: directory.data(),
             key: directory.key.clone(),
-            seed: random.random(),
+            seed: rng.random(),
             number: round,
-            writers: random.random_range(1..6),
-            counters: random.random_range(0..4),
-            views: random.random_bool(0.5),
-            memory_limit: random.random_bool(0.25).then_some(16 << 20),
-            close_after: is_closing.then(|| random.random_range(0..60)),
+            writers: rng.random_range(1..6),
+            counters: rng.random_range(0..4),
+            views: rng.random_bool(0.5),
+            memory_limit: rng.random_bool(0.25).then_some(16 << 20),
+            close_after: is_closing.then(|| rng.random_range(0..60)),
         };
-        let (phase, most) = match random.random_range(0..100) {
+        let (phase, max_delay) = match rng.random_range(0..100) {
             0..15 => (Phase::Opening, opening.mul_f64(1.2)),
             _ if is_closing => (Phase::Closing, Duration::from_millis(12)),
             _ => (Phase::Writing, Duration::from_millis(200)),
         };
-        let after = most.mul_f64(random.random_range(0.0..1.0));
+        let after = max_delay.mul_f64(rng.random_range(0.0..1.0));
         eprintln!("round {round}: {phase:?} after {after:?}, {load:?}");
-        let run = Run::of(&load, phase, after, &mut history);
-        run.count(&mut ends);
+        let run = Run::execute(&load, phase, after, &mut history);
+        run.count(&mut exits);
         if let Some(took) = run.opened {
             opening = (opening + took) / 2;
         }
-        // Recovery is killed as well, several times in a row.
-        while random.random_bool(0.3) {
+        // Also kill the process during recovery, possibly several times in a row.
+        while rng.random_bool(0.3) {
             let load = Load {
                 writers: 0,
                 counters: 0,
@@ -102,24 +102,24 @@ fn nothing_acknowledged_is_lost_when_the_process_is_killed() {
                 close_after: None,
                 ..load.clone()
             };
-            let after = opening.mul_f64(random.random_range(0.0..1.2));
-            Run::of(&load, Phase::Opening, after, &mut history).count(&mut ends);
+            let after = opening.mul_f64(rng.random_range(0.0..1.2));
+            Run::execute(&load, Phase::Opening, after, &mut history).count(&mut exits);
         }
         let storage = directory.open();
         history.check(&storage);
         views::check(&storage);
-        if random.random_bool(0.2) {
+        if rng.random_bool(0.2) {
             storage.close().unwrap();
         }
     }
     directory.check();
     tallies.push(history.tally);
-    eprintln!("{ends:?}\n{tallies:#?}");
+    eprintln!("{exits:?}\n{tallies:#?}");
     if rounds >= 100 {
-        let seen = [ends.opening, ends.writing, ends.closing, ends.by_themselves];
+        let seen = [exits.opening, exits.writing, exits.closing, exits.completed];
         assert!(
             seen.iter().all(|seen| *seen > 0),
-            "not every phase was met: {ends:?}"
+            "not every phase was covered: {exits:?}"
         );
     }
 }
@@ -127,11 +127,10 @@ fn nothing_acknowledged_is_lost_when_the_process_is_killed() {
 /// A directory that is kept when the test fails.
 struct Directory {
     directory: TempDir,
-    /// The file of the master key, if it is encrypted.
+    /// The master key file, if the directory is encrypted.
     key: Option<PathBuf>,
 }
 
-/// How to open a directory with that key.
 fn options(key: Option<&Path>) -> Options {
     let vault = |key| Arc::new(MasterKey::from_file(key).unwrap()) as Arc<dyn KeyVault>;
     Options {
@@ -161,7 +160,7 @@ impl Directory {
         Storage::open_with(self.data(), options(self.key.as_deref())).unwrap()
     }
 
-    /// Reads every record that is there.
+    /// Runs the full integrity check.
     fn check(&self) {
         let report = check(&self.data(), options(self.key.as_deref()).encryption.as_deref()).unwrap();
         assert!(report.is_sound(), "{:?}", report.faults);
@@ -177,17 +176,17 @@ impl Drop for Directory {
     }
 }
 
-/// What became of one process.
+/// The outcome of one child process.
 struct Run {
-    /// How long it took to open the storage.
+    /// The time it took to open the storage.
     opened: Option<Duration>,
     /// The phase in which it was killed.
     killed: Option<Phase>,
 }
 
 impl Run {
-    /// Starts a process with that load, and kills it so long after the beginning of a phase.
-    fn of(load: &Load, phase: Phase, after: Duration, history: &mut History) -> Self {
+    /// Runs a child with this load, and kills it `after` the start of `phase`.
+    fn execute(load: &Load, phase: Phase, after: Duration, history: &mut History) -> Self {
         let start = Instant::now();
         let (mut process, reports) = Process::start(load);
         let mut kill = (phase == Phase::Opening).then_some(start + after);
@@ -198,7 +197,7 @@ impl Run {
         let mut reached = Phase::Opening;
         loop {
             let wait = kill
-                .unwrap_or(start + HUNG)
+                .unwrap_or(start + HANG_TIMEOUT)
                 .saturating_duration_since(Instant::now());
             match reports.recv_timeout(wait) {
                 Ok(report) => {
@@ -213,7 +212,7 @@ impl Run {
                     if reached == phase && kill.is_none() && run.killed.is_none() {
                         kill = Some(Instant::now() + after);
                     }
-                    history.take(report);
+                    history.record(report);
                 }
                 Err(RecvTimeoutError::Timeout) if kill.is_none() => panic!("the process hangs: {load:?}"),
                 Err(RecvTimeoutError::Timeout) if run.killed.is_none() => {
@@ -233,23 +232,23 @@ impl Run {
         run
     }
 
-    fn count(&self, ends: &mut Ends) {
+    fn count(&self, exits: &mut ExitCounts) {
         *match self.killed {
-            Some(Phase::Opening) => &mut ends.opening,
-            Some(Phase::Writing) => &mut ends.writing,
-            Some(Phase::Closing) => &mut ends.closing,
-            None => &mut ends.by_themselves,
+            Some(Phase::Opening) => &mut exits.opening,
+            Some(Phase::Writing) => &mut exits.writing,
+            Some(Phase::Closing) => &mut exits.closing,
+            None => &mut exits.completed,
         } += 1;
     }
 }
 
-/// A process of this very program; killed at the latest when this is dropped.
+/// A child process of this test binary, killed on drop.
 struct Process(Child);
 
 impl Process {
-    /// Starts it, and hands on its reports until it ends.
+    /// Starts the child and forwards its reports until it exits.
     fn start(load: &Load) -> (Self, Receiver<Report>) {
-        // By this name it is found also when it was built anew in the meantime.
+        // This path works even if the binary was rebuilt in the meantime.
         let mut child = Command::new("/proc/self/exe")
             .args([
                 "--exact",
@@ -270,9 +269,9 @@ impl Process {
             let mut line = Vec::new();
             while reader.read_until(b'\n', &mut line).unwrap() > 0 {
                 let Ok(report) = serde_json::from_slice(&line) else {
-                    // It says why it fails, in many lines.
+                    // Anything but a report is a multi-line failure message.
                     reader.read_to_end(&mut line).unwrap();
-                    eprintln!("a process says: {}", String::from_utf8_lossy(&line));
+                    eprintln!("child output: {}", String::from_utf8_lossy(&line));
                     return;
                 };
                 if reports.send(report).is_err() {
@@ -293,8 +292,8 @@ impl Drop for Process {
 }
 
 #[test]
-#[ignore = "the process that another test starts and kills"]
+#[ignore = "the child process of another test"]
 fn process() {
-    let load = std::env::var(LOAD).expect("started by the test that kills it");
+    let load = std::env::var(LOAD).expect("set by the parent test");
     load::run(&serde_json::from_str(&load).unwrap());
 }

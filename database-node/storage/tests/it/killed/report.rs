@@ -1,4 +1,4 @@
-//! What a process that writes tells the one that kills it, a line each.
+//! The protocol between the child process and the test: one JSON report per line.
 
 use std::io::Write;
 use std::time::Duration;
@@ -10,25 +10,25 @@ use pliantdb_core::{
 };
 use serde::{Deserialize, Serialize};
 
-/// How to load a storage; the killing process draws it and hands it over.
+/// The workload, which the parent generates and passes to the child.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Load {
     pub(super) path: std::path::PathBuf,
-    /// The file of the master key, if it is encrypted.
+    /// The master key file, if the directory is encrypted.
     pub(super) key: Option<std::path::PathBuf>,
-    /// For what the writers draw.
+    /// Seeds the writers' RNGs.
     pub(super) seed: u64,
-    /// Differs from every earlier load's, and so do the tokens in what it writes.
+    /// Unique per run, which makes the tokens in its writes unique.
     pub(super) number: u64,
-    /// How many threads write documents of their own; with none the storage is only opened and closed.
+    /// The number of threads that write their own documents. With 0, the storage is only opened and closed.
     pub(super) writers: usize,
-    /// How many threads count the same document up.
+    /// The number of threads that increment a shared counter.
     pub(super) counters: usize,
     /// Whether a thread writes documents with views.
     pub(super) views: bool,
-    /// `None` for the default, which is what the benchmarks measure; little makes many flushes and compactions.
+    /// `None` for the default, which the benchmarks use. A small limit causes many flushes and compactions.
     pub(super) memory_limit: Option<u64>,
-    /// Closes the storage so many milliseconds after it was opened, with the writers still writing.
+    /// Milliseconds after opening at which to close the storage, while the writers still run.
     pub(super) close_after: Option<u64>,
 }
 
@@ -36,35 +36,34 @@ pub(super) struct Load {
 pub(super) enum Report {
     /// The storage is open.
     Opened,
-    /// The thread is about to hand this to the storage.
+    /// The thread is about to submit this attempt.
     Try(usize, Attempt),
-    /// What the first unanswered attempt of the thread came to.
-    Answer(usize, Answer),
-    /// The thread read this number.
+    /// The response to the thread's oldest pending attempt.
+    WriteResult(usize, WriteResult),
+    /// A thread read this value from the shared document.
     Counted(u64),
     /// The storage is about to be closed.
     Closing,
-    /// It is closed.
     Closed,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Attempt {
-    /// Creates the thread's database of that number.
+    /// Creates the thread's database with this number.
     Create(u64),
-    /// Changes documents of the thread, all or none.
+    /// Changes the thread's documents atomically.
     Transact(Vec<Change>),
-    /// Writes a number into the document that several threads count up.
-    Count(u64, Wanted),
-    /// Counts a key up that several threads do, once for each request.
+    /// Writes this value to the shared counter document.
+    Count(u64, Condition),
+    /// Increments the shared key, once per request id.
     Increment(RequestId),
-    /// Sets the thread's key of that number, or deletes it.
+    /// Sets the thread's key with this number, or deletes it.
     Key(u8, Option<Value>),
-    /// Removes those of the thread's keys that have expired.
+    /// Removes the thread's expired keys.
     Expire,
 }
 
-/// The value of a key: which write it is from, and how long it is to live.
+/// A key's value: a token that identifies the write, and its TTL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Value {
     pub(super) token: u64,
@@ -76,22 +75,22 @@ pub(super) enum Lifetime {
     Forever,
     /// Longer than any test.
     Long,
-    /// So many milliseconds.
+    /// A TTL in milliseconds.
     Short(u64),
 }
 
-/// How many keys each thread has.
+/// Keys per thread.
 pub(super) const KEYS: u8 = 12;
 
-/// What a transaction does to the thread's document of that number; without a text it deletes it.
+/// A change to one of the thread's documents. Without `text`, it is a delete.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Change {
     pub(super) id: u8,
     pub(super) text: Option<Text>,
-    pub(super) wanted: Wanted,
+    pub(super) condition: Condition,
 }
 
-/// A text that says which write it is from, and can be made again for comparison.
+/// Identifies a write, and lets the checker regenerate its body.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Text {
     pub(super) token: String,
@@ -99,7 +98,7 @@ pub(super) struct Text {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Wanted {
+pub(super) enum Condition {
     Nothing,
     Absent,
     Exists,
@@ -107,15 +106,15 @@ pub(super) enum Wanted {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Answer {
+pub(super) enum WriteResult {
     Done(Outcome),
     Rejected(Rejection),
-    /// The storage was closed before.
-    Refused,
+    /// The storage was already closed.
+    Closed,
 }
 
-impl Answer {
-    /// The revision of what was written, the same for every document of a transaction.
+impl WriteResult {
+    /// The revision of the write, which all documents of a transaction share.
     pub(super) fn revision(&self) -> Option<Revision> {
         let Self::Done(Outcome::Transacted(outcomes)) = self else {
             return None;
@@ -125,17 +124,20 @@ impl Answer {
             _ => None,
         });
         let first = revisions.next()?;
-        assert!(revisions.all(|revision| revision == first), "one commit");
+        assert!(
+            revisions.all(|revision| revision == first),
+            "a transaction has one revision"
+        );
         Some(first)
     }
 }
 
 impl Report {
-    /// Sends it, whole or not at all: a pipe takes short writes so, also when the process is killed.
+    /// Sends the report atomically, even if the process is killed: pipe writes below `PIPE_BUF` are not split.
     pub(super) fn send(&self) {
         let mut line = serde_json::to_vec(self).unwrap();
         line.push(b'\n');
-        assert!(line.len() < 4096, "a pipe would cut it");
+        assert!(line.len() < 4096, "the report exceeds PIPE_BUF");
         std::io::stderr().write_all(&line).unwrap();
     }
 }
@@ -150,16 +152,16 @@ impl Attempt {
             Self::Transact(changes) => transact(changes.iter().map(|change| DocumentChange {
                 collection: collection(writer),
                 id: document(change.id),
-                precondition: change.wanted.precondition(),
+                precondition: change.condition.precondition(),
                 action: match &change.text {
                     Some(text) => put(text.body()),
                     None => DocumentAction::Delete,
                 },
             })),
-            Self::Count(to, wanted) => transact(std::iter::once(DocumentChange {
+            Self::Count(to, condition) => transact(std::iter::once(DocumentChange {
                 collection: shared(),
                 id: counter(),
-                precondition: wanted.precondition(),
+                precondition: condition.precondition(),
                 action: put(Body::parse(to.to_string().into_bytes()).unwrap()),
             })),
             Self::Increment(id) => Operation::Once {
@@ -207,14 +209,14 @@ fn put(body: Body) -> DocumentAction {
 }
 
 impl Text {
-    /// What a body says that it is.
+    /// Parses the token and size from a body.
     pub(super) fn of(body: &Body) -> Option<Self> {
         let mut words = body.as_str().strip_prefix('"')?.split(' ');
         let (token, size) = (words.next()?.to_owned(), words.next()?.parse().ok()?);
         Some(Self { token, size })
     }
 
-    /// Not compressible, so that a part of it that is missing is missed.
+    /// A pseudo-random body, so that any missing part is detected.
     pub(super) fn body(&self) -> Body {
         let mut text = format!("\"{} {} ", self.token, self.size);
         let mut state = self.token.bytes().fold(self.size as u64, |state, byte| {
@@ -241,7 +243,7 @@ impl Lifetime {
     }
 }
 
-impl Wanted {
+impl Condition {
     fn precondition(self) -> Precondition {
         match self {
             Self::Nothing => Precondition::None,

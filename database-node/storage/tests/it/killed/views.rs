@@ -1,4 +1,4 @@
-//! Documents with views: whatever a crash leaves of them, the views must be what the documents say.
+//! After any crash, views must agree with the documents.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +53,7 @@ impl Reduce for Lazy {
     }
 }
 
-/// No two have the same number.
+/// A unique view keeps the numbers distinct.
 #[derive(Debug, Serialize, Deserialize, Collection)]
 #[collection(name = "unique", id = u64, views = [ByNumber])]
 struct Unique {
@@ -77,37 +77,36 @@ fn open(storage: &Storage) -> Result<Database, Error> {
     }
 }
 
-/// Writes and deletes several documents at a time, and has the lazy view brought up to date, until the storage is
-/// closed.
-pub(super) fn write(storage: &Storage, mut random: StdRng) {
+/// Writes and deletes documents in transactions, and updates the lazy view, until the storage is closed.
+pub(super) fn write(storage: &Storage, mut rng: StdRng) {
     let mut run = || -> Result<(), Error> {
         let database = open(storage)?;
         loop {
             let mut transaction = Transaction::new();
-            for _ in 0..random.random_range(1..6) {
-                let number = random.random_range(0..20);
-                transaction = transaction.overwrite(&random.random_range(0..60), &Viewed { number });
+            for _ in 0..rng.random_range(1..6) {
+                let number = rng.random_range(0..20);
+                transaction = transaction.overwrite(&rng.random_range(0..60), &Viewed { number });
             }
             transaction.apply(&database)?;
-            // Numbers are taken, given back and refused.
-            let (id, number) = (random.random_range(0..30), random.random_range(0..40));
+            // Unique numbers are claimed, released and rejected as duplicates.
+            let (id, number) = (rng.random_range(0..30), rng.random_range(0..40));
             match database.collection::<Unique>().overwrite(&id, Unique { number }) {
                 Ok(_) | Err(Error::Rejected(Rejection::NotUnique { .. })) => {}
                 Err(error) => return Err(error),
             }
-            if random.random_bool(0.3) {
-                let key = random.random_range(0..40);
+            if rng.random_bool(0.3) {
+                let key = rng.random_range(0..40);
                 database.view::<ByNumber>().key(&key).delete_documents()?;
             }
-            match random.random_range(0..10) {
+            match rng.random_range(0..10) {
                 0 => drop(database.view::<Lazy>().reduce()?),
                 1..4 => {
-                    let gone = database
-                        .view::<Eager>()
-                        .key(&random.random_range(0..20))
-                        .query()?;
+                    let matching = database.view::<Eager>().key(&rng.random_range(0..20)).query()?;
                     let delete = |transaction: Transaction, id| transaction.delete_by_id::<Viewed>(id);
-                    let transaction = gone.iter().map(|row| &row.id).fold(Transaction::new(), delete);
+                    let transaction = matching
+                        .iter()
+                        .map(|row| &row.id)
+                        .fold(Transaction::new(), delete);
                     transaction.apply(&database)?;
                 }
                 _ => {}
@@ -136,7 +135,7 @@ pub(super) fn check(storage: &Storage) {
         database.collection::<Unique>().list().count(),
         Ok(rows.len() as u64)
     );
-    // Who owns a number is found by it, and nobody owns one that was given back.
+    // A lookup finds each number's owner, and nothing for a released number.
     for number in 0..40 {
         let owner = database.view::<ByNumber>().key(&number).query().unwrap();
         assert_eq!(owner.first().map(|row| &row.id), numbers.get(&number));

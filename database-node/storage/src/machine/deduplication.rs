@@ -1,20 +1,20 @@
-//! Writes that are made once, however often they are asked for.
+//! Write deduplication by request id.
 
 use pliantdb_core::{
     DEDUPLICATION_WINDOW, DatabaseName, Outcome, Rejection, RequestId, Timestamp, WriteAction,
 };
 
-use super::Applying;
+use super::Applier;
 use crate::error::StorageError;
 use crate::store::OrderedStore;
 use crate::{keys, records};
 
-/// How long requests are remembered, in milliseconds.
-pub(crate) const MEMORY_MS: u64 = DEDUPLICATION_WINDOW.as_millis() as u64;
+/// How long request ids are remembered, in milliseconds.
+pub(crate) const DEDUP_WINDOW_MS: u64 = DEDUPLICATION_WINDOW.as_millis() as u64;
 
-impl<S: OrderedStore> Applying<'_, S> {
-    /// Makes a write of a request, unless it was made before; gives what came of it then or now.
-    pub(super) fn once(
+impl<S: OrderedStore> Applier<'_, S> {
+    /// Applies a write unless its request id has already been applied. Returns the original outcome in either case.
+    pub(super) fn apply_once(
         &mut self,
         database: &DatabaseName,
         id: RequestId,
@@ -27,8 +27,8 @@ impl<S: OrderedStore> Applying<'_, S> {
             self.scope.extent(state.entry).check(request)?;
         }
         let now = time.millis();
-        // Also of one that is still remembered: whether it is forgotten by now must make no difference.
-        if id.millis().abs_diff(now) > MEMORY_MS {
+        // Applies even if the id is still stored: the result must not depend on whether it has been purged yet.
+        if id.millis().abs_diff(now) > DEDUP_WINDOW_MS {
             return Err(Rejection::RequestExpired { id, now }.into());
         }
         if let Some(request) = &request
@@ -50,7 +50,7 @@ impl<S: OrderedStore> Applying<'_, S> {
         Ok(outcome)
     }
 
-    /// Forgets the requests that were made before a time in milliseconds, but none that is not refused by now.
+    /// Purges request ids older than `before` (in milliseconds), but only those old enough to be rejected as expired.
     pub(super) fn forget_requests(
         &mut self,
         database: &DatabaseName,
@@ -58,7 +58,7 @@ impl<S: OrderedStore> Applying<'_, S> {
         time: Timestamp,
     ) -> Result<(), StorageError> {
         let entry = self.database(database)?.entry;
-        let before = before.min(time.millis().saturating_sub(MEMORY_MS));
+        let before = before.min(time.millis().saturating_sub(DEDUP_WINDOW_MS));
         for slot in self.scope.extent(entry).slots() {
             self.pending
                 .delete_range(keys::requests_before(entry.id, slot, before));
@@ -83,7 +83,7 @@ mod tests {
 
     const START: u64 = 1_000_000;
 
-    /// A state machine, and commands for it, each with a time of its own.
+    /// A state machine that gives each command a unique timestamp.
     struct Machine {
         store: Arc<MemoryStore>,
         machine: StateMachine<MemoryStore>,
@@ -120,7 +120,7 @@ mod tests {
             self.machine.apply(&[command]).unwrap().remove(0)
         }
 
-        /// How many requests are remembered.
+        /// The number of stored request ids.
         fn remembered(&self) -> usize {
             let id = DatabaseId::FIRST;
             let snapshot = self.store.snapshot();
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_sees_its_own_requests() {
+    fn deduplicates_within_a_batch() {
         let mut machine = Machine::new();
         let (first, second) = (RequestId::new(START, 1), RequestId::new(START, 2));
         let operations = [first, second, first, second, first].map(increment);
@@ -170,32 +170,32 @@ mod tests {
         assert_eq!(
             sum(machine.apply(START, increment(first))),
             "1",
-            "the next batch does too"
+            "the next batch sees them too"
         );
         assert_eq!(machine.remembered(), 2);
     }
 
     #[test]
-    fn is_exact_to_the_millisecond_at_both_ends() {
-        for (made, is_taken) in [
-            (START - MEMORY_MS - 1, false),
-            (START - MEMORY_MS, true),
-            (START + MEMORY_MS, true),
-            (START + MEMORY_MS + 1, false),
+    fn window_is_exact_to_the_millisecond_at_both_ends() {
+        for (created, is_accepted) in [
+            (START - DEDUP_WINDOW_MS - 1, false),
+            (START - DEDUP_WINDOW_MS, true),
+            (START + DEDUP_WINDOW_MS, true),
+            (START + DEDUP_WINDOW_MS + 1, false),
         ] {
             let mut machine = Machine::new();
-            let id = RequestId::new(made, 7);
+            let id = RequestId::new(created, 7);
             let result = machine.apply(START, increment(id));
-            match is_taken {
+            match is_accepted {
                 true => assert_eq!(sum(result), "1"),
                 false => assert_eq!(result, Err(Rejection::RequestExpired { id, now: START })),
             }
-            assert_eq!(machine.remembered(), usize::from(is_taken));
+            assert_eq!(machine.remembered(), usize::from(is_accepted));
         }
     }
 
     #[test]
-    fn forgets_only_what_is_refused_by_now() {
+    fn purges_only_expired_request_ids() {
         let mut machine = Machine::new();
         let ids = [1, 2, 3].map(|at| RequestId::new(at * START, 7));
         for id in ids {
@@ -207,9 +207,9 @@ mod tests {
             before,
         };
         assert_eq!(machine.apply(now, forget(2 * START)), Ok(Outcome::Done));
-        assert_eq!(machine.remembered(), 2, "from that time on");
+        assert_eq!(machine.remembered(), 2, "ids at or after the cutoff stay");
         assert_eq!(machine.apply(now, forget(u64::MAX)), Ok(Outcome::Done));
-        assert_eq!(machine.remembered(), 1, "the last is not old enough");
+        assert_eq!(machine.remembered(), 1, "the last id is not old enough");
         assert_eq!(sum(machine.apply(now, increment(ids[2]))), "3");
         for id in [ids[0], ids[1]] {
             assert_eq!(
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_rejected_is_tried_anew_and_what_changes_nothing_is_not_remembered() {
+    fn rejected_and_empty_writes_are_not_remembered() {
         let mut machine = Machine::new();
         let change = |action| DocumentChange {
             collection: "c".parse().unwrap(),
@@ -256,7 +256,7 @@ mod tests {
         );
         assert_eq!(machine.apply(START, nothing), Ok(Outcome::Transacted(Vec::new())));
         assert_eq!(machine.remembered(), 1);
-        // It goes with the database.
+        // Request ids are deleted with their database.
         machine
             .apply(START, Operation::DeleteDatabase { name: name() })
             .unwrap();
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn lies_beside_the_first_document_or_key() {
+    fn outcome_is_stored_in_the_slot_of_the_first_document() {
         let entry = DatabaseEntry {
             id: DatabaseId::FIRST,
             slots: SlotCount::default(),

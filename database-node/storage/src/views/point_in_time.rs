@@ -1,4 +1,4 @@
-//! Views as of a snapshot: what a lazy one has not read yet is made in memory, over the snapshot.
+//! Views as of a snapshot. A lazy view's pending updates are computed in memory, as an overlay on the snapshot.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,27 +9,27 @@ use pliantdb_core::{
 };
 
 use super::partials::MarkedFrom;
-use super::{Readable, query, stored};
+use super::{ResolvedView, query, store_result};
 use crate::catalog::{DatabaseState, ViewRecord, ViewState};
 use crate::feed::Changes;
 use crate::keys;
 use crate::machine::{Pending, views};
 use crate::records::{self, LazyView};
-use crate::store::{At, Overlaid, Overlay, Snapshot};
+use crate::store::{Overlaid, Overlay, Snapshot, SnapshotReader};
 
-/// The most documents that are mapped in memory.
-const DOCUMENTS: usize = 100_000;
-/// The most bytes of entries that are made of them.
-const BYTES: usize = 64 << 20;
+/// Maximum number of documents mapped in memory.
+const MAX_DOCUMENTS: usize = 100_000;
+/// Maximum size in bytes of the resulting entries.
+const MAX_BYTES: usize = 64 << 20;
 
-/// The views of a database at the moment of a snapshot.
+/// The views of a database as of a snapshot.
 pub(crate) struct ViewsAt {
     state: DatabaseState,
     schematic: Arc<Schematic>,
-    /// The last command that the snapshot has.
+    /// The timestamp of the last command in the snapshot.
     applied: Timestamp,
-    /// What lazy views had not read yet.
-    unread: Mutex<HashMap<ViewId, Arc<Overlay>>>,
+    /// The pending updates of lazy views, computed on first use.
+    overlays: Mutex<HashMap<ViewId, Arc<Overlay>>>,
 }
 
 impl ViewsAt {
@@ -38,12 +38,12 @@ impl ViewsAt {
             state,
             schematic,
             applied,
-            unread: Mutex::default(),
+            overlays: Mutex::default(),
         }
     }
 
-    /// Answers a request to read a view; `None` if it is not one.
-    pub(crate) fn answer(
+    /// Serves a view read. Returns `None` for any other request.
+    pub(crate) fn handle_read(
         &self,
         snapshot: &impl Snapshot,
         request: &Request,
@@ -59,13 +59,13 @@ impl ViewsAt {
         if !matches!(request, Request::Query { .. }) {
             query::check_reducible(&view, query)?;
         }
-        let unread = match view.is_lazy() && query.freshness != Freshness::Stale {
-            true => self.unread(snapshot, &view)?,
+        let overlay = match view.is_lazy() && query.freshness != Freshness::Stale {
+            true => self.overlay(snapshot, &view)?,
             false => Arc::default(),
         };
         let snapshot = Overlaid {
-            below: snapshot,
-            above: &unread,
+            base: snapshot,
+            overlay: &overlay,
         };
         let marked_from = MarkedFrom::default();
         Ok(Some(match request {
@@ -88,7 +88,7 @@ impl ViewsAt {
                     &view,
                     query,
                     with_documents,
-                    query::ROWS_BYTES,
+                    query::MAX_RESPONSE_BYTES,
                 )?)
             }
         }))
@@ -102,10 +102,10 @@ impl ViewsAt {
         })
     }
 
-    /// A view as a query wants it.
-    fn view(&self, query: &Query) -> Result<Readable, Error> {
+    /// Resolves a view for a query.
+    fn view(&self, query: &Query) -> Result<ResolvedView, Error> {
         let record = self.record(&query.collection, &query.view)?;
-        let mut view = Readable::current(&self.state, record, &self.schematic);
+        let mut view = ResolvedView::current(&self.state, record, &self.schematic);
         match (&record.state, record.previous) {
             (ViewState::Ready, _) => {}
             (ViewState::Failed(reason), _) => return Err(view.failed(reason)),
@@ -114,69 +114,69 @@ impl ViewsAt {
             }
             (ViewState::Building, _) => {
                 return Err(view.failed(
-                    "it was being built at the moment of the snapshot; take another when it is built, or ask for what \
-                     was there (Freshness::Stale)",
+                    "it was being built when the snapshot was taken; take another snapshot once it is built, \
+                     or accept stale results (Freshness::Stale)",
                 ));
             }
         }
         Ok(view)
     }
 
-    /// The changes of a lazy view's entries that it had yet to make at the moment of the snapshot.
-    fn unread(&self, snapshot: &impl Snapshot, view: &Readable) -> Result<Arc<Overlay>, Error> {
-        // Locked meanwhile, so that it is made once.
-        let mut unread = self.unread.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(made) = unread.get(&view.id) {
-            return Ok(Arc::clone(made));
+    /// Computes the updates that a lazy view had not yet applied when the snapshot was taken.
+    fn overlay(&self, snapshot: &impl Snapshot, view: &ResolvedView) -> Result<Arc<Overlay>, Error> {
+        // Hold the lock, so that the overlay is computed only once.
+        let mut overlays = self.overlays.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(overlay) = overlays.get(&view.id) {
+            return Ok(Arc::clone(overlay));
         }
         let key = keys::lazy_view(view.database.id, view.id);
-        let read = stored(
+        let read = store_result(
             snapshot
                 .get(&key, records::decode_lazy_view)
                 .and_then(Option::transpose),
         )?;
         let since = match read {
             Some(LazyView::Local(up_to)) => up_to,
-            // Nothing that counts is in the local slot yet.
+            // The local slot has no valid entries yet.
             Some(LazyView::InSlots) | None => Timestamp::ZERO,
         };
         if since.bits().saturating_add(1) < self.state.makeup.changes_from.bits() {
             return Err(view.failed(
-                "the changes that it had not read at the moment of the snapshot are no longer kept; query it, and take \
-                 another snapshot",
+                "the changes that it had not processed when the snapshot was taken are no longer kept; query \
+                 the view, then take another snapshot",
             ));
         }
         let too_many = || {
             view.failed(format_args!(
-                "at the moment of the snapshot it had not read the changes of more than {DOCUMENTS} documents, or of \
-                 such with more than {BYTES} bytes of entries; query it, and take another snapshot"
+                "when the snapshot was taken, it was more than {MAX_DOCUMENTS} documents or {MAX_BYTES} bytes of \
+                 entries behind; query the view, then take another snapshot"
             ))
         };
-        let mut changes = stored(Changes::between(snapshot, view.database, since))?;
+        let mut changes = store_result(Changes::after(snapshot, view.database, since))?;
         let mut changed = BTreeSet::new();
-        while let Some(transaction) = stored(changes.next())? {
+        while let Some(transaction) = store_result(changes.next())? {
             let of_collection = transaction
                 .changes
                 .into_iter()
                 .filter(|change| change.collection == view.record.definition.collection);
             changed.extend(of_collection.map(|change| change.id));
-            if changed.len() > DOCUMENTS {
+            if changed.len() > MAX_DOCUMENTS {
                 return Err(too_many());
             }
         }
-        let at = At(snapshot);
-        let mut pending = Pending::new(&at);
+        let reader = SnapshotReader(snapshot);
+        let mut pending = Pending::new(&reader);
         for id in changed {
             let entries = view.map(snapshot, &id)?;
             let (extent, record, now) = (view.database.into(), &view.record, Some(self.applied));
             views::replace(&mut pending, extent, record, &id, true, &entries, now)?;
-            if pending.size() > BYTES {
+            if pending.size() > MAX_BYTES {
                 return Err(too_many());
             }
         }
-        let made = Arc::new(Overlay::of(&pending.into_batch()));
-        unread.insert(view.id, Arc::clone(&made));
-        Ok(made)
+        let overlay = Arc::new(Overlay::from_batch(&pending.into_batch()));
+        overlays.insert(view.id, Arc::clone(&overlay));
+        Ok(overlay)
     }
 
     fn status(&self, collection: &CollectionName, view: &ViewName) -> Result<ViewStatus, Error> {

@@ -1,4 +1,4 @@
-//! One moment of a database: everything that can be asked of a snapshot.
+//! Reads of a database at one point in time.
 
 use std::sync::Arc;
 
@@ -10,109 +10,113 @@ use crate::catalog::{DatabaseId, DatabaseState};
 use crate::engine::Engine;
 use crate::error::StorageError;
 use crate::machine::Scope;
-use crate::schemas::Known;
-use crate::store::{At, OrderedStore, Snapshot};
+use crate::schemas::SchemaVersions;
+use crate::store::{OrderedStore, Snapshot, SnapshotReader};
 use crate::views::ViewsAt;
 use crate::{feed, reading, values};
 
-/// What does not lie in the snapshot itself.
-pub(crate) struct Moment {
+/// The context needed to serve reads from a store snapshot.
+pub(crate) struct PointInTime {
     name: DatabaseName,
     state: DatabaseState,
     views: ViewsAt,
-    /// The last command that is in the snapshot and that a crash cannot take back.
+    /// The last durable command in the snapshot.
     synced: Timestamp,
-    /// By what values have expired, in milliseconds since the Unix epoch.
+    /// The time that decides expiry, in milliseconds since the Unix epoch.
     now_ms: u64,
 }
 
-/// What is noted while a snapshot is taken.
-pub(crate) struct Noted {
-    known: Arc<Known>,
+/// Engine state captured together with a snapshot.
+pub(crate) struct CapturedState {
+    known: Arc<SchemaVersions>,
     synced: Timestamp,
     now_ms: u64,
     scope: Scope,
 }
 
 impl<S: OrderedStore> Engine<S> {
-    /// Takes a snapshot by `take`, and notes what goes with it.
+    /// Takes a snapshot with `take`, and captures the matching engine state.
     pub(crate) fn take_snapshot<T>(
         &self,
         database: DatabaseId,
         take: impl FnOnce() -> T,
-    ) -> Result<(T, Noted), StorageError> {
-        // First, so that the snapshot has everything up to it.
+    ) -> Result<(T, CapturedState), StorageError> {
+        // Read first, so that the snapshot includes everything up to it.
         let (synced, now_ms) = (self.progress.applied(), self.log_clock.now_ms());
         let taken = self.read(|| Ok::<_, StorageError>(take()))?;
-        let noted = Noted {
-            // Last, so that the schema that the snapshot has is one of them.
-            known: self.schemas.of(database),
+        let captured = CapturedState {
+            // Read last, so that the snapshot's schema is among the registered versions.
+            known: self.schemas.versions(database),
             synced,
             now_ms,
             scope: self.scope,
         };
-        Ok((taken, noted))
+        Ok((taken, captured))
     }
 
-    /// Answers a request to read a view without bringing it up to date in the store.
-    pub(crate) fn answer_unstored(&self, name: &DatabaseName, request: &Request) -> Result<Response, Error> {
+    /// Serves a view read without storing the view's pending updates.
+    pub(crate) fn read_view_in_memory(
+        &self,
+        name: &DatabaseName,
+        request: &Request,
+    ) -> Result<Response, Error> {
         let database = self.entry(name)?.id;
-        let (snapshot, noted) = self.take_snapshot(database, || self.store.snapshot())?;
-        Moment::of(&snapshot, name, database, noted)?.answer(&snapshot, request)
+        let (snapshot, captured) = self.take_snapshot(database, || self.store.snapshot())?;
+        PointInTime::new(&snapshot, name, database, captured)?.handle_read(&snapshot, request)
     }
 }
 
-impl Moment {
-    /// That of a snapshot.
+impl PointInTime {
+    /// Loads the database's state from a snapshot.
     ///
     /// # Errors
-    /// [`Error::UnknownDatabase`] when the snapshot has no such database, or another of its name.
-    pub(crate) fn of(
+    /// [`Error::UnknownDatabase`] if the snapshot does not have this database, even if it has another of the same name.
+    pub(crate) fn new(
         snapshot: &impl Snapshot,
         name: &DatabaseName,
         database: DatabaseId,
-        noted: Noted,
+        captured: CapturedState,
     ) -> Result<Self, Error> {
-        let scope = noted.scope;
+        let scope = captured.scope;
         let read = || {
             let Some(entry) = scope.database_at(snapshot, name)? else {
                 return Ok(None);
             };
-            let makeup = scope.makeup_at(snapshot, entry)?;
-            Ok::<_, StorageError>(Some((entry, makeup, scope.applied_at(snapshot)?)))
+            let metadata = scope.metadata_at(snapshot, entry)?;
+            Ok::<_, StorageError>(Some((entry, metadata, scope.applied_at(snapshot)?)))
         };
         let found = read()?.filter(|(entry, ..)| entry.id == database);
-        let (entry, makeup, applied) = found.ok_or_else(|| Error::UnknownDatabase(name.clone()))?;
+        let (entry, metadata, applied) = found.ok_or_else(|| Error::UnknownDatabase(name.clone()))?;
         let state = DatabaseState {
             entry,
-            makeup: Arc::new(makeup),
+            makeup: Arc::new(metadata),
         };
         Ok(Self {
             name: name.clone(),
-            views: ViewsAt::new(state.clone(), noted.known.of(&state.makeup), applied),
+            views: ViewsAt::new(state.clone(), captured.known.resolve(&state.makeup), applied),
             state,
-            synced: noted.synced,
-            now_ms: noted.now_ms,
+            synced: captured.synced,
+            now_ms: captured.now_ms,
         })
     }
 
-    /// Reads documents, as [`reading::get_all_at`].
+    /// See [`reading::get_all_at`].
     pub(crate) fn get_all(
         &self,
         snapshot: &impl Snapshot,
         collection: &CollectionName,
         ids: &[DocumentId],
-        most: usize,
+        max_bytes: usize,
     ) -> Result<Option<Vec<Document>>, Error> {
-        let found = reading::get_all_at(snapshot, self.state.entry, collection, ids, most);
+        let found = reading::get_all_at(snapshot, self.state.entry, collection, ids, max_bytes);
         Ok(found.map_err(StorageError::from)?)
     }
 
-    /// Answers a request to read. `snapshot` is the one that this is of.
-    pub(crate) fn answer(&self, snapshot: &impl Snapshot, request: &Request) -> Result<Response, Error> {
+    /// Serves a read request. `snapshot` must be the snapshot that this was created from.
+    pub(crate) fn handle_read(&self, snapshot: &impl Snapshot, request: &Request) -> Result<Response, Error> {
         let entry = self.state.entry;
-        let read_only = |asked: &str| Err(Error::ReadOnlySnapshot(asked.to_owned()));
-        let answer = match request {
+        let read_only = |operation: &str| Err(Error::ReadOnlySnapshot(operation.to_owned()));
+        let response = match request {
             Request::Get { collection, ids } => {
                 let found = reading::get_all_at(snapshot, entry, collection, ids, usize::MAX);
                 found.map(|found| Response::Documents(found.unwrap_or_default()))
@@ -126,14 +130,15 @@ impl Moment {
                 reading::count(snapshot, entry, collection, listing).map(Response::Count)
             }
             Request::GetKey { namespace, key } => {
-                values::get(&At(snapshot), entry, namespace, key, self.now_ms).map(Response::Value)
+                values::get(&SnapshotReader(snapshot), entry, namespace, key, self.now_ms)
+                    .map(Response::Value)
             }
             Request::ListKeys { namespace, listing } => {
                 values::list(snapshot, entry, namespace, listing, self.now_ms).map(Response::Keys)
             }
             Request::Changes { from, limit, .. } => {
-                let (name, makeup) = (&self.name, &self.state.makeup);
-                let page = feed::read(snapshot, name, entry, makeup, from, self.synced, *limit);
+                let (name, metadata) = (&self.name, &self.state.makeup);
+                let page = feed::read(snapshot, name, entry, metadata, from, self.synced, *limit);
                 return page.map(Response::Changes);
             }
             Request::Query { .. }
@@ -142,7 +147,7 @@ impl Moment {
             | Request::ViewStatus { .. } => {
                 return self
                     .views
-                    .answer(snapshot, request)?
+                    .handle_read(snapshot, request)?
                     .ok_or_else(Error::unexpected_response);
             }
             Request::Transact(_) => return read_only("changing documents"),
@@ -151,6 +156,6 @@ impl Moment {
             Request::Publish(_) => return read_only("publishing a message"),
             Request::Call { .. } => return read_only("calling an API"),
         };
-        Ok(answer.map_err(StorageError::from)?)
+        Ok(response.map_err(StorageError::from)?)
     }
 }

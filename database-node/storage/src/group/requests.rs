@@ -1,4 +1,4 @@
-//! What a shard answers, and what it is to be told to do.
+//! Shard reads, and the conversion of write requests into operations.
 
 use pliantdb_core::{Error, KeyName, NamespaceName, Operation, Request, RequestId, Response, Schematic};
 
@@ -9,16 +9,16 @@ use crate::store::OrderedStore;
 use crate::{engine, keys, reading, values};
 
 impl<S: OrderedStore> GroupState<S> {
-    /// Answers a request to read documents or keys of this shard, from the store as it is now. What lies in slots of other
-    /// shards is not listed. Values expire by the log's time, that of the last command.
+    /// Reads documents or keys of this shard from the store's current state. Listings exclude other shards' slots.
+    /// Values expire by log time, the timestamp of the last applied command.
     ///
     /// # Errors
-    /// [`pliantdb_core::Rejection::WrongShard`] for a document or key of another shard, [`Error::Invalid`] for a request
-    /// that a shard does not answer, and whatever the store says.
-    pub fn answer(&self, request: &Request) -> Result<Response, Error> {
+    /// [`pliantdb_core::Rejection::WrongShard`] for a document or key of another shard, [`Error::Invalid`] for an
+    /// unsupported request, and any store error.
+    pub fn handle_read(&self, request: &Request) -> Result<Response, Error> {
         let (store, extent) = (self.store.as_ref(), self.extent);
         let (entry, now) = (extent.database, self.position().timestamp.millis());
-        let stored = |error| Error::from(StorageError::Store(error));
+        let store_error = |error| Error::from(StorageError::Store(error));
         match request {
             Request::Get { collection, ids } => {
                 for id in ids {
@@ -28,11 +28,11 @@ impl<S: OrderedStore> GroupState<S> {
                     let found = reading::get(store, entry, collection, id)?;
                     return Ok(Response::Documents(found.into_iter().collect()));
                 }
-                // All from the same moment, or a transaction could be seen by half.
+                // Use one snapshot, or the result could include part of a transaction.
                 let snapshot = store.snapshot();
                 let get = |id| reading::get_at(&snapshot, entry, collection, id).transpose();
                 let found = ids.iter().filter_map(get).collect::<Result<_, _>>();
-                Ok(Response::Documents(found.map_err(stored)?))
+                Ok(Response::Documents(found.map_err(store_error)?))
             }
             Request::List { collection, listing } => {
                 let page = reading::list(&store.snapshot(), extent, collection, listing)?;
@@ -40,16 +40,16 @@ impl<S: OrderedStore> GroupState<S> {
             }
             Request::Count { collection, listing } => {
                 let count = reading::count(&store.snapshot(), extent, collection, listing);
-                Ok(Response::Count(count.map_err(stored)?))
+                Ok(Response::Count(count.map_err(store_error)?))
             }
             Request::GetKey { namespace, key } => {
                 extent.check(&keys::value(entry, namespace, key))?;
                 let value = values::get(store, entry, namespace, key, now);
-                Ok(Response::Value(value.map_err(stored)?))
+                Ok(Response::Value(value.map_err(store_error)?))
             }
             Request::ListKeys { namespace, listing } => {
                 let page = values::list(&store.snapshot(), extent, namespace, listing, now);
-                Ok(Response::Keys(page.map_err(stored)?))
+                Ok(Response::Keys(page.map_err(store_error)?))
             }
             Request::Query { .. }
             | Request::Reduce(_)
@@ -60,17 +60,22 @@ impl<S: OrderedStore> GroupState<S> {
             | Request::ChangeKey { .. }
             | Request::DeleteMatching(_)
             | Request::Publish(_)
-            | Request::Call { .. } => Err(Error::invalid("the request is not one to read")),
+            | Request::Call { .. } => Err(Error::invalid("the request is not a read")),
         }
     }
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `handle_read`")]
+    pub fn answer(&self, request: &Request) -> Result<Response, Error> {
+        self.handle_read(request)
+    }
 
-    /// The operation that a request to write asks for, to be proposed: with what its documents emit to the views of this
-    /// shard. `schematic` is the schema that the database is used with. It is carried out once if it has an id; without,
-    /// documents that are to be given ids get random ones.
+    /// Converts a write request into an operation to propose, including its documents' view entries. `schematic` is the
+    /// database's current schema. With an `id` the operation is applied at most once. Without one, generated document
+    /// ids are random.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for a request that is none to write, or too large, [`Error::OtherType`] and [`Error::View`] for
-    /// documents that do not fit.
+    /// [`Error::Invalid`] if the request is not a write or is too large. [`Error::OtherType`] or [`Error::View`] if a
+    /// document does not match the schema.
     pub fn operation(
         &self,
         schematic: &Schematic,
@@ -79,12 +84,12 @@ impl<S: OrderedStore> GroupState<S> {
     ) -> Result<Operation, Error> {
         let state = DatabaseState {
             entry: self.extent.database,
-            makeup: self.makeup(),
+            makeup: self.metadata(),
         };
         engine::operation(&self.shard().database, &state, schematic, request, id)
     }
 
-    /// Keys whose values have expired by the log's time, at most `limit` of each slot: what a leader is to remove by a
+    /// Returns the keys that have expired by log time, at most `limit` per slot, for the leader to remove with a
     /// command.
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! Making a backup.
+//! Creating a backup.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -17,36 +17,36 @@ use crate::group::{Chunk, Position};
 use crate::node::{CopySource, ImportError, Inventory, StateCopy};
 use crate::storage::Storage;
 
-/// What a backup came to.
+/// The result of a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupReport {
-    /// What was backed up.
+    /// The backup's manifest.
     pub backup: BackupInfo,
-    /// How many of its files the target did not have yet.
+    /// The number of files uploaded, because the target did not have them yet.
     pub sent_files: usize,
-    /// Their bytes.
+    /// The total size of those files in bytes.
     pub sent_bytes: u64,
 }
 
-/// Backs an open storage up as it is at this moment, and returns when all is in `target`. Reads and writes go on; the
-/// disk space of what they replace is not given back until the backup is done. Every file is read, and sent if the
-/// target does not have it yet.
+/// Takes a point-in-time backup of an open storage, and returns once it is complete in `target`. Reads and writes
+/// continue, but the disk space of replaced data is not reclaimed until the backup ends. Every file is read, and
+/// uploaded unless the target already has it.
 ///
 /// # Errors
-/// [`BackupError::Running`], [`BackupError::Storage`] and [`BackupError::Target`]. What was sent before stays in the
-/// target, where the next backup finds it; there is no backup of it.
+/// [`BackupError::Running`], [`BackupError::Storage`] and [`BackupError::Target`]. No backup is recorded, but the files
+/// already uploaded stay in the target for the next backup to reuse.
 pub fn backup(storage: &Storage, target: &BackupTarget) -> Result<BackupReport, BackupError> {
     if let Err(failed @ StorageError::Failed(_)) = storage.writable() {
         return Err(failed.into());
     }
-    let copy = Copy::create(storage.directory())?;
-    let copied = storage.engine().store.inner().checkpoint(&copy.state());
+    let checkpoint = Checkpoint::create(storage.directory())?;
+    let copied = storage.engine().store.inner().checkpoint(&checkpoint.state());
     copied.map_err(StorageError::from)?;
-    send(&copy, target)
+    upload(&checkpoint, target)
 }
 
-/// As [`backup`], of the databases that a node has, which are what `inventory` says: it becomes a backup of a storage. What
-/// the logs have and the node has not applied yet is not in it.
+/// Like [`backup`], for the node's databases listed in `inventory`. The result has the format of a standalone backup.
+/// It excludes log entries that the node has not applied yet.
 ///
 /// # Errors
 /// As [`backup`], and [`BackupError::NotHere`].
@@ -63,7 +63,7 @@ pub fn backup_node(
 pub struct NodeBackup<'a> {
     // First, so that the store is closed before its files are removed.
     state: StateCopy,
-    copy: Copy<'a>,
+    checkpoint: Checkpoint<'a>,
 }
 
 impl<'a> NodeBackup<'a> {
@@ -72,9 +72,9 @@ impl<'a> NodeBackup<'a> {
     /// # Errors
     /// [`BackupError::Running`] and [`BackupError::Storage`].
     pub fn begin(node: &'a CopySource) -> Result<Self, BackupError> {
-        let copy = Copy::create(node.directory())?;
-        let state = StateCopy::create(node, copy.path().join("node"))?;
-        Ok(Self { state, copy })
+        let checkpoint = Checkpoint::create(node.directory())?;
+        let state = StateCopy::create(node, checkpoint.path().join("node"))?;
+        Ok(Self { state, checkpoint })
     }
 
     /// The log position of a group in the backup, or `None` if the backup has no complete replica of the group.
@@ -105,26 +105,26 @@ impl<'a> NodeBackup<'a> {
     /// # Errors
     /// As [`backup_node`]. Nothing is sent if a database is missing.
     pub fn finish(self, inventory: &Inventory, target: &BackupTarget) -> Result<BackupReport, BackupError> {
-        self.state.finish(inventory, &self.copy.state())?;
-        send(&self.copy, target)
+        self.state.finish(inventory, &self.checkpoint.state())?;
+        upload(&self.checkpoint, target)
     }
 }
 
-fn send(copy: &Copy<'_>, target: &BackupTarget) -> Result<BackupReport, BackupError> {
+fn upload(checkpoint: &Checkpoint<'_>, target: &BackupTarget) -> Result<BackupReport, BackupError> {
     let mut present = target.files()?;
     let (mut files, mut sent_files, mut sent_bytes) = (Vec::new(), 0, 0);
-    for path in copy.files()? {
-        let on_disk = copy.path().join(&path);
+    for path in checkpoint.files()? {
+        let on_disk = checkpoint.path().join(&path);
         let file = describe(path, &on_disk)?;
         if present.get(&file.sha256) != Some(&file.size) {
-            target.send(&on_disk, &file)?;
+            target.upload(&on_disk, &file)?;
             present.insert(file.sha256.clone(), file.size);
             sent_files += 1;
             sent_bytes += file.size;
         }
         files.push(file);
     }
-    let master_key = encryption::master_key_of(&copy.path())?;
+    let master_key = encryption::master_key_of(&checkpoint.path())?;
     let backup = BackupInfo::new(new_id(), master_key, files);
     target.write_info(&backup)?;
     Ok(BackupReport {
@@ -136,7 +136,7 @@ fn send(copy: &Copy<'_>, target: &BackupTarget) -> Result<BackupReport, BackupEr
 
 fn new_id() -> String {
     let now = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%S%.3fZ");
-    // Two nodes may use the same target in the same millisecond.
+    // Two nodes may back up to the same target in the same millisecond.
     format!("{now}-{:04x}", rand::random::<u16>())
 }
 
@@ -158,14 +158,14 @@ fn describe(path: String, on_disk: &Path) -> Result<BackupFile, BackupError> {
     Ok(BackupFile { path, size, sha256 })
 }
 
-/// The files of a storage's directory as they were at one moment, in the folder `backup` of the directory: table files under
-/// a second name, which costs no room, the few others copied. Gone when dropped.
-struct Copy<'a> {
+/// A point-in-time copy of a data directory, in its `backup` subdirectory. Table files are hard links, which use no
+/// space, and the few other files are copied. Dropping it removes the files.
+struct Checkpoint<'a> {
     directory: &'a DataDirectory,
 }
 
-impl<'a> Copy<'a> {
-    /// Copies everything except the state, which the caller puts into [`Copy::state`].
+impl<'a> Checkpoint<'a> {
+    /// Copies everything except the state, which the caller puts into [`Checkpoint::state`].
     fn create(directory: &'a DataDirectory) -> Result<Self, BackupError> {
         let path = directory.backup();
         match fs::create_dir(&path) {
@@ -176,9 +176,9 @@ impl<'a> Copy<'a> {
             }
             Err(error) => return Err(StorageError::io("create", &path, error).into()),
         }
-        let copy = Self { directory };
+        let checkpoint = Self { directory };
         directory.copy_as_storage(&path)?;
-        Ok(copy)
+        Ok(checkpoint)
     }
 
     fn state(&self) -> std::path::PathBuf {
@@ -190,7 +190,7 @@ impl<'a> Copy<'a> {
         self.directory.backup()
     }
 
-    /// Their places in it, in order.
+    /// Returns the sorted relative paths of all files.
     fn files(&self) -> Result<Vec<String>, StorageError> {
         fn walk(folder: &Path, prefix: &str, files: &mut Vec<String>) -> std::io::Result<()> {
             for entry in fs::read_dir(folder)? {
@@ -210,12 +210,12 @@ impl<'a> Copy<'a> {
     }
 }
 
-impl Drop for Copy<'_> {
+impl Drop for Checkpoint<'_> {
     fn drop(&mut self) {
         let path = self.path();
         if let Err(error) = fs::remove_dir_all(&path) {
-            // It keeps disk space from being given back until the next start removes it.
-            tracing::warn!(path = %path.display(), %error, "cannot remove what a backup needed");
+            // The files hold on to disk space until the next start removes them.
+            tracing::warn!(path = %path.display(), %error, "failed to remove the backup's temporary files");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Waiting without a thread.
+//! Async waits for views and feeds do not occupy a thread.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Collection)]
 #[collection(name = "items")]
-struct Before {
+struct ItemWithoutView {
     n: u32,
 }
 
@@ -29,7 +29,7 @@ static MAY_BUILD: AtomicBool = AtomicBool::new(false);
 
 impl Map for ByNumber {
     fn map(_: &DocumentId, item: &Item, emit: &mut Emit<Self>) {
-        // Only building takes long.
+        // Block only the background build, not the writes.
         let is_builder = std::thread::current().name() == Some("housekeeper");
         while is_builder && !MAY_BUILD.load(Ordering::Relaxed) {
             std::thread::sleep(Duration::from_millis(5));
@@ -38,14 +38,17 @@ impl Map for ByNumber {
     }
 }
 
-const SOON: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[test]
-fn views_and_feeds_are_waited_for_without_a_thread() {
+fn view_and_feed_waits_hold_no_thread() {
     let directory = tempfile::tempdir().unwrap();
-    let database = Database::open::<Before>(directory.path()).unwrap();
+    let database = Database::open::<ItemWithoutView>(directory.path()).unwrap();
     for n in 0..10 {
-        database.collection::<Before>().insert(Before { n }).unwrap();
+        database
+            .collection::<ItemWithoutView>()
+            .insert(ItemWithoutView { n })
+            .unwrap();
     }
     drop(database);
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -57,12 +60,12 @@ fn views_and_feeds_are_waited_for_without_a_thread() {
     runtime.block_on(async {
         let database = AsyncDatabase::open::<Item>(directory.path()).await.unwrap();
         let mut waiting = tokio::task::JoinSet::new();
-        let mut given_up = Vec::new();
+        let mut cancelled = Vec::new();
         for n in 0..8 {
-            let of = || database.clone();
-            let database = of();
+            let handle = || database.clone();
+            let database = handle();
             waiting.spawn(async move { database.view::<ByNumber>().query().await.unwrap().len() });
-            let database = of();
+            let database = handle();
             waiting.spawn(async move {
                 database
                     .collection::<Item>()
@@ -71,27 +74,27 @@ fn views_and_feeds_are_waited_for_without_a_thread() {
                     .unwrap();
                 10
             });
-            let database = of();
+            let database = handle();
             waiting.spawn(async move {
-                let page = database.changes(FeedStart::Now, 1, SOON * 2).await.unwrap();
+                let page = database.changes(FeedStart::Now, 1, TIMEOUT * 2).await.unwrap();
                 9 + page.transactions.len()
             });
-            let database = of();
-            given_up.push(tokio::spawn(
+            let database = handle();
+            cancelled.push(tokio::spawn(
                 async move { database.view::<ByNumber>().query().await },
             ));
         }
-        // All of them wait, and the one thread is free.
+        // All tasks are waiting, yet the only blocking thread is still free.
         tokio::time::sleep(Duration::from_millis(300)).await;
-        let items = timeout(SOON, database.collection::<Item>().list().all());
+        let items = timeout(TIMEOUT, database.collection::<Item>().list().all());
         assert_eq!(items.await.unwrap().unwrap().len(), 10);
         assert_eq!(waiting.try_join_next().map(Result::unwrap), None);
-        for query in given_up {
+        for query in cancelled {
             query.abort();
             assert!(query.await.unwrap_err().is_cancelled());
         }
         MAY_BUILD.store(true, Ordering::Relaxed);
-        let done = timeout(SOON, waiting.join_all()).await.unwrap();
+        let done = timeout(TIMEOUT, waiting.join_all()).await.unwrap();
         assert!(done.iter().all(|count| (10..=18).contains(count)), "{done:?}");
         assert_eq!(database.view::<ByNumber>().query().await.unwrap().len(), 18);
     });

@@ -14,57 +14,57 @@ use super::line::{FORMAT, Line, Totals};
 use crate::error::StorageError;
 use crate::storage::Storage;
 
-/// The longest line that is read, in bytes: more than any document that a node takes.
+/// Maximum line length in bytes, which exceeds the largest document that a node accepts.
 const MAX_LINE: u64 = 257 << 20;
-/// Lines on their way to the disk at once, so that many share a sync; and their bytes.
+/// Limits on the lines, and their bytes, that are in flight at once. Concurrent lines share an fsync.
 const IN_FLIGHT: usize = 1024;
 const BYTES_IN_FLIGHT: usize = 64 << 20;
 
-/// Why a dump was not loaded, or not all of it.
+/// Why loading a dump failed, possibly after part of it was stored.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LoadError {
     /// The dump cannot be read.
     #[error("cannot read line {line} of the dump: {reason}")]
     Read {
-        /// The line, from 1.
+        /// The line number, starting at 1.
         line: u64,
-        /// What the operating system said.
+        /// The operating system's error message.
         reason: String,
     },
-    /// A line is not what it can be.
-    #[error("line {line} of the dump is wrong: {reason}")]
+    /// A line is invalid.
+    #[error("line {line} of the dump is invalid: {reason}")]
     Line {
-        /// The line, from 1.
+        /// The line number, starting at 1.
         line: u64,
         /// What is wrong.
         reason: String,
     },
-    /// A dump by a later version of PliantDB.
+    /// A later version of PliantDB made the dump.
     #[error(
-        "the dump has format {found}, and this version knows formats up to {FORMAT}; load it with the version that \
-         made it, or a later one"
+        "the dump has format {found}, but this version supports formats up to {FORMAT}; load it with the \
+         version that made it, or a later one"
     )]
     Newer {
-        /// Its format.
+        /// The dump's format version.
         found: u32,
     },
-    /// The end is missing.
-    #[error("the dump ends after line {line} without its last line (\"end\"): it is incomplete")]
+    /// The end line is missing.
+    #[error("the dump is incomplete: it ends after line {line} without the final \"end\" line")]
     Incomplete {
-        /// The last line that is there.
+        /// The number of the last complete line.
         line: u64,
     },
-    /// What a line holds could not be stored.
+    /// A line's content could not be stored.
     #[error("line {line} of the dump cannot be stored: {error}")]
     Store {
-        /// The line, from 1.
+        /// The line number, starting at 1.
         line: u64,
-        /// Why.
+        /// The write error.
         error: Error,
     },
 }
 
-/// Reads a whole dump and checks every line, storing nothing.
+/// Validates every line of a dump without storing anything.
 ///
 /// # Errors
 /// Any [`LoadError`] except [`LoadError::Store`].
@@ -72,8 +72,8 @@ pub fn check_dump(dump: impl BufRead) -> Result<Totals, LoadError> {
     read(dump, |_, _, _| Ok(()))
 }
 
-/// Stores everything in a dump. Databases are created as needed; documents get new revisions, and a document or
-/// value that exists already is an error. Values that have expired meanwhile are left out. What comes before a line that is wrong is stored: [`check_dump`] finds it before.
+/// Loads a dump, creating databases as needed. Documents get new revisions, and expired values are skipped. A document
+/// or value that already exists is an error. Lines before an invalid line are stored, so run [`check_dump`] first.
 ///
 /// # Errors
 /// Any [`LoadError`].
@@ -82,17 +82,17 @@ pub fn load(storage: &Storage, dump: impl BufRead) -> Result<Totals, LoadError> 
     let totals = read(dump, |number, database, line| {
         loader.store(number, database, line)
     });
-    // Also after an error: what is on its way arrives or fails before this returns.
+    // Wait for in-flight writes even after an error.
     let stored = loader.finish();
     let totals = totals?;
     stored?;
     Ok(totals)
 }
 
-/// Hands each line to `take`, with its number and the database that it is in.
+/// Passes each line to `visit`, with its number and its database.
 fn read(
     mut dump: impl BufRead,
-    mut take: impl FnMut(u64, Option<&DatabaseName>, Line) -> Result<(), LoadError>,
+    mut visit: impl FnMut(u64, Option<&DatabaseName>, Line) -> Result<(), LoadError>,
 ) -> Result<Totals, LoadError> {
     let (mut number, mut database, mut found) = (0, None, Totals::default());
     let mut bytes = Vec::new();
@@ -100,7 +100,7 @@ fn read(
     loop {
         number += 1;
         bytes.clear();
-        let wrong = |reason: String| LoadError::Line { line: number, reason };
+        let invalid = |reason: String| LoadError::Line { line: number, reason };
         let mut limited = dump.by_ref().take(MAX_LINE);
         limited
             .read_until(b'\n', &mut bytes)
@@ -113,41 +113,43 @@ fn read(
         }
         if bytes.pop_if(|byte| *byte == b'\n').is_none() {
             return Err(match bytes.len() as u64 {
-                MAX_LINE => wrong(format!("it is longer than {MAX_LINE} bytes")),
+                MAX_LINE => invalid(format!("it is longer than {MAX_LINE} bytes")),
                 _ => LoadError::Incomplete { line: number - 1 },
             });
         }
         if end.is_some() {
-            return Err(wrong("it comes after the last one (\"end\")".to_owned()));
+            return Err(invalid("it follows the final \"end\" line".to_owned()));
         }
-        let text = str::from_utf8(&bytes).map_err(|error| wrong(format!("it is not UTF-8: {error}")))?;
+        let text = str::from_utf8(&bytes).map_err(|error| invalid(format!("it is not UTF-8: {error}")))?;
         if number == 1 {
             check_header(text)?;
             continue;
         }
-        let line = Line::parse(text).map_err(wrong)?;
+        let line = Line::parse(text).map_err(invalid)?;
         match &line {
-            Line::Header { .. } => return Err(wrong("it is another first line".to_owned())),
+            Line::Header { .. } => return Err(invalid("it is a second header line".to_owned())),
             Line::Database { name, .. } => {
                 found.databases += 1;
                 database = Some(name.clone());
             }
             Line::Document { .. } | Line::Value { .. } if database.is_none() => {
-                return Err(wrong("it comes before any database".to_owned()));
+                return Err(invalid("it comes before any database".to_owned()));
             }
             Line::Document { .. } => found.documents += 1,
             Line::Value { .. } => found.values += 1,
             Line::End(totals) if *totals == found => end = Some(found),
             Line::End(totals) => {
-                return Err(wrong(format!("it says {totals:?}, and the dump holds {found:?}")));
+                return Err(invalid(format!(
+                    "it declares {totals:?}, but the dump holds {found:?}"
+                )));
             }
         }
-        take(number, database.as_ref(), line)?;
+        visit(number, database.as_ref(), line)?;
     }
 }
 
 fn check_header(text: &str) -> Result<(), LoadError> {
-    /// All that a header of a later format need have.
+    /// The only field that a later format's header is sure to have.
     #[derive(serde::Deserialize)]
     struct Format {
         #[serde(rename = "pliantdbDump")]
@@ -159,7 +161,7 @@ fn check_header(text: &str) -> Result<(), LoadError> {
         _ => Err(LoadError::Line {
             line: 1,
             reason: format!(
-                "it must be {{\"pliantdbDump\":{FORMAT}, …}} and is {:?}",
+                "expected {{\"pliantdbDump\":{FORMAT}, …}}, found {:?}",
                 shorten(text)
             ),
         }),
@@ -170,16 +172,16 @@ fn not_stored(line: u64, error: Error) -> LoadError {
     LoadError::Store { line, error }
 }
 
-/// What came of a line: its number, its bytes, and whether it is stored.
-type Stored = (u64, usize, Result<(), Error>);
+/// A line's number, size in bytes and write result.
+type Completion = (u64, usize, Result<(), Error>);
 
-/// Stores lines, many at once.
+/// Stores lines concurrently.
 struct Loader<'a> {
     storage: &'a Storage,
-    done: (Sender<Stored>, Receiver<Stored>),
-    /// By line, so that the first failure is named.
+    done: (Sender<Completion>, Receiver<Completion>),
+    /// Keyed by line number, so that the earliest failure is reported.
     failed: BTreeMap<u64, Error>,
-    on_their_way: usize,
+    in_flight: usize,
     bytes: usize,
 }
 
@@ -189,7 +191,7 @@ impl<'a> Loader<'a> {
             storage,
             done: channel(),
             failed: BTreeMap::new(),
-            on_their_way: 0,
+            in_flight: 0,
             bytes: 0,
         }
     }
@@ -246,9 +248,7 @@ impl<'a> Loader<'a> {
         let operation = self.storage.engine().operation(database, request, None);
         let operation = operation.map_err(|error| not_stored(line, error))?;
         let bytes = operation.size();
-        while self.on_their_way > 0
-            && (self.on_their_way >= IN_FLIGHT || self.bytes + bytes > BYTES_IN_FLIGHT)
-        {
+        while self.in_flight > 0 && (self.in_flight >= IN_FLIGHT || self.bytes + bytes > BYTES_IN_FLIGHT) {
             self.receive();
         }
         self.first_failure()?;
@@ -256,23 +256,23 @@ impl<'a> Loader<'a> {
         let submitted = self.storage.submit(operation, move |result| {
             let stored = match result {
                 Ok(Outcome::Key(outcome)) if outcome.status == KeyStatus::Unchanged => {
-                    Err(Error::Invalid("the key has a value already".to_owned()))
+                    Err(Error::Invalid("the key already has a value".to_owned()))
                 }
                 result => result.map(|_| ()).map_err(Error::from),
             };
-            // Heard until all have arrived.
+            // The receiver lives until all writes have completed.
             let _ = done.send((line, bytes, stored));
         });
         submitted.map_err(|error| not_stored(line, error.into()))?;
-        self.on_their_way += 1;
+        self.in_flight += 1;
         self.bytes += bytes;
         Ok(())
     }
 
-    /// Waits for one of those on their way.
+    /// Waits for one in-flight write.
     fn receive(&mut self) {
         if let Ok((line, bytes, result)) = self.done.1.recv() {
-            self.on_their_way -= 1;
+            self.in_flight -= 1;
             self.bytes -= bytes;
             if let Err(error) = result {
                 self.failed.insert(line, error);
@@ -288,7 +288,7 @@ impl<'a> Loader<'a> {
     }
 
     fn finish(mut self) -> Result<(), LoadError> {
-        while self.on_their_way > 0 {
+        while self.in_flight > 0 {
             self.receive();
         }
         self.first_failure()
@@ -314,7 +314,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nothing_makes_reading_panic(lines in prop::collection::vec(prop::sample::select(&PARTS[..]), 0..8)) {
+        fn reading_never_panics(lines in prop::collection::vec(prop::sample::select(&PARTS[..]), 0..8)) {
             match check_dump(&*lines.concat()) {
                 Ok(totals) => prop_assert_eq!((totals.databases, totals.documents), (1, 1)),
                 Err(LoadError::Line { line, .. } | LoadError::Incomplete { line }) => prop_assert!(line <= 9),

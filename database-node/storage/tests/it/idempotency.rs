@@ -1,4 +1,4 @@
-//! Writes that are sent again are made once.
+//! A retried write is applied at most once.
 
 use std::sync::Arc;
 
@@ -73,7 +73,7 @@ fn inserted(response: Response) -> Vec<DocumentId> {
 }
 
 #[test]
-fn a_write_that_is_sent_again_comes_to_the_same() {
+fn retry_returns_original_result() {
     let directory = tempfile::tempdir().unwrap();
     let storage = Storage::open(directory.path()).unwrap();
     let database = default(&storage);
@@ -95,7 +95,7 @@ fn a_write_that_is_sent_again_comes_to_the_same() {
         ["1", "2", "3"].map(body),
         "in the order of the transaction"
     );
-    // Another request is another write, though it says the same.
+    // The same content under a new request id is a new write.
     let second = inserted(database.execute_once(other, three()).unwrap());
     assert!(second.iter().all(|id| !ids.contains(id)));
     assert_eq!(documents(&database).len(), 6);
@@ -106,7 +106,7 @@ fn a_write_that_is_sent_again_comes_to_the_same() {
     database.execute_once(id(&storage), increment()).unwrap();
     assert_eq!(count(&database), Some(body("2")));
 
-    // Also when the process was started anew meanwhile, and somebody has written since.
+    // Deduplication survives a restart and later writes.
     storage.close().unwrap();
     drop((storage, database));
     let storage = Storage::open(directory.path()).unwrap();
@@ -124,7 +124,7 @@ fn a_write_that_is_sent_again_comes_to_the_same() {
 }
 
 #[test]
-fn a_request_that_was_rejected_is_tried_anew() {
+fn rejected_request_is_reevaluated_on_retry() {
     let directory = tempfile::tempdir().unwrap();
     let storage = Storage::open(directory.path()).unwrap();
     let database = default(&storage);
@@ -154,7 +154,7 @@ fn an_expired_request_is_an_error_and_changes_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let storage = Storage::open(directory.path()).unwrap();
     let database = default(&storage);
-    let memory = DEDUPLICATION_WINDOW.as_millis() as u64;
+    let retention = DEDUPLICATION_WINDOW.as_millis() as u64;
     let set = || {
         change_key(KeyAction::Set {
             value: body("1"),
@@ -162,12 +162,12 @@ fn an_expired_request_is_an_error_and_changes_nothing() {
             condition: KeyCondition::Always,
         })
     };
-    for made in [
+    for issued_at in [
         0,
-        storage.now_ms() - memory - 10,
-        storage.now_ms() + memory + 60_000,
+        storage.now_ms() - retention - 10,
+        storage.now_ms() + retention + 60_000,
     ] {
-        let request = RequestId::new(made, 1);
+        let request = RequestId::new(issued_at, 1);
         for write in [transact([insert("1")]), increment(), set()] {
             let error = database.execute_once(request, write).unwrap_err();
             assert!(
@@ -176,7 +176,7 @@ fn an_expired_request_is_an_error_and_changes_nothing() {
             );
             assert!(error.to_string().contains(&request.to_string()), "{error}");
         }
-        // What reads has nothing to expire.
+        // Reads ignore request expiry.
         let (namespace, key) = ("n".parse().unwrap(), "k".parse().unwrap());
         let read = database.execute_once(request, Request::GetKey { namespace, key });
         assert_eq!(read, Ok(Response::Value(None)));
@@ -185,7 +185,7 @@ fn an_expired_request_is_an_error_and_changes_nothing() {
 }
 
 #[test]
-fn one_effect_of_many_at_once() {
+fn concurrent_retries_apply_once() {
     let directory = tempfile::tempdir().unwrap();
     let storage = Storage::open(directory.path()).unwrap();
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -211,11 +211,14 @@ fn one_effect_of_many_at_once() {
                     (counted, inserted)
                 })
             });
-            let mut answers = Vec::new();
+            let mut responses = Vec::new();
             for task in tasks {
-                answers.push(task.await.unwrap());
+                responses.push(task.await.unwrap());
             }
-            assert!(answers.iter().all(|answer| *answer == answers[0]), "{answers:?}");
+            assert!(
+                responses.iter().all(|response| *response == responses[0]),
+                "{responses:?}"
+            );
             assert_eq!(count(database.blocking()), Some(body(&round.to_string())));
             assert_eq!(documents(database.blocking()).len(), round);
         }

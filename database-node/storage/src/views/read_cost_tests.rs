@@ -1,4 +1,4 @@
-//! How much of the store an answer reads.
+//! Tests how much of the store a query reads.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,30 +19,30 @@ use crate::store::{
     Snapshot, StoreError,
 };
 
-/// A store that counts what is read of it.
+/// A store that counts its reads.
 #[derive(Default)]
-struct Counting {
+struct CountingStore {
     store: MemoryStore,
     values: AtomicUsize,
     cursors: AtomicUsize,
 }
 
 struct CountingSnapshot<'s> {
-    counting: &'s Counting,
+    counting: &'s CountingStore,
     snapshot: <MemoryStore as OrderedStore>::Snapshot<'s>,
 }
 
 struct CountingCursor<'s> {
-    counting: &'s Counting,
+    counting: &'s CountingStore,
     cursor: <<MemoryStore as OrderedStore>::Snapshot<'s> as Snapshot>::Cursor<'s>,
 }
 
-impl Counting {
+impl CountingStore {
     fn value(&self) {
         self.values.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How many values `read` reads, and how many cursors it opens.
+    /// Returns how many values `read` reads and how many cursors it opens.
     fn count(&self, read: impl FnOnce()) -> (usize, usize) {
         let now = || {
             (
@@ -56,7 +56,7 @@ impl Counting {
     }
 }
 
-impl OrderedStore for Counting {
+impl OrderedStore for CountingStore {
     type Snapshot<'a> = CountingSnapshot<'a>;
     type Kept = MemorySnapshot;
 
@@ -162,10 +162,10 @@ fn name() -> DatabaseName {
     DatabaseName::default_database()
 }
 
-/// An engine with so many documents and the view of them.
-fn engine(documents: u64) -> Arc<Engine<Counting>> {
-    let disk = DiskSpace::of(PathBuf::from("."), Some(0), MemoryPlan::for_limit(64 << 20));
-    let store = Arc::new(Counting::default());
+/// Creates an engine with `documents` documents and a built view.
+fn engine(documents: u64) -> Arc<Engine<CountingStore>> {
+    let disk = DiskSpace::new(PathBuf::from("."), Some(0), MemoryPlan::for_limit(64 << 20));
+    let store = Arc::new(CountingStore::default());
     let standalone = Standalone::start(store, disk, Box::new(|_| {}), Box::new(|_| {})).unwrap();
     let engine = standalone.engine;
     engine.create_database(&name(), SlotCount::default()).unwrap();
@@ -177,7 +177,7 @@ fn engine(documents: u64) -> Arc<Engine<Counting>> {
     engine
 }
 
-fn put(engine: &Engine<Counting>, numbers: impl Iterator<Item = u64>) {
+fn put(engine: &Engine<CountingStore>, numbers: impl Iterator<Item = u64>) {
     let change = |number| Change {
         collection: "steps".parse().unwrap(),
         action: ChangeAction::Put {
@@ -190,12 +190,12 @@ fn put(engine: &Engine<Counting>, numbers: impl Iterator<Item = u64>) {
     engine.execute(&name(), Request::Transact(changes), None).unwrap();
 }
 
-fn reduced(engine: &Engine<Counting>, keys: KeySelection) -> u64 {
+fn reduced(engine: &Engine<CountingStore>, keys: KeySelection) -> u64 {
     let group = engine.reduce(&name(), &query(keys)).unwrap();
     serde_json::from_slice(&group.value).unwrap()
 }
 
-/// With a hundred times the documents a reduce reads a few times as much: some runs more on each of the levels.
+/// With 100 times the documents, a reduce reads only a few times as much: a few more runs per level.
 #[test]
 fn a_reduce_reads_partial_results() {
     let mut counts = Vec::new();
@@ -209,29 +209,29 @@ fn a_reduce_reads_partial_results() {
         let (part, _) = engine.store.count(|| {
             assert_eq!(reduced(&engine, range.clone()), end - start);
         });
-        // Some entries are behind.
+        // Make some entries stale.
         put(&engine, (0..20).map(|n| documents + n));
         assert_eq!(reduced(&engine, range.clone()), end - start);
-        let (behind, _) = engine.store.count(|| {
+        let (with_stale, _) = engine.store.count(|| {
             assert_eq!(reduced(&engine, KeySelection::All), documents + 20);
         });
-        counts.push((documents, whole, part, behind));
+        counts.push((documents, whole, part, with_stale));
         engine.close();
     }
-    for (documents, whole, part, behind) in &counts {
+    for (documents, whole, part, with_stale) in &counts {
         assert!(
-            *whole < 500 && *part < 1500 && *behind < 3000,
+            *whole < 500 && *part < 1500 && *with_stale < 3000,
             "{documents}: {counts:?}"
         );
     }
 }
 
-/// However many slots a database has.
+/// This holds for any number of slots.
 #[test]
 fn a_query_of_a_lazy_view_opens_one_cursor() {
     let engine = engine(1_000);
     let keys = KeySelection::Range(100u64.encoded(), Some(200u64.encoded()));
-    // What was committed since it was built is looked for once.
+    // The first query checks for commits since the build.
     assert_eq!(reduced(&engine, KeySelection::All), 1_000);
     let (values, cursors) = engine.store.count(|| {
         let rows = engine.query(&name(), &query(keys), false).unwrap();

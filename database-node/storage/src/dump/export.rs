@@ -8,12 +8,12 @@ use pliantdb_core::Order;
 
 use super::line::{FORMAT, Line, Totals};
 use crate::error::StorageError;
-use crate::inspect::{self, Place};
+use crate::inspect::{self, ParsedKey};
 use crate::records::{self, corrupt};
 use crate::storage::Storage;
 use crate::store::{Cursor, KeyRange, OrderedStore, Snapshot};
 
-/// Why a dump failed. What was written has no last line, so nobody takes it for whole.
+/// Why a dump failed. The partial output lacks the end line, so it cannot be mistaken for a complete dump.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DumpError {
     /// The dump could not be written.
@@ -24,8 +24,9 @@ pub enum DumpError {
     Storage(#[from] StorageError),
 }
 
-/// Writes everything in `storage`, as it is at this moment, to `out`: of a database at a time, its documents and values in
-/// no particular order. Views are not in it: they are built anew when the database is opened with its schema. Reads and writes go on.
+/// Writes a point-in-time dump of `storage` to `out`, one database at a time, with documents and values in no
+/// particular order. Views are omitted: they are rebuilt when the database is opened with its schema. Reads and writes
+/// continue during the dump.
 ///
 /// # Errors
 /// [`DumpError`].
@@ -64,15 +65,15 @@ pub fn dump(storage: &Storage, mut out: impl Write) -> Result<Totals, DumpError>
     Ok(totals)
 }
 
-/// A document or a value; `None` for anything else, which is made from documents.
+/// Converts a document or value to a line. Returns `None` for other records, which are derived data.
 fn content(key: &[u8], value: &[u8]) -> Result<Option<Line>, StorageError> {
-    let line = match Place::of(key) {
-        Some((_, Place::Document { collection, id, .. })) => Line::Document {
+    let line = match ParsedKey::parse(key) {
+        Some((_, ParsedKey::Document { collection, id, .. })) => Line::Document {
             collection: name("document", collection)?,
             id: name("document", id)?,
             body: records::decode_document(value)?.1,
         },
-        Some((_, Place::Value { namespace, key, .. })) => {
+        Some((_, ParsedKey::Value { namespace, key, .. })) => {
             let stored = records::decode_value(value)?;
             Line::Value {
                 namespace: name("value", namespace)?,
@@ -86,7 +87,7 @@ fn content(key: &[u8], value: &[u8]) -> Result<Option<Line>, StorageError> {
     Ok(Some(line))
 }
 
-/// A name or id in a key.
+/// Parses a name or id from a key.
 fn name<T: FromStr<Err: Display>>(kind: &str, bytes: &[u8]) -> Result<T, StorageError> {
     let text = str::from_utf8(bytes).map_err(|error| corrupt(kind, error))?;
     Ok(text.parse().map_err(|error| corrupt(kind, error))?)

@@ -5,14 +5,13 @@ use std::io::sink;
 use std::path::Path;
 
 use super::manifest::{BackupFile, BackupInfo};
-use super::target::Fault;
+use super::target::FetchError;
 use super::{BackupError, BackupTarget};
 use crate::directory::RestoredDirectory;
 use crate::error::StorageError;
 
-/// Restores a backup, `id` or the newest, into a new data directory at `path`, which must not exist or be empty. Every
-/// file is checked; if one is missing or damaged, nothing is left there. A directory whose restore was interrupted is
-/// refused when it is opened.
+/// Restores the backup `id`, or the newest one, into `path`, which must be empty or not exist. Every file is verified.
+/// If one is missing or corrupt, nothing is left at `path`. A directory whose restore was interrupted cannot be opened.
 ///
 /// # Errors
 /// Any [`BackupError`] except [`BackupError::Running`].
@@ -21,16 +20,16 @@ pub fn restore(target: &BackupTarget, id: Option<&str>, path: &Path) -> Result<B
     check_complete(target, &backup)?;
     let mut directory = RestoredDirectory::begin(path)?;
     for file in &backup.files {
-        let (mut into, place) = directory.create(&file.path)?;
-        fetch(target, &backup, file, &mut into, &place)?;
+        let (mut into, destination) = directory.create(&file.path)?;
+        fetch(target, &backup, file, &mut into, &destination)?;
         let synced = File::sync_all(&into);
-        synced.map_err(|error| StorageError::io("write", &place, error))?;
+        synced.map_err(|error| StorageError::io("write", &destination, error))?;
     }
     directory.finish()?;
     Ok(backup)
 }
 
-/// Reads every file of a backup, `id` or the newest, and checks it.
+/// Downloads and verifies every file of the backup `id`, or of the newest one.
 ///
 /// # Errors
 /// As [`restore`].
@@ -43,18 +42,18 @@ pub fn verify(target: &BackupTarget, id: Option<&str>) -> Result<BackupInfo, Bac
     Ok(backup)
 }
 
-/// Before gigabytes are fetched in vain.
+/// Checks that all files exist with the right size, before downloading any of them.
 fn check_complete(target: &BackupTarget, backup: &BackupInfo) -> Result<(), BackupError> {
     let present = target.files()?;
     for file in &backup.files {
-        let fault = match present.get(&file.sha256) {
-            None => Fault::Missing,
+        let error = match present.get(&file.sha256) {
+            None => FetchError::Missing,
             Some(size) if *size != file.size => {
-                Fault::Differs(format!("has {size} bytes and should have {}", file.size))
+                FetchError::Mismatch(format!("has {size} bytes, expected {}", file.size))
             }
             Some(_) => continue,
         };
-        return Err(name(fault, target, backup, file));
+        return Err(into_backup_error(error, target, backup, file));
     }
     Ok(())
 }
@@ -64,23 +63,28 @@ fn fetch(
     backup: &BackupInfo,
     file: &BackupFile,
     into: &mut dyn std::io::Write,
-    place: &Path,
+    destination: &Path,
 ) -> Result<(), BackupError> {
-    let fetched = target.fetch(file, into, place);
-    fetched.map_err(|fault| name(fault, target, backup, file))
+    let fetched = target.fetch(file, into, destination);
+    fetched.map_err(|error| into_backup_error(error, target, backup, file))
 }
 
-fn name(fault: Fault, target: &BackupTarget, backup: &BackupInfo, file: &BackupFile) -> BackupError {
-    let (id, object) = (backup.id.clone(), target.content(file).to_string());
+fn into_backup_error(
+    error: FetchError,
+    target: &BackupTarget,
+    backup: &BackupInfo,
+    file: &BackupFile,
+) -> BackupError {
+    let (id, object) = (backup.id.clone(), target.content_path(file).to_string());
     let file = file.path.clone();
-    match fault {
-        Fault::Missing => BackupError::Missing { id, file, object },
-        Fault::Differs(reason) => BackupError::Damaged {
+    match error {
+        FetchError::Missing => BackupError::Missing { id, file, object },
+        FetchError::Mismatch(reason) => BackupError::Damaged {
             id,
             file,
             object,
             reason,
         },
-        Fault::Other(error) => error,
+        FetchError::Other(error) => error,
     }
 }

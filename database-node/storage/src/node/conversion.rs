@@ -1,0 +1,241 @@
+//! Converts a standalone directory into a node's directory, which bootstraps a cluster with its data.
+//!
+//! The databases stay in place. Each becomes the state of a group by gaining a few records. The storage's catalog and
+//! accounts move into the cluster's log. Each step is durable before the next one starts:
+//!
+//! 1. The memtables and the WAL are flushed to tables. Up to here the directory is standalone.
+//! 2. `FORMAT` is set to "growing". The directory can no longer be opened as standalone, or run as a node.
+//! 3. The log store is created, and the bootstrap data is written to it and synced.
+//! 4. One batch gives every database its group's records and removes the standalone records. It is synced to the WAL,
+//!    then flushed to tables.
+//! 5. `FORMAT` is set to "node".
+//!
+//! After a crash, a "growing" directory that still has the standalone records resumes at step 3, using those records,
+//! which cannot have changed. One that no longer has them resumes at step 5.
+
+use std::fs;
+use std::io;
+use std::sync::{Arc, PoisonError};
+
+use pliantdb_core::access::Accounts;
+use pliantdb_core::{DatabaseName, GroupId, Timestamp};
+
+use super::{NodeDirectory, Opened, with_encryption};
+use crate::catalog::{Catalog, DatabaseEntry};
+use crate::directory::{DataDirectory, DirectoryKind};
+use crate::encryption::SecretKey;
+use crate::error::StorageError;
+use crate::group::{self, Position, Shard};
+use crate::keys;
+use crate::machine::StateMachine;
+use crate::memory::MemoryPlan;
+use crate::storage::StateStore;
+use crate::store::{Batch, Durability, KeyRange, OrderedStore, RocksStore, StoreError};
+
+/// The contents of a standalone storage, which the new cluster takes over.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StandaloneContents {
+    /// The databases.
+    pub databases: Vec<(DatabaseName, DatabaseEntry)>,
+    /// The highest database id ever assigned.
+    pub last_database: u32,
+    /// The users, roles and API keys.
+    pub accounts: Accounts,
+    /// The timestamp of the last command. The groups' commands come after it.
+    pub timestamp: Timestamp,
+}
+
+/// The data that bootstraps the cluster.
+pub struct BootstrapData {
+    /// The initial contents of the log store.
+    pub log: Batch,
+    /// For each database, its group and the position at which the group's log starts.
+    pub groups: Vec<(GroupId, Shard, Position)>,
+}
+
+/// The steps of a conversion. Each is durable before the next one starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ConversionStep {
+    /// Flush the standalone storage to tables.
+    Flush,
+    /// Mark the directory as no longer standalone.
+    Leave,
+    /// Write the bootstrap data to the log store.
+    Found,
+    /// Assign the databases to their groups.
+    HandOver,
+    /// Flush those assignments to tables.
+    FlushState,
+    /// Mark the directory as a node's.
+    Arrive,
+}
+
+/// A standalone directory that is to be converted into a node's. It is unchanged until [`DirectoryConversion::finish`],
+/// and locked until this is dropped.
+pub struct DirectoryConversion {
+    state: Arc<StateStore>,
+    contents: StandaloneContents,
+    catalog: Catalog,
+    memory: MemoryPlan,
+    key: Option<SecretKey>,
+    directory: DataDirectory,
+}
+
+impl DirectoryConversion {
+    pub(super) fn begin(
+        directory: DataDirectory,
+        memory: MemoryPlan,
+        key: Option<SecretKey>,
+    ) -> Result<Opened, StorageError> {
+        // Open with the WAL, because the storage may have been killed. This also detects missing synced writes.
+        let state = RocksStore::open(&directory.state(), memory)?;
+        let state = Arc::new(with_encryption(state, key.as_ref())?);
+        if directory.kind() == DirectoryKind::Converting && state.get(&keys::APPLIED, |_| ())?.is_none() {
+            // Only the format remains to be updated.
+            return switch_to_node(directory, state, memory, key.as_ref(), &mut |_| {}).map(Opened::Node);
+        }
+        let machine = StateMachine::open(Arc::clone(&state))?;
+        let catalog = machine.catalog();
+        let catalog = catalog.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let (_, accounts) = machine.accounts().current();
+        let contents = StandaloneContents {
+            databases: catalog
+                .databases()
+                .map(|(name, state)| (name.clone(), state.entry))
+                .collect(),
+            last_database: catalog.next_id().get().saturating_sub(1),
+            accounts: (*accounts).clone(),
+            timestamp: machine.applied().timestamp,
+        };
+        drop(machine);
+        Ok(Opened::Growing(Box::new(Self {
+            state,
+            contents,
+            catalog,
+            memory,
+            key,
+            directory,
+        })))
+    }
+
+    /// The contents to bootstrap the cluster with.
+    #[must_use]
+    pub fn contents(&self) -> &StandaloneContents {
+        &self.contents
+    }
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `contents`")]
+    #[must_use]
+    pub fn heritage(&self) -> &StandaloneContents {
+        self.contents()
+    }
+
+    /// Performs the conversion. `on_step` is called before each step.
+    ///
+    /// # Errors
+    /// [`StorageError::Store`], [`StorageError::Commit`] and [`StorageError::Io`]. If [`ConversionStep::Leave`] was not
+    /// completed, the directory is still standalone. Otherwise the next start resumes the conversion.
+    pub fn finish(
+        self,
+        bootstrap: &BootstrapData,
+        on_step: &mut dyn FnMut(ConversionStep),
+    ) -> Result<NodeDirectory, StorageError> {
+        let Self {
+            state,
+            contents: _,
+            catalog,
+            memory,
+            key,
+            mut directory,
+        } = self;
+        let assignments = assign_groups(&catalog, bootstrap)?;
+        if directory.kind() == DirectoryKind::Storage {
+            on_step(ConversionStep::Flush);
+            state.inner().flush()?;
+            on_step(ConversionStep::Leave);
+            make_log_folder(&directory)?;
+            directory.set_kind(DirectoryKind::Converting)?;
+        }
+        on_step(ConversionStep::Found);
+        // Any existing log store can be discarded, because no node has run on it.
+        remove_log(&directory)?;
+        make_log_folder(&directory)?;
+        let log = with_encryption(RocksStore::create_log(&directory.log(), memory)?, key.as_ref())?;
+        let written = log.write(&bootstrap.log, Durability::Synced);
+        written.map_err(StorageError::Commit)?;
+        drop(log);
+        on_step(ConversionStep::HandOver);
+        let written = state.write(&assignments, Durability::Synced);
+        written.map_err(StorageError::Commit)?;
+        switch_to_node(directory, state, memory, key.as_ref(), on_step)
+    }
+}
+
+/// Performs the last two steps, once the databases are assigned to their groups.
+fn switch_to_node(
+    mut directory: DataDirectory,
+    state: Arc<StateStore>,
+    memory: MemoryPlan,
+    key: Option<&SecretKey>,
+    on_step: &mut dyn FnMut(ConversionStep),
+) -> Result<NodeDirectory, StorageError> {
+    on_step(ConversionStep::FlushState);
+    state.inner().flush()?;
+    // Close the store, to reopen it without a WAL.
+    let state = Arc::into_inner(state);
+    let state = state.ok_or_else(|| StoreError::Engine("the state store is still in use".to_owned()))?;
+    drop(state);
+    on_step(ConversionStep::Arrive);
+    directory.set_kind(DirectoryKind::Node)?;
+    NodeDirectory::reopen(directory, memory, key)
+}
+
+/// Builds the batch that assigns every database to its group and removes the standalone records.
+fn assign_groups(catalog: &Catalog, bootstrap: &BootstrapData) -> Result<Batch, StorageError> {
+    let mut batch = Batch::default();
+    batch.delete(keys::APPLIED);
+    batch.delete(keys::LAST_DATABASE);
+    for prefix in [keys::DATABASES, keys::GROUPS, keys::METADATA, keys::ACCOUNTS] {
+        batch.delete_range(KeyRange::prefixed(&prefix));
+    }
+    for (group, shard, position) in &bootstrap.groups {
+        let state = catalog.get(&shard.database);
+        let state = state.filter(|state| state.entry == shard.entry);
+        let state = state.ok_or_else(|| {
+            StorageError::InvalidShard(format!(
+                "group {group} is assigned the database {:?} with id {}, which the storage does not have",
+                shard.database,
+                shard.entry.id.get()
+            ))
+        })?;
+        group::put_head(*group, shard, &state.makeup, position, &mut batch)?;
+    }
+    let databases = catalog.databases().count();
+    if bootstrap.groups.len() != databases {
+        return Err(StorageError::InvalidShard(format!(
+            "there are {} groups for {databases} databases, but each database needs exactly one",
+            bootstrap.groups.len()
+        )));
+    }
+    Ok(batch)
+}
+
+fn make_log_folder(directory: &DataDirectory) -> Result<(), StorageError> {
+    let path = directory.log();
+    match fs::create_dir(&path) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
+            Err(StorageError::io("create", &path, error))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn remove_log(directory: &DataDirectory) -> Result<(), StorageError> {
+    let path = directory.log();
+    match fs::remove_dir_all(&path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(StorageError::io("remove the unfinished", &path, error))
+        }
+        _ => Ok(()),
+    }
+}
