@@ -1,5 +1,5 @@
-//! What the README shows, from the first blank line on.
-#![allow(clippy::print_stdout, reason = "it is a program to look at")]
+//! The README's example, which is this file from the first blank line on.
+#![allow(clippy::print_stdout, reason = "an example program")]
 
 use pliantdb_client::{Client, Collection, Connection, Options, StorageConnection};
 use serde::{Deserialize, Serialize};

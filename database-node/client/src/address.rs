@@ -1,4 +1,4 @@
-//! Where a server is.
+//! Server addresses.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,12 +7,12 @@ use pliantdb_core::protocol::WEBSOCKET_PATH;
 use pliantdb_core::{Error, shorten};
 use url::Url;
 
-/// A text that is not the address of a server.
+/// The error returned when a string is not a valid [`Address`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InvalidAddress {
-    /// The text, shortened and without what may be a secret.
+    /// The input, shortened and with any credentials removed.
     pub value: String,
-    /// What is wrong.
+    /// Why the input is invalid.
     pub reason: &'static str,
 }
 
@@ -20,7 +20,7 @@ impl fmt::Display for InvalidAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{:?} is not the address of a server: {}; write pliant://HOST[:PORT] for QUIC, or wss://HOST[:PORT] or \
+            "invalid server address {:?}: {}; use pliant://HOST[:PORT] for QUIC, or wss://HOST[:PORT] or \
              ws://HOST[:PORT] for WebSocket",
             self.value, self.reason
         )
@@ -35,8 +35,8 @@ impl From<InvalidAddress> for Error {
     }
 }
 
-/// Where a server is, and how it is talked to: `pliant://HOST[:6481]` by QUIC, `wss://HOST[:443]` by WebSocket with TLS,
-/// `ws://HOST[:80]` without. With `?fingerprint=HEX` the server is known by its certificate's SHA-256
+/// The location and transport of a server: `pliant://HOST[:6481]` for QUIC, `wss://HOST[:443]` for WebSocket with TLS,
+/// `ws://HOST[:80]` without TLS. `?fingerprint=HEX` pins the server's certificate by its SHA-256 digest
 /// ([`crate::Trust::Fingerprint`]).
 ///
 /// ```
@@ -49,15 +49,14 @@ impl From<InvalidAddress> for Error {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Address {
     pub(crate) transport: Transport,
-    /// As it stands in URLs: IPv6 addresses in brackets.
+    /// In URL form: IPv6 addresses are in brackets.
     pub(crate) host: String,
     pub(crate) port: u16,
-    /// The path of the WebSocket.
+    /// The WebSocket path.
     pub(crate) path: String,
     pub(crate) fingerprint: Option<String>,
 }
 
-/// How a server is talked to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Transport {
     Quic,
@@ -74,7 +73,7 @@ impl Transport {
         }
     }
 
-    fn port(self) -> u16 {
+    fn default_port(self) -> u16 {
         match self {
             Self::Quic => 6481,
             Self::WebSocketTls => 443,
@@ -96,7 +95,7 @@ impl FromStr for Address {
 
     fn from_str(text: &str) -> Result<Self, InvalidAddress> {
         let invalid = |reason| InvalidAddress {
-            // A password may stand before the @, and never is repeated.
+            // The part before the @ may contain a password, which must not appear in errors.
             value: match text.rsplit_once('@') {
                 Some((_, rest)) => format!("…@{}", shorten(rest)),
                 None => shorten(text).into_owned(),
@@ -108,24 +107,24 @@ impl FromStr for Address {
             "pliant" => Transport::Quic,
             "wss" => Transport::WebSocketTls,
             "ws" => Transport::WebSocket,
-            _ => return Err(invalid("it begins with another scheme")),
+            _ => return Err(invalid("unsupported scheme")),
         };
         if !url.username().is_empty() || url.password().is_some() {
-            return Err(invalid("names and passwords belong into Options::credentials"));
+            return Err(invalid("pass the user name and password in Options::credentials"));
         }
         let host = url
             .host_str()
             .filter(|host| !host.is_empty())
-            .ok_or_else(|| invalid("it names no host"))?;
+            .ok_or_else(|| invalid("it has no host"))?;
         let path = match url.path() {
             "" | "/" => WEBSOCKET_PATH,
             _ if transport == Transport::Quic => {
-                return Err(invalid("it has a path, which QUIC knows nothing of"));
+                return Err(invalid("a QUIC address cannot have a path"));
             }
             path => path,
         };
         if url.fragment().is_some() {
-            return Err(invalid("it has a part behind a #"));
+            return Err(invalid("it cannot have a fragment (#)"));
         }
         let mut fingerprint = None;
         for (name, value) in url.query_pairs() {
@@ -133,15 +132,15 @@ impl FromStr for Address {
             match (name.as_ref(), is_digest) {
                 ("fingerprint", true) => fingerprint = Some(value.to_ascii_lowercase()),
                 ("fingerprint", false) => {
-                    return Err(invalid("the fingerprint is not of 64 hexadecimal digits"));
+                    return Err(invalid("the fingerprint must be 64 hexadecimal digits"));
                 }
-                _ => return Err(invalid("behind the ? only fingerprint=… is known")),
+                _ => return Err(invalid("the query supports only fingerprint=…")),
             }
         }
         Ok(Self {
             transport,
             host: host.to_owned(),
-            port: url.port().unwrap_or(transport.port()),
+            port: url.port().unwrap_or(transport.default_port()),
             path: path.to_owned(),
             fingerprint,
         })
@@ -166,16 +165,16 @@ mod tests {
     use super::Address;
 
     #[test]
-    fn reads_what_is_right() {
-        let print = "ab".repeat(32);
+    fn parses_valid_addresses() {
+        let fingerprint = "ab".repeat(32);
         for (text, shown) in [
             ("pliant://h", "pliant://h:6481"),
             ("pliant://[::1]:7", "pliant://[::1]:7"),
             ("ws://127.0.0.1:6480", "ws://127.0.0.1:6480"),
             ("wss://h/db", "wss://h:443/db"),
             (
-                format!("pliant://h?fingerprint={}", print.to_uppercase()).as_str(),
-                format!("pliant://h:6481?fingerprint={print}").as_str(),
+                format!("pliant://h?fingerprint={}", fingerprint.to_uppercase()).as_str(),
+                format!("pliant://h:6481?fingerprint={fingerprint}").as_str(),
             ),
         ] {
             assert_eq!(text.parse::<Address>().unwrap().to_string(), shown);
@@ -183,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_the_rest_and_says_why() {
+    fn rejects_invalid_addresses_with_a_reason() {
         for (text, reason) in [
             ("", "not a URL"),
             ("db.example.com", "not a URL"),

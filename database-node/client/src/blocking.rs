@@ -1,4 +1,4 @@
-//! The client for programs that block.
+//! The blocking client.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,28 +13,28 @@ use tokio::sync::mpsc;
 
 use crate::client::AsyncClient;
 use crate::database::{AsyncRemoteDatabase, AsyncRemoteSnapshot, AsyncRemoteSubscription};
-use crate::link::Sending;
+use crate::link::FlushGuard;
 use crate::options::Options;
 
-/// A server, or any node of a cluster, for programs that block: [`AsyncClient`] with a thread of its own.
+/// A blocking client for a server or cluster. It runs an [`AsyncClient`] on its own thread.
 #[derive(Clone)]
 pub struct Client {
     client: AsyncClient,
     driver: Driver,
 }
 
-/// Waits for what is asynchronous.
+/// Runs futures to completion on the background runtime.
 #[derive(Clone)]
 struct Driver(Arc<Background>);
 
-/// How long the end of the last connection takes at most.
-const GOODBYE: Duration = Duration::from_secs(1);
+/// How long `drop` waits for connections to close.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The runtime, which must not be waited for when it goes within another.
+/// Owns the runtime. Dropping it inside another runtime must not block.
 struct Background {
     runtime: Option<Runtime>,
-    /// Ends when all connections have, so that the server need not wait for signs of life.
-    sent: Mutex<mpsc::Receiver<Infallible>>,
+    /// Closes once every connection has been flushed and closed, which spares the server an idle timeout.
+    flushed: Mutex<mpsc::Receiver<Infallible>>,
 }
 
 impl Drop for Background {
@@ -43,34 +43,33 @@ impl Drop for Background {
             return;
         };
         if Handle::try_current().is_err() {
-            let sent = self.sent.get_mut().unwrap_or_else(PoisonError::into_inner);
-            let _ = runtime.block_on(async { tokio::time::timeout(GOODBYE, sent.recv()).await });
+            let flushed = self.flushed.get_mut().unwrap_or_else(PoisonError::into_inner);
+            let _ = runtime.block_on(async { tokio::time::timeout(CLOSE_TIMEOUT, flushed.recv()).await });
         }
         runtime.shutdown_background();
     }
 }
 
 impl Driver {
-    fn start() -> Result<(Self, Sending), Error> {
+    fn start() -> Result<(Self, FlushGuard), Error> {
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("pliantdb-client")
             .enable_all()
             .build()
-            .map_err(|error| Error::Unreachable(format!("the client's thread cannot be started: {error}")))?;
-        let (sending, sent) = mpsc::channel(1);
+            .map_err(|error| Error::Unreachable(format!("cannot start the client thread: {error}")))?;
+        let (flush_guard, flushed) = mpsc::channel(1);
         let background = Background {
             runtime: Some(runtime),
-            sent: Mutex::new(sent),
+            flushed: Mutex::new(flushed),
         };
-        Ok((Self(Arc::new(background)), sending))
+        Ok((Self(Arc::new(background)), flush_guard))
     }
 
-    fn wait<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    fn block_on<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         if Handle::try_current().is_ok() {
             return Err(Error::Invalid(
-                "a blocking client cannot be used within an asynchronous runtime: use AsyncClient there"
-                    .to_owned(),
+                "cannot use the blocking client inside an async runtime; use AsyncClient instead".to_owned(),
             ));
         }
         match &self.0.runtime {
@@ -81,45 +80,51 @@ impl Driver {
 }
 
 impl Client {
-    /// As [`AsyncClient::connect`].
+    /// See [`AsyncClient::connect`].
     ///
     /// # Errors
-    /// As [`AsyncClient::connect`].
+    /// See [`AsyncClient::connect`].
     pub fn connect(address: &str, options: Options) -> Result<Self, Error> {
-        let (driver, sending) = Driver::start()?;
-        let client = driver.wait(AsyncClient::connect_with(address, options, sending))?;
+        let (driver, flush_guard) = Driver::start()?;
+        let client = driver.block_on(AsyncClient::connect_with(address, options, flush_guard))?;
         Ok(Self { client, driver })
     }
 
-    /// As [`AsyncClient::close`].
+    /// See [`AsyncClient::close`].
     ///
     /// # Errors
-    /// [`Error::Invalid`] within an asynchronous runtime, where nothing may block.
+    /// [`Error::Invalid`] if called inside an async runtime.
     pub fn close(&self) -> Result<(), Error> {
-        self.driver.wait(async {
+        self.driver.block_on(async {
             self.client.close().await;
             Ok(())
         })
     }
 
-    /// The same, asynchronous.
+    /// Returns the underlying async client.
     #[must_use]
     pub fn asynchronous(&self) -> &AsyncClient {
         &self.client
     }
 
-    /// As [`AsyncClient::ask`].
+    /// See [`AsyncClient::request`].
     ///
     /// # Errors
     /// Any [`Error`].
-    pub fn ask(
+    pub fn request(
         &self,
-        ask: pliantdb_core::protocol::ServerRequest,
+        request: pliantdb_core::protocol::ServerRequest,
     ) -> Result<pliantdb_core::protocol::Reply, Error> {
-        self.driver.wait(self.client.ask(ask))
+        self.driver.block_on(self.client.request(request))
     }
 
-    fn opened(&self, opened: Result<AsyncRemoteDatabase, Error>) -> Result<RemoteDatabase, Error> {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `request`")]
+    pub fn ask(&self, ask: pliantdb_core::protocol::Ask) -> Result<pliantdb_core::protocol::Reply, Error> {
+        self.request(ask)
+    }
+
+    fn wrap_database(&self, opened: Result<AsyncRemoteDatabase, Error>) -> Result<RemoteDatabase, Error> {
         Ok(RemoteDatabase {
             database: opened?,
             driver: self.driver.clone(),
@@ -131,23 +136,23 @@ impl StorageConnection for Client {
     type Database = RemoteDatabase;
 
     fn create_database<S: Schema>(&self, name: &str) -> Result<RemoteDatabase, Error> {
-        self.opened(self.driver.wait(self.client.create_database::<S>(name)))
+        self.wrap_database(self.driver.block_on(self.client.create_database::<S>(name)))
     }
 
     fn database<S: Schema>(&self, name: &str) -> Result<RemoteDatabase, Error> {
-        self.opened(self.driver.wait(self.client.database::<S>(name)))
+        self.wrap_database(self.driver.block_on(self.client.database::<S>(name)))
     }
 
     fn delete_database(&self, name: &str) -> Result<(), Error> {
-        self.driver.wait(self.client.delete_database(name))
+        self.driver.block_on(self.client.delete_database(name))
     }
 
     fn databases(&self) -> Result<Vec<DatabaseName>, Error> {
-        self.driver.wait(self.client.databases())
+        self.driver.block_on(self.client.databases())
     }
 }
 
-/// An [`AsyncRemoteDatabase`] for programs that block.
+/// The blocking version of [`AsyncRemoteDatabase`].
 #[derive(Clone)]
 pub struct RemoteDatabase {
     database: AsyncRemoteDatabase,
@@ -155,19 +160,19 @@ pub struct RemoteDatabase {
 }
 
 impl RemoteDatabase {
-    /// Its name.
+    /// Returns the database name.
     #[must_use]
     pub fn name(&self) -> &DatabaseName {
         self.database.name()
     }
 
-    /// The same, asynchronous.
+    /// Returns the underlying async database.
     #[must_use]
     pub fn asynchronous(&self) -> &AsyncRemoteDatabase {
         &self.database
     }
 
-    /// As [`AsyncRemoteDatabase::with_consistency`].
+    /// See [`AsyncRemoteDatabase::with_consistency`].
     #[must_use]
     pub fn with_consistency(&self, consistency: Consistency) -> Self {
         Self {
@@ -176,18 +181,18 @@ impl RemoteDatabase {
         }
     }
 
-    /// As [`AsyncRemoteDatabase::position`].
+    /// See [`AsyncRemoteDatabase::position`].
     #[must_use]
     pub fn position(&self) -> Option<Position> {
         self.database.position()
     }
 
-    /// Answers a request.
+    /// Executes a request.
     ///
     /// # Errors
     /// Any [`Error`].
     pub fn execute(&self, request: Request) -> Result<Response, Error> {
-        self.driver.wait(self.database.execute(request))
+        self.driver.block_on(self.database.execute(request))
     }
 }
 
@@ -200,18 +205,18 @@ impl Connection for RemoteDatabase {
         first: Result<Request, Error>,
         next: impl FnMut(Result<Response, Error>) -> Step<T> + Send + 'static,
     ) -> Result<T, Error> {
-        self.driver.wait(self.database.converse(first, next))
+        self.driver.block_on(self.database.converse(first, next))
     }
 
     fn subscribe_to(&self, patterns: Result<Vec<TopicPattern>, Error>) -> Result<RemoteSubscription, Error> {
         Ok(RemoteSubscription {
-            subscription: self.driver.wait(self.database.subscribe_to(patterns))?,
+            subscription: self.driver.block_on(self.database.subscribe_to(patterns))?,
             _driver: self.driver.clone(),
         })
     }
 }
 
-/// Receives the messages of a [`RemoteDatabase`], blocking; else as [`AsyncRemoteSubscription`].
+/// The blocking version of [`AsyncRemoteSubscription`].
 pub struct RemoteSubscription {
     subscription: AsyncRemoteSubscription,
     _driver: Driver,
@@ -232,13 +237,13 @@ impl TakeSnapshot for RemoteDatabase {
 
     fn snapshot(&self) -> Result<RemoteSnapshot, Error> {
         Ok(RemoteSnapshot {
-            snapshot: self.driver.wait(self.database.snapshot())?,
+            snapshot: self.driver.block_on(self.database.snapshot())?,
             driver: self.driver.clone(),
         })
     }
 }
 
-/// An [`AsyncRemoteSnapshot`] for programs that block.
+/// The blocking version of [`AsyncRemoteSnapshot`].
 #[derive(Clone)]
 pub struct RemoteSnapshot {
     snapshot: AsyncRemoteSnapshot,
@@ -254,10 +259,10 @@ impl Connection for RemoteSnapshot {
         first: Result<Request, Error>,
         next: impl FnMut(Result<Response, Error>) -> Step<T> + Send + 'static,
     ) -> Result<T, Error> {
-        self.driver.wait(self.snapshot.converse(first, next))
+        self.driver.block_on(self.snapshot.converse(first, next))
     }
 
     fn subscribe_to(&self, patterns: Result<Vec<TopicPattern>, Error>) -> Result<Infallible, Error> {
-        self.driver.wait(self.snapshot.subscribe_to(patterns))
+        self.driver.block_on(self.snapshot.subscribe_to(patterns))
     }
 }

@@ -1,7 +1,7 @@
-//! A server, by one connection after the other, or a cluster, by one to each node that is needed.
+//! The async client: connection management for a server or a cluster.
 
-mod asking;
-mod subscribing;
+mod retry;
+mod subscriptions;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,62 +16,60 @@ use web_time::Instant;
 use crate::Future;
 use crate::address::Address;
 use crate::database::AsyncRemoteDatabase;
-use crate::link::Sending;
+use crate::link::FlushGuard;
 use crate::nodes::Nodes;
 use crate::options::Options;
 use crate::runtime;
-use crate::session::{Answered, Session};
-use subscribing::Subscribed;
+use crate::session::{Outcome, Session};
+use subscriptions::Subscription;
 
-/// How long is waited before the second attempt to connect, and at most before later ones.
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+/// Initial and maximum backoff between attempts.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
-/// How long saying goodbye may take.
-const GOODBYE: Duration = Duration::from_secs(2);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A server, or a cluster by any of its nodes. Clones share its connections, which are made anew when they are lost; the last
-/// one to be dropped ends them. It must be used within a tokio runtime, or in a browser.
+/// An async client for a server or cluster. Clones share connections, which are reopened when lost and closed when the
+/// last clone is dropped. It requires a Tokio runtime or a browser.
 ///
-/// Of a cluster, it learns where the nodes are. What is asked goes to one of them, writes to the one that leads their database;
-/// when that is lost, or has to refuse for now, to another.
+/// The client discovers the nodes of a cluster. It sends writes to the database's leader and other requests to any
+/// node, and fails over to another node if that one is unreachable or temporarily unavailable.
 #[derive(Clone)]
 pub struct AsyncClient(Arc<Shared>);
 
 pub(crate) struct Shared {
-    /// Where the client was told that the server is.
+    /// The first configured address.
     address: Address,
     options: Options,
-    /// Whether [`AsyncClient::close`] was called.
+    /// Set by [`AsyncClient::close`].
     is_closed: AtomicBool,
-    /// Held while connecting, so that one does it for all.
+    /// Held while opening the main connection, so that concurrent callers share one attempt.
     connecting: tokio::sync::Mutex<()>,
-    /// The same for connections to a certain node.
-    reaching: tokio::sync::Mutex<()>,
+    /// Like `connecting`, for connections to a specific node.
+    connecting_to_node: tokio::sync::Mutex<()>,
     sessions: Mutex<Sessions>,
     nodes: Mutex<Nodes>,
-    /// What a password was traded for.
+    /// The session token obtained with the password.
     token: Mutex<Option<Secret>>,
-    /// For each connection, which holds it until everything was sent.
-    sending: Sending,
+    /// Cloned for each connection, which holds it until its send queue is flushed.
+    flush_guard: FlushGuard,
     next_subscription: AtomicU64,
-    subscriptions: Mutex<HashMap<u64, Subscribed>>,
+    subscriptions: Mutex<HashMap<u64, Subscription>>,
 }
 
-/// The connections: at most one to each node.
+/// The open connections, at most one per node.
 #[derive(Default)]
 struct Sessions {
-    /// By which everything goes that need not go to a certain node.
+    /// Carries all requests that do not need a specific node.
     main: Option<Arc<Session>>,
     others: Vec<Arc<Session>>,
 }
 
 impl Sessions {
-    /// The one that leads there, if there is one.
-    fn to(&self, address: &Address) -> Option<Arc<Session>> {
+    fn get(&self, address: &Address) -> Option<Arc<Session>> {
         let mut all = self.main.iter().chain(&self.others);
-        let leads_there = all.find(|session| session.address() == address && session.is_open());
-        leads_there.cloned()
+        let found = all.find(|session| session.address() == address && session.is_open());
+        found.cloned()
     }
 
     fn set_main(&mut self, session: &Arc<Session>) {
@@ -86,26 +84,25 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl AsyncClient {
-    /// Connects to the server at an address such as `pliant://db.example.com`: [`Address`]. Of a cluster, several nodes can
-    /// be named, with commas between their addresses; one that can be reached is enough, for it tells where the others are.
+    /// Connects to an [`Address`] such as `pliant://db.example.com`. For a cluster, pass one or more addresses
+    /// separated by commas. One reachable node is enough: the client discovers the others through it.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for an address or options that cannot be used, [`Error::Unreachable`], and
-    /// [`Error::Unauthenticated`].
+    /// [`Error::Invalid`] for an invalid address or options, [`Error::Unreachable`], or [`Error::Unauthenticated`].
     pub async fn connect(address: &str, options: Options) -> Result<Self, Error> {
-        let (sending, _) = mpsc::channel(1);
-        Self::connect_with(address, options, sending).await
+        let (flush_guard, _) = mpsc::channel(1);
+        Self::connect_with(address, options, flush_guard).await
     }
 
-    /// As [`AsyncClient::connect`]. `sending` is dropped when the client is and everything was sent.
+    /// Like [`AsyncClient::connect`]. Drops `flush_guard` once the client is dropped and all messages are sent.
     pub(crate) async fn connect_with(
         address: &str,
         options: Options,
-        sending: Sending,
+        flush_guard: FlushGuard,
     ) -> Result<Self, Error> {
-        let nodes = Nodes::of(address)?;
-        let Some(address) = nodes.to_try().into_iter().next() else {
-            return Err(Error::invalid("the text names no server"));
+        let nodes = Nodes::parse(address)?;
+        let Some(address) = nodes.candidates().into_iter().next() else {
+            return Err(Error::invalid("no server address given"));
         };
         let client = Self(Arc::new(Shared {
             address,
@@ -113,10 +110,10 @@ impl AsyncClient {
             options,
             is_closed: AtomicBool::new(false),
             connecting: tokio::sync::Mutex::new(()),
-            reaching: tokio::sync::Mutex::new(()),
+            connecting_to_node: tokio::sync::Mutex::new(()),
             sessions: Mutex::default(),
             token: Mutex::new(None),
-            sending,
+            flush_guard,
             next_subscription: AtomicU64::new(0),
             subscriptions: Mutex::default(),
         }));
@@ -124,14 +121,15 @@ impl AsyncClient {
         Ok(client)
     }
 
-    /// Ends the connection, for all clones of the client, and returns when the server has been told, or does not listen. What
-    /// waits for an answer, and whatever is asked from then on, is [`Error::Closed`], or [`Error::Disconnected`] when it may
-    /// have been done; subscriptions end. Dropping the last clone ends the connection too, and waits for nothing.
+    /// Closes the connections of this client and all its clones, and waits until the server is notified or a timeout
+    /// expires. Subscriptions end. Pending and later requests fail with [`Error::Closed`], or with
+    /// [`Error::Disconnected`] if they may have been executed. Dropping the last clone also closes the connections,
+    /// without waiting.
     pub async fn close(&self) {
         self.0.close().await;
     }
 
-    /// Where the server is: the first address that the client was given.
+    /// Returns the first address passed to [`AsyncClient::connect`].
     #[must_use]
     pub fn address(&self) -> &Address {
         &self.0.address
@@ -141,27 +139,36 @@ impl AsyncClient {
         &self.0
     }
 
-    /// Asks for what there is no other method for.
+    /// Sends a raw protocol request, for operations that have no dedicated method.
     ///
     /// # Errors
     /// Any [`Error`].
-    pub async fn ask(&self, ask: ServerRequest) -> Result<Reply, Error> {
-        self.0.ask(ask, Consistency::default()).await?.result
+    pub async fn request(&self, request: ServerRequest) -> Result<Reply, Error> {
+        self.0.request(request, Consistency::default()).await?.result
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `request`")]
+    pub async fn ask(
+        &self,
+        ask: pliantdb_core::protocol::Ask,
+    ) -> Result<pliantdb_core::protocol::Reply, Error> {
+        self.request(ask).await
     }
 
     fn open<S: Schema>(
         &self,
         name: &str,
-        ask: impl FnOnce(DatabaseName, Option<SchemaOffer>) -> ServerRequest + Send + 'static,
+        build_call: impl FnOnce(DatabaseName, Option<SchemaOffer>) -> ServerRequest + Send + 'static,
     ) -> Future<AsyncRemoteDatabase> {
         let client = self.clone();
-        let asked = (|| -> Result<ServerRequest, Error> {
+        let call = (|| -> Result<ServerRequest, Error> {
             let name: DatabaseName = name.parse()?;
             let schematic = Schematic::of::<S>().map_err(Error::invalid)?;
-            Ok(ask(name, SchemaOffer::of(&schematic)))
+            Ok(build_call(name, SchemaOffer::of(&schematic)))
         })();
         Box::pin(async move {
-            match client.ask(asked?).await? {
+            match client.request(call?).await? {
                 Reply::Database(handle) => Ok(AsyncRemoteDatabase::new(client, handle)),
                 _ => Err(Error::unexpected_response()),
             }
@@ -186,7 +193,10 @@ impl StorageConnection for AsyncClient {
     fn delete_database(&self, name: &str) -> Future<()> {
         let (client, name) = (self.clone(), name.parse::<DatabaseName>());
         Box::pin(async move {
-            match client.ask(ServerRequest::DeleteDatabase { name: name? }).await? {
+            match client
+                .request(ServerRequest::DeleteDatabase { name: name? })
+                .await?
+            {
                 Reply::Done => Ok(()),
                 _ => Err(Error::unexpected_response()),
             }
@@ -196,7 +206,7 @@ impl StorageConnection for AsyncClient {
     fn databases(&self) -> Future<Vec<DatabaseName>> {
         let client = self.clone();
         Box::pin(async move {
-            match client.ask(ServerRequest::Databases).await? {
+            match client.request(ServerRequest::Databases).await? {
                 Reply::Databases(names) => Ok(names),
                 _ => Err(Error::unexpected_response()),
             }
@@ -205,10 +215,7 @@ impl StorageConnection for AsyncClient {
 }
 
 impl Shared {
-    /// The connection; a new one if there is none.
-    ///
-    /// # Errors
-    /// Why there can be none.
+    /// Returns the main connection, reconnecting if necessary.
     pub(crate) async fn session(self: &Arc<Self>) -> Result<Arc<Session>, Error> {
         if self.is_closed() {
             return Err(Error::Closed);
@@ -222,7 +229,7 @@ impl Shared {
         }
         let ended = lock(&self.sessions).main.take();
         if let Some(ended) = ended {
-            self.notice_end(&ended);
+            self.record_disconnect(&ended);
         }
         let other = {
             let sessions = lock(&self.sessions);
@@ -230,37 +237,34 @@ impl Shared {
         };
         let session = match other {
             Some(other) => other,
-            None => self.reach_any().await?,
+            None => self.connect_any().await?,
         };
         lock(&self.sessions).set_main(&session);
         if self.is_closed() {
-            // It was while this connected; dropped by both, the connection ends.
+            // The client was closed while connecting. Dropping both references closes the connection.
             *lock(&self.sessions) = Sessions::default();
             return Err(Error::Closed);
         }
         self.resubscribe(&session);
-        self.look_around(&session);
+        self.discover_nodes(&session);
         Ok(session)
     }
 
-    /// Connects to any node: each is tried once, those that failed last.
-    ///
-    /// # Errors
-    /// Why there can be no connection to the first of them, or any more.
-    async fn reach_any(self: &Arc<Self>) -> Result<Arc<Session>, Error> {
-        let (start, nodes) = (Instant::now(), lock(&self.nodes).to_try());
-        let (mut to_try, mut failed) = (nodes.len(), None);
+    /// Tries each node once, recently failed nodes last. If all fail, returns the first error.
+    async fn connect_any(self: &Arc<Self>) -> Result<Arc<Session>, Error> {
+        let (start, nodes) = (Instant::now(), lock(&self.nodes).candidates());
+        let (mut remaining, mut failed) = (nodes.len(), None);
         for address in nodes {
-            // One that does not answer leaves time for the others.
+            // Split the timeout so that an unresponsive node leaves time for the others.
             let left = self.options.connect_timeout.saturating_sub(start.elapsed());
-            let timeout = left / u32::try_from(to_try).unwrap_or(u32::MAX);
-            to_try -= 1;
-            match self.reach(&address, timeout).await {
+            let timeout = left / u32::try_from(remaining).unwrap_or(u32::MAX);
+            remaining -= 1;
+            match self.connect_node(&address, timeout).await {
                 Ok(session) => return Ok(session),
-                // Another will not say anything else.
+                // Every node would return the same error.
                 Err(error @ (Error::Unauthenticated(_) | Error::Denied(_))) => return Err(error),
                 Err(error) => {
-                    tracing::debug!(%address, %error, "a node cannot be reached");
+                    tracing::debug!(%address, %error, "node is unreachable");
                     failed.get_or_insert(error);
                 }
             }
@@ -268,14 +272,15 @@ impl Shared {
         Err(failed.unwrap_or(Error::Closed))
     }
 
-    /// Connects to a node.
-    ///
-    /// # Errors
-    /// Why there can be no connection.
-    async fn reach(self: &Arc<Self>, address: &Address, timeout: Duration) -> Result<Arc<Session>, Error> {
+    /// Connects to a node and records whether it was reachable.
+    async fn connect_node(
+        self: &Arc<Self>,
+        address: &Address,
+        timeout: Duration,
+    ) -> Result<Arc<Session>, Error> {
         let token = lock(&self.token).clone();
         let session = match self.connect(address, token.clone(), timeout).await {
-            // The session has ended at the server; the password still counts.
+            // The session token has expired; retry with the password.
             Err(Error::Unauthenticated(_)) if token.is_some() => self.connect(address, None, timeout).await,
             session => session,
         };
@@ -284,62 +289,59 @@ impl Shared {
                 if let Some(token) = session.token() {
                     *lock(&self.token) = Some(token);
                 }
-                lock(&self.nodes).reached(address);
+                lock(&self.nodes).mark_reachable(address);
                 Ok(session)
             }
             Err(error) => {
-                lock(&self.nodes).failed(address);
+                lock(&self.nodes).mark_failed(address);
                 Err(error)
             }
         }
     }
 
-    /// The connection to a certain node; a new one if there is none.
-    ///
-    /// # Errors
-    /// Why there can be none.
+    /// Returns the connection to a specific node, connecting if necessary.
     async fn session_to(self: &Arc<Self>, address: &Address) -> Result<Arc<Session>, Error> {
-        if let Some(session) = lock(&self.sessions).to(address) {
+        if let Some(session) = lock(&self.sessions).get(address) {
             return Ok(session);
         }
-        let _reaching = self.reaching.lock().await;
-        if let Some(session) = lock(&self.sessions).to(address) {
+        let _connecting = self.connecting_to_node.lock().await;
+        if let Some(session) = lock(&self.sessions).get(address) {
             return Ok(session);
         }
         let nodes = u32::try_from(lock(&self.nodes).count()).unwrap_or(u32::MAX);
         let session = self
-            .reach(address, self.options.connect_timeout / nodes.max(1))
+            .connect_node(address, self.options.connect_timeout / nodes.max(1))
             .await?;
         let mut sessions = lock(&self.sessions);
         if self.is_closed() {
             return Err(Error::Closed);
         }
-        if let Some(meanwhile) = sessions.to(address) {
-            return Ok(meanwhile);
+        if let Some(existing) = sessions.get(address) {
+            return Ok(existing);
         }
         sessions.others.retain(|other| other.is_open());
         sessions.others.push(Arc::clone(&session));
         Ok(session)
     }
 
-    /// A connection has ended, or its server leaves.
-    fn notice_end(&self, session: &Session) {
-        if session.notices_end() {
-            lock(&self.nodes).failed(session.address());
+    /// Marks the node as failed, once, if its connection has closed or it is shutting down.
+    fn record_disconnect(&self, session: &Session) {
+        if session.take_disconnect() {
+            lock(&self.nodes).mark_failed(session.address());
         }
     }
 
-    /// Learns in the background where the other nodes are.
-    fn look_around(self: &Arc<Self>, session: &Arc<Session>) {
+    /// Discovers the other nodes in the background.
+    fn discover_nodes(self: &Arc<Self>, session: &Arc<Session>) {
         if self.options.finds_nodes {
-            self.ask_for_nodes(session, None);
+            self.refresh_topology(session, None);
         }
     }
 
-    /// The connection to the node that leads what a request changes, if that is known. Else it is found out in the
-    /// background: what is asked meanwhile need not wait, for every node hands it on.
-    fn leading(self: &Arc<Self>, ask: &ServerRequest) -> Option<Arc<Session>> {
-        let ServerRequest::Request { database, request } = ask else {
+    /// For a write, returns the connection to the database's leader, if known. Otherwise looks up the leader in the
+    /// background. Requests need not wait for the lookup, because every node forwards them.
+    fn leader_session(self: &Arc<Self>, call: &ServerRequest) -> Option<Arc<Session>> {
+        let ServerRequest::Request { database, request } = call else {
             return None;
         };
         let is_for_leader =
@@ -348,37 +350,43 @@ impl Shared {
             return None;
         }
         let name = &database.name;
-        let (leader, is_to_ask) = {
+        let (leader, needs_refresh) = {
             let mut nodes = lock(&self.nodes);
             let leader = nodes.leader(name).cloned();
-            (leader, nodes.is_to_ask(name))
+            (leader, nodes.start_leader_refresh(name))
         };
-        if is_to_ask && let Some(session) = self.open_session() {
-            self.ask_for_nodes(&session, Some(name.clone()));
+        if needs_refresh && let Some(session) = self.open_session() {
+            self.refresh_topology(&session, Some(name.clone()));
         }
-        lock(&self.sessions).to(&leader?)
+        lock(&self.sessions).get(&leader?)
     }
 
-    /// Learns in the background where the nodes are and which of them leads a database, and connects to that one.
-    fn ask_for_nodes(self: &Arc<Self>, session: &Arc<Session>, database: Option<DatabaseName>) {
+    /// Fetches the node list and the database's leader in the background, and connects to the leader.
+    fn refresh_topology(self: &Arc<Self>, session: &Arc<Session>, database: Option<DatabaseName>) {
         let (client, session) = (Arc::downgrade(self), Arc::clone(session));
         let timeout = self.options.connect_timeout;
         runtime::spawn(async move {
-            let ask = ServerRequest::Nodes {
+            let call = ServerRequest::Nodes {
                 database: database.clone(),
             };
-            let asking = session.ask(session.number(), Some(timeout), None, Consistency::default(), ask);
-            let told = runtime::within(timeout, asking).await;
+            let pending = session.request(
+                session.next_number(),
+                Some(timeout),
+                None,
+                Consistency::default(),
+                call,
+            );
+            let response = runtime::with_timeout(timeout, pending).await;
             let Some(client) = client.upgrade() else { return };
-            let is_told = match told {
-                Some(Ok(Answered {
-                    result: Ok(Reply::Nodes(told)),
+            let has_topology = match response {
+                Some(Ok(Outcome {
+                    result: Ok(Reply::Nodes(topology)),
                     ..
                 })) => {
                     let mut nodes = lock(&client.nodes);
-                    nodes.learn(&told, session.address().transport);
+                    nodes.update(&topology, session.address().transport);
                     if let Some(database) = &database {
-                        nodes.set_leader(database, told.leader);
+                        nodes.set_leader(database, topology.leader);
                     }
                     true
                 }
@@ -387,12 +395,12 @@ impl Shared {
             drop(session);
             let Some(database) = database else { return };
             let leader = lock(&client.nodes).leader(&database).cloned();
-            let is_reached = match leader {
-                Some(leader) if is_told => client.session_to(&leader).await.is_ok(),
+            let is_connected = match leader {
+                Some(leader) if has_topology => client.session_to(&leader).await.is_ok(),
                 _ => false,
             };
-            if !is_reached {
-                lock(&client.nodes).doubt(&database);
+            if !is_connected {
+                lock(&client.nodes).retry_leader_soon(&database);
             }
         });
     }
@@ -404,7 +412,7 @@ impl Shared {
         }
         let Sessions { main, others } = std::mem::take(&mut *lock(&self.sessions));
         let closing = main.iter().chain(&others).map(|session| session.close());
-        runtime::within(GOODBYE, futures::future::join_all(closing)).await;
+        runtime::with_timeout(CLOSE_TIMEOUT, futures::future::join_all(closing)).await;
     }
 
     fn is_closed(&self) -> bool {
@@ -423,22 +431,21 @@ impl Shared {
         timeout: Duration,
     ) -> Result<Arc<Session>, Error> {
         let client = Arc::downgrade(self);
-        let ended = move || {
+        let on_close = move || {
             if let Some(client) = client.upgrade() {
-                client.lost();
+                client.on_disconnect();
             }
         };
-        let opening = Session::open(address, &self.options, token, self.sending.clone(), ended);
-        runtime::within(timeout, opening).await.unwrap_or_else(|| {
+        let opening = Session::open(address, &self.options, token, self.flush_guard.clone(), on_close);
+        runtime::with_timeout(timeout, opening).await.unwrap_or_else(|| {
             Err(Error::Unreachable(format!(
-                "the server {address} gave no answer within {timeout:?}"
+                "timed out connecting to {address} after {timeout:?}"
             )))
         })
     }
 }
 
-/// Whether it may be otherwise in a moment.
-fn is_passing(error: &Error) -> bool {
+fn is_transient(error: &Error) -> bool {
     matches!(
         error,
         Error::Unreachable(_) | Error::Closed | Error::Unavailable(_)

@@ -1,4 +1,4 @@
-//! A database of a server.
+//! Remote databases, subscriptions and snapshots.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ use crate::Future;
 use crate::client::{AsyncClient, Shared};
 use crate::session::Session;
 
-/// A database of a server. Everything typed comes from [`Connection`].
+/// A database on a server. [`Connection`] provides the typed API.
 #[derive(Clone)]
 pub struct AsyncRemoteDatabase {
     client: AsyncClient,
     handle: DatabaseHandle,
     consistency: Consistency,
-    told: Arc<LatestPosition>,
+    latest_position: Arc<LatestPosition>,
 }
 
 impl AsyncRemoteDatabase {
@@ -28,30 +28,38 @@ impl AsyncRemoteDatabase {
             client,
             handle,
             consistency: Consistency::default(),
-            told: Arc::default(),
+            latest_position: Arc::default(),
         }
     }
 
-    /// Its name.
+    /// Returns the database name.
     #[must_use]
     pub fn name(&self) -> &DatabaseName {
         &self.handle.name
     }
 
-    /// The server that it is on.
+    /// Returns the client that this handle uses.
     #[must_use]
     pub fn client(&self) -> &AsyncClient {
         &self.client
     }
 
-    /// The same database by another client: of another node of its cluster, say.
+    /// Returns a handle to the same database that uses another client, such as one connected to another node.
     #[must_use]
-    pub fn by(&self, client: &AsyncClient) -> Self {
+    pub fn with_client(&self, client: &AsyncClient) -> Self {
         let database = Self::new(client.clone(), self.handle.clone());
         database.with_consistency(self.consistency)
     }
 
-    /// The same database, of which what is read by this handle is as fresh as that. It shares the [`Self::position`].
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `with_client`")]
+    #[must_use]
+    pub fn by(&self, client: &AsyncClient) -> Self {
+        self.with_client(client)
+    }
+
+    /// Returns a handle to the same database that reads at the given consistency level. Both handles share
+    /// [`Self::position`].
     #[must_use]
     pub fn with_consistency(&self, consistency: Consistency) -> Self {
         Self {
@@ -60,28 +68,29 @@ impl AsyncRemoteDatabase {
         }
     }
 
-    /// How far the database had come by the answers to this handle and its clones: whoever reads with
-    /// [`Consistency::AtLeast`] this, by any node and in any program, sees what they told of. `None` before the first answer,
-    /// and from a server alone, whose reads always see everything.
+    /// Returns the latest log position seen in responses to this handle and its clones. A read with
+    /// [`Consistency::AtLeast`] this position, on any node and from any process, sees everything those responses
+    /// reflected. Returns `None` before the first response, and for a standalone server, whose reads are always
+    /// current.
     #[must_use]
     pub fn position(&self) -> Option<Position> {
-        self.told.get()
+        self.latest_position.get()
     }
 
-    /// Answers a request.
+    /// Executes a request.
     ///
     /// # Errors
     /// Any [`Error`].
     pub async fn execute(&self, request: Request) -> Result<Response, Error> {
         let database = self.handle.clone();
-        let ask = ServerRequest::Request { database, request };
-        let answered = self.client.shared().ask(ask, self.consistency).await?;
-        self.told.note(answered.position);
-        response(answered.result?)
+        let call = ServerRequest::Request { database, request };
+        let outcome = self.client.shared().request(call, self.consistency).await?;
+        self.latest_position.note(outcome.position);
+        into_response(outcome.result?)
     }
 }
 
-fn response(reply: Reply) -> Result<Response, Error> {
+fn into_response(reply: Reply) -> Result<Response, Error> {
     match reply {
         Reply::Response(response) => Ok(response),
         _ => Err(Error::unexpected_response()),
@@ -114,8 +123,8 @@ impl Connection for AsyncRemoteDatabase {
     }
 }
 
-/// Receives the messages of an [`AsyncRemoteDatabase`]. When its connection was lost, it goes on over the next one and is
-/// told so by [`Error::Lagged`]: some messages may have been missed.
+/// Receives messages published to an [`AsyncRemoteDatabase`]. After a reconnect it resumes and reports
+/// [`Error::Lagged`], because it may have missed messages.
 pub struct AsyncRemoteSubscription {
     client: Arc<Shared>,
     key: u64,
@@ -154,19 +163,21 @@ impl TakeSnapshot for AsyncRemoteDatabase {
         Box::pin(async move {
             let shared = database.client.shared();
             let session = shared.session().await?;
-            let number = session.number();
-            let ask = ServerRequest::Snapshot {
+            let number = session.next_number();
+            let call = ServerRequest::Snapshot {
                 database: database.handle.clone(),
             };
-            let answered = shared
-                .within(async {
-                    let asked = session.ask(number, None, None, database.consistency, ask).await;
-                    asked.map_err(|_| lost())
+            let outcome = shared
+                .with_request_timeout(async {
+                    let result = session
+                        .request(number, None, None, database.consistency, call)
+                        .await;
+                    result.map_err(|_| snapshot_lost())
                 })
                 .await?;
-            database.told.note(answered.position);
-            answered.result?;
-            Ok(AsyncRemoteSnapshot(Arc::new(Taken {
+            database.latest_position.note(outcome.position);
+            outcome.result?;
+            Ok(AsyncRemoteSnapshot(Arc::new(SnapshotInner {
                 session,
                 number,
                 client: database.client,
@@ -175,52 +186,55 @@ impl TakeSnapshot for AsyncRemoteDatabase {
     }
 }
 
-fn lost() -> Error {
-    Error::Disconnected("the reading from the snapshot, which is gone with its connection,".to_owned())
+fn snapshot_lost() -> Error {
+    Error::Disconnected("the read from the snapshot (which ended with its connection)".to_owned())
 }
 
-/// An [`AsyncRemoteDatabase`] as it was at one moment. It ends with the connection over which it was taken: take another
-/// one then. Clones share it.
+/// A point-in-time view of an [`AsyncRemoteDatabase`], shared by clones. It ends when its connection is lost; take a
+/// new snapshot in that case.
 #[derive(Clone)]
-pub struct AsyncRemoteSnapshot(Arc<Taken>);
+pub struct AsyncRemoteSnapshot(Arc<SnapshotInner>);
 
-struct Taken {
+struct SnapshotInner {
     session: Arc<Session>,
     number: u64,
-    /// Keeps the connection.
+    /// Keeps the connection open.
     client: AsyncClient,
 }
 
-impl Drop for Taken {
+impl Drop for SnapshotInner {
     fn drop(&mut self) {
-        self.session.stop(self.number);
+        self.session.cancel(self.number);
     }
 }
 
 impl AsyncRemoteSnapshot {
-    /// Answers a request to read.
+    /// Executes a read request.
     ///
     /// # Errors
-    /// [`Error::ReadOnlySnapshot`] for any other request, [`Error::Disconnected`] when its connection is lost, and whatever
-    /// reading comes to.
+    /// [`Error::ReadOnlySnapshot`] for any other request, [`Error::Disconnected`] if the connection is lost, or the
+    /// error of the read.
     pub async fn execute(&self, request: Request) -> Result<Response, Error> {
-        let Taken {
+        let SnapshotInner {
             session,
             number,
             client,
         } = self.0.as_ref();
-        let ask = ServerRequest::RequestAt {
+        let call = ServerRequest::RequestAt {
             snapshot: *number,
             request,
         };
-        let asking = async {
-            let any = Consistency::default();
-            match session.ask(session.number(), None, None, any, ask).await {
-                Ok(answer) => response(answer.result?),
-                Err(_) => Err(lost()),
+        let pending = async {
+            let consistency = Consistency::default();
+            match session
+                .request(session.next_number(), None, None, consistency, call)
+                .await
+            {
+                Ok(outcome) => into_response(outcome.result?),
+                Err(_) => Err(snapshot_lost()),
             }
         };
-        client.shared().within(asking).await
+        client.shared().with_request_timeout(pending).await
     }
 }
 

@@ -1,6 +1,6 @@
-//! The Rust client of PliantDB servers and clusters.
+//! The Rust client for PliantDB servers and clusters.
 //!
-//! Everything that works with an embedded database works with a far one, for both are the same [`Connection`]:
+//! Remote and embedded databases implement the same [`Connection`] trait, so the same code works with both:
 //!
 //! ```no_run
 //! use pliantdb_client::{Client, Collection, Connection, Options, StorageConnection};
@@ -21,23 +21,23 @@
 //! # }
 //! ```
 //!
-//! A connection that is lost is made anew, subscriptions with it; in a cluster to another node, if need be. What can be asked twice without harm is: reads, and
-//! writes, which carry ids by which the server makes each of them once. What cannot (calls of APIs, messages, deletes by a
-//! view) is [`Error::Disconnected`] when nobody knows whether it was done.
+//! The client reconnects after a lost connection, to another cluster node if necessary, and restores its subscriptions.
+//! It retries idempotent requests: reads, and writes, which the server deduplicates by request ID. Other requests (API
+//! calls, publishes, deletes by view) fail with [`Error::Disconnected`] when their outcome is unknown.
 //!
-//! - module [`address`] holds [`Address`], where a server is
-//! - module [`options`] holds [`Options`], and how a server is trusted
-//! - `link`: QUIC, WebSocket, and WebSocket in browsers; `session`: one connection
-//! - `nodes`: the nodes of a cluster that are known, and which of them to ask
-//! - module [`client`] holds [`AsyncClient`], which has one connection after the other, and several to a cluster
-//! - module [`database`] holds [`AsyncRemoteDatabase`] with its subscriptions and snapshots
-//! - module [`blocking`] holds [`Client`] and [`RemoteDatabase`], the same for programs that block; not in browsers
+//! - [`address`]: [`Address`], the URL of a server
+//! - [`options`]: [`Options`], including certificate verification
+//! - `link`: QUIC, WebSocket and browser WebSocket transports; `session`: one connection
+//! - `nodes`: known cluster nodes and node selection
+//! - [`client`]: [`AsyncClient`], which manages connections and retries
+//! - [`database`]: [`AsyncRemoteDatabase`], its subscriptions and snapshots
+//! - [`blocking`]: [`Client`] and [`RemoteDatabase`], the blocking API (not available in browsers)
 //!
-//! Everything of `pliantdb-core` can be named as if it were here.
+//! This crate re-exports all of `pliantdb-core`.
 
 #![cfg_attr(not(test), warn(clippy::indexing_slicing, clippy::string_slice))]
 
-// The derives name this crate for those who depend on no other.
+// The derive macros refer to this crate by name when it is the user's only dependency.
 extern crate self as pliantdb_client;
 
 pub mod address;
@@ -60,5 +60,5 @@ pub use options::{Options, Trust};
 pub use pliantdb_core::protocol::{Credentials, Secret};
 pub use pliantdb_core::*;
 
-/// What asynchronous calls give.
+/// The return type of asynchronous calls.
 pub type Future<T> = std::pin::Pin<Box<dyn std::future::Future<Output = Result<T, Error>> + Send>>;

@@ -1,55 +1,49 @@
-//! Which nodes a client knows, which of them it asks next, and which leads what.
+//! Known cluster nodes, the order in which to try them, and the leader cache.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use pliantdb_core::DatabaseName;
-use pliantdb_core::protocol::{NodeAddress, Nodes as Told};
+use pliantdb_core::protocol::{NodeAddress, Nodes as Topology};
 use web_time::Instant;
 
 use crate::address::{Address, InvalidAddress, Transport};
 
-/// How long it is believed who leads a database.
-const BELIEF: Duration = Duration::from_secs(30);
+/// How long a cached leader stays valid.
+const LEADER_TTL: Duration = Duration::from_secs(30);
 
-/// After what time it is asked again who leads a database when the one that leads it cannot be asked.
-const DOUBT: Duration = Duration::from_secs(1);
+/// Delay before the next lookup when the leader is unknown or unreachable.
+const LEADER_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The nodes that a client knows: at least one. Those that it was given come first, and stay.
+/// The known nodes, never empty. Seed nodes come first and are never removed.
 #[derive(Debug)]
 pub(crate) struct Nodes {
     known: Vec<Node>,
-    /// How often some node has failed.
+    /// Counts failures, to order them.
     failures: u64,
-    /// Whether they are a cluster.
     is_cluster: bool,
-    led: HashMap<DatabaseName, Led>,
+    leaders: HashMap<DatabaseName, CachedLeader>,
 }
 
 #[derive(Debug)]
 struct Node {
     address: Address,
-    /// As the cluster calls it, if that is known.
+    /// The node's name in the cluster, if known.
     name: Option<String>,
-    is_given: bool,
-    /// The number of its failure, if it has not been reached since.
+    is_seed: bool,
+    /// The sequence number of its last failure, unless it has been reached since.
     failed: Option<u64>,
 }
 
-/// Who leads a database.
 #[derive(Debug)]
-struct Led {
-    by: Option<String>,
-    /// When that is to be asked again.
-    ask_at: Instant,
+struct CachedLeader {
+    leader: Option<String>,
+    expires_at: Instant,
 }
 
 impl Nodes {
-    /// Those of a text: addresses with commas between them.
-    ///
-    /// # Errors
-    /// What is wrong with the first that is none.
-    pub(crate) fn of(text: &str) -> Result<Self, InvalidAddress> {
+    /// Parses a comma-separated list of addresses.
+    pub(crate) fn parse(text: &str) -> Result<Self, InvalidAddress> {
         let mut known: Vec<Node> = Vec::new();
         for address in text.split(',') {
             let address: Address = address.trim().parse()?;
@@ -57,7 +51,7 @@ impl Nodes {
                 known.push(Node {
                     address,
                     name: None,
-                    is_given: true,
+                    is_seed: true,
                     failed: None,
                 });
             }
@@ -66,133 +60,125 @@ impl Nodes {
             known,
             failures: 0,
             is_cluster: false,
-            led: HashMap::new(),
+            leaders: HashMap::new(),
         })
     }
 
-    /// How many there are.
     pub(crate) fn count(&self) -> usize {
         self.known.len()
     }
 
-    /// All, in the order in which they are to be tried: those that failed last, of them the one that failed first first.
-    pub(crate) fn to_try(&self) -> Vec<Address> {
+    /// All nodes in connection order: healthy nodes first, then failed nodes, oldest failure first.
+    pub(crate) fn candidates(&self) -> Vec<Address> {
         let mut nodes: Vec<_> = self.known.iter().collect();
         nodes.sort_by_key(|node| node.failed.unwrap_or(0));
         nodes.into_iter().map(|node| node.address.clone()).collect()
     }
 
-    /// Whether there is one that has not failed.
-    pub(crate) fn has_untried(&self) -> bool {
+    /// Whether any node has not failed.
+    pub(crate) fn has_healthy(&self) -> bool {
         self.known.iter().any(|node| node.failed.is_none())
     }
 
-    /// Another than this one, in turn: one that has not failed, if there is one.
-    pub(crate) fn after(&self, address: &Address) -> Option<Address> {
+    /// The next node after `address` in round-robin order, preferring one that has not failed.
+    pub(crate) fn next_after(&self, address: &Address) -> Option<Address> {
         let at = self.known.iter().position(|node| node.address == *address);
-        let (before, behind) = self.known.split_at(at.map_or(0, |at| at + 1));
-        let others = || {
-            behind
-                .iter()
-                .chain(before)
-                .filter(|node| node.address != *address)
-        };
+        let (before, rest) = self.known.split_at(at.map_or(0, |at| at + 1));
+        let others = || rest.iter().chain(before).filter(|node| node.address != *address);
         let next = others()
             .find(|node| node.failed.is_none())
             .or_else(|| others().next());
         next.map(|node| node.address.clone())
     }
 
-    /// This one cannot be reached, or leaves.
-    pub(crate) fn failed(&mut self, address: &Address) {
+    /// Records that the node is unreachable or shutting down.
+    pub(crate) fn mark_failed(&mut self, address: &Address) {
         self.failures += 1;
         if let Some(node) = self.known.iter_mut().find(|node| node.address == *address) {
             node.failed = Some(self.failures);
         }
-        // Another may lead what it led.
-        for led in self.led.values_mut() {
-            led.ask_at = Instant::now();
+        // Leadership may have moved, so expire the cache.
+        for cached in self.leaders.values_mut() {
+            cached.expires_at = Instant::now();
         }
     }
 
-    /// This one has been reached.
-    pub(crate) fn reached(&mut self, address: &Address) {
+    pub(crate) fn mark_reachable(&mut self, address: &Address) {
         if let Some(node) = self.known.iter_mut().find(|node| node.address == *address) {
             node.failed = None;
         }
     }
 
-    /// What a node told of all nodes to a client that talks to it like this. A server alone tells of none.
-    pub(crate) fn learn(&mut self, told: &Told, transport: Transport) {
-        self.is_cluster = !told.nodes.is_empty();
+    /// Updates the list with the reported nodes that support `transport`. A standalone server reports none.
+    pub(crate) fn update(&mut self, reported: &Topology, transport: Transport) {
+        self.is_cluster = !reported.nodes.is_empty();
         if !self.is_cluster {
             return;
         }
-        let told: Vec<_> = told
+        let reported: Vec<_> = reported
             .nodes
             .iter()
             .filter_map(|node| Some((node.name.as_str(), address_of(node, transport)?)))
             .collect();
         for node in &mut self.known {
-            let now = told.iter().find(|(_, address)| *address == node.address);
-            node.name = now.map(|(name, _)| (*name).to_owned());
+            let current = reported.iter().find(|(_, address)| *address == node.address);
+            node.name = current.map(|(name, _)| (*name).to_owned());
         }
-        self.known.retain(|node| node.is_given || node.name.is_some());
-        for (name, address) in told {
+        self.known.retain(|node| node.is_seed || node.name.is_some());
+        for (name, address) in reported {
             if self.known.iter().all(|node| node.address != address) {
                 self.known.push(Node {
                     address,
                     name: Some(name.to_owned()),
-                    is_given: false,
+                    is_seed: false,
                     failed: None,
                 });
             }
         }
     }
 
-    /// Whether it is now to be asked who leads a database; whoever is told so does ask.
-    pub(crate) fn is_to_ask(&mut self, database: &DatabaseName) -> bool {
+    /// Whether the cached leader has expired. If so, the caller must look it up: later calls return `false`.
+    pub(crate) fn start_leader_refresh(&mut self, database: &DatabaseName) -> bool {
         if !self.is_cluster {
             return false;
         }
         let now = Instant::now();
-        match self.led.get_mut(database) {
-            Some(led) if now < led.ask_at => false,
-            Some(led) => {
-                led.ask_at = now + BELIEF;
+        match self.leaders.get_mut(database) {
+            Some(cached) if now < cached.expires_at => false,
+            Some(cached) => {
+                cached.expires_at = now + LEADER_TTL;
                 true
             }
             None => {
-                let (by, ask_at) = (None, now + BELIEF);
-                self.led.insert(database.clone(), Led { by, ask_at });
+                let (leader, expires_at) = (None, now + LEADER_TTL);
+                self.leaders
+                    .insert(database.clone(), CachedLeader { leader, expires_at });
                 true
             }
         }
     }
 
-    /// Who leads a database, as a node told.
     pub(crate) fn set_leader(&mut self, database: &DatabaseName, leader: Option<String>) {
-        if let Some(led) = self.led.get_mut(database) {
-            led.by = leader;
+        if let Some(cached) = self.leaders.get_mut(database) {
+            cached.leader = leader;
         }
     }
 
-    /// Who leads a database is not known, or cannot be asked.
-    pub(crate) fn doubt(&mut self, database: &DatabaseName) {
-        if let Some(led) = self.led.get_mut(database) {
-            led.ask_at = led.ask_at.min(Instant::now() + DOUBT);
+    /// Schedules an early lookup because the leader is unknown or unreachable.
+    pub(crate) fn retry_leader_soon(&mut self, database: &DatabaseName) {
+        if let Some(cached) = self.leaders.get_mut(database) {
+            cached.expires_at = cached.expires_at.min(Instant::now() + LEADER_RETRY_INTERVAL);
         }
     }
 
-    /// The node that leads a database, if that is known.
     pub(crate) fn leader(&self, database: &DatabaseName) -> Option<&Address> {
-        let name = self.led.get(database)?.by.as_ref()?;
-        let leads = self.known.iter().find(|node| node.name.as_ref() == Some(name));
-        leads.map(|node| &node.address)
+        let name = self.leaders.get(database)?.leader.as_ref()?;
+        let leader_node = self.known.iter().find(|node| node.name.as_ref() == Some(name));
+        leader_node.map(|node| &node.address)
     }
 }
 
-/// Where a node is reached like this, if it is. Whoever asked for TLS never goes without.
+/// The node's address for `transport`, if it has one. Never downgrades from TLS to plaintext.
 fn address_of(node: &NodeAddress, transport: Transport) -> Option<Address> {
     let text = match transport {
         Transport::Quic => format!("pliant://{}", node.quic.as_ref()?),
@@ -212,14 +198,14 @@ fn address_of(node: &NodeAddress, transport: Transport) -> Option<Address> {
 mod tests {
     use super::*;
 
-    fn told(leader: Option<&str>) -> Told {
+    fn topology(leader: Option<&str>) -> Topology {
         let node = |number: u16| NodeAddress {
             name: format!("node-{number}"),
             http: Some(format!("http://10.0.0.{number}:6480")),
             quic: Some(format!("10.0.0.{number}:6481")),
             fingerprint: Some("ab".repeat(32)),
         };
-        Told {
+        Topology {
             nodes: (1..=3).map(node).collect(),
             leader: leader.map(str::to_owned),
         }
@@ -229,7 +215,7 @@ mod tests {
         format!("pliant://10.0.0.{number}:6481?fingerprint={}", "ab".repeat(32))
     }
 
-    fn shown(addresses: &[Address]) -> Vec<String> {
+    fn to_strings(addresses: &[Address]) -> Vec<String> {
         addresses.iter().map(ToString::to_string).collect()
     }
 
@@ -238,92 +224,110 @@ mod tests {
     }
 
     #[test]
-    fn takes_one_address_or_several() {
-        assert_eq!(Nodes::of("pliant://a").unwrap().count(), 1);
-        let nodes = Nodes::of("pliant://a, pliant://b,pliant://a").unwrap();
-        assert_eq!(shown(&nodes.to_try()), ["pliant://a:6481", "pliant://b:6481"]);
+    fn parses_one_or_more_addresses() {
+        assert_eq!(Nodes::parse("pliant://a").unwrap().count(), 1);
+        let nodes = Nodes::parse("pliant://a, pliant://b,pliant://a").unwrap();
+        assert_eq!(
+            to_strings(&nodes.candidates()),
+            ["pliant://a:6481", "pliant://b:6481"]
+        );
         for text in ["", "pliant://a,", "pliant://a,b"] {
-            assert!(Nodes::of(text).is_err(), "{text}");
+            assert!(Nodes::parse(text).is_err(), "{text}");
         }
     }
 
     #[test]
-    fn tries_those_last_that_failed_last() {
-        let mut nodes = Nodes::of("ws://a,ws://b,ws://c").unwrap();
-        nodes.failed(&address("ws://b"));
-        nodes.failed(&address("ws://a"));
-        assert_eq!(shown(&nodes.to_try()), ["ws://c:80", "ws://b:80", "ws://a:80"]);
-        assert!(nodes.has_untried());
-        nodes.failed(&address("ws://c"));
-        assert_eq!(shown(&nodes.to_try()), ["ws://b:80", "ws://a:80", "ws://c:80"]);
-        assert!(!nodes.has_untried());
-        nodes.reached(&address("ws://a"));
-        assert_eq!(shown(&nodes.to_try()), ["ws://a:80", "ws://b:80", "ws://c:80"]);
-    }
-
-    #[test]
-    fn goes_from_one_to_another_in_turn() {
-        let mut nodes = Nodes::of("ws://a,ws://b,ws://c").unwrap();
-        let after = |nodes: &Nodes, text| nodes.after(&address(text)).map(|next| next.to_string());
-        assert_eq!(after(&nodes, "ws://a").as_deref(), Some("ws://b:80"));
-        assert_eq!(after(&nodes, "ws://c").as_deref(), Some("ws://a:80"));
-        nodes.failed(&address("ws://b"));
-        assert_eq!(after(&nodes, "ws://a").as_deref(), Some("ws://c:80"));
-        nodes.failed(&address("ws://c"));
-        assert_eq!(after(&nodes, "ws://a").as_deref(), Some("ws://b:80"));
-        assert_eq!(after(&Nodes::of("ws://a").unwrap(), "ws://a"), None);
-    }
-
-    #[test]
-    fn learns_nodes_of_its_own_kind_and_keeps_those_that_it_was_given() {
-        let given = "pliant://elsewhere:6481";
-        let mut nodes = Nodes::of(given).unwrap();
-        nodes.learn(&told(None), Transport::Quic);
+    fn tries_recently_failed_nodes_last() {
+        let mut nodes = Nodes::parse("ws://a,ws://b,ws://c").unwrap();
+        nodes.mark_failed(&address("ws://b"));
+        nodes.mark_failed(&address("ws://a"));
         assert_eq!(
-            shown(&nodes.to_try()),
+            to_strings(&nodes.candidates()),
+            ["ws://c:80", "ws://b:80", "ws://a:80"]
+        );
+        assert!(nodes.has_healthy());
+        nodes.mark_failed(&address("ws://c"));
+        assert_eq!(
+            to_strings(&nodes.candidates()),
+            ["ws://b:80", "ws://a:80", "ws://c:80"]
+        );
+        assert!(!nodes.has_healthy());
+        nodes.mark_reachable(&address("ws://a"));
+        assert_eq!(
+            to_strings(&nodes.candidates()),
+            ["ws://a:80", "ws://b:80", "ws://c:80"]
+        );
+    }
+
+    #[test]
+    fn fails_over_round_robin() {
+        let mut nodes = Nodes::parse("ws://a,ws://b,ws://c").unwrap();
+        let next_after = |nodes: &Nodes, text| nodes.next_after(&address(text)).map(|next| next.to_string());
+        assert_eq!(next_after(&nodes, "ws://a").as_deref(), Some("ws://b:80"));
+        assert_eq!(next_after(&nodes, "ws://c").as_deref(), Some("ws://a:80"));
+        nodes.mark_failed(&address("ws://b"));
+        assert_eq!(next_after(&nodes, "ws://a").as_deref(), Some("ws://c:80"));
+        nodes.mark_failed(&address("ws://c"));
+        assert_eq!(next_after(&nodes, "ws://a").as_deref(), Some("ws://b:80"));
+        assert_eq!(next_after(&Nodes::parse("ws://a").unwrap(), "ws://a"), None);
+    }
+
+    #[test]
+    fn discovers_nodes_of_same_transport_and_keeps_seeds() {
+        let given = "pliant://elsewhere:6481";
+        let mut nodes = Nodes::parse(given).unwrap();
+        nodes.update(&topology(None), Transport::Quic);
+        assert_eq!(
+            to_strings(&nodes.candidates()),
             [given.to_owned(), quic(1), quic(2), quic(3)]
         );
-        let mut fewer = told(None);
+        let mut fewer = topology(None);
         fewer.nodes.remove(1);
-        nodes.learn(&fewer, Transport::Quic);
-        assert_eq!(shown(&nodes.to_try()), [given.to_owned(), quic(1), quic(3)]);
-        // A server alone, or a node that knows of no cluster yet, takes nothing away.
-        nodes.learn(&Told::default(), Transport::Quic);
+        nodes.update(&fewer, Transport::Quic);
+        assert_eq!(
+            to_strings(&nodes.candidates()),
+            [given.to_owned(), quic(1), quic(3)]
+        );
+        // A standalone server, or a node that does not know its cluster yet, removes no nodes.
+        nodes.update(&Topology::default(), Transport::Quic);
         assert_eq!(nodes.count(), 3);
 
-        let mut nodes = Nodes::of("ws://10.0.0.1:6480").unwrap();
-        nodes.learn(&told(None), Transport::WebSocket);
+        let mut nodes = Nodes::parse("ws://10.0.0.1:6480").unwrap();
+        nodes.update(&topology(None), Transport::WebSocket);
         let sockets = ["ws://10.0.0.1:6480", "ws://10.0.0.2:6480", "ws://10.0.0.3:6480"];
-        assert_eq!(shown(&nodes.to_try()), sockets);
+        assert_eq!(to_strings(&nodes.candidates()), sockets);
     }
 
     #[test]
-    fn goes_nowhere_without_tls_that_was_asked_for() {
-        let mut nodes = Nodes::of("wss://a").unwrap();
-        let mut two = told(None);
+    fn never_downgrades_from_tls() {
+        let mut nodes = Nodes::parse("wss://a").unwrap();
+        let mut two = topology(None);
         two.nodes[2].http = Some("https://10.0.0.3:6480".to_owned());
-        nodes.learn(&two, Transport::WebSocketTls);
+        nodes.update(&two, Transport::WebSocketTls);
         let with_tls = format!("wss://10.0.0.3:6480?fingerprint={}", "ab".repeat(32));
-        assert_eq!(shown(&nodes.to_try()), ["wss://a:443".to_owned(), with_tls]);
+        assert_eq!(
+            to_strings(&nodes.candidates()),
+            ["wss://a:443".to_owned(), with_tls]
+        );
     }
 
     #[test]
-    fn asks_who_leads_once_and_again_after_a_failure() {
+    fn caches_leader_until_a_failure() {
         let database: DatabaseName = "db".parse().unwrap();
-        let mut nodes = Nodes::of(&quic(1)).unwrap();
+        let mut nodes = Nodes::parse(&quic(1)).unwrap();
         assert!(
-            !nodes.is_to_ask(&database),
-            "nobody leads where there is one server only"
+            !nodes.start_leader_refresh(&database),
+            "a standalone server has no leader"
         );
-        let told = told(Some("node-2"));
-        nodes.learn(&told, Transport::Quic);
-        assert!(nodes.is_to_ask(&database));
-        assert!(!nodes.is_to_ask(&database));
+        let topology = topology(Some("node-2"));
+        nodes.update(&topology, Transport::Quic);
+        assert!(nodes.start_leader_refresh(&database));
+        assert!(!nodes.start_leader_refresh(&database));
         assert_eq!(nodes.leader(&database), None);
-        nodes.set_leader(&database, told.leader);
+        nodes.set_leader(&database, topology.leader);
         assert_eq!(nodes.leader(&database), Some(&address(&quic(2))));
-        nodes.failed(&address(&quic(2)));
-        assert!(nodes.is_to_ask(&database));
+        nodes.mark_failed(&address(&quic(2)));
+        assert!(nodes.start_leader_refresh(&database));
         nodes.set_leader(&database, Some("nobody".to_owned()));
         assert_eq!(nodes.leader(&database), None);
     }

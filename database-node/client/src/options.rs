@@ -1,31 +1,30 @@
-//! How to talk to a server.
+//! Connection options.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use pliantdb_core::protocol::Credentials;
 
-/// How to talk to a server.
+/// Options for connecting to a server.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Who the program is; without, nobody in particular.
+    /// Credentials to authenticate with; `None` connects anonymously.
     pub credentials: Option<Credentials>,
-    /// By what the server is known. In browsers, it is the browser that decides.
+    /// How to verify the server's certificate. Ignored in browsers, which verify it themselves.
     pub trust: Trust,
-    /// How long connecting may take.
+    /// Timeout for establishing a connection.
     pub connect_timeout: Duration,
-    /// How long an answer is waited for, over all attempts; `None` for as long as it takes. What is asked with a time of
-    /// its own to wait (a feed of changes) has that in addition.
+    /// Timeout for a request, including retries; `None` waits forever. The wait time of a long poll (a change feed) is
+    /// added to it.
     pub answer_timeout: Option<Duration>,
-    /// Whether the client learns from a node of a cluster where the others are, and goes to them: to the one that leads a
-    /// database to write, and to any when a node is lost. Without, it goes only where it was told to: for those who reach
-    /// the nodes by other addresses than these have of each other.
+    /// Whether the client discovers the other nodes of a cluster, to send writes to the leader and to fail over. If
+    /// `false`, it uses only the given addresses. Turn it off when the client cannot reach the nodes at their
+    /// advertised addresses.
     pub finds_nodes: bool,
 }
 
 impl Default for Options {
-    /// Nobody in particular, a certificate that the system trusts, 10 s to connect and 30 s to answer; and it finds the nodes
-    /// of a cluster.
+    /// Anonymous, system trust store, 10 s connect timeout, 30 s request timeout, node discovery on.
     fn default() -> Self {
         Self {
             credentials: None,
@@ -37,13 +36,13 @@ impl Default for Options {
     }
 }
 
-/// By what a server is known. There is no way to talk to just anybody.
+/// How the client verifies a server's certificate. Verification cannot be turned off.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Trust {
-    /// Its certificate leads to an authority that the system trusts, and has its name.
+    /// The certificate must chain to a CA in the system trust store and match the host name.
     System,
-    /// Its certificate leads to one of the authorities in this PEM file, and has its name.
+    /// The certificate must chain to a CA in this PEM file and match the host name.
     Authorities(PathBuf),
-    /// Its certificate is this one: the SHA-256 of it, in 64 hexadecimal digits, as the server shows it when it starts.
+    /// The certificate must have this SHA-256 digest: 64 hexadecimal digits, which the server prints at startup.
     Fingerprint(String),
 }

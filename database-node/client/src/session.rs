@@ -1,4 +1,4 @@
-//! One connection to a server, from its greeting to its end.
+//! One connection to a server: handshake, request multiplexing and shutdown.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,31 +14,29 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use web_time::Instant;
 
 use crate::address::Address;
-use crate::link::{self, Link, Sending};
+use crate::link::{self, FlushGuard, Link};
 use crate::options::Options;
 use crate::runtime;
 
-/// What program this is.
 const AGENT: &str = concat!("pliantdb-client/", env!("CARGO_PKG_VERSION"));
 
-/// The connection ended before the answer came.
+/// The connection closed before the response arrived.
 #[derive(Debug, Clone)]
-pub(crate) struct Lost {
-    /// Whether the question may have reached the server.
+pub(crate) struct ConnectionLost {
+    /// Whether the request may have reached the server.
     pub(crate) is_sent: bool,
-    /// Why.
     pub(crate) reason: String,
 }
 
-/// What came of a question.
+/// The server's response to a request.
 #[derive(Debug)]
-pub(crate) struct Answered {
+pub(crate) struct Outcome {
     pub(crate) result: Result<Reply, Error>,
-    /// How far the database had come, where it has several replicas.
+    /// The database's log position, if it is replicated.
     pub(crate) position: Option<Position>,
 }
 
-impl From<Error> for Answered {
+impl From<Error> for Outcome {
     fn from(error: Error) -> Self {
         Self {
             result: Err(error),
@@ -47,50 +45,46 @@ impl From<Error> for Answered {
     }
 }
 
-type Waiter = oneshot::Sender<Answered>;
+type Waiter = oneshot::Sender<Outcome>;
 
-/// One connection.
 pub(crate) struct Session {
-    /// Where it leads.
     address: Address,
-    /// Whether somebody has noticed that it ended.
-    is_noticed: AtomicBool,
+    /// Whether a caller has already handled the disconnect.
+    is_disconnect_handled: AtomicBool,
     send: mpsc::Sender<Vec<u8>>,
     welcome: Welcome,
-    /// When the server's clock showed [`Welcome::now_ms`].
-    welcomed: Instant,
+    /// The local time at which the server's clock showed [`Welcome::now_ms`].
+    welcomed_at: Instant,
     next: AtomicU64,
-    /// So many questions may wait for their answers. The server reads no more when there are more, not even that one of
-    /// them is not needed any longer.
-    places: Semaphore,
+    /// Limits requests in flight. Above this limit the server stops reading, and would miss even cancellations.
+    permits: Semaphore,
     state: Mutex<State>,
-    /// Whether the connection is gone.
-    is_gone: watch::Sender<bool>,
+    is_closed: watch::Sender<bool>,
 }
 
 #[derive(Default)]
 struct State {
-    answers: HashMap<u64, Waiter>,
+    pending: HashMap<u64, Waiter>,
     inboxes: HashMap<u64, Arc<Inbox>>,
-    /// What the server is to be told is not needed any more, when there is room.
-    stops: Vec<u64>,
-    /// Why nothing can be asked any more.
-    ended: Option<String>,
+    /// Cancellations waiting for space in the send queue.
+    cancellations: Vec<u64>,
+    /// Why the session accepts no more requests.
+    close_reason: Option<String>,
 }
 
 impl Session {
-    /// Connects, and says who the program is. `ended` is called once when the connection has ended.
+    /// Connects and authenticates. Calls `on_close` once when the connection closes.
     ///
     /// # Errors
-    /// [`Error::Unreachable`], and whatever the server refuses with.
+    /// [`Error::Unreachable`], or the error with which the server rejects the handshake.
     pub(crate) async fn open(
         address: &Address,
         options: &Options,
         session: Option<Secret>,
-        sending: Sending,
-        ended: impl FnOnce() + Send + 'static,
+        flush_guard: FlushGuard,
+        on_close: impl FnOnce() + Send + 'static,
     ) -> Result<Arc<Self>, Error> {
-        let Link { send, mut receive } = link::connect(address, options, sending).await?;
+        let Link { send, mut receive } = link::connect(address, options, flush_guard).await?;
         let credentials = match session {
             Some(token) => Some(pliantdb_core::protocol::Credentials::Token(token)),
             None => options.credentials.clone(),
@@ -102,42 +96,42 @@ impl Session {
             agent: AGENT.to_owned(),
         };
         let unreachable =
-            |reason: String| Error::Unreachable(format!("the server {address} was lost: {reason}"));
+            |reason: String| Error::Unreachable(format!("lost the connection to {address}: {reason}"));
         if send.send(encode(&hello)?).await.is_err() {
-            return Err(unreachable("the connection ended".to_owned()));
+            return Err(unreachable("the connection closed".to_owned()));
         }
         let greeting = receive.next().await.map_err(unreachable)?;
         let welcome = match decode(&greeting)? {
             Greeting::Welcome(welcome) => welcome,
             Greeting::Refused(error) => return Err(error),
         };
-        let places = usize::try_from(welcome.max_in_flight).unwrap_or(usize::MAX);
+        let permits = usize::try_from(welcome.max_in_flight).unwrap_or(usize::MAX);
         let session = Arc::new(Self {
             address: address.clone(),
-            is_noticed: AtomicBool::new(false),
+            is_disconnect_handled: AtomicBool::new(false),
             send,
-            places: Semaphore::new(places.clamp(1, Semaphore::MAX_PERMITS)),
+            permits: Semaphore::new(permits.clamp(1, Semaphore::MAX_PERMITS)),
             welcome,
-            welcomed: Instant::now(),
+            welcomed_at: Instant::now(),
             next: AtomicU64::new(0),
             state: Mutex::default(),
-            is_gone: watch::Sender::new(false),
+            is_closed: watch::Sender::new(false),
         });
-        let hearing = Arc::downgrade(&session);
+        let weak = Arc::downgrade(&session);
         runtime::spawn(async move {
             let reason = loop {
                 let message = match receive.next().await {
                     Ok(message) => message,
                     Err(reason) => break reason,
                 };
-                let Some(session) = hearing.upgrade() else { return };
-                if let Err(reason) = session.hear(&message) {
+                let Some(session) = weak.upgrade() else { return };
+                if let Err(reason) = session.handle_message(&message) {
                     break reason;
                 }
             };
-            if let Some(session) = hearing.upgrade() {
+            if let Some(session) = weak.upgrade() {
                 session.end(&reason);
-                ended();
+                on_close();
             }
         });
         Ok(session)
@@ -147,133 +141,131 @@ impl Session {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Where it leads.
     pub(crate) fn address(&self) -> &Address {
         &self.address
     }
 
-    /// Whether it has ended and this is the first to ask.
-    pub(crate) fn notices_end(&self) -> bool {
-        !self.is_open() && !self.is_noticed.swap(true, Ordering::AcqRel)
+    /// Returns `true` once, to the first caller after the session has ended.
+    pub(crate) fn take_disconnect(&self) -> bool {
+        !self.is_open() && !self.is_disconnect_handled.swap(true, Ordering::AcqRel)
     }
 
-    /// Whether anything can be asked.
+    /// Whether the session accepts requests.
     pub(crate) fn is_open(&self) -> bool {
-        self.state().ended.is_none()
+        self.state().close_reason.is_none()
     }
 
-    /// A token to come back with, if there was a password.
+    /// The session token for reconnecting, if the client authenticated with a password.
     pub(crate) fn token(&self) -> Option<Secret> {
         self.welcome.session.clone()
     }
 
-    /// An id for a write that is made now, by the server's clock.
+    /// Generates an ID for a new write, timestamped with the server's clock.
     pub(crate) fn request_id(&self) -> Result<RequestId, Error> {
         let mut random = [0; 16];
         getrandom::fill(&mut random)
-            .map_err(|error| Error::invalid(format!("no random number can be drawn: {error}")))?;
-        let elapsed = u64::try_from(self.welcomed.elapsed().as_millis()).unwrap_or(u64::MAX);
+            .map_err(|error| Error::invalid(format!("cannot generate a random request ID: {error}")))?;
+        let elapsed = u64::try_from(self.welcomed_at.elapsed().as_millis()).unwrap_or(u64::MAX);
         let now = self.welcome.now_ms.saturating_add(elapsed);
         Ok(RequestId::new(now, u128::from_le_bytes(random)))
     }
 
-    /// A number for a question.
-    pub(crate) fn number(&self) -> u64 {
+    pub(crate) fn next_number(&self) -> u64 {
         self.next.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Asks, and waits for the answer. Whoever stops waiting tells the server.
-    pub(crate) async fn ask(
+    /// Sends a request and waits for the response. Dropping the future cancels the request on the server.
+    pub(crate) async fn request(
         &self,
         number: u64,
         deadline: Option<Duration>,
         request_id: Option<RequestId>,
         consistency: Consistency,
-        ask: ServerRequest,
-    ) -> Result<Answered, Lost> {
-        let question = FromClient::Ask(RequestEnvelope {
+        call: ServerRequest,
+    ) -> Result<Outcome, ConnectionLost> {
+        let message = FromClient::Ask(RequestEnvelope {
             number,
             deadline,
             request_id,
             consistency,
-            ask,
+            ask: call,
         });
-        let bytes = match encode(&question) {
+        let bytes = match encode(&message) {
             Ok(bytes) => bytes,
             Err(error) => return Ok(error.into()),
         };
         if bytes.len() as u64 > self.welcome.max_message {
-            return Ok(Answered::from(Error::Invalid(format!(
-                "the request has {} bytes, and the server takes {} at most: split it",
+            return Ok(Outcome::from(Error::Invalid(format!(
+                "the request is {} bytes, but the server accepts at most {}; split it",
                 bytes.len(),
                 self.welcome.max_message
             ))));
         }
-        let lost = |is_sent| Lost {
+        let lost = |is_sent| ConnectionLost {
             is_sent,
-            reason: match &self.state().ended {
+            reason: match &self.state().close_reason {
                 Some(reason) => reason.clone(),
-                None => "the connection ended".to_owned(),
+                None => "the connection closed".to_owned(),
             },
         };
-        // Given back after the server was told that nobody waits any more.
-        let Ok(_place) = self.places.acquire().await else {
+        // Declared before the cancel guard, so that the cancellation is queued before the permit is released.
+        let Ok(_permit) = self.permits.acquire().await else {
             return Err(lost(false));
         };
-        let (answer, answered) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let is_open = {
             let mut state = self.state();
-            let is_open = state.ended.is_none();
+            let is_open = state.close_reason.is_none();
             if is_open {
-                state.answers.insert(number, answer);
+                state.pending.insert(number, sender);
             }
             is_open
         };
         if !is_open {
             return Err(lost(false));
         }
-        let mut waiting = Waiting {
+        let mut guard = CancelGuard {
             session: self,
             number,
-            is_answered: false,
+            is_complete: false,
         };
         let sent = self.send.send(bytes).await;
-        let answer = match sent {
-            Ok(()) => answered.await.ok(),
+        let outcome = match sent {
+            Ok(()) => receiver.await.ok(),
             Err(_) => None,
         };
-        waiting.is_answered = true;
-        answer.ok_or_else(|| lost(sent.is_ok()))
+        guard.is_complete = true;
+        outcome.ok_or_else(|| lost(sent.is_ok()))
     }
 
-    /// Messages that come under this number from now on are for that inbox.
-    pub(crate) fn deliver(&self, number: u64, inbox: Arc<Inbox>) {
+    /// Routes messages of subscription `number` to `inbox`.
+    pub(crate) fn register_inbox(&self, number: u64, inbox: Arc<Inbox>) {
         self.state().inboxes.insert(number, inbox);
     }
 
-    /// Tells the server that what a question began is not needed any more.
-    pub(crate) fn stop(&self, number: u64) {
+    /// Cancels a request, subscription or snapshot on the server.
+    pub(crate) fn cancel(&self, number: u64) {
         let mut state = self.state();
         state.inboxes.remove(&number);
-        if state.ended.is_none() {
-            state.stops.push(number);
+        if state.close_reason.is_none() {
+            state.cancellations.push(number);
         }
-        self.send_stops(&mut state);
+        self.send_cancellations(&mut state);
     }
 
-    /// Tells what there is room for; the rest when an answer has come, which makes some.
-    fn send_stops(&self, state: &mut State) {
-        while let Some(number) = state.stops.last() {
+    /// Sends the cancellations that fit in the send queue. The next response triggers another attempt.
+    fn send_cancellations(&self, state: &mut State) {
+        while let Some(number) = state.cancellations.last() {
             if let Ok(bytes) = encode(&FromClient::Stop(*number))
                 && self.send.try_send(bytes).is_err()
             {
                 return;
             }
-            state.stops.pop();
+            state.cancellations.pop();
         }
     }
 
-    fn hear(&self, message: &[u8]) -> Result<(), String> {
+    fn handle_message(&self, message: &[u8]) -> Result<(), String> {
         match decode(message).map_err(|error| error.to_string())? {
             FromServer::Answer {
                 number,
@@ -282,12 +274,12 @@ impl Session {
             } => {
                 let waiter = {
                     let mut state = self.state();
-                    self.send_stops(&mut state);
-                    state.answers.remove(&number)
+                    self.send_cancellations(&mut state);
+                    state.pending.remove(&number)
                 };
                 if let Some(waiter) = waiter {
-                    // Fails only if nobody waits any more.
-                    let _ = waiter.send(Answered { result, position });
+                    // Fails only if the caller has stopped waiting.
+                    let _ = waiter.send(Outcome { result, position });
                 }
             }
             FromServer::Message { number, message } => {
@@ -296,8 +288,8 @@ impl Session {
                     (Some(inbox), Ok(message)) => drop(inbox.put(message)),
                     (Some(inbox), Err(Error::Lagged(count))) => inbox.lose(count),
                     (Some(inbox), Err(_)) => {
-                        // What ends with a connection goes on over the next.
-                        if state.ended.is_none() {
+                        // If the session is ending, keep the inbox open: the subscription resumes after reconnecting.
+                        if state.close_reason.is_none() {
                             inbox.close();
                         }
                         state.inboxes.remove(&number);
@@ -305,50 +297,50 @@ impl Session {
                     (None, _) => {}
                 }
             }
-            FromServer::Leaving => self.leaves(),
+            FromServer::Leaving => self.on_server_shutdown(),
         }
         Ok(())
     }
 
-    /// The server answers what it has and takes no more: the next question goes over another connection.
-    fn leaves(&self) {
-        self.state().ended = Some("the server is stopping".to_owned());
-        // Who has not asked yet does so over another connection.
-        self.places.close();
+    /// The server finishes its pending requests but accepts no new ones.
+    fn on_server_shutdown(&self) {
+        self.state().close_reason = Some("the server is shutting down".to_owned());
+        // Callers that are waiting for a permit retry on another connection.
+        self.permits.close();
     }
 
     fn end(&self, reason: &str) {
         let mut state = self.state();
-        state.ended.get_or_insert_with(|| reason.to_owned());
-        state.answers.clear();
+        state.close_reason.get_or_insert_with(|| reason.to_owned());
+        state.pending.clear();
         state.inboxes.clear();
-        state.stops.clear();
-        self.places.close();
+        state.cancellations.clear();
+        self.permits.close();
         drop(state);
-        self.is_gone.send_replace(true);
+        self.is_closed.send_replace(true);
     }
 
-    /// Ends the connection when everything was sent, and waits until it is gone.
+    /// Flushes the send queue, closes the connection and waits until it is closed.
     pub(crate) async fn close(&self) {
         if self.send.send(Vec::new()).await.is_ok() {
-            // Fails only when the sender, which this holds, is gone.
-            let _ = self.is_gone.subscribe().wait_for(|is_gone| *is_gone).await;
+            // Fails only if the sender is dropped, and `self` owns it.
+            let _ = self.is_closed.subscribe().wait_for(|is_closed| *is_closed).await;
         }
     }
 }
 
-/// Somebody who waits for an answer.
-struct Waiting<'s> {
+/// Cancels a pending request when dropped.
+struct CancelGuard<'s> {
     session: &'s Session,
     number: u64,
-    is_answered: bool,
+    is_complete: bool,
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for CancelGuard<'_> {
     fn drop(&mut self) {
-        if !self.is_answered {
-            self.session.state().answers.remove(&self.number);
-            self.session.stop(self.number);
+        if !self.is_complete {
+            self.session.state().pending.remove(&self.number);
+            self.session.cancel(self.number);
         }
     }
 }

@@ -203,7 +203,7 @@ async fn mistakes(database: &AsyncRemoteDatabase, dice: u64) -> Result<(), Failu
                 snapshot: u64::MAX - dice % 1000,
                 request,
             };
-            client.ask(ask).await.map(drop)
+            client.request(ask).await.map(drop)
         }
         2 => {
             let at = things_of_another(dice);

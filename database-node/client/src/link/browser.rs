@@ -1,4 +1,4 @@
-//! WebSocket in browsers, which have it themselves.
+//! The WebSocket transport for browsers, using the browser's own implementation.
 
 use futures::{SinkExt, StreamExt};
 use pliantdb_core::Error;
@@ -10,7 +10,7 @@ use super::{Link, WAITING, unreachable};
 use crate::address::{Address, Transport};
 use crate::runtime::spawn;
 
-/// What arrives. The socket itself belongs to the browser's one thread, so tasks of that hand the messages over.
+/// The socket is not `Send`, so a local task forwards its messages through this channel.
 pub(crate) struct Receive(mpsc::Receiver<Vec<u8>>);
 
 impl Receive {
@@ -18,14 +18,10 @@ impl Receive {
         self.0
             .recv()
             .await
-            .ok_or_else(|| "the connection ended".to_owned())
+            .ok_or_else(|| "the connection closed".to_owned())
     }
 }
 
-/// Connects.
-///
-/// # Errors
-/// [`Error::Unreachable`].
 pub(super) async fn connect(address: &Address) -> Result<Link, Error> {
     let scheme = match address.transport {
         Transport::WebSocket => "ws",
@@ -66,6 +62,6 @@ pub(super) async fn connect(address: &Address) -> Result<Link, Error> {
             receive: super::Receive::Browser(Receive(receive)),
         }),
         Ok(Err(reason)) => Err(unreachable(address, reason)),
-        Err(_) => Err(unreachable(address, "the browser gave it up")),
+        Err(_) => Err(unreachable(address, "the browser aborted the connection")),
     }
 }

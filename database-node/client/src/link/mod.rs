@@ -1,9 +1,9 @@
-//! The ways to a server: what is sent and received on them is whole messages.
+//! Message-oriented transports to a server.
 
-#[cfg(not(target_arch = "wasm32"))]
-mod attempts;
 #[cfg(target_arch = "wasm32")]
 mod browser;
+#[cfg(not(target_arch = "wasm32"))]
+mod happy_eyeballs;
 #[cfg(not(target_arch = "wasm32"))]
 mod quic;
 #[cfg(not(target_arch = "wasm32"))]
@@ -17,20 +17,20 @@ use tokio::sync::mpsc;
 use crate::address::{Address, Transport};
 use crate::options::Options;
 
-/// Held by whoever has something to send still, so that somebody can wait until all is.
-pub(crate) type Sending = mpsc::Sender<std::convert::Infallible>;
+/// Held by each writer task until it has flushed. The receiver closes when all of them have finished.
+pub(crate) type FlushGuard = mpsc::Sender<std::convert::Infallible>;
 
-/// How many messages wait to be sent; who has more waits.
-const WAITING: usize = 256;
+/// Capacity of the send queue, in messages.
+const QUEUE_CAPACITY: usize = 256;
 
-/// A way to a server. It is closed when `send` is dropped, or given an empty message (which none is), and everything before
-/// was sent.
+/// A transport connection. Dropping `send`, or sending an empty message (never valid otherwise), flushes the queue and
+/// closes the connection.
 pub(crate) struct Link {
     pub(crate) send: mpsc::Sender<Vec<u8>>,
     pub(crate) receive: Receive,
 }
 
-/// What arrives.
+/// The receiving half of a [`Link`].
 pub(crate) enum Receive {
     #[cfg(not(target_arch = "wasm32"))]
     Quic(Box<quic::Receive>),
@@ -41,10 +41,7 @@ pub(crate) enum Receive {
 }
 
 impl Receive {
-    /// The next message.
-    ///
-    /// # Errors
-    /// Why there is no more: for people.
+    /// Returns the next message, or the reason why the connection closed.
     pub(crate) async fn next(&mut self) -> Result<Vec<u8>, String> {
         match self {
             #[cfg(not(target_arch = "wasm32"))]
@@ -57,32 +54,32 @@ impl Receive {
     }
 }
 
-/// Connects.
-///
-/// # Errors
-/// [`Error::Unreachable`], and [`Error::Invalid`] for options that cannot be used.
+/// Fails with [`Error::Unreachable`], or [`Error::Invalid`] for invalid options.
 #[cfg(not(target_arch = "wasm32"))]
-pub(crate) async fn connect(address: &Address, options: &Options, sending: Sending) -> Result<Link, Error> {
+pub(crate) async fn connect(
+    address: &Address,
+    options: &Options,
+    flush_guard: FlushGuard,
+) -> Result<Link, Error> {
     match address.transport {
-        Transport::Quic => quic::connect(address, options, sending).await,
-        Transport::WebSocket | Transport::WebSocketTls => websocket::connect(address, options, sending).await,
+        Transport::Quic => quic::connect(address, options, flush_guard).await,
+        Transport::WebSocket | Transport::WebSocketTls => {
+            websocket::connect(address, options, flush_guard).await
+        }
     }
 }
 
-/// Connects.
-///
-/// # Errors
-/// [`Error::Unreachable`], and [`Error::Invalid`] for QUIC, which browsers do not let programs speak.
+/// Fails with [`Error::Unreachable`], or [`Error::Invalid`] for QUIC, which browsers do not expose.
 #[cfg(target_arch = "wasm32")]
-pub(crate) async fn connect(address: &Address, _: &Options, _: Sending) -> Result<Link, Error> {
+pub(crate) async fn connect(address: &Address, _: &Options, _: FlushGuard) -> Result<Link, Error> {
     match address.transport {
         Transport::Quic => Err(Error::Invalid(format!(
-            "{address} is an address for QUIC, which programs in browsers cannot speak: use wss://"
+            "{address} is a QUIC address, which browsers do not support; use wss://"
         ))),
         Transport::WebSocket | Transport::WebSocketTls => browser::connect(address).await,
     }
 }
 
 fn unreachable(address: &Address, reason: impl std::fmt::Display) -> Error {
-    Error::Unreachable(format!("the server {address} cannot be reached: {reason}"))
+    Error::Unreachable(format!("cannot reach the server {address}: {reason}"))
 }

@@ -1,4 +1,4 @@
-//! QUIC.
+//! The QUIC transport.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -15,53 +15,51 @@ use quinn::{
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::attempts::first_of;
-use super::{Link, Sending, WAITING, tls, unreachable};
+use super::happy_eyeballs::first_success;
+use super::{FlushGuard, Link, QUEUE_CAPACITY, tls, unreachable};
 use crate::address::Address;
 use crate::options::Options;
 
-/// How often the server is shown that the client is there. One that was killed and started again answers that with a reset,
-/// so for no longer a client that only listens does not know that its connection is gone.
+/// Keep-alive interval. A restarted server responds with a reset, so this bounds how long a client that only receives
+/// takes to detect the lost connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(3);
-/// How long a connection lives without a sign of the server.
-const IDLE: Duration = Duration::from_secs(30);
-/// Large answers that arrive at once.
-const LARGE_AT_ONCE: u32 = 64;
-/// What the server may send on a stream before it is read.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum number of large responses received concurrently.
+const MAX_LARGE_STREAMS: u32 = 64;
+/// Receive window per stream.
 const WINDOW: u32 = 8 << 20;
 
-/// What arrives by QUIC.
 pub(crate) struct Receive {
     connection: Connection,
     stream: RecvStream,
     lane: Lane,
     large: JoinSet<Result<Vec<u8>, String>>,
-    /// Lives as long as its connection.
+    /// Must outlive the connection.
     _endpoint: Endpoint,
 }
 
-/// Connects.
-///
-/// # Errors
-/// As [`super::connect`].
-pub(super) async fn connect(address: &Address, options: &Options, sending: Sending) -> Result<Link, Error> {
+pub(super) async fn connect(
+    address: &Address,
+    options: &Options,
+    flush_guard: FlushGuard,
+) -> Result<Link, Error> {
     let tls = tls::config(address, options, ALPN)?;
     let mut config = ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls).map_err(Error::invalid)?));
     let mut transport = TransportConfig::default();
     transport
         .keep_alive_interval(Some(KEEP_ALIVE))
-        .max_idle_timeout(IdleTimeout::try_from(IDLE).ok())
+        .max_idle_timeout(IdleTimeout::try_from(IDLE_TIMEOUT).ok())
         .max_concurrent_bidi_streams(VarInt::from_u32(0))
-        .max_concurrent_uni_streams(VarInt::from_u32(LARGE_AT_ONCE))
+        .max_concurrent_uni_streams(VarInt::from_u32(MAX_LARGE_STREAMS))
         .stream_receive_window(VarInt::from_u32(WINDOW));
     config.transport_config(Arc::new(transport));
-    let found = tokio::net::lookup_host((address.host_name(), address.port)).await;
-    let found = found.map_err(|error| unreachable(address, error))?;
-    let attempts = found.map(|to| connect_to(to, address.host_name(), config.clone()));
-    let (endpoint, connection) = first_of(attempts)
+    let resolved = tokio::net::lookup_host((address.host_name(), address.port)).await;
+    let resolved = resolved.map_err(|error| unreachable(address, error))?;
+    let attempts = resolved.map(|to| connect_to(to, address.host_name(), config.clone()));
+    let (endpoint, connection) = first_success(attempts)
         .await
         .map_err(|error| unreachable(address, error))?;
-    open(address, endpoint, connection, sending).await
+    open(address, endpoint, connection, flush_guard).await
 }
 
 async fn connect_to(
@@ -85,17 +83,17 @@ async fn open(
     address: &Address,
     endpoint: Endpoint,
     connection: Connection,
-    sending: Sending,
+    flush_guard: FlushGuard,
 ) -> Result<Link, Error> {
     let (send, stream) = connection
         .open_bi()
         .await
         .map_err(|error| unreachable(address, error))?;
-    let (out, outgoing) = mpsc::channel(WAITING);
+    let (out, outgoing) = mpsc::channel(QUEUE_CAPACITY);
     let writing = write(connection.clone(), send, outgoing);
     tokio::spawn(async move {
         writing.await;
-        drop(sending);
+        drop(flush_guard);
     });
     let receive = Receive {
         connection,
@@ -119,12 +117,12 @@ impl Receive {
             tokio::select! {
                 chunk = self.stream.read_chunk(WINDOW as usize, true) => match chunk {
                     Ok(Some(chunk)) => self.lane.push(&chunk.bytes),
-                    Ok(None) if self.large.is_empty() => return Err(self.why()),
+                    Ok(None) if self.large.is_empty() => return Err(self.close_reason()),
                     Ok(None) => {}
-                    Err(_) => return Err(self.why()),
+                    Err(_) => return Err(self.close_reason()),
                 },
                 stream = self.connection.accept_uni() => match stream {
-                    Ok(stream) => drop(self.large.spawn(read_alone(stream))),
+                    Ok(stream) => drop(self.large.spawn(read_large(stream))),
                     Err(error) => return Err(error.to_string()),
                 },
                 Some(message) = self.large.join_next(), if !self.large.is_empty() => match message {
@@ -136,26 +134,26 @@ impl Receive {
         }
     }
 
-    fn why(&self) -> String {
+    fn close_reason(&self) -> String {
         match self.connection.close_reason() {
             Some(reason) => reason.to_string(),
-            None => "the server ended the connection".to_owned(),
+            None => "the server closed the connection".to_owned(),
         }
     }
 }
 
-/// Sends what is queued, as much at once as there is, until it is to end or nothing can be queued any more.
+/// Sends queued messages in batches until the link is closed.
 async fn write(connection: Connection, mut lane: SendStream, mut outgoing: mpsc::Receiver<Vec<u8>>) {
-    let (mut waiting, mut bytes) = (Vec::new(), Vec::new());
-    let (mut large, mut is_ending) = (JoinSet::new(), false);
-    while !is_ending && outgoing.recv_many(&mut waiting, 64).await > 0 {
-        for message in waiting.drain(..) {
-            is_ending |= message.is_empty();
-            if is_ending {
+    let (mut batch, mut bytes) = (Vec::new(), Vec::new());
+    let (mut large, mut is_closing) = (JoinSet::new(), false);
+    while !is_closing && outgoing.recv_many(&mut batch, 64).await > 0 {
+        for message in batch.drain(..) {
+            is_closing |= message.is_empty();
+            if is_closing {
                 break;
             }
             if message.len() > LANE_MESSAGE {
-                large.spawn(write_alone(connection.clone(), message));
+                large.spawn(write_large(connection.clone(), message));
             } else if framed(&message, &mut bytes).is_err() {
                 return;
             }
@@ -168,13 +166,13 @@ async fn write(connection: Connection, mut lane: SendStream, mut outgoing: mpsc:
     }
     while large.join_next().await.is_some() {}
     let _ = lane.finish();
-    // Until then what was sent last may be lost.
+    // Closing before the peer has acknowledged the stream could lose the last messages.
     let _ = tokio::time::timeout(Duration::from_secs(1), lane.stopped()).await;
     connection.close(VarInt::from_u32(0), b"");
 }
 
-/// Reads a message that has a stream of its own.
-async fn read_alone(mut stream: RecvStream) -> Result<Vec<u8>, String> {
+/// Reads a large message from its dedicated stream.
+async fn read_large(mut stream: RecvStream) -> Result<Vec<u8>, String> {
     let mut length = [0; LENGTH];
     stream
         .read_exact(&mut length)
@@ -188,7 +186,7 @@ async fn read_alone(mut stream: RecvStream) -> Result<Vec<u8>, String> {
     Ok(message)
 }
 
-async fn write_alone(connection: Connection, message: Vec<u8>) -> Option<()> {
+async fn write_large(connection: Connection, message: Vec<u8>) -> Option<()> {
     let mut stream = connection.open_uni().await.ok()?;
     stream.write_all(&prefix(&message).ok()?).await.ok()?;
     stream.write_all(&message).await.ok()?;

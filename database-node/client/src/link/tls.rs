@@ -1,4 +1,4 @@
-//! How a server shows that it is the one that is meant.
+//! TLS configuration and server certificate verification.
 
 use std::sync::Arc;
 
@@ -13,10 +13,7 @@ use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme
 use crate::address::Address;
 use crate::options::{Options, Trust};
 
-/// What TLS is made with.
-///
-/// # Errors
-/// [`Error::Invalid`] when the authorities cannot be read, or the fingerprint is none.
+/// Fails with [`Error::Invalid`] if the CA certificates cannot be read or the fingerprint is malformed.
 pub(super) fn config(address: &Address, options: &Options, alpn: &[u8]) -> Result<ClientConfig, Error> {
     let provider = Arc::new(provider::default_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
@@ -29,8 +26,8 @@ pub(super) fn config(address: &Address, options: &Options, alpn: &[u8]) -> Resul
     let mut config = match fingerprint {
         Some(fingerprint) => builder
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Known {
-                fingerprint: digest_of(fingerprint)?,
+            .with_custom_certificate_verifier(Arc::new(PinnedVerifier {
+                fingerprint: parse_fingerprint(fingerprint)?,
                 provider,
             }))
             .with_no_client_auth(),
@@ -50,14 +47,14 @@ fn authorities(trust: &Trust) -> Result<RootCertStore, Error> {
         return match store.is_empty() {
             false => Ok(store),
             true => Err(Error::Invalid(
-                "this system trusts no certificate authority: use Trust::Authorities or Trust::Fingerprint"
+                "the system trust store has no CA certificates; use Trust::Authorities or Trust::Fingerprint"
                     .to_owned(),
             )),
         };
     };
     let invalid = |reason: String| {
         Error::Invalid(format!(
-            "the authorities in {} cannot be used: {reason}",
+            "cannot load CA certificates from {}: {reason}",
             path.display()
         ))
     };
@@ -70,11 +67,11 @@ fn authorities(trust: &Trust) -> Result<RootCertStore, Error> {
     }
     match store.is_empty() {
         false => Ok(store),
-        true => Err(invalid("there is no certificate in PEM in it".to_owned())),
+        true => Err(invalid("the file contains no PEM certificate".to_owned())),
     }
 }
 
-fn digest_of(fingerprint: &str) -> Result<[u8; 32], Error> {
+fn parse_fingerprint(fingerprint: &str) -> Result<[u8; 32], Error> {
     let digits: Vec<_> = fingerprint
         .chars()
         .filter(|c| *c != ':')
@@ -85,24 +82,24 @@ fn digest_of(fingerprint: &str) -> Result<[u8; 32], Error> {
         _ => None,
     });
     let bytes: Option<Vec<u8>> = bytes.collect();
-    // A digit without another is none of a pair.
+    // `chunks_exact` ignores a trailing odd digit.
     let bytes = bytes.filter(|_| digits.len().is_multiple_of(2));
     bytes.and_then(|bytes| bytes.try_into().ok()).ok_or_else(|| {
         Error::Invalid(format!(
-            "{:?} is not a fingerprint: it must be the 64 hexadecimal digits that the server shows when it starts",
+            "invalid fingerprint {:?}: expected the 64 hexadecimal digits that the server prints at startup",
             pliantdb_core::shorten(fingerprint)
         ))
     })
 }
 
-/// Trusts the one certificate that has the fingerprint. That the server has its key is checked as always.
+/// Accepts only the certificate with this fingerprint. The handshake signature is still verified.
 #[derive(Debug)]
-struct Known {
+struct PinnedVerifier {
     fingerprint: [u8; 32],
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for Known {
+impl ServerCertVerifier for PinnedVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -114,7 +111,7 @@ impl ServerCertVerifier for Known {
         match digest::digest(&digest::SHA256, end_entity).as_ref() == self.fingerprint {
             true => Ok(ServerCertVerified::assertion()),
             false => Err(rustls::Error::General(
-                "the server's certificate has another fingerprint than the one that is trusted".to_owned(),
+                "the server's certificate does not match the pinned fingerprint".to_owned(),
             )),
         }
     }

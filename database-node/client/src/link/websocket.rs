@@ -1,4 +1,4 @@
-//! WebSocket.
+//! The WebSocket transport.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,37 +19,34 @@ use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::tungstenite::{Bytes, Message};
 use tokio_tungstenite::{WebSocketStream, client_async_with_config};
 
-use super::attempts::first_of;
-use super::{Link, Sending, WAITING, tls, unreachable};
+use super::happy_eyeballs::first_success;
+use super::{FlushGuard, Link, QUEUE_CAPACITY, tls, unreachable};
 use crate::address::{Address, Transport};
 use crate::options::Options;
 
-/// How often the server is shown that the client is there.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
-/// How long a connection lives without a sign of the server.
-const IDLE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// With TLS or without.
+/// A TCP stream, with or without TLS.
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 type Socket = WebSocketStream<Box<dyn Stream>>;
 
-/// What arrives by WebSocket.
 pub(crate) struct Receive(SplitStream<Socket>);
 
-/// Connects.
-///
-/// # Errors
-/// As [`super::connect`].
-pub(super) async fn connect(address: &Address, options: &Options, sending: Sending) -> Result<Link, Error> {
+pub(super) async fn connect(
+    address: &Address,
+    options: &Options,
+    flush_guard: FlushGuard,
+) -> Result<Link, Error> {
     let failed = |reason: &dyn std::fmt::Display| unreachable(address, reason);
-    let found = tokio::net::lookup_host((address.host_name(), address.port)).await;
-    let attempts = found
+    let resolved = tokio::net::lookup_host((address.host_name(), address.port)).await;
+    let attempts = resolved
         .map_err(|error| failed(&error))?
         .map(async |to| TcpStream::connect(to).await.map_err(|error| error.to_string()));
-    let stream = first_of(attempts).await.map_err(|error| failed(&error))?;
+    let stream = first_success(attempts).await.map_err(|error| failed(&error))?;
     stream.set_nodelay(true).map_err(|error| failed(&error))?;
     let (stream, scheme): (Box<dyn Stream>, _) = match address.transport {
         Transport::WebSocketTls => {
@@ -72,10 +69,10 @@ pub(super) async fn connect(address: &Address, options: &Options, sending: Sendi
         .await
         .map_err(|error| failed(&error))?;
     let (sink, stream) = socket.split();
-    let (send, outgoing) = mpsc::channel(WAITING);
+    let (send, outgoing) = mpsc::channel(QUEUE_CAPACITY);
     tokio::spawn(async move {
         write(sink, outgoing).await;
-        drop(sending);
+        drop(flush_guard);
     });
     Ok(Link {
         send,
@@ -86,7 +83,7 @@ pub(super) async fn connect(address: &Address, options: &Options, sending: Sendi
 impl Receive {
     pub(super) async fn next(&mut self) -> Result<Vec<u8>, String> {
         loop {
-            match tokio::time::timeout(IDLE, self.0.next()).await {
+            match tokio::time::timeout(IDLE_TIMEOUT, self.0.next()).await {
                 Ok(Some(Ok(Message::Binary(message)))) => return Ok(message.into()),
                 Ok(Some(Ok(Message::Close(Some(frame))))) => {
                     return Err(format!(
@@ -95,27 +92,27 @@ impl Receive {
                     ));
                 }
                 Ok(Some(Ok(Message::Close(None))) | None) => {
-                    return Err("the server ended the connection".to_owned());
+                    return Err("the server closed the connection".to_owned());
                 }
                 Ok(Some(Ok(_))) => {}
                 Ok(Some(Err(error))) => return Err(error.to_string()),
-                Err(_) => return Err("the server gave no sign of life".to_owned()),
+                Err(_) => return Err("the connection timed out: no data from the server".to_owned()),
             }
         }
     }
 }
 
-/// Sends what is queued until it is to end or nothing can be queued any more, then closes.
+/// Sends queued messages in batches until the link is closed, then closes the socket.
 async fn write(mut sink: SplitSink<Socket, Message>, mut outgoing: mpsc::Receiver<Vec<u8>>) {
-    let (mut waiting, mut is_ending) = (Vec::new(), false);
-    while !is_ending {
-        let sent = match tokio::time::timeout(KEEP_ALIVE, outgoing.recv_many(&mut waiting, 64)).await {
+    let (mut batch, mut is_closing) = (Vec::new(), false);
+    while !is_closing {
+        let sent = match tokio::time::timeout(KEEP_ALIVE, outgoing.recv_many(&mut batch, 64)).await {
             Ok(0) => break,
             Ok(_) => {
                 let mut fed = Ok(());
-                for message in waiting.drain(..) {
-                    is_ending |= message.is_empty();
-                    if is_ending {
+                for message in batch.drain(..) {
+                    is_closing |= message.is_empty();
+                    if is_closing {
                         break;
                     }
                     fed = sink.feed(Message::Binary(Bytes::from(message))).await;

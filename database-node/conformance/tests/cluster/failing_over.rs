@@ -120,7 +120,7 @@ fn sees_at_another_node_what_an_answer_told_of() {
             assert_eq!(value, Number::from(number as i64 + 1));
             let position = database.clone().position().unwrap();
             let there = database
-                .by(&other)
+                .with_client(&other)
                 .with_consistency(Consistency::AtLeast(position));
             assert_eq!(
                 there.key_value("n").get::<u64>(COUNTER).await.unwrap(),

@@ -27,7 +27,7 @@ impl Scattered {
     /// The same database, by each of the clients.
     fn by_all(&self, opened: AsyncRemoteDatabase) -> ScatteredDatabase {
         let clients = self.0.iter();
-        ScatteredDatabase(clients.map(|client| opened.by(client)).collect())
+        ScatteredDatabase(clients.map(|client| opened.with_client(client)).collect())
     }
 }
 
@@ -112,7 +112,7 @@ impl Drop for Receiving {
         self.messages = None;
         let (client, runtime) = (self.client.clone(), self.runtime.clone());
         // Not on this thread, which may be one of the runtime.
-        let asked = std::thread::spawn(move || runtime.block_on(client.ask(ServerRequest::Databases)));
+        let asked = std::thread::spawn(move || runtime.block_on(client.request(ServerRequest::Databases)));
         let _ = asked.join();
     }
 }

@@ -160,7 +160,7 @@ fn ask(target: &TargetArgs, ask: AccountsRequest) -> Result<Reply, Failure> {
         ));
     }
     match target.open()? {
-        Target::Server(client) => Ok(client.ask(ServerRequest::Accounts(ask))?),
+        Target::Server(client) => Ok(client.request(ServerRequest::Accounts(ask))?),
         Target::Directory(_) => Err(Error::unexpected_response().into()),
     }
 }

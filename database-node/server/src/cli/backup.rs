@@ -77,7 +77,7 @@ pub(crate) fn backup(args: &BackupArgs, out: Output) -> Result<(), Failure> {
             let Target::Server(client) = args.target.open_with(None)? else {
                 return Err(Error::unexpected_response().into());
             };
-            match client.ask(ServerRequest::Backup { to: args.to.clone() })? {
+            match client.request(ServerRequest::Backup { to: args.to.clone() })? {
                 Reply::Backup(summary) => summary,
                 _ => return Err(Error::unexpected_response().into()),
             }

@@ -67,13 +67,13 @@ fn set_user(client: &Client, name: &str, role: Option<&str>) {
         roles: Some(roles),
         is_disabled: None,
     };
-    assert_eq!(client.ask(ServerRequest::Accounts(set)), Ok(Reply::Done));
+    assert_eq!(client.request(ServerRequest::Accounts(set)), Ok(Reply::Done));
 }
 
 fn set_role(client: &Client, name: &str, permissions: Vec<Permission>) {
     let name = name.parse().unwrap();
     let set = AccountsRequest::SetRole { name, permissions };
-    assert_eq!(client.ask(ServerRequest::Accounts(set)), Ok(Reply::Done));
+    assert_eq!(client.request(ServerRequest::Accounts(set)), Ok(Reply::Done));
 }
 
 /// A connection of the first user, an administrator.
@@ -110,9 +110,9 @@ fn ask(client: &Client, ask: ServerRequest) -> Result<(), Error> {
                 database: database.into(),
                 request,
             };
-            client.ask(ask).map(drop)
+            client.request(ask).map(drop)
         }
-        ask => client.ask(ask).map(drop),
+        ask => client.request(ask).map(drop),
     }
 }
 
@@ -212,7 +212,7 @@ fn who_is_disabled_loses_what_they_have_at_once() {
             };
             let database: DatabaseName = "default".parse().unwrap();
             let request = Request::Publish(message);
-            root.ask(ServerRequest::Request {
+            root.request(ServerRequest::Request {
                 database: database.into(),
                 request,
             })
@@ -231,7 +231,7 @@ fn who_is_disabled_loses_what_they_have_at_once() {
                 roles: None,
                 is_disabled: Some(is_disabled),
             };
-            assert_eq!(root.ask(ServerRequest::Accounts(set)), Ok(Reply::Done));
+            assert_eq!(root.request(ServerRequest::Accounts(set)), Ok(Reply::Done));
         };
         disable(true);
         let refused = |error: Error| assert!(matches!(error, Error::Unauthenticated(_)), "{error}");

@@ -1,4 +1,4 @@
-//! Trying all addresses of a server.
+//! Staggered connection attempts to all IP addresses of a server (Happy Eyeballs).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -6,29 +6,27 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
-/// How long an attempt has before the next one begins beside it (RFC 8305, section 5). Whoever is not there need not say
-/// so: by UDP, nobody does.
-const HEAD_START: Duration = Duration::from_millis(250);
+/// Delay before the next attempt starts in parallel (RFC 8305, section 5). An unreachable address may never report an
+/// error, especially over UDP.
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
-/// What the first attempt that succeeds comes to. Each begins when one before it has failed, or the head start is over.
-///
-/// # Errors
-/// Why the last one failed.
-pub(super) async fn first_of<T, F: Future<Output = Result<T, String>>>(
+/// Returns the first success, or the last error. Each attempt starts when an earlier one fails or after
+/// [`ATTEMPT_DELAY`].
+pub(super) async fn first_success<T, F: Future<Output = Result<T, String>>>(
     attempts: impl IntoIterator<Item = F>,
 ) -> Result<T, String> {
-    let mut later: VecDeque<F> = attempts.into_iter().collect();
+    let mut queued: VecDeque<F> = attempts.into_iter().collect();
     let mut running = FuturesUnordered::new();
-    let mut last = "its name leads to no address".to_owned();
+    let mut last_error = "the host name resolves to no address".to_owned();
     loop {
-        running.extend(later.pop_front());
+        running.extend(queued.pop_front());
         tokio::select! {
             ended = running.next() => match ended {
                 Some(Ok(first)) => return Ok(first),
-                Some(Err(error)) => last = error,
-                None => return Err(last),
+                Some(Err(error)) => last_error = error,
+                None => return Err(last_error),
             },
-            () = tokio::time::sleep(HEAD_START), if !later.is_empty() => {}
+            () = tokio::time::sleep(ATTEMPT_DELAY), if !queued.is_empty() => {}
         }
     }
 }
@@ -38,7 +36,7 @@ mod tests {
     use std::future::{pending, ready};
     use std::pin::Pin;
 
-    use super::first_of;
+    use super::first_success;
 
     type Attempt = Pin<Box<dyn Future<Output = Result<u8, String>>>>;
 
@@ -47,15 +45,15 @@ mod tests {
             .enable_time()
             .build()
             .unwrap();
-        runtime.block_on(first_of(attempts))
+        runtime.block_on(first_success(attempts))
     }
 
-    fn fails(why: &str) -> Attempt {
-        Box::pin(ready(Err(why.to_owned())))
+    fn fails(reason: &str) -> Attempt {
+        Box::pin(ready(Err(reason.to_owned())))
     }
 
     #[test]
-    fn an_address_that_says_nothing_does_not_hide_the_next() {
+    fn unresponsive_address_does_not_block_the_next() {
         assert_eq!(run(vec![Box::pin(pending()), Box::pin(ready(Ok(2)))]), Ok(2));
         assert_eq!(
             run(vec![
@@ -69,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_is_preferred_and_the_last_failure_told() {
+    fn prefers_first_address_and_reports_last_error() {
         assert_eq!(run(vec![Box::pin(ready(Ok(1))), Box::pin(ready(Ok(2)))]), Ok(1));
         assert_eq!(run(vec![fails("one"), fails("two")]), Err("two".to_owned()));
         assert!(run(Vec::new()).unwrap_err().contains("no address"));
