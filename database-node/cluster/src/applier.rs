@@ -1,5 +1,5 @@
-//! What a node does with the state of its shards, apart from consensus: it applies, reads, and sends and takes
-//! snapshots. A driver gives it tasks in order, on a thread of its own if it likes, and hands back what comes of them.
+//! The state machines of a node's shards: applying entries, serving reads, and taking and installing snapshots. The
+//! driver submits tasks in order, optionally on a dedicated thread, and passes the results back to the node.
 //!
 //! [`Applier::run`] completes a task, including any sync. A driver that must not block uses [`Applier::start`], syncs the
 //! store on another thread, and then calls [`Applier::finish`].
@@ -16,49 +16,49 @@ use pliantdb_storage::group::{
 use pliantdb_storage::machine::CommandResult;
 use pliantdb_storage::store::{OrderedStore, StoreError};
 
-use crate::ids::{LogPoint, NodeId};
-use crate::mistakes::{Mistake, has};
+use crate::ids::{EntryId, NodeId};
+use crate::seeded_bugs::{SeededBug, has};
 
-/// Something to do.
+/// A unit of work for the [`Applier`].
 #[derive(Debug, Clone)]
 pub enum Task {
-    /// Makes an empty shard.
+    /// Creates an empty shard.
     Create {
         /// The group.
         group: GroupId,
-        /// What it is to keep.
+        /// The database and slot range that the shard stores.
         shard: Shard,
-        /// Where its log begins.
+        /// The log position at which the shard starts.
         position: Position,
     },
     /// Applies entries.
     Apply {
         /// The group.
         group: GroupId,
-        /// The entries, without a gap behind those before.
+        /// The entries, contiguous with those already applied.
         entries: Vec<LogEntry>,
     },
-    /// Answers a request to read.
+    /// Serves a read.
     Read {
         /// The group.
         group: GroupId,
-        /// What it is known by.
+        /// The id of the read.
         read: u64,
         /// The request.
         request: Request,
     },
-    /// Takes a snapshot to be sent.
+    /// Takes a snapshot to send to other replicas.
     TakeSnapshot {
         /// The group.
         group: GroupId,
-        /// What it is to be known by.
+        /// The id to give the snapshot.
         snapshot: u128,
     },
-    /// Lets go of a snapshot that nobody fetches any more.
+    /// Releases a snapshot that is no longer being fetched.
     DropSnapshot {
         /// The group.
         group: GroupId,
-        /// Which.
+        /// The id of the snapshot.
         snapshot: u128,
     },
     /// Reads a chunk of a snapshot.
@@ -69,14 +69,14 @@ pub enum Task {
         snapshot: u128,
         /// The number of the chunk.
         number: u32,
-        /// Behind which cursor.
+        /// The cursor after which the chunk starts.
         after: Vec<u8>,
-        /// About how many bytes.
+        /// The approximate chunk size in bytes.
         limit: usize,
-        /// Who asked.
+        /// The requesting node.
         to: NodeId,
     },
-    /// Keeps a chunk of a snapshot that is being received.
+    /// Stores a chunk of an incoming snapshot.
     Stage {
         /// The group.
         group: GroupId,
@@ -87,22 +87,22 @@ pub enum Task {
         /// The chunk.
         chunk: Chunk,
     },
-    /// Begins to put the staged snapshot in the place of the state, which is gone then.
+    /// Starts installing the staged snapshot, which destroys the current state.
     Install {
         /// The group.
         group: GroupId,
     },
-    /// Writes the next chunk of it.
+    /// Writes the next chunk of the snapshot being installed.
     InstallChunk {
         /// The group.
         group: GroupId,
     },
-    /// Ends that.
+    /// Completes the installation.
     CompleteInstall {
         /// The group.
         group: GroupId,
     },
-    /// Forgets the staged snapshot.
+    /// Discards the staged snapshot.
     Discard {
         /// The group.
         group: GroupId,
@@ -112,7 +112,7 @@ pub enum Task {
         /// The group.
         group: GroupId,
     },
-    /// Makes everything that is applied survive a crash.
+    /// Makes all applied entries durable.
     Flush,
 }
 
@@ -138,7 +138,7 @@ impl Task {
     }
 
     /// Whether the task syncs the store or changes the set of replicas. Such a task must not overlap with
-    /// [`Applier::flush_aside`].
+    /// [`Applier::background_flush`].
     #[must_use]
     pub fn waits_for_disk(&self) -> bool {
         matches!(
@@ -152,39 +152,39 @@ impl Task {
     }
 }
 
-/// What came of a task.
+/// The result of a [`Task`].
 #[derive(Debug, Clone)]
-pub enum Done {
-    /// Entries are applied.
+pub enum TaskResult {
+    /// Entries were applied.
     Applied {
         /// The group.
         group: GroupId,
-        /// The last of them.
+        /// The position of the last entry.
         position: Position,
-        /// What each command came to.
-        results: Vec<(LogPoint, CommandResult)>,
+        /// The result of each command.
+        results: Vec<(EntryId, CommandResult)>,
     },
-    /// A request is answered.
+    /// A read was served.
     Read {
         /// The group.
         group: GroupId,
-        /// What it is known by.
+        /// The id of the read.
         read: u64,
-        /// Up to which entry it has seen.
+        /// The applied index that the read observed.
         applied: u64,
-        /// The answer.
+        /// The response.
         result: Result<Response, Error>,
     },
-    /// A snapshot is taken.
+    /// A snapshot was taken.
     SnapshotTaken {
         /// The group.
         group: GroupId,
-        /// What it is known by.
+        /// The id of the snapshot.
         snapshot: u128,
-        /// Where it stands.
+        /// The log position of the snapshot.
         position: Position,
     },
-    /// A chunk was read, or there is no such snapshot any more.
+    /// A snapshot chunk was read.
     ChunkRead {
         /// The group.
         group: GroupId,
@@ -192,47 +192,47 @@ pub enum Done {
         snapshot: u128,
         /// The number of the chunk.
         number: u32,
-        /// The chunk.
+        /// The chunk; `None` if the snapshot no longer exists.
         chunk: Option<Chunk>,
-        /// Who asked.
+        /// The requesting node.
         to: NodeId,
     },
-    /// A chunk is kept.
+    /// A chunk was staged.
     Staged {
         /// The group.
         group: GroupId,
-        /// What is kept by now; `None` when it could not be kept.
+        /// The staging progress; `None` if nothing could be stored.
         staged: Option<Staged>,
     },
-    /// The staged snapshot is being put in place: other tasks may come between its chunks.
+    /// The staged snapshot is being installed. Other tasks may run between its chunks.
     Installing {
         /// The group.
         group: GroupId,
         /// Whether all chunks are written.
         is_written: bool,
     },
-    /// The staged snapshot is in place.
+    /// The staged snapshot was installed.
     Installed {
         /// The group.
         group: GroupId,
-        /// Where the state stands now.
+        /// The new log position of the state.
         position: Position,
     },
-    /// A shard is gone.
+    /// A shard was removed.
     Destroyed {
         /// The group.
         group: GroupId,
     },
-    /// This much survives a crash.
+    /// Applied entries were made durable.
     Flushed {
-        /// The last such entry of each group.
+        /// The last durable index of each group.
         durable: BTreeMap<GroupId, u64>,
     },
-    /// A shard cannot go on.
+    /// A task failed.
     Failed {
-        /// The group; `None` when it is the store itself.
+        /// The group whose shard failed; `None` if the store itself failed.
         group: Option<GroupId>,
-        /// Why.
+        /// The cause.
         error: StorageError,
     },
 }
@@ -242,7 +242,7 @@ pub enum Done {
 #[allow(clippy::large_enum_variant, reason = "nearly all tasks finish at once")]
 pub enum Started<S> {
     /// The task is complete, and may have a result.
-    Finished(Option<Done>),
+    Finished(Option<TaskResult>),
     /// The task's writes must become durable before its result is reported.
     NeedsSync(PendingSync<S>),
 }
@@ -251,8 +251,8 @@ pub enum Started<S> {
 ///
 /// - pass it to [`Applier::finish`] after a sync that began after the task was started;
 /// - start no other task of the same group until then;
-/// - finish pending tasks in the order in which they were started. Otherwise [`Done::Flushed`] could report the position of
-///   a replica that has been replaced since.
+/// - finish pending tasks in the order in which they were started. Otherwise [`TaskResult::Flushed`] could report the
+///   position of a replica that has been replaced since.
 pub struct PendingSync<S>(AfterSync<S>);
 
 enum AfterSync<S> {
@@ -261,37 +261,37 @@ enum AfterSync<S> {
     Flushed(BTreeMap<GroupId, u64>),
 }
 
-/// What was in the store when it was opened.
+/// The contents of the store when it was opened.
 #[derive(Debug, Clone)]
-pub struct Found {
-    /// Where the state of each shard stands.
+pub struct RecoveredState {
+    /// The applied position of each shard.
     pub positions: BTreeMap<GroupId, Position>,
-    /// The snapshots that are partly received.
+    /// Partially received snapshots.
     pub staged: BTreeMap<GroupId, Staged>,
-    /// The shards that cannot be used, and why.
+    /// The shards that failed to open, with their errors.
     pub failed: BTreeMap<GroupId, StorageError>,
 }
 
-/// Hears which states there are, on the applier's thread: it must not wait.
+/// Observes shard states as they are opened and closed. It runs on the applier's thread and must not block.
 ///
-/// [`Watch::opened`] tells of a state when it is there: when the store was opened, before the node runs and can be asked
-/// anything, when a shard was made, and when a snapshot was put in place. [`Watch::closing`] comes before it is dropped or replaced, exactly once for each that was opened.
-pub trait Watch<S: OrderedStore>: Send + 'static {
-    /// A state is there, and answers.
+/// [`StateObserver::opened`] is called when the store is opened (before the node accepts requests), when a shard is
+/// created, and when a snapshot is installed. [`StateObserver::closing`] is called exactly once per opened state,
+/// before that state is dropped or replaced.
+pub trait StateObserver<S: OrderedStore>: Send + 'static {
+    /// A state is available for reads.
     fn opened(&mut self, state: &GroupState<S>);
 
-    /// The state of a group is about to go: whoever reads it is told so next.
+    /// A group's state is about to be closed. Its readers are notified afterwards.
     fn closing(&mut self, group: GroupId);
 }
 
-/// Nobody wants to know.
-impl<S: OrderedStore> Watch<S> for () {
+impl<S: OrderedStore> StateObserver<S> for () {
     fn opened(&mut self, _: &GroupState<S>) {}
 
     fn closing(&mut self, _: GroupId) {}
 }
 
-impl<S: OrderedStore> Watch<S> for Box<dyn Watch<S>> {
+impl<S: OrderedStore> StateObserver<S> for Box<dyn StateObserver<S>> {
     fn opened(&mut self, state: &GroupState<S>) {
         self.as_mut().opened(state);
     }
@@ -301,35 +301,34 @@ impl<S: OrderedStore> Watch<S> for Box<dyn Watch<S>> {
     }
 }
 
-/// The state of a node's shards.
+/// Runs tasks against the state machines of a node's shards.
 pub struct Applier<S: OrderedStore> {
     store: Arc<S>,
-    watch: Box<dyn Watch<S>>,
-    /// The last version of commands to apply.
+    observer: Box<dyn StateObserver<S>>,
+    /// The highest command version to apply.
     apply_version: u16,
     states: BTreeMap<GroupId, GroupState<S>>,
-    /// The snapshots that are being put in place.
     installing: BTreeMap<GroupId, Installation>,
-    /// Of each group the last that was taken to be sent, until it is let go of.
+    /// The latest outgoing snapshot of each group, until it is released.
     snapshots: BTreeMap<GroupId, (u128, GroupSnapshot<S>)>,
-    /// By what the clock of this node differs, for one of the planted mistakes.
+    /// This node's clock skew, for [`SeededBug::ApplyWithWallClock`].
     #[cfg(feature = "mistakes")]
     pub skew_ms: u64,
 }
 
 impl<S: OrderedStore> Applier<S> {
-    /// Opens what is in a store, and finishes the installation of snapshots that a crash has interrupted. Commands are
-    /// applied up to `apply_version`, which is the node's ([`crate::node::Settings::apply_version`]). `watch` hears of every
-    /// state that is found, and of those that come and go later.
+    /// Opens the shards in a store and completes snapshot installations that a crash interrupted. Commands are applied
+    /// up to `apply_version` ([`crate::node::Settings::apply_version`]). `observer` is notified of every state opened
+    /// now, and of those opened and closed later.
     ///
     /// # Errors
     /// [`StorageError::Store`] when the store cannot be read at all.
     pub fn open(
         store: Arc<S>,
         apply_version: u16,
-        mut watch: impl Watch<S>,
-    ) -> Result<(Self, Found), StorageError> {
-        let mut found = Found {
+        mut observer: impl StateObserver<S>,
+    ) -> Result<(Self, RecoveredState), StorageError> {
+        let mut recovered = RecoveredState {
             positions: BTreeMap::new(),
             staged: BTreeMap::new(),
             failed: BTreeMap::new(),
@@ -344,22 +343,22 @@ impl<S: OrderedStore> Applier<S> {
             match opened.and_then(|state| Ok((state, staged(store.as_ref(), group)?))) {
                 Ok((state, staged)) => {
                     if let Some(state) = state {
-                        found.positions.insert(group, state.position().clone());
-                        watch.opened(&state);
+                        recovered.positions.insert(group, state.position().clone());
+                        observer.opened(&state);
                         states.insert(group, state);
                     }
                     if let Some(staged) = staged {
-                        found.staged.insert(group, staged);
+                        recovered.staged.insert(group, staged);
                     }
                 }
                 Err(error) => {
-                    found.failed.insert(group, error);
+                    recovered.failed.insert(group, error);
                 }
             }
         }
         let applier = Self {
             store,
-            watch: Box::new(watch),
+            observer: Box::new(observer),
             apply_version,
             states,
             installing: BTreeMap::new(),
@@ -367,10 +366,10 @@ impl<S: OrderedStore> Applier<S> {
             #[cfg(feature = "mistakes")]
             skew_ms: 0,
         };
-        Ok((applier, found))
+        Ok((applier, recovered))
     }
 
-    /// How many snapshots are kept to be sent.
+    /// The number of snapshots held for sending.
     #[must_use]
     pub fn snapshots_held(&self) -> usize {
         self.snapshots.len()
@@ -383,7 +382,7 @@ impl<S: OrderedStore> Applier<S> {
     }
 
     /// Runs a task to completion. If the task needs a sync, this blocks on it.
-    pub fn run(&mut self, task: Task) -> Option<Done> {
+    pub fn run(&mut self, task: Task) -> Option<TaskResult> {
         match self.start(task) {
             Started::Finished(done) => done,
             Started::NeedsSync(pending) => {
@@ -402,8 +401,8 @@ impl<S: OrderedStore> Applier<S> {
                 position,
             } => {
                 let created = GroupState::create(&self.store, group, shard, position);
-                let kept = created.map(|state| self.keep(state));
-                kept.err().map(|error| failed(group, error))
+                let inserted = created.map(|state| self.insert_state(state));
+                inserted.err().map(|error| failed(group, error))
             }
             Task::Apply { group, entries } => Some(self.apply(group, &entries)),
             Task::Read { group, read, request } => Some(self.read(group, read, &request)),
@@ -422,10 +421,10 @@ impl<S: OrderedStore> Applier<S> {
                 limit,
                 to,
             } => {
-                let found = self.snapshots.get(&group).filter(|(id, _)| *id == snapshot);
+                let held = self.snapshots.get(&group).filter(|(id, _)| *id == snapshot);
                 Some(
-                    match found.map(|(_, found)| found.chunk(&after, limit)).transpose() {
-                        Ok(chunk) => Done::ChunkRead {
+                    match held.map(|(_, held)| held.chunk(&after, limit)).transpose() {
+                        Ok(chunk) => TaskResult::ChunkRead {
                             group,
                             snapshot,
                             number,
@@ -442,15 +441,15 @@ impl<S: OrderedStore> Applier<S> {
                 number,
                 chunk,
             } => {
-                // What does not fit is dropped: whoever fetches asks again for what is missing.
+                // A chunk that cannot be staged is dropped. The receiver requests it again.
                 let _ = stage(self.store.as_ref(), group, snapshot, number, &chunk);
                 let staged = staged(self.store.as_ref(), group).ok().flatten();
-                Some(Done::Staged { group, staged })
+                Some(TaskResult::Staged { group, staged })
             }
             Task::Install { group } => Some(self.begin_install(group)),
             Task::InstallChunk { group } => self.installing.remove(&group).map(|mut installation| {
                 let written = installation.write_next(self.store.as_ref());
-                self.installing(group, written.map(|()| installation))
+                self.continue_install(group, written.map(|()| installation))
             }),
             Task::CompleteInstall { group } => {
                 let installation = self.installing.remove(&group);
@@ -473,8 +472,8 @@ impl<S: OrderedStore> Applier<S> {
                     Err(error) => Some(failed(group, error)),
                 }
             }
-            Task::Flush => match (self.positions(), has(Mistake::TruncateUnflushed)) {
-                (durable, true) => Some(Done::Flushed { durable }),
+            Task::Flush => match (self.positions(), has(SeededBug::TruncateUnflushed)) {
+                (durable, true) => Some(TaskResult::Flushed { durable }),
                 (durable, false) => return needs_sync(AfterSync::Flushed(durable)),
             },
         };
@@ -482,99 +481,97 @@ impl<S: OrderedStore> Applier<S> {
     }
 
     /// Completes a task with the result of its sync.
-    pub fn finish(&mut self, pending: PendingSync<S>, synced: Result<(), StoreError>) -> Done {
+    pub fn finish(&mut self, pending: PendingSync<S>, synced: Result<(), StoreError>) -> TaskResult {
         match (pending.0, synced.map_err(StorageError::Commit)) {
-            (AfterSync::Installed(state), Ok(())) => self.installed(*state),
+            (AfterSync::Installed(state), Ok(())) => self.finish_install(*state),
             (AfterSync::Installed(state), Err(error)) => failed(state.group(), error),
-            (AfterSync::Destroyed(group), Ok(())) => Done::Destroyed { group },
+            (AfterSync::Destroyed(group), Ok(())) => TaskResult::Destroyed { group },
             (AfterSync::Destroyed(group), Err(error)) => failed(group, error),
-            (AfterSync::Flushed(durable), Ok(())) => Done::Flushed { durable },
-            (AfterSync::Flushed(_), Err(error)) => Done::Failed { group: None, error },
+            (AfterSync::Flushed(durable), Ok(())) => TaskResult::Flushed { durable },
+            (AfterSync::Flushed(_), Err(error)) => TaskResult::Failed { group: None, error },
         }
     }
 
-    /// Answers a request to read; `None` when there is no such shard.
-    pub fn answer(&self, group: GroupId, request: &Request) -> Option<Result<Response, Error>> {
+    /// Serves a read; `None` if the shard does not exist.
+    pub fn query(&self, group: GroupId, request: &Request) -> Option<Result<Response, Error>> {
         self.states.get(&group).map(|state| state.handle_read(request))
     }
 
-    /// A shard as it is now, to be read in chunks; `None` when there is no such shard.
+    /// A point-in-time snapshot of a shard; `None` if the shard does not exist.
     #[must_use]
     pub fn snapshot(&self, group: GroupId) -> Option<GroupSnapshot<S>> {
         self.states.get(&group).map(GroupState::snapshot)
     }
 
-    fn take_snapshot(&mut self, group: GroupId, snapshot: u128) -> Option<Done> {
+    fn take_snapshot(&mut self, group: GroupId, snapshot: u128) -> Option<TaskResult> {
         let taken = self.states.get(&group)?.snapshot();
         let position = taken.position().clone();
         self.snapshots.insert(group, (snapshot, taken));
-        Some(Done::SnapshotTaken {
+        Some(TaskResult::SnapshotTaken {
             group,
             snapshot,
             position,
         })
     }
 
-    fn begin_install(&mut self, group: GroupId) -> Done {
+    fn begin_install(&mut self, group: GroupId) -> TaskResult {
         self.close(group);
         #[cfg(feature = "mistakes")]
-        if has(Mistake::SnapshotWithoutMarker) {
+        if has(SeededBug::SnapshotWithoutMarker) {
             return match pliantdb_storage::group::install_unmarked(&self.store, group) {
-                Ok(state) => self.installed(state),
+                Ok(state) => self.finish_install(state),
                 Err(error) => failed(group, error),
             };
         }
-        self.installing(group, Installation::begin(self.store.as_ref(), group))
+        self.continue_install(group, Installation::begin(self.store.as_ref(), group))
     }
 
-    /// An installation goes on, if nothing is wrong.
-    fn installing(&mut self, group: GroupId, going: Result<Installation, StorageError>) -> Done {
-        match going {
+    fn continue_install(&mut self, group: GroupId, result: Result<Installation, StorageError>) -> TaskResult {
+        match result {
             Ok(installation) => {
                 let is_written = installation.is_written();
                 self.installing.insert(group, installation);
-                Done::Installing { group, is_written }
+                TaskResult::Installing { group, is_written }
             }
             Err(error) => failed(group, error),
         }
     }
 
-    fn installed(&mut self, state: GroupState<S>) -> Done {
+    fn finish_install(&mut self, state: GroupState<S>) -> TaskResult {
         let (group, position) = (state.group(), state.position().clone());
-        self.keep(state);
-        Done::Installed { group, position }
+        self.insert_state(state);
+        TaskResult::Installed { group, position }
     }
 
-    fn keep(&mut self, state: GroupState<S>) {
+    fn insert_state(&mut self, state: GroupState<S>) {
         self.close(state.group());
-        self.watch.opened(&state);
+        self.observer.opened(&state);
         self.states.insert(state.group(), state);
     }
 
-    /// Lets go of a state, if there is one.
     fn close(&mut self, group: GroupId) {
         if self.states.contains_key(&group) {
-            self.watch.closing(group);
+            self.observer.closing(group);
         }
         self.states.remove(&group);
     }
 
-    fn apply(&mut self, group: GroupId, entries: &[LogEntry]) -> Done {
+    fn apply(&mut self, group: GroupId, entries: &[LogEntry]) -> TaskResult {
         let Some(state) = self.states.get_mut(&group) else {
             return failed(group, StorageError::Closed);
         };
         #[cfg(feature = "mistakes")]
-        let mistaken = crate::applier_mistakes::mistaken(entries, self.skew_ms);
+        let altered = crate::applier_bugs::alter_entries(entries, self.skew_ms);
         #[cfg(feature = "mistakes")]
-        let entries = mistaken.as_slice();
+        let entries = altered.as_slice();
         match state.apply_up_to(self.apply_version, entries) {
             Ok(outcomes) => {
                 let results = entries.iter().zip(outcomes);
                 let results = results.filter_map(|(entry, outcome)| {
                     let (index, term) = (entry.index, entry.term);
-                    Some((LogPoint { index, term }, outcome?))
+                    Some((EntryId { index, term }, outcome?))
                 });
-                Done::Applied {
+                TaskResult::Applied {
                     group,
                     results: results.collect(),
                     position: state.position().clone(),
@@ -584,9 +581,9 @@ impl<S: OrderedStore> Applier<S> {
         }
     }
 
-    fn read(&self, group: GroupId, read: u64, request: &Request) -> Done {
+    fn read(&self, group: GroupId, read: u64, request: &Request) -> TaskResult {
         let state = self.states.get(&group);
-        Done::Read {
+        TaskResult::Read {
             group,
             read,
             applied: state.map_or(0, |state| state.position().index),
@@ -605,19 +602,19 @@ impl<S: OrderedStore> Applier<S> {
             .collect()
     }
 
-    /// What [`Task::Flush`] does, to be done on another thread. Meanwhile no task may run that waits for the disk
-    /// ([`Task::waits_for_disk`]): it puts another state in the place of one that this tells of.
-    pub fn flush_aside(&self) -> impl FnOnce() -> Done + Send + use<S> {
+    /// Returns a closure that performs [`Task::Flush`] on another thread. No task for which [`Task::waits_for_disk`] is
+    /// true may run until it finishes, because that task could replace a state whose position the closure reports.
+    pub fn background_flush(&self) -> impl FnOnce() -> TaskResult + Send + use<S> {
         let store = Arc::clone(&self.store);
         let durable = self.positions();
         move || {
-            let synced = match has(Mistake::TruncateUnflushed) {
+            let synced = match has(SeededBug::TruncateUnflushed) {
                 true => Ok(0),
                 false => store.sync(),
             };
             match synced {
-                Ok(_) => Done::Flushed { durable },
-                Err(error) => Done::Failed {
+                Ok(_) => TaskResult::Flushed { durable },
+                Err(error) => TaskResult::Failed {
                     group: None,
                     error: StorageError::Commit(error),
                 },
@@ -630,15 +627,15 @@ fn needs_sync<S>(after: AfterSync<S>) -> Started<S> {
     Started::NeedsSync(PendingSync(after))
 }
 
-fn failed(group: GroupId, error: StorageError) -> Done {
+fn failed(group: GroupId, error: StorageError) -> TaskResult {
     let group = Some(group);
-    Done::Failed { group, error }
+    TaskResult::Failed { group, error }
 }
 
 impl<S: OrderedStore> Drop for Applier<S> {
     fn drop(&mut self) {
         for group in self.states.keys() {
-            self.watch.closing(*group);
+            self.observer.closing(*group);
         }
     }
 }

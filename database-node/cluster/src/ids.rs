@@ -1,24 +1,24 @@
-//! What things are known by.
+//! Identifiers.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A node: a process with a data directory. A directory that is lost is never the same node again.
+/// Identifies a node: a process with a data directory. A node that loses its directory must rejoin under a new id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeId(u32);
 
 impl NodeId {
-    /// The node that a cluster begins with.
+    /// The bootstrap node.
     pub const FIRST: Self = Self(1);
 
-    /// The node of this number.
+    /// Creates an id from its number.
     #[must_use]
     pub const fn new(number: u32) -> Self {
         Self(number)
     }
 
-    /// Its number.
+    /// The id as a number.
     #[must_use]
     pub const fn get(self) -> u32 {
         self.0
@@ -37,8 +37,8 @@ impl fmt::Debug for NodeId {
     }
 }
 
-/// A replica of a group: the node that holds it, and which of the node's replicas of the group it is. A replica whose
-/// log is gone never comes back under its id: what it has voted is forgotten with the log.
+/// Identifies a replica of a group by its node and generation. A replica that loses its log never reuses its id,
+/// because its votes are lost with the log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ReplicaId {
     node: NodeId,
@@ -46,30 +46,30 @@ pub struct ReplicaId {
 }
 
 impl ReplicaId {
-    /// The replica on `node` of a generation, from 1.
+    /// Creates an id. Generations start at 1.
     #[must_use]
     pub const fn new(node: NodeId, generation: u32) -> Self {
         Self { node, generation }
     }
 
-    /// The node that holds it.
+    /// The node that hosts the replica.
     #[must_use]
     pub const fn node(self) -> NodeId {
         self.node
     }
 
-    /// Which of the node's replicas of the group it is, from 1.
+    /// Counts the replicas of the group that this node has hosted, from 1.
     #[must_use]
     pub const fn generation(self) -> u32 {
         self.generation
     }
 
-    /// As consensus knows it.
+    /// The id used by the `raft` crate.
     pub(crate) const fn to_raft(self) -> u64 {
         ((self.node.0 as u64) << 32) | self.generation as u64
     }
 
-    /// The opposite of [`ReplicaId::to_raft`].
+    /// The inverse of [`ReplicaId::to_raft`].
     pub(crate) const fn from_raft(id: u64) -> Self {
         Self {
             node: NodeId((id >> 32) as u32),
@@ -90,26 +90,27 @@ impl fmt::Debug for ReplicaId {
     }
 }
 
-/// Which life of a group this is. A forced group goes on in the next: what the one before had and this has not is lost,
-/// and whoever is still in the one before is out. Of two that were forced apart the greater wins.
+/// Identifies one history of a group. A forced failover starts a new incarnation: entries that only the old one had are
+/// lost, and replicas still in the old one are excluded. If two incarnations were forced independently, the greater one
+/// wins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Incarnation {
-    /// Of the meta group, when it was forced before this life began: what was decided in another life of it counts less,
-    /// however often.
+    /// The meta group's incarnation when this one started, if the meta group was ever forced. It is compared first, so
+    /// a decision of an older meta incarnation always loses, whatever its `number`.
     meta: (u32, NodeId),
     number: u32,
     forced_by: NodeId,
 }
 
 impl Incarnation {
-    /// Of a group that was never forced.
+    /// The incarnation of a group that was never forced.
     pub const FIRST: Self = Self {
         meta: (0, NodeId(0)),
         number: 1,
         forced_by: NodeId(0),
     };
 
-    /// The one after this, when the replica of `node` is forced.
+    /// The incarnation that starts when the replica on `node` is forced.
     #[must_use]
     pub const fn next(self, node: NodeId) -> Self {
         Self {
@@ -119,21 +120,21 @@ impl Incarnation {
         }
     }
 
-    /// How many there were before it.
+    /// The number of earlier incarnations.
     #[must_use]
-    pub const fn before(self) -> u32 {
+    pub const fn predecessor_count(self) -> u32 {
         self.number.saturating_sub(1)
     }
 
-    /// It as numbers, for whoever only hands it on: [`Incarnation::of_numbers`].
+    /// An opaque representation, for [`Incarnation::from_parts`].
     #[must_use]
-    pub const fn numbers(self) -> [u32; 4] {
+    pub const fn to_parts(self) -> [u32; 4] {
         [self.meta.0, self.meta.1.0, self.number, self.forced_by.0]
     }
 
-    /// The one with these numbers.
+    /// The inverse of [`Incarnation::to_parts`].
     #[must_use]
-    pub const fn of_numbers([forced, meta, number, forced_by]: [u32; 4]) -> Self {
+    pub const fn from_parts([forced, meta, number, forced_by]: [u32; 4]) -> Self {
         Self {
             meta: (forced, NodeId(meta)),
             number,
@@ -141,11 +142,11 @@ impl Incarnation {
         }
     }
 
-    /// This, as decided in a life of the meta group.
+    /// This incarnation, qualified by the meta group incarnation that decided it.
     #[must_use]
-    pub(crate) const fn within(self, meta: Self) -> Self {
+    pub(crate) const fn under_meta(self, meta: Self) -> Self {
         match meta.number {
-            // It was never forced.
+            // The meta group was never forced.
             1 => self,
             number => Self {
                 meta: (number, meta.forced_by),
@@ -170,25 +171,24 @@ impl fmt::Debug for Incarnation {
     }
 }
 
-/// Counts the decisions about who holds what. What a group was told in one epoch it refuses to undo by order of an
-/// earlier one, so a supervisor that was replaced does no harm.
+/// A fencing token that counts placement decisions. A group ignores requests from epochs older than the latest one it
+/// has seen, so a deposed supervisor can do no harm.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Epoch(u64);
 
 impl Epoch {
-    /// The number, from 0.
+    /// The epoch as a number, from 0.
     #[must_use]
     pub const fn get(self) -> u64 {
         self.0
     }
 
-    /// The one after this.
+    /// The next epoch.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0 + 1)
     }
 
-    /// The epoch that is `count` later.
     pub(crate) const fn skip(self, count: u64) -> Self {
         Self(self.0 + count)
     }
@@ -206,23 +206,23 @@ impl fmt::Debug for Epoch {
     }
 }
 
-/// The place of an entry in a log, by what makes it unique.
+/// Uniquely identifies a log entry by index and term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct LogPoint {
-    /// Its index, from 1.
+pub struct EntryId {
+    /// The index, from 1.
     pub index: u64,
-    /// The term of the leader that made it.
+    /// The term of the leader that created the entry.
     pub term: u64,
 }
 
-/// Later terms win over longer logs.
-impl Ord for LogPoint {
+/// Raft's up-to-date rule: compares by term, then by index.
+impl Ord for EntryId {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
         (self.term, self.index).cmp(&(other.term, other.index))
     }
 }
 
-impl PartialOrd for LogPoint {
+impl PartialOrd for EntryId {
     fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
@@ -233,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replica_is_one_number_for_consensus() {
+    fn replica_id_round_trips_through_raft_id() {
         for (node, generation) in [(1, 1), (u32::MAX, 1), (7, u32::MAX)] {
             let replica = ReplicaId::new(NodeId::new(node), generation);
             assert_eq!(ReplicaId::from_raft(replica.to_raft()), replica);
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_lives_that_were_forced_apart_one_wins() {
+    fn independently_forced_incarnations_are_totally_ordered() {
         let (a, b) = (
             Incarnation::FIRST.next(NodeId::new(1)),
             Incarnation::FIRST.next(NodeId::new(2)),
@@ -250,8 +250,8 @@ mod tests {
     }
 
     #[test]
-    fn a_later_term_wins_over_a_longer_log() {
-        let point = |index, term| LogPoint { index, term };
+    fn entry_ids_order_by_term_then_index() {
+        let point = |index, term| EntryId { index, term };
         assert!(point(9, 1) < point(3, 2) && point(3, 2) < point(4, 2));
     }
 }

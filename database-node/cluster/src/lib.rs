@@ -1,36 +1,37 @@
-//! The core of a PliantDB cluster: consensus groups, membership, the change between one leader and quorum, failover.
+//! The consensus core of a PliantDB cluster: Raft groups, membership, switching between one-leader and quorum mode, and
+//! failover.
 //!
-//! It is synchronous and does no I/O but reading its log: a driver tells a [`Node`] what happens and does what it says.
-//! A server drives it with threads, disks and a network; a simulator drives hundreds of nodes through years of bad days
-//! with a clock, disks and a network that it makes up.
+//! The core is synchronous and performs no I/O except reading its log. A driver feeds inputs to a [`Node`] and executes
+//! its outputs. The server's driver uses real threads, disks and sockets. The simulator's driver uses a virtual clock,
+//! disks and network, and injects faults.
 //!
-//! From the bottom up:
-//! - module [`ids`]: what nodes, replicas, lives of groups and decisions are known by
-//! - module [`timing`]: time as a node sees it, and leases
-//! - module [`log`]: the logs of all groups, in one store
-//! - module [`group`]: one replica of a group; who is in it, and how that changes
-//! - module [`meta`]: what the meta group knows, and what follows from it
-//! - module [`wire`]: what nodes say to each other
-//! - module [`applier`]: the state of a node's shards
-//! - module [`node`]: a node, with everything above
-//! - module [`mistakes`]: known mistakes, for the simulator to find
+//! Modules, from the bottom up:
+//! - [`ids`]: identifiers of nodes, replicas, incarnations and epochs
+//! - [`timing`]: clocks, timeouts and lease durations
+//! - [`log`]: the Raft logs of all groups, in one store
+//! - [`group`]: one Raft replica and its membership changes
+//! - [`meta`]: the meta group's state machine
+//! - [`wire`]: messages between nodes
+//! - [`applier`]: the state machines of a node's shards
+//! - [`node`]: a node, which combines all of the above
+//! - [`seeded_bugs`]: deliberate bugs that the simulator must detect
 
 #![cfg_attr(not(test), warn(clippy::indexing_slicing, clippy::string_slice))]
 
 pub mod applier;
 #[cfg(feature = "mistakes")]
-mod applier_mistakes;
+mod applier_bugs;
 pub mod group;
 pub mod ids;
 pub mod log;
 pub mod meta;
-pub mod mistakes;
 pub mod node;
+pub mod seeded_bugs;
 pub mod timing;
 pub mod wire;
 
 pub use applier::Applier;
-pub use ids::{Epoch, Incarnation, LogPoint, NodeId, ReplicaId};
+pub use ids::{EntryId, Epoch, Incarnation, NodeId, ReplicaId};
 pub use meta::{META, Meta, Mode};
 pub use node::{Input, Node, Output, Settings};
 pub use timing::{Instant, Now, Timing};

@@ -1,42 +1,42 @@
-//! Time: what a node sees of it, and how long things may take.
+//! Clocks, timeouts and lease durations.
 
 use std::time::Duration;
 
-/// The time as one node sees it.
+/// The current time on one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Now {
-    /// Of a clock that never goes back, from any beginning. It may run slow or fast within [`Timing::drift`].
-    pub steady: Instant,
-    /// Of the wall: milliseconds since the Unix epoch. It may be wrong and may jump; only time stamps are made of it.
+    /// The monotonic clock. Its origin is arbitrary, and it may drift by up to [`Timing::drift_ppm`].
+    pub monotonic: Instant,
+    /// The wall clock, in milliseconds since the Unix epoch. It may be wrong or jump, so leases never depend on it.
     pub wall_ms: u64,
 }
 
-/// A moment of a node's steady clock, in nanoseconds from any beginning.
+/// A reading of a node's monotonic clock, in nanoseconds from an arbitrary origin.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, serde::Serialize, serde::Deserialize,
 )]
 pub struct Instant(u64);
 
 impl Instant {
-    /// So many nanoseconds after the beginning.
+    /// Creates an instant from nanoseconds since the origin.
     #[must_use]
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }
 
-    /// Nanoseconds since the beginning.
+    /// Nanoseconds since the origin.
     #[must_use]
     pub const fn nanos(self) -> u64 {
         self.0
     }
 
-    /// How long before this `earlier` was; nothing if it was later.
+    /// The time elapsed since `earlier`; zero if `earlier` is later.
     #[must_use]
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 
-    /// So long after this.
+    /// This instant plus `duration`, saturating.
     #[must_use]
     pub fn after(self, duration: Duration) -> Self {
         Self(
@@ -46,19 +46,19 @@ impl Instant {
     }
 }
 
-/// How long things may take. All nodes of a cluster have the same.
+/// Timing parameters. They must be the same on all nodes of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Timing {
-    /// The unit of the counts below.
+    /// The duration of one tick.
     pub tick: Duration,
-    /// A leader without other news sends a heartbeat every so many ticks.
+    /// The heartbeat interval, in ticks.
     pub heartbeat_ticks: u32,
-    /// Whoever has heard from a leader votes for no other for so many ticks; without news for as long, or up to twice as
-    /// long, it stands for election.
+    /// The election timeout, in ticks. A replica rejects votes for this long after contact with a leader. It campaigns
+    /// after a random one to two timeouts without contact.
     pub election_ticks: u32,
-    /// How much slower or faster than real time a steady clock may run, in parts per million. Leases rest on it.
+    /// The maximum drift of a monotonic clock from real time, in parts per million. Lease safety depends on it.
     pub drift_ppm: u32,
-    /// How often nodes report to the leader of the meta group, and that leader looks after the groups, in ticks.
+    /// The interval, in ticks, at which nodes report to the meta leader and the meta leader reconciles the groups.
     pub report_ticks: u32,
 }
 
@@ -75,39 +75,39 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// By how much faster than another a steady clock can run while both keep to [`Timing::drift_ppm`], in parts per
-    /// million of the other.
+    /// The maximum drift between two monotonic clocks that are both within [`Timing::drift_ppm`], in parts per million
+    /// of the slower one.
     #[must_use]
     pub fn relative_drift_ppm(&self) -> u64 {
         let drift = u64::from(self.drift_ppm.min(999_999));
         (2_000_000 * drift).div_ceil(1_000_000 - drift)
     }
 
-    /// How long after a moment a leader that a majority confirmed as of that moment is still the only one, by its own
-    /// clock: a replica that confirmed it votes for nobody else for [`Timing::election_ticks`], of which the first may
-    /// have been almost over, and the replica's clock may run faster than the leader's, by as much as is not noticed.
+    /// How long, by its own clock, a leader remains the only leader after a quorum has confirmed it. A follower rejects
+    /// votes for [`Timing::election_ticks`], but the first tick may be almost over, and its clock may run faster than
+    /// the leader's by the largest undetected drift.
     #[must_use]
     pub fn leader_lease(&self) -> Duration {
         self.shorten(self.tick * self.election_ticks.saturating_sub(1), 1)
     }
 
-    /// How long after it asked a leader may act on a lease that runs out for whoever granted it after `delay`. Whoever
-    /// counts in the end may be another than who granted it: their clocks are compared with the leader's over two others.
+    /// How long after its request a leader may use a lease that expires after `delay` on the granting node. Another
+    /// meta leader may be the one that times the expiry, so this allows for drift across three clock comparisons.
     #[must_use]
     pub fn granted_lease(&self, delay: Duration) -> Duration {
         self.shorten(delay, 3)
     }
 
-    /// What a clock counts at most while another counts `duration` that is compared with it over so many steps.
+    /// Shortens `duration` by the worst-case drift across `steps` clock comparisons.
     fn shorten(&self, duration: Duration, steps: u32) -> Duration {
         let faster = 1_000_000 + u128::from(self.relative_drift_ppm()) + u128::from(self.drift_ppm);
         let nanos = (0..steps).fold(duration.as_nanos(), |nanos, _| nanos * 1_000_000 / faster);
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 
-    /// How long a process that was just started votes for nobody: it may have confirmed a leader before.
+    /// How long a restarted process rejects votes, because it may have confirmed a leader's lease before the restart.
     #[must_use]
-    pub fn silence_after_start(&self) -> Duration {
+    pub fn vote_suppression(&self) -> Duration {
         self.tick * self.election_ticks
     }
 }
@@ -117,12 +117,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_ends_before_whoever_granted_it_may_vote_for_another() {
+    fn lease_expires_before_followers_may_vote_again() {
         let timing = Timing::default();
-        // In real time: the leader's clock slow, the voter's fast and its first tick almost over.
+        // Worst case in real time: a slow leader clock, a fast voter clock, and the voter's first tick almost over.
         let drift = f64::from(timing.drift_ppm) / 1e6;
-        let held = timing.leader_lease().as_secs_f64() / (1.0 - drift);
-        let kept = (timing.tick * (timing.election_ticks - 1)).as_secs_f64() / (1.0 + drift);
-        assert!(held <= kept && held > 0.95 * kept, "{held} {kept}");
+        let lease = timing.leader_lease().as_secs_f64() / (1.0 - drift);
+        let suppression = (timing.tick * (timing.election_ticks - 1)).as_secs_f64() / (1.0 + drift);
+        assert!(
+            lease <= suppression && lease > 0.95 * suppression,
+            "{lease} {suppression}"
+        );
     }
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use load::Failure;
 use load::process::Process;
 use pliantdb_cluster::meta::MetaCommand;
-use pliantdb_cluster::node::{Answer, Ask};
+use pliantdb_cluster::node::{NodeRequest, NodeResponse};
 use pliantdb_cluster::wire::Peer;
 use pliantdb_cluster::{META, Mode, NodeId};
 use pliantdb_cluster_driver::{Driver, Handle, Options};
@@ -138,8 +138,8 @@ fn obey(handle: &Handle<RocksStore>, index: usize, order: Order) -> Result<Repor
         Order::Look => {}
         Order::Create(count) => report.is_done = create(handle, count)?,
         Order::Switch => {
-            let answer = handle.ask(Ask::Change(MetaCommand::Switch { to: Mode::Quorum }))?;
-            report.is_done = matches!(answer, Answer::Changed(Ok(_)));
+            let answer = handle.ask(NodeRequest::Change(MetaCommand::Switch { to: Mode::Quorum }))?;
+            report.is_done = matches!(answer, NodeResponse::Changed(Ok(_)));
         }
         Order::Write {
             writers,
@@ -157,13 +157,13 @@ fn create(handle: &Handle<RocksStore>, count: usize) -> Result<bool, Failure> {
     let slots = SlotCount::try_from(4)?;
     let asks = (0..count).map(|number| {
         let name = database(number)?;
-        Ok(handle.ask_async(Ask::Change(MetaCommand::CreateDatabase { name, slots })))
+        Ok(handle.ask_async(NodeRequest::Change(MetaCommand::CreateDatabase { name, slots })))
     });
     let asks: Vec<_> = asks.collect::<Result<_, Failure>>()?;
     for answer in futures::executor::block_on(futures::future::join_all(asks)) {
         match answer? {
-            Answer::Changed(Ok(_)) => {}
-            Answer::Refused(_) => return Ok(false),
+            NodeResponse::Changed(Ok(_)) => {}
+            NodeResponse::Refused(_) => return Ok(false),
             answer => return Err(format!("unexpected: {answer:?}").into()),
         }
     }

@@ -11,7 +11,7 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use load::process::Process;
 use load::{Failure, number};
 use pliantdb_cluster::meta::MetaCommand;
-use pliantdb_cluster::node::{Answer, Ask};
+use pliantdb_cluster::node::{NodeRequest, NodeResponse};
 use pliantdb_cluster::wire::{Envelope, Peer};
 use pliantdb_cluster::{Mode, NodeId};
 use pliantdb_cluster_driver::{Driver, Handle, Options};
@@ -112,9 +112,9 @@ impl Cluster {
         let began = Instant::now();
         while began.elapsed() < PATIENCE {
             for driver in &self.drivers {
-                match driver.handle().ask(Ask::Change(command.clone()))? {
-                    Answer::Changed(Ok(_)) => return Ok(()),
-                    Answer::Changed(Err(rejection)) => return Err(rejection.into()),
+                match driver.handle().ask(NodeRequest::Change(command.clone()))? {
+                    NodeResponse::Changed(Ok(_)) => return Ok(()),
+                    NodeResponse::Changed(Err(rejection)) => return Err(rejection.into()),
                     _ => {}
                 }
             }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hasher, RandomState};
 
 use load::Failure;
-use pliantdb_cluster::node::{Answer, Ask, Limits};
+use pliantdb_cluster::node::{Limits, NodeRequest, NodeResponse};
 use pliantdb_cluster::{Settings, Timing};
 use pliantdb_core::{
     Body, DatabaseName, Expiry, GroupId, KeyAction, KeyCondition, NamespaceName, Operation, WriteAction,
@@ -42,7 +42,7 @@ impl Setting {
         })
     }
 
-    pub fn ask(&self, group: GroupId, database: &DatabaseName, key: u64) -> Result<Ask, Failure> {
+    pub fn ask(&self, group: GroupId, database: &DatabaseName, key: u64) -> Result<NodeRequest, Failure> {
         let action = WriteAction::ChangeKey {
             namespace: self.namespace.clone(),
             key: format!("key-{key:04}").parse()?,
@@ -53,15 +53,15 @@ impl Setting {
             },
         };
         let operation = Operation::write(database.clone(), action, None);
-        Ok(Ask::Write { group, operation })
+        Ok(NodeRequest::Write { group, operation })
     }
 }
 
 /// Whether it was written; a refusal is not, and anything else is a failure.
-pub fn is_written(answer: &Answer) -> Result<bool, Failure> {
+pub fn is_written(answer: &NodeResponse) -> Result<bool, Failure> {
     match answer {
-        Answer::Written { result: Ok(_), .. } => Ok(true),
-        Answer::Refused(_) => Ok(false),
+        NodeResponse::Written { result: Ok(_), .. } => Ok(true),
+        NodeResponse::Refused(_) => Ok(false),
         answer => Err(format!("unexpected: {answer:?}").into()),
     }
 }

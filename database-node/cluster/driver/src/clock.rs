@@ -25,7 +25,7 @@ impl Clock {
         // Before 1970 time stamps are made of those before them.
         let wall = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         Now {
-            steady: pliantdb_cluster::Instant::from_nanos(steady),
+            monotonic: pliantdb_cluster::Instant::from_nanos(steady),
             wall_ms: u64::try_from(wall.unwrap_or_default().as_millis()).unwrap_or(u64::MAX),
         }
     }

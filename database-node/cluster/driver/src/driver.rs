@@ -5,7 +5,7 @@ use std::sync::mpsc::channel;
 use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
 
-use pliantdb_cluster::applier::Watch;
+use pliantdb_cluster::applier::StateObserver;
 use pliantdb_cluster::node::Event;
 use pliantdb_cluster::{Applier, Node, Settings};
 use pliantdb_storage::store::OrderedStore;
@@ -64,7 +64,7 @@ impl<L: OrderedStore> Driver<L> {
         log: Arc<L>,
         state: Arc<S>,
         transport: impl Transport,
-        watch: impl Watch<S>,
+        watch: impl StateObserver<S>,
         on_event: impl FnMut(Event) + Send + 'static,
     ) -> Result<Self, OpenError> {
         let clock = Clock::start();
@@ -100,7 +100,7 @@ impl<L: OrderedStore> Driver<L> {
             node,
             clock,
             tick,
-            ticked: now.steady,
+            ticked: now.monotonic,
             inbox: Arc::clone(&handle.inbox),
             writes,
             tasks: task,

@@ -6,7 +6,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
-use pliantdb_cluster::node::{Answer, Ask, FoundError, Mark, RebalanceProgress, Room, SwitchHold, Usage};
+use pliantdb_cluster::node::{
+    BootstrapError, FreeSpaceLevel, LogPosition, NodeRequest, NodeResponse, RebalanceProgress, SwitchHold,
+    Usage,
+};
 use pliantdb_cluster::wire::{Envelope, Peer};
 use pliantdb_cluster::{Meta, Node};
 use pliantdb_core::GroupId;
@@ -61,7 +64,7 @@ impl<L: OrderedStore> Handle<L> {
     ///
     /// # Errors
     /// [`Stopped`], when no answer will come.
-    pub fn ask(&self, ask: Ask) -> Result<Answer, Stopped> {
+    pub fn ask(&self, ask: NodeRequest) -> Result<NodeResponse, Stopped> {
         wait_for(self.ask_async(ask))
     }
 
@@ -69,7 +72,7 @@ impl<L: OrderedStore> Handle<L> {
     ///
     /// # Errors
     /// As [`Handle::ask`].
-    pub async fn ask_async(&self, ask: Ask) -> Result<Answer, Stopped> {
+    pub async fn ask_async(&self, ask: NodeRequest) -> Result<NodeResponse, Stopped> {
         let place = Arc::clone(&self.places).acquire_owned().await;
         let (answer, answered) = oneshot::channel();
         let place = place.map_err(|_| self.stopped())?;
@@ -80,32 +83,33 @@ impl<L: OrderedStore> Handle<L> {
 
     /// The mark of everything that anybody was told of by now in a group which this node leads beyond doubt, if all of it is
     /// applied here: what is read of the replica here from now on is as if there were one copy. `None` when only the node can
-    /// tell ([`Ask::Await`]).
+    /// tell ([`NodeRequest::Await`]).
     #[must_use]
-    pub fn readable(&self, group: GroupId) -> Option<Mark> {
-        let now = self.clock.now().steady;
-        self.standings.read(group, |standing| standing.readable(now))
+    pub fn readable(&self, group: GroupId) -> Option<LogPosition> {
+        let now = self.clock.now().monotonic;
+        self.standings
+            .read(group, |standing| standing.applied_read_index(now))
     }
 
     /// The same, whether it is applied here or not.
     #[must_use]
-    pub fn told(&self, group: GroupId) -> Option<Mark> {
-        let now = self.clock.now().steady;
-        self.standings.read(group, |standing| standing.told(now))
+    pub fn told(&self, group: GroupId) -> Option<LogPosition> {
+        let now = self.clock.now().monotonic;
+        self.standings.read(group, |standing| standing.read_index(now))
     }
 
     /// A mark that has everything which was read so far of the replica of a group that is here; `None` when that answers nobody.
     #[must_use]
-    pub fn committed(&self, group: GroupId) -> Option<Mark> {
+    pub fn committed(&self, group: GroupId) -> Option<LogPosition> {
         self.standings.of(group).map(|standing| standing.committed())
     }
 
     /// Whether the replica of a group that is here is known to have a mark.
     #[must_use]
-    pub fn has(&self, group: GroupId, mark: Mark) -> bool {
+    pub fn has(&self, group: GroupId, mark: LogPosition) -> bool {
         self.standings
             .of(group)
-            .is_some_and(|standing| standing.has(mark))
+            .is_some_and(|standing| standing.has_applied(mark))
     }
 
     /// Asks the node something without waiting; `done` is called exactly once: with the answer, on the node's thread, where it
@@ -114,9 +118,9 @@ impl<L: OrderedStore> Handle<L> {
     /// # Errors
     /// What was asked and `done`, which was not called, when [`crate::Options::max_asks`] wait already.
     #[expect(clippy::result_large_err, reason = "given back as it came, and rarely")]
-    pub fn try_ask<F>(&self, ask: Ask, done: F) -> Result<(), (Ask, F)>
+    pub fn try_ask<F>(&self, ask: NodeRequest, done: F) -> Result<(), (NodeRequest, F)>
     where
-        F: FnOnce(Result<Answer, Stopped>) + Send + 'static,
+        F: FnOnce(Result<NodeResponse, Stopped>) + Send + 'static,
     {
         let place = match Arc::clone(&self.places).try_acquire_owned() {
             Ok(place) => place,
@@ -151,7 +155,7 @@ impl<L: OrderedStore> Handle<L> {
     ///
     /// # Errors
     /// [`Stopped`], and within it what [`Node::found`] says.
-    pub fn found(&self, cluster: u128, token: u128) -> Result<Result<(), FoundError>, Stopped> {
+    pub fn found(&self, cluster: u128, token: u128) -> Result<Result<(), BootstrapError>, Stopped> {
         let (done, founded) = oneshot::channel();
         self.inbox.put(Incoming::Found { cluster, token, done })?;
         wait_for(founded).map_err(|_| self.stopped())
@@ -171,7 +175,7 @@ impl<L: OrderedStore> Handle<L> {
     ///
     /// # Errors
     /// [`Stopped`].
-    pub fn set_room(&self, room: Room) -> Result<(), Stopped> {
+    pub fn set_room(&self, room: FreeSpaceLevel) -> Result<(), Stopped> {
         self.inbox.put(Incoming::Space(room))
     }
 

@@ -5,8 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use pliantdb_cluster::applier::Done;
-use pliantdb_cluster::node::{Answer, FoundError, Room};
+use pliantdb_cluster::applier::TaskResult;
+use pliantdb_cluster::node::{BootstrapError, FreeSpaceLevel, NodeResponse};
 use pliantdb_cluster::wire::Envelope;
 use pliantdb_cluster::{Node, node};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
@@ -18,15 +18,15 @@ pub(crate) type Call<L> = Box<dyn FnOnce(&mut Node<L>) + Send>;
 
 /// Something for the node.
 pub(crate) enum Incoming<L: pliantdb_storage::store::OrderedStore> {
-    Ask(node::Ask, Asker),
+    Ask(node::NodeRequest, Asker),
     Receive(Envelope),
     Persisted(u64),
-    Done(Done),
-    Space(Room),
+    Done(TaskResult),
+    Space(FreeSpaceLevel),
     Found {
         cluster: u128,
         token: u128,
-        done: oneshot::Sender<Result<(), FoundError>>,
+        done: oneshot::Sender<Result<(), BootstrapError>>,
     },
     Call(Call<L>),
 }
@@ -40,20 +40,20 @@ pub(crate) struct Asker {
 /// Who is told the answer.
 pub(crate) enum Waiter {
     /// A task or a thread, which hears of the end when this is dropped.
-    Task(oneshot::Sender<Answer>),
+    Task(oneshot::Sender<NodeResponse>),
     /// Whoever is to be called.
     Call(Answering),
 }
 
 /// Calls somebody once, at the latest when it is dropped: with `None` then, for no answer will come.
-pub(crate) struct Answering(Option<Box<dyn FnOnce(Option<Answer>) + Send>>);
+pub(crate) struct Answering(Option<Box<dyn FnOnce(Option<NodeResponse>) + Send>>);
 
 impl Asker {
     pub(crate) fn new(waiter: Waiter, place: OwnedSemaphorePermit) -> Self {
         Self { waiter, place }
     }
 
-    pub(crate) fn answer(self, answer: Answer) {
+    pub(crate) fn answer(self, answer: NodeResponse) {
         let Self { waiter, place } = self;
         // Before others are told, so that those who ask again at once find a place.
         drop(place);
@@ -68,11 +68,11 @@ impl Asker {
 }
 
 impl Answering {
-    pub(crate) fn new(call: impl FnOnce(Option<Answer>) + Send + 'static) -> Self {
+    pub(crate) fn new(call: impl FnOnce(Option<NodeResponse>) + Send + 'static) -> Self {
         Self(Some(Box::new(call)))
     }
 
-    fn call(&mut self, answer: Option<Answer>) {
+    fn call(&mut self, answer: Option<NodeResponse>) {
         if let Some(call) = self.0.take()
             // If it panics, that is its own affair: others wait for this thread.
             && catch_unwind(AssertUnwindSafe(|| call(answer))).is_err()
@@ -123,7 +123,7 @@ enum Awaits {
 
 impl<L: pliantdb_storage::store::OrderedStore> Incoming<L> {
     fn is_write(&self) -> bool {
-        matches!(self, Self::Ask(node::Ask::Write { .. }, _))
+        matches!(self, Self::Ask(node::NodeRequest::Write { .. }, _))
     }
 }
 
@@ -355,7 +355,7 @@ mod tests {
     }
 
     fn write() -> Incoming<MemoryStore> {
-        let ask = node::Ask::Write {
+        let ask = node::NodeRequest::Write {
             group: pliantdb_core::GroupId::new(1),
             operation: pliantdb_core::Operation::write(
                 "first".parse().unwrap(),

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{PoisonError, RwLock};
 
-use pliantdb_cluster::node::Standing;
+use pliantdb_cluster::node::LeaseState;
 use pliantdb_core::GroupId;
 
 /// How each group stood when the node looked at it last.
@@ -16,13 +16,13 @@ pub(crate) struct Standings {
 }
 
 struct Published {
-    standing: Standing,
+    standing: LeaseState,
     /// Whether somebody read by it since the node asked for that.
     is_read: AtomicBool,
 }
 
 impl Standings {
-    pub(crate) fn publish(&self, standings: Vec<(GroupId, Option<Standing>)>) {
+    pub(crate) fn publish(&self, standings: Vec<(GroupId, Option<LeaseState>)>) {
         if standings.is_empty() {
             return;
         }
@@ -41,14 +41,14 @@ impl Standings {
         }
     }
 
-    pub(crate) fn of(&self, group: GroupId) -> Option<Standing> {
+    pub(crate) fn of(&self, group: GroupId) -> Option<LeaseState> {
         let published = self.published.read().unwrap_or_else(PoisonError::into_inner);
         published.get(&group).map(|published| published.standing)
     }
 
     /// What is found in how a group stands, which is noted as read when there is something: the node is not asked, and would
     /// not know that it is needed.
-    pub(crate) fn read<T>(&self, group: GroupId, find: impl FnOnce(Standing) -> Option<T>) -> Option<T> {
+    pub(crate) fn read<T>(&self, group: GroupId, find: impl FnOnce(LeaseState) -> Option<T>) -> Option<T> {
         let published = self.published.read().unwrap_or_else(PoisonError::into_inner);
         let published = published.get(&group)?;
         let found = find(published.standing)?;

@@ -10,7 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use pliantdb_cluster::Applier;
-use pliantdb_cluster::applier::{Done, Task};
+use pliantdb_cluster::applier::{Task, TaskResult};
 use pliantdb_storage::StorageError;
 use pliantdb_storage::store::OrderedStore;
 
@@ -60,8 +60,8 @@ pub(crate) fn run<L: OrderedStore, S: OrderedStore>(
 }
 
 /// Reports a task's result to the node. Returns whether the node is still running.
-fn report<L: OrderedStore>(inbox: &Inbox<L>, done: Done) -> bool {
-    if let Done::Failed {
+fn report<L: OrderedStore>(inbox: &Inbox<L>, done: TaskResult) -> bool {
+    if let TaskResult::Failed {
         error: error @ StorageError::Commit(_),
         ..
     } = done

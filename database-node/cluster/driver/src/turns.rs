@@ -7,7 +7,7 @@ use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use pliantdb_cluster::applier::Task;
-use pliantdb_cluster::node::{Event, FoundError};
+use pliantdb_cluster::node::{BootstrapError, Event};
 use pliantdb_cluster::{Input, Instant, Node, Output};
 use pliantdb_storage::store::OrderedStore;
 use tokio::sync::{oneshot, watch};
@@ -75,7 +75,7 @@ pub(crate) struct Turns<L: OrderedStore, T> {
     pub(crate) counting: Arc<Counting>,
     pub(crate) askers: Askers,
     /// Who has founded a cluster, until the batch of that number is safe.
-    pub(crate) founder: Option<(u64, oneshot::Sender<Result<(), FoundError>>)>,
+    pub(crate) founder: Option<(u64, oneshot::Sender<Result<(), BootstrapError>>)>,
     /// The number of the last batch that is to be written.
     pub(crate) written: u64,
     /// The number of the last that is safe.
@@ -124,10 +124,10 @@ impl<L: OrderedStore, T: Transport> Turns<L, T> {
                 }
             }
             let now = self.clock.now();
-            if now.steady.since(self.ticked) >= self.tick {
-                self.ticked = now.steady;
+            if now.monotonic.since(self.ticked) >= self.tick {
+                self.ticked = now.monotonic;
                 for group in self.standings.take_read() {
-                    self.node.was_read(group);
+                    self.node.record_lease_read(group);
                 }
                 self.take(Input::Tick);
             }
@@ -136,7 +136,7 @@ impl<L: OrderedStore, T: Transport> Turns<L, T> {
     }
 
     fn until_tick(&self) -> Duration {
-        let since = self.clock.now().steady.since(self.ticked);
+        let since = self.clock.now().monotonic.since(self.ticked);
         self.tick.saturating_sub(since)
     }
 
@@ -144,7 +144,7 @@ impl<L: OrderedStore, T: Transport> Turns<L, T> {
         match incoming {
             Incoming::Ask(ask, asker) => {
                 let token = self.askers.add(asker);
-                self.take(Input::Ask { token, ask });
+                self.take(Input::Request { token, request: ask });
             }
             Incoming::Receive(envelope) => self.take(Input::Receive(envelope)),
             Incoming::Persisted(number) => {
@@ -162,8 +162,8 @@ impl<L: OrderedStore, T: Transport> Turns<L, T> {
         }
     }
 
-    fn found(&mut self, cluster: u128, token: u128, done: oneshot::Sender<Result<(), FoundError>>) {
-        if let Err(error) = self.node.found(cluster, token, self.clock.now()) {
+    fn found(&mut self, cluster: u128, token: u128, done: oneshot::Sender<Result<(), BootstrapError>>) {
+        if let Err(error) = self.node.bootstrap(cluster, token, self.clock.now()) {
             // Fails only when nobody waits any more.
             let _ = done.send(Err(error));
             return;
@@ -174,15 +174,15 @@ impl<L: OrderedStore, T: Transport> Turns<L, T> {
 
     fn take(&mut self, input: Input) {
         self.counting.inputs.fetch_add(1, Ordering::Relaxed);
-        self.node.take(self.clock.now(), input);
+        self.node.handle_input(self.clock.now(), input);
     }
 
     fn give(&mut self) {
         self.counting.steps.fetch_add(1, Ordering::Relaxed);
         let now = self.clock.now();
-        let outputs = self.node.give(now);
+        let outputs = self.node.take_outputs(now);
         // Before anybody is told anything.
-        self.standings.publish(self.node.take_standings(now));
+        self.standings.publish(self.node.take_lease_states(now));
         // First, so that whoever is answered finds what it was answered.
         let applied = self.node.meta_applied();
         self.known.send_if_modified(|known| {
@@ -216,7 +216,10 @@ impl<L: OrderedStore, T: Transport> Turns<L, T> {
                     self.counting.sent.fetch_add(1, Ordering::Relaxed);
                     self.transport.send(to, envelope);
                 }
-                Output::Reply { token, answer } => {
+                Output::Reply {
+                    token,
+                    response: answer,
+                } => {
                     if let Some(asker) = self.askers.waiting.remove(&token) {
                         asker.answer(answer);
                     }

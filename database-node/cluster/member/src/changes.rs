@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use pliantdb_cluster::meta::{Consent, MetaCommand, MetaOutcome, MetaRejection};
-use pliantdb_cluster::node::{Ask, RebalanceProgress};
+use pliantdb_cluster::node::{NodeRequest, RebalanceProgress};
 use pliantdb_cluster::{META, Meta, NodeId};
 use pliantdb_cluster_driver::{Handle, Stopped};
 use pliantdb_cluster_transport::{Network, RequestError};
@@ -73,7 +73,7 @@ impl Asker {
 
     /// Asks this node alone.
     pub(crate) async fn force_alone(&self, consent: Consent) -> Result<MetaOutcome, ChangeError> {
-        let asking = self.handle.ask_async(Ask::ForceMeta { consent });
+        let asking = self.handle.ask_async(NodeRequest::UnsafeRecover { consent });
         let Ok(answered) = timeout(PATIENCE, asking).await else {
             return Err(ChangeError::Unknown);
         };

@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use pliantdb_cluster::log::{LostAt, forget_lost, read_lost};
+use pliantdb_cluster::log::{LostWriteId, discard_lost, read_lost};
 use pliantdb_cluster::meta::{Consent, MetaCommand, MetaOutcome};
-use pliantdb_cluster::node::{Answer, Ask, RebalanceProgress};
-use pliantdb_cluster::wire::UNDERSTANDS;
+use pliantdb_cluster::node::{NodeRequest, NodeResponse, RebalanceProgress};
+use pliantdb_cluster::wire::MESSAGE_LEVEL_ATTRIBUTE;
 use pliantdb_cluster::{Meta, NodeId};
 use pliantdb_cluster_driver::{Driver, Failure, Handle};
 use pliantdb_cluster_transport::{Credentials, JoinToken, Network, RequestError, TokenError};
@@ -184,7 +184,7 @@ impl Member {
     ///
     /// # Errors
     /// Any [`StoreError`].
-    pub async fn lost(&self, after: Option<LostAt>) -> Result<Vec<(LostAt, Command)>, StoreError> {
+    pub async fn lost(&self, after: Option<LostWriteId>) -> Result<Vec<(LostWriteId, Command)>, StoreError> {
         self.with_log(move |log| read_lost(log, after, LOST_BYTES)).await
     }
 
@@ -192,10 +192,10 @@ impl Member {
     ///
     /// # Errors
     /// Any [`StoreError`].
-    pub async fn forget_lost(&self, until: LostAt) -> Result<(), StoreError> {
+    pub async fn forget_lost(&self, until: LostWriteId) -> Result<(), StoreError> {
         let forget = move |log: &StateStore| {
             let mut batch = Batch::default();
-            forget_lost(&mut batch, until);
+            discard_lost(&mut batch, until);
             log.write(&batch, Durability::Synced).map(drop)
         };
         self.with_log(forget).await
@@ -226,7 +226,7 @@ impl Member {
     /// Changes an attribute of this node; the cluster is told in the background. Its address stays as it is, and what
     /// it understands.
     pub fn set_attribute(&self, name: &str, value: String) {
-        if name == ADDRESS || name == UNDERSTANDS {
+        if name == ADDRESS || name == MESSAGE_LEVEL_ATTRIBUTE {
             return;
         }
         self.attributes.send_if_modified(|attributes| {
@@ -341,7 +341,7 @@ impl Member {
         asked.await.map_err(TokenError::NotMade)
     }
 
-    /// Hands over whatever this node leads, before it is stopped ([`Ask::StepAside`]): those who ask something of its groups
+    /// Hands over whatever this node leads, before it is stopped ([`NodeRequest::TransferLeadership`]): those who ask something of its groups
     /// then wait for some round trips and not for an election. It takes some seconds when nobody takes over, and `within` at
     /// most: so long the process must go on. From then on the node is to be stopped soon. Gives how many groups it leads
     /// still.
@@ -350,8 +350,12 @@ impl Member {
     /// [`Failure`], when it had stopped by itself before.
     pub async fn step_aside(&self, within: Duration) -> Result<usize, Failure> {
         self.steps_aside.store(true, Ordering::Relaxed);
-        match self.handle().ask_async(Ask::StepAside { within }).await {
-            Ok(Answer::SteppedAside { kept }) => Ok(kept),
+        match self
+            .handle()
+            .ask_async(NodeRequest::TransferLeadership { timeout: within })
+            .await
+        {
+            Ok(NodeResponse::LeadershipTransferred { retained: kept }) => Ok(kept),
             // It is no member yet.
             Ok(_) => Ok(0),
             Err(_) => self.handle().failure().map_or(Ok(0), Err),

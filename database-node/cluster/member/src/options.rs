@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pliantdb_cluster::Timing;
-use pliantdb_cluster::applier::Watch;
+use pliantdb_cluster::applier::StateObserver;
 use pliantdb_cluster::node::Limits;
 use pliantdb_cluster_transport::{CertificateFiles, JoinToken};
 use pliantdb_storage::StateStore;
@@ -42,7 +42,7 @@ pub struct Options {
     /// The master key that its stores are encrypted with, or are to be when they are made; `None` for no encryption.
     pub encryption: Option<Arc<dyn KeyVault>>,
     /// Hears which states of shards it has, so that each can be given a database; `Box::new(())` for nobody.
-    pub watch: Box<dyn Watch<StateStore>>,
+    pub watch: Box<dyn StateObserver<StateStore>>,
     /// What answers what servers of other nodes ask; `None` where nobody does.
     pub services: Option<Services>,
     /// How long things may take; the same on all nodes.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::meta::{Consent, MetaCommand, MetaOutcome, MetaRejection};
-use pliantdb_cluster::node::{Answer, Ask, RebalanceProgress, Refusal};
+use pliantdb_cluster::node::{NodeRequest, NodeResponse, RebalanceProgress, Refusal};
 use pliantdb_cluster::wire::ReplicaReport;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -130,10 +130,10 @@ impl Reply {
 
 impl Question {
     /// What the node is asked for it; `None` for what is looked up.
-    pub(crate) fn ask(self) -> Option<Ask> {
+    pub(crate) fn ask(self) -> Option<NodeRequest> {
         match self {
-            Self::Change(command) => Some(Ask::Change(command)),
-            Self::Force { leader, consent } => Some(Ask::Force { leader, consent }),
+            Self::Change(command) => Some(NodeRequest::Change(command)),
+            Self::Force { leader, consent } => Some(NodeRequest::ForceFailover { leader, consent }),
             Self::Overview
             | Self::Certify { .. }
             | Self::MakeToken { .. }
@@ -144,21 +144,23 @@ impl Question {
     }
 }
 
-impl From<Answer> for Reply {
-    fn from(answer: Answer) -> Self {
+impl From<NodeResponse> for Reply {
+    fn from(answer: NodeResponse) -> Self {
         match answer {
-            Answer::Changed(Ok(outcome)) => Self::Done(outcome),
-            Answer::Changed(Err(rejection)) => Self::Refused(rejection),
-            Answer::Refused(Refusal::NotLeader { leader }) => Self::NotLeader(leader),
-            Answer::Refused(Refusal::Unknown) => Self::Unknown,
-            Answer::Refused(refusal @ (Refusal::Busy(_) | Refusal::DiskFull)) => {
+            NodeResponse::Changed(Ok(outcome)) => Self::Done(outcome),
+            NodeResponse::Changed(Err(rejection)) => Self::Refused(rejection),
+            NodeResponse::Refused(Refusal::NotLeader { leader }) => Self::NotLeader(leader),
+            NodeResponse::Refused(Refusal::OutcomeUnknown) => Self::Unknown,
+            NodeResponse::Refused(refusal @ (Refusal::Busy(_) | Refusal::DiskFull)) => {
                 Self::Busy(refusal.to_string())
             }
-            Answer::Refused(refusal) => Self::Rejected(refusal.to_string()),
-            Answer::Written { .. }
-            | Answer::Read { .. }
-            | Answer::Ready { .. }
-            | Answer::SteppedAside { .. } => Self::Rejected("the node answered something else".to_owned()),
+            NodeResponse::Refused(refusal) => Self::Rejected(refusal.to_string()),
+            NodeResponse::Written { .. }
+            | NodeResponse::Read { .. }
+            | NodeResponse::Ready { .. }
+            | NodeResponse::LeadershipTransferred { .. } => {
+                Self::Rejected("the node answered something else".to_owned())
+            }
         }
     }
 }

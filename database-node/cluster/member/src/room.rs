@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use pliantdb_cluster::node::Room;
+use pliantdb_cluster::node::FreeSpaceLevel;
 use pliantdb_cluster_driver::Handle;
 use pliantdb_storage::node::NodeDirectory;
 use pliantdb_storage::store::{BatchNumber, OrderedStore, RocksStats};
@@ -66,11 +66,11 @@ impl DiskRoom {
     }
 
     /// How much there is, with what keeps it from being enough.
-    fn look(&self) -> (Room, Option<StorageError>) {
+    fn look(&self) -> (FreeSpaceLevel, Option<StorageError>) {
         match (self.check(0, false), self.check(0, true)) {
-            (Ok(()), _) => (Room::Enough, None),
-            (Err(error), Ok(())) => (Room::Little, Some(error)),
-            (Err(error), Err(_)) => (Room::None, Some(error)),
+            (Ok(()), _) => (FreeSpaceLevel::Sufficient, None),
+            (Err(error), Ok(())) => (FreeSpaceLevel::Low, Some(error)),
+            (Err(error), Err(_)) => (FreeSpaceLevel::Exhausted, Some(error)),
         }
     }
 
@@ -93,14 +93,14 @@ impl DiskRoom {
 
 /// Tells the node how much room there is, until it stops.
 pub(crate) async fn watch_room(handle: Handle<StateStore>, room: DiskRoom) {
-    let (mut before, mut made) = (Room::Enough, [0; 2]);
+    let (mut before, mut made) = (FreeSpaceLevel::Sufficient, [0; 2]);
     loop {
         let looking = room.clone();
         let looked = spawn_blocking(move || {
             let (room, reason) = looking.look();
             let made = match room {
-                Room::Enough => made,
-                Room::Little | Room::None => looking.make(made),
+                FreeSpaceLevel::Sufficient => made,
+                FreeSpaceLevel::Low | FreeSpaceLevel::Exhausted => looking.make(made),
             };
             (room, reason, made)
         });
@@ -109,12 +109,14 @@ pub(crate) async fn watch_room(handle: Handle<StateStore>, room: DiskRoom) {
         };
         made = made_now;
         match (before, &reason) {
-            (Room::Enough, Some(error)) => tracing::error!(%error, "writes are refused"),
-            (Room::Little | Room::None, None) => tracing::info!("writes are taken again"),
+            (FreeSpaceLevel::Sufficient, Some(error)) => tracing::error!(%error, "writes are refused"),
+            (FreeSpaceLevel::Low | FreeSpaceLevel::Exhausted, None) => {
+                tracing::info!("writes are taken again")
+            }
             _ => {}
         }
         // Also when it is as before: the node gives room back as what it has written becomes safe.
-        if (now != before || now != Room::Enough) && handle.set_room(now).is_err() {
+        if (now != before || now != FreeSpaceLevel::Sufficient) && handle.set_room(now).is_err() {
             return;
         }
         before = now;

@@ -9,8 +9,8 @@ use std::time::Duration;
 use pliantdb_cluster::Settings;
 use pliantdb_cluster::log::{Identity, read_identity};
 use pliantdb_cluster::meta::MetaRejection;
-use pliantdb_cluster::node::{Event, Founder};
-use pliantdb_cluster::wire::{UNDERSTANDS, UNDERSTOOD};
+use pliantdb_cluster::node::{BootstrapNode, Event};
+use pliantdb_cluster::wire::{MESSAGE_LEVEL, MESSAGE_LEVEL_ATTRIBUTE};
 use pliantdb_cluster_driver::{Driver, Handle, OpenError, Options as DriverOptions};
 use pliantdb_cluster_transport::{
     BindError, CertificateError, Hooks, JoinError, Network, Options as NetworkOptions, TokenError,
@@ -116,7 +116,7 @@ pub(crate) async fn start(opening: Opening) -> Result<Member, StartError> {
     let network = Network::bind_named(&name, listen, credentials.clone(), NetworkOptions::default())?;
     let address = advertise.unwrap_or_else(|| network.local_address().to_string());
     attributes.insert(ADDRESS.to_owned(), address);
-    attributes.insert(UNDERSTANDS.to_owned(), UNDERSTOOD.to_string());
+    attributes.insert(MESSAGE_LEVEL_ATTRIBUTE.to_owned(), MESSAGE_LEVEL.to_string());
     let settings = Settings {
         name,
         attributes: attributes.clone(),
@@ -137,7 +137,7 @@ pub(crate) async fn start(opening: Opening) -> Result<Member, StartError> {
         counted.count(&event);
         log(event);
     };
-    let founder = formation.founds().then(|| Founder {
+    let founder = formation.founds().then(|| BootstrapNode {
         cluster: rand::random(),
         token: joining,
         name: settings.name.clone(),
@@ -209,13 +209,13 @@ fn become_node(
     path: &Path,
     opened: Opened,
     identity: Option<Identity>,
-    founder: Option<Founder>,
+    founder: Option<BootstrapNode>,
 ) -> Result<(NodeDirectory, Option<Identity>), StartError> {
     let directory = match (opened, founder) {
         (Opened::Node(directory), Some(founder)) if identity.is_none() => {
             // As a storage that is made.
             let databases = [(DatabaseName::default_database(), SlotCount::default())];
-            let founding = founder.found(&databases)??;
+            let founding = founder.bootstrap(&databases)??;
             let founded = directory.log().write(&founding, Durability::Synced);
             founded?;
             directory
@@ -227,7 +227,7 @@ fn become_node(
                 databases,
                 "the storage of this directory becomes a node, and founds a cluster"
             );
-            let founding = founder.found_with(growth.contents())?;
+            let founding = founder.bootstrap_from(growth.contents())?;
             growth.finish(&founding, &mut |step| {
                 tracing::info!(?step, "the directory grows");
             })?

@@ -130,7 +130,7 @@ pub(crate) fn status(meta: &Meta, own: Option<NodeId>, seen: Option<&[Seen]>) ->
             voters: voters.collect(),
             learners: learners.filter(|node| !record.voters.contains(node)).collect(),
             is_settled: meta.is_in_place(*group, record),
-            forced: record.incarnation.before(),
+            forced: record.incarnation.predecessor_count(),
             is_forcing: record.unconfirmed().is_some(),
         })
     });
@@ -197,7 +197,7 @@ mod tests {
     use pliantdb_cluster::group::Role;
     use pliantdb_cluster::group::config::{GroupConfig, Members};
     use pliantdb_cluster::meta::{MetaCommand, NodeRecord};
-    use pliantdb_cluster::{Epoch, Incarnation, LogPoint, ReplicaId};
+    use pliantdb_cluster::{EntryId, Epoch, Incarnation, ReplicaId};
     use pliantdb_core::SlotCount;
 
     use super::*;
@@ -209,7 +209,7 @@ mod tests {
             incarnation: Incarnation::FIRST,
             term: 1,
             role,
-            last: LogPoint { term: 1, index: last },
+            last: EntryId { term: 1, index: last },
             applied,
             config: GroupConfig {
                 incarnation: Incarnation::FIRST,
@@ -232,7 +232,7 @@ mod tests {
             state: NodeState::Active,
             apply_version: 1,
         };
-        Meta::found(1, founder)
+        Meta::bootstrap(1, founder)
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use pliantdb_cluster::NodeId;
-use pliantdb_cluster::node::{Answer, Ask, Freshness, Mark, Refusal};
+use pliantdb_cluster::node::{Freshness, LogPosition, NodeRequest, NodeResponse, Refusal};
 use pliantdb_core::{ChangeOutcome, DatabaseName, Document, GroupId, Outcome, RequestId, Response, Revision};
 use rand::RngExt;
 
@@ -44,7 +44,7 @@ struct Client {
     /// The node that led each group when it was last heard.
     leaders: BTreeMap<GroupId, usize>,
     /// The last entry that it knows of.
-    seen: BTreeMap<GroupId, Mark>,
+    seen: BTreeMap<GroupId, LogPosition>,
     /// What each register was when it was last read.
     read: BTreeMap<Object, (Value, Revision)>,
     doing: Option<Doing>,
@@ -369,16 +369,16 @@ impl Clients {
             _ => anybody,
         };
         let ask = match doing.request.clone() {
-            Requested::Write(operation) => Ask::Write {
+            Requested::Write(operation) => NodeRequest::Write {
                 group: doing.group,
                 operation,
             },
             // Every other one reads by itself, as soon as it may.
-            Requested::Read(_, freshness) if token.is_multiple_of(2) => Ask::Await {
+            Requested::Read(_, freshness) if token.is_multiple_of(2) => NodeRequest::ReadBarrier {
                 group: doing.group,
                 freshness,
             },
-            Requested::Read(request, freshness) => Ask::Read {
+            Requested::Read(request, freshness) => NodeRequest::Read {
                 group: doing.group,
                 request,
                 freshness,
@@ -398,7 +398,7 @@ impl Clients {
     }
 
     /// An answer has come.
-    pub fn answered(&mut self, world: &mut World, token: u64, answer: Answer, from: usize) {
+    pub fn answered(&mut self, world: &mut World, token: u64, answer: NodeResponse, from: usize) {
         if self.watchers.answered(world, &mut self.history, token, &answer) {
             return;
         }
@@ -413,14 +413,16 @@ impl Clients {
         };
         let group = doing.group;
         let answer = match (answer, &doing.request) {
-            (Answer::Ready { at }, Requested::Read(request, _)) => match world.read(from, group, request) {
-                Some(result) => Answer::Read { at, result },
-                None => Answer::Refused(Refusal::UnknownGroup(group)),
-            },
+            (NodeResponse::Ready { at }, Requested::Read(request, _)) => {
+                match world.read(from, group, request) {
+                    Some(result) => NodeResponse::Read { at, result },
+                    None => NodeResponse::Refused(Refusal::UnknownGroup(group)),
+                }
+            }
             (answer, _) => answer,
         };
         match answer {
-            Answer::Refused(Refusal::NotLeader { leader }) => {
+            NodeResponse::Refused(Refusal::NotLeader { leader }) => {
                 let host = leader.and_then(|leader: NodeId| world.host_of(leader));
                 match host.filter(|host| *host != from) {
                     Some(host) => state.leaders.insert(group, host),
@@ -429,18 +431,18 @@ impl Clients {
                 let after = world.random.random_range(10 * MS..200 * MS);
                 self.wake(world, client, after);
             }
-            Answer::Refused(Refusal::OtherLife { .. }) => {
+            NodeResponse::Refused(Refusal::IncarnationMismatch { .. }) => {
                 state.seen.remove(&group);
                 self.end(world, client, Came::Unknown, None);
             }
-            Answer::Refused(_) if self.leaving.contains(&group) => {
+            NodeResponse::Refused(_) if self.leaving.contains(&group) => {
                 self.end(world, client, Came::Unknown, None);
             }
-            Answer::Refused(_) => {
+            NodeResponse::Refused(_) => {
                 let after = world.random.random_range(20 * MS..300 * MS);
                 self.wake(world, client, after);
             }
-            Answer::Written { at, result } => {
+            NodeResponse::Written { at, result } => {
                 state.leaders.insert(group, from);
                 let came = match &result {
                     Ok(Outcome::Key(outcome)) => {
@@ -460,7 +462,7 @@ impl Clients {
                 }
                 self.end(world, client, came, Some(at));
             }
-            Answer::Read { at, result } => {
+            NodeResponse::Read { at, result } => {
                 if let Requested::Read(_, Freshness::Linearizable) = doing.request {
                     state.leaders.insert(group, from);
                 }
@@ -472,7 +474,9 @@ impl Clients {
                     _ => self.wake(world, client, 100 * MS),
                 }
             }
-            Answer::Changed(_) | Answer::Ready { .. } | Answer::SteppedAside { .. } => {}
+            NodeResponse::Changed(_)
+            | NodeResponse::Ready { .. }
+            | NodeResponse::LeadershipTransferred { .. } => {}
         }
     }
 
@@ -519,7 +523,7 @@ impl Clients {
         first.map_or(0, value)
     }
 
-    fn end(&mut self, world: &mut World, client: usize, came: Came, seen: Option<Mark>) {
+    fn end(&mut self, world: &mut World, client: usize, came: Came, seen: Option<LogPosition>) {
         let now = world.now();
         let Some(state) = self.clients.get_mut(client) else {
             return;

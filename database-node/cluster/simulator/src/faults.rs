@@ -10,8 +10,8 @@ mod targeted;
 use std::collections::BTreeMap;
 
 use pliantdb_cluster::meta::{MetaCommand, NodeState};
-use pliantdb_cluster::mistakes::Mistake;
-use pliantdb_cluster::node::Ask;
+use pliantdb_cluster::node::NodeRequest;
+use pliantdb_cluster::seeded_bugs::SeededBug;
 use pliantdb_cluster::{META, Meta, Mode, NodeId};
 use pliantdb_storage::store::Fault;
 use rand::RngExt;
@@ -101,7 +101,7 @@ pub struct Faults {
     has_forced_meta: bool,
     /// The nodes that are gone for ever and not yet declared lost.
     lost: Vec<(NodeId, usize)>,
-    mistake: Option<Mistake>,
+    mistake: Option<SeededBug>,
     next_token: u64,
     begun: bool,
     stopped: bool,
@@ -110,7 +110,7 @@ pub struct Faults {
 impl Faults {
     /// No trouble yet.
     #[must_use]
-    pub fn new(scenario: Scenario, mistake: Option<Mistake>) -> Self {
+    pub fn new(scenario: Scenario, mistake: Option<SeededBug>) -> Self {
         Self {
             scenario,
             struck: 0,
@@ -171,7 +171,7 @@ impl Faults {
     }
 
     /// Asks whoever leads the meta group, as far as anybody knows.
-    fn tell(&mut self, world: &mut World, ask: Ask) {
+    fn tell(&mut self, world: &mut World, ask: NodeRequest) {
         self.next_token += 1;
         if let Some(host) = Self::supervising(world) {
             world.ask(host, self.next_token, ask);
@@ -332,7 +332,7 @@ impl Faults {
                 let node = &process.node;
                 let shards = node.replicas().into_iter().filter(|report| report.group != META);
                 let leads = shards.into_iter().any(|report| node.leads(report.group));
-                leads && node.asleep() + 1 == node.replicas().len()
+                leads && node.quiescent_count() + 1 == node.replicas().len()
             })
         };
         world.hosts.iter().position(leads_asleep)
@@ -402,7 +402,7 @@ impl Faults {
         }
         let (node, host) = candidates[world.random.random_range(0..candidates.len())];
         world.crash(host);
-        if self.mistake == Some(Mistake::WipedVoterKeepsId) {
+        if self.mistake == Some(SeededBug::WipedVoterKeepsId) {
             world.wipe_groups(host);
             return self.mend(world, 50 * MS..SECOND, Mending::Start(host));
         }
@@ -487,11 +487,17 @@ impl Faults {
             }
             Mending::Keep(node) => {
                 let is_draining = false;
-                self.tell(world, Ask::Change(MetaCommand::SetDraining { node, is_draining }));
+                self.tell(
+                    world,
+                    NodeRequest::Change(MetaCommand::SetDraining { node, is_draining }),
+                );
             }
             Mending::Abort => {
                 if let Some(switch) = Self::meta(world).and_then(|(_, meta)| meta.switch()) {
-                    self.tell(world, Ask::Change(MetaCommand::AbortSwitch { switch: switch.id }));
+                    self.tell(
+                        world,
+                        NodeRequest::Change(MetaCommand::AbortSwitch { switch: switch.id }),
+                    );
                 }
             }
             Mending::Replace { host, lost } => self.replace(world, host, lost),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use pliantdb_cluster::Incarnation;
 use pliantdb_cluster::meta::Consent;
-use pliantdb_cluster::node::{Answer, Refusal};
+use pliantdb_cluster::node::{NodeResponse, Refusal};
 use pliantdb_core::GroupId;
 
 use crate::world::{MS, SECOND, Time};
@@ -90,12 +90,12 @@ impl Owners {
     }
 
     /// An answer has come, to whatever it is.
-    pub(crate) fn answered(&mut self, token: u64, at: Time, answer: &Answer) {
+    pub(crate) fn answered(&mut self, token: u64, at: Time, answer: &NodeResponse) {
         let mut asked = self.asked.iter_mut();
         if let Some(asked) = asked.find(|asked| asked.token == token) {
             asked.outcome = match answer {
-                Answer::Changed(Ok(_)) => Outcome::Decided { at },
-                Answer::Refused(Refusal::Unknown) => Outcome::Unknown,
+                NodeResponse::Changed(Ok(_)) => Outcome::Decided { at },
+                NodeResponse::Refused(Refusal::OutcomeUnknown) => Outcome::Unknown,
                 _ => Outcome::Refused,
             };
         }
@@ -186,15 +186,15 @@ mod tests {
         );
         let mut owners = asking(7 * SECOND, Consent::AcceptSplitBrain);
         assert!(owners.let_go_on(&decision, until), "nobody knows what came of it");
-        owners.answered(1, 10 * SECOND, &Answer::Changed(Ok(MetaOutcome::Done)));
+        owners.answered(1, 10 * SECOND, &NodeResponse::Changed(Ok(MetaOutcome::Done)));
         assert!(owners.let_go_on(&decision, until));
-        let refusal = Answer::Changed(Err(MetaRejection::NothingToDo));
+        let refusal = NodeResponse::Changed(Err(MetaRejection::NothingToDo));
         owners.answered(1, 10 * SECOND, &refusal);
         assert!(!owners.have_asked_for(&decision) && !owners.let_go_on(&decision, until));
         let later = asking(10 * SECOND + 1, Consent::AcceptSplitBrain);
         assert!(!later.have_asked_for(&decision) && !later.let_go_on(&decision, until));
         let mut earlier = asking(7 * SECOND, Consent::AcceptSplitBrain);
-        earlier.answered(1, 9 * SECOND, &Answer::Changed(Ok(MetaOutcome::Done)));
+        earlier.answered(1, 9 * SECOND, &NodeResponse::Changed(Ok(MetaOutcome::Done)));
         assert!(!earlier.have_asked_for(&decision), "it led to another");
     }
 

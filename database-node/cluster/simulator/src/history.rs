@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use pliantdb_cluster::node::Mark;
-use pliantdb_cluster::{Incarnation, LogPoint};
+use pliantdb_cluster::node::LogPosition;
+use pliantdb_cluster::{EntryId, Incarnation};
 use pliantdb_core::GroupId;
 
 use crate::world::Time;
@@ -37,7 +37,7 @@ pub enum Asked {
     /// To read at least what was written or read before by the same client, anywhere.
     ReadAtLeast {
         /// What it has seen.
-        seen: Option<Mark>,
+        seen: Option<LogPosition>,
     },
     /// To read, anywhere, what is not older than so many milliseconds.
     ReadWithin(u64),
@@ -80,7 +80,7 @@ pub struct Operation {
     /// Whether it was asked again: then the entry that answered may only repeat what an earlier one did.
     pub is_asked_again: bool,
     /// Which entry did it, of a write; up to which it was read, of a read.
-    pub at: Option<Mark>,
+    pub at: Option<LogPosition>,
 }
 
 /// A group was forced.
@@ -91,7 +91,7 @@ pub struct ForcedGroup {
     /// In which life it went on.
     pub incarnation: Incarnation,
     /// The end of the log that it went on with.
-    pub fork: LogPoint,
+    pub fork: EntryId,
     /// Whether the group goes on in that life for good. Else it was given up for another before anybody was answered.
     pub is_confirmed: bool,
 }
@@ -110,7 +110,7 @@ pub struct History {
 impl ForcedGroup {
     /// Whether the group has lost what was done there, in a life before.
     #[must_use]
-    pub fn loses(&self, at: Mark) -> bool {
+    pub fn loses(&self, at: LogPosition) -> bool {
         at.index > self.fork.index || at.term > self.fork.term
     }
 }

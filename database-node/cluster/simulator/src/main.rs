@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use pliantdb_cluster::mistakes::Mistake;
+use pliantdb_cluster::seeded_bugs::SeededBug;
 use pliantdb_simulator::steps::Step;
 use pliantdb_simulator::world::MoveEvent;
 use pliantdb_simulator::{Scenario, Verdict, run};
@@ -38,17 +38,17 @@ struct Arguments {
     mistakes: bool,
     /// With --mistakes: only this seeded bug, by its name in the table. Can be repeated.
     #[arg(long, value_parser = mistake, requires = "mistakes")]
-    only: Vec<Mistake>,
+    only: Vec<SeededBug>,
 }
 
-fn mistake(name: &str) -> Result<Mistake, String> {
-    let found = Mistake::ALL
+fn mistake(name: &str) -> Result<SeededBug, String> {
+    let found = SeededBug::ALL
         .into_iter()
         .find(|mistake| format!("{mistake:?}") == name);
     found.ok_or_else(|| {
         format!(
             "there is no seeded bug {name:?}; choose one of {:?}",
-            Mistake::ALL
+            SeededBug::ALL
         )
     })
 }
@@ -122,8 +122,8 @@ fn main() -> std::process::ExitCode {
 fn plant_all(arguments: &Arguments) -> std::process::ExitCode {
     println!("| mistake | seeds | virtual minutes | caught by |\n|---|---|---|---|");
     let mut escaped = 0;
-    let is_chosen = |mistake: &Mistake| arguments.only.is_empty() || arguments.only.contains(mistake);
-    for mistake in Mistake::ALL.into_iter().filter(is_chosen) {
+    let is_chosen = |mistake: &SeededBug| arguments.only.is_empty() || arguments.only.contains(mistake);
+    for mistake in SeededBug::ALL.into_iter().filter(is_chosen) {
         match pliantdb_simulator::caught(mistake, arguments.seed, arguments.seeds) {
             Some(caught) => println!(
                 "| {mistake:?} | {} | {:.0} | {} |",

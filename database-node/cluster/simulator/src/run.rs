@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use pliantdb_cluster::mistakes::{Mistake, plant};
 use pliantdb_cluster::node::Event;
+use pliantdb_cluster::seeded_bugs::{SeededBug, inject};
 use pliantdb_cluster::{Meta, Mode};
 
 use crate::clients::{self, Clients, Database};
@@ -65,10 +65,10 @@ pub struct Verdict {
 
 /// Runs a seed, with a mistake planted if one is given.
 #[must_use]
-pub fn run(scenario: &Scenario, mistake: Option<Mistake>, is_loud: bool) -> Verdict {
-    plant(mistake);
+pub fn run(scenario: &Scenario, mistake: Option<SeededBug>, is_loud: bool) -> Verdict {
+    inject(mistake);
     let verdict = panics::guard(|| Run::new(scenario, mistake, is_loud).run());
-    plant(None);
+    inject(None);
     verdict.unwrap_or_else(|violation| Verdict {
         seed: scenario.seed,
         violations: vec![violation],
@@ -91,7 +91,7 @@ pub struct Caught {
 
 /// Plants a mistake and runs seeds, from a first one, until something does not hold; `None` when all of so many hold.
 #[must_use]
-pub fn caught(mistake: Mistake, first: u64, seeds: u64) -> Option<Caught> {
+pub fn caught(mistake: SeededBug, first: u64, seeds: u64) -> Option<Caught> {
     let mut nanos = 0;
     for number in 0..seeds {
         let verdict = run(&Scenario::of(first + number), Some(mistake), false);
@@ -122,7 +122,7 @@ impl Naps {
             let Some(process) = &machine.process else {
                 continue;
             };
-            let naps = process.node.naps();
+            let naps = process.node.quiesce_count();
             let before = self.seen.insert(host, (machine.life, naps));
             let known = before.filter(|(life, _)| *life == machine.life);
             self.all += naps - known.map_or(0, |(_, naps)| naps);
@@ -133,7 +133,9 @@ impl Naps {
 /// Whether a group sleeps somewhere.
 fn are_asleep(world: &World) -> bool {
     let processes = world.hosts.iter().filter_map(|machine| machine.process.as_ref());
-    processes.into_iter().any(|process| process.node.asleep() > 0)
+    processes
+        .into_iter()
+        .any(|process| process.node.quiescent_count() > 0)
 }
 
 struct Run {
@@ -155,7 +157,7 @@ struct Run {
 }
 
 impl Run {
-    fn new(scenario: &Scenario, mistake: Option<Mistake>, is_loud: bool) -> Self {
+    fn new(scenario: &Scenario, mistake: Option<SeededBug>, is_loud: bool) -> Self {
         let mut world = World::new(scenario.seed, scenario.nodes, scenario.drift_ppm);
         world.is_loud = is_loud;
         if scenario.version != Version::Newest {
@@ -401,14 +403,14 @@ impl Run {
     fn go_on_without_leader(&mut self) -> Result<(), Stuck> {
         let is_armed = |run: &Self| {
             let meta = run.meta();
-            meta.is_some_and(|meta| meta.leased().is_none() || meta.unarmed_since().is_none())
+            meta.is_some_and(|meta| meta.leased_leader().is_none() || meta.unarmed_since().is_none())
         };
         let until = self.world.now() + healing::BOUND;
         if self.scenario.clocks == Clocks::Wild || !self.go_on(until, is_armed) {
             // Where a clock is wrong nobody may be replaced.
             return Ok(());
         }
-        let leased = self.meta().and_then(|meta| meta.leased());
+        let leased = self.meta().and_then(|meta| meta.leased_leader());
         let Some((leader, host)) = leased.and_then(|(node, _)| Some((node, self.world.host_of(node)?)))
         else {
             return Ok(());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pliantdb_cluster::node::{Answer, Ask, Freshness, Refusal};
+use pliantdb_cluster::node::{Freshness, NodeRequest, NodeResponse, Refusal};
 use pliantdb_core::{Operation as Command, Request, RequestId, Response, WriteAction};
 use rand::RngExt;
 
@@ -103,7 +103,7 @@ impl Watchers {
                 let request = RequestId::new(wall, world.random.random());
                 let action = WriteAction::Transact(vec![put(id, pliantdb_core::Precondition::None, value)]);
                 let operation = Command::write(state.database.name.clone(), action, Some(request));
-                (Asked::Write(value), Ask::Write { group, operation })
+                (Asked::Write(value), NodeRequest::Write { group, operation })
             }
             false => {
                 let (collection, ids) = (collection(), vec![id]);
@@ -111,7 +111,7 @@ impl Watchers {
                 let freshness = Freshness::Linearizable;
                 (
                     Asked::Read,
-                    Ask::Read {
+                    NodeRequest::Read {
                         group,
                         request,
                         freshness,
@@ -135,7 +135,13 @@ impl Watchers {
     }
 
     /// Whether an answer is for one of them, who takes it then.
-    pub fn answered(&mut self, world: &World, history: &mut History, token: u64, answer: &Answer) -> bool {
+    pub fn answered(
+        &mut self,
+        world: &World,
+        history: &mut History,
+        token: u64,
+        answer: &NodeResponse,
+    ) -> bool {
         let Some(watcher) = self.tokens.remove(&token) else {
             return token > 1 << 48;
         };
@@ -144,8 +150,8 @@ impl Watchers {
             return true;
         };
         let came = match answer {
-            Answer::Written { at, result: Ok(_) } => Some((Came::Done, *at)),
-            Answer::Read {
+            NodeResponse::Written { at, result: Ok(_) } => Some((Came::Done, *at)),
+            NodeResponse::Read {
                 at,
                 result: Ok(Response::Documents(documents)),
             } => {
@@ -154,7 +160,7 @@ impl Watchers {
                     .and_then(|document| document.body.as_str().parse().ok());
                 Some((Came::Value(value.unwrap_or_default()), *at))
             }
-            Answer::Refused(Refusal::Unknown) => None,
+            NodeResponse::Refused(Refusal::OutcomeUnknown) => None,
             // It was not done, and nobody has to know that it was asked.
             _ => return true,
         };

@@ -1,4 +1,4 @@
-//! Who is in a group: its members, as its own log says.
+//! The membership of a group, as recorded in its own log.
 
 use std::collections::BTreeSet;
 
@@ -7,16 +7,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{Epoch, Incarnation, ReplicaId};
 
-/// The members of a group at a point of its log.
+/// The members of a group at one log position.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Members {
-    /// Those whose majority decides.
+    /// The voters.
     pub voters: BTreeSet<ReplicaId>,
-    /// Those that follow and do not vote.
+    /// Replicas that receive the log but do not vote.
     pub learners: BTreeSet<ReplicaId>,
-    /// While the voters change: the ones before, whose majority is needed too. Else empty.
+    /// During joint consensus, the old voters, whose majority is also required. Otherwise empty.
     pub outgoing: BTreeSet<ReplicaId>,
-    /// Of those, the ones that will be learners.
+    /// The outgoing voters that become learners when joint consensus ends.
     pub learners_next: BTreeSet<ReplicaId>,
 }
 
@@ -29,7 +29,7 @@ fn replicas(ids: &[u64]) -> BTreeSet<ReplicaId> {
 }
 
 impl Members {
-    /// A group with these voters and learners.
+    /// Creates a non-joint configuration.
     #[must_use]
     pub fn new(voters: BTreeSet<ReplicaId>, learners: BTreeSet<ReplicaId>) -> Self {
         Self {
@@ -39,7 +39,7 @@ impl Members {
         }
     }
 
-    pub(crate) fn of(state: &ConfState) -> Self {
+    pub(crate) fn from_raft(state: &ConfState) -> Self {
         Self {
             voters: replicas(state.get_voters()),
             learners: replicas(state.get_learners()),
@@ -58,7 +58,7 @@ impl Members {
         }
     }
 
-    /// Whether the voters are changing.
+    /// Whether the group is in joint consensus.
     #[must_use]
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
@@ -76,20 +76,20 @@ impl Members {
         self.voters.contains(&replica) || self.learners.contains(&replica) || self.outgoing.contains(&replica)
     }
 
-    /// Whether `has` holds for a majority of the voters, and of those before while they change.
-    pub fn has_quorum(&self, has: impl Fn(ReplicaId) -> bool) -> bool {
+    /// Whether `predicate` holds for a majority of the voters and, during joint consensus, of the outgoing voters.
+    pub fn has_quorum(&self, predicate: impl Fn(ReplicaId) -> bool) -> bool {
         let is_majority = |set: &BTreeSet<ReplicaId>| {
-            set.is_empty() || set.iter().filter(|replica| has(**replica)).count() > set.len() / 2
+            set.is_empty() || set.iter().filter(|replica| predicate(**replica)).count() > set.len() / 2
         };
         !self.voters.is_empty() && is_majority(&self.voters) && is_majority(&self.outgoing)
     }
 
-    /// The greatest value that a majority of the voters, and of those before, has or exceeds.
+    /// The greatest value that a quorum has reached or exceeded.
     pub fn quorum_value<T: Ord + Copy>(&self, value: impl Fn(ReplicaId) -> T) -> Option<T> {
         let agreed = |set: &BTreeSet<ReplicaId>| {
             let mut values: Vec<T> = set.iter().map(|replica| value(*replica)).collect();
             values.sort_unstable();
-            // Of 3 the second, of 4 the second: so many are at or above it that they are a majority.
+            // The lower median: a majority is at or above it.
             values.get(values.len().checked_sub(1)? / 2).copied()
         };
         let incoming = agreed(&self.voters)?;
@@ -97,38 +97,38 @@ impl Members {
     }
 }
 
-/// What a group carries along with its data: its members and by whose order they are.
+/// The configuration that is stored and replicated with a group's data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupConfig {
-    /// The life of the group.
+    /// The group's incarnation.
     pub incarnation: Incarnation,
     /// The members.
     pub members: Members,
-    /// The latest epoch whose orders the group has heard; those of earlier ones are void.
+    /// The latest epoch that the group has committed. Requests from earlier epochs are ignored.
     pub epoch: Epoch,
-    /// Where in the log the members were changed last.
+    /// The log index of the last membership change.
     pub changed_at: u64,
 }
 
-/// A step of a group from members to others.
+/// A single membership change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MembershipChange {
-    /// Adds learners and removes whoever does not vote: one replica at a time, as a simple change has to be.
+    /// Adds a learner. A simple (non-joint) change affects only one replica.
     AddLearner(ReplicaId),
     /// Removes a learner.
     Remove(ReplicaId),
-    /// Begins to change the voters: from now on a majority of both is needed. Whoever voted and will not stays as a
-    /// learner.
-    Enter {
-        /// The new voters, which are members already.
+    /// Enters joint consensus, which requires a majority of both the old and the new voters. Removed voters become
+    /// learners.
+    EnterJoint {
+        /// The new voters, which must already be members.
         voters: BTreeSet<ReplicaId>,
     },
-    /// Ends the change of voters.
-    Leave,
+    /// Leaves joint consensus.
+    LeaveJoint,
 }
 
 impl MembershipChange {
-    /// As the library applies it to `members`; `None` when it does not fit them and so changes nothing.
+    /// Converts the change for the `raft` crate; `None` if it does not apply to `members` and is a no-op.
     pub(crate) fn to_raft(&self, members: &Members) -> Option<ConfChangeV2> {
         let single = |kind, replica: &ReplicaId| {
             let mut single = ConfChangeSingle {
@@ -141,7 +141,7 @@ impl MembershipChange {
         let mut change = ConfChangeV2::default();
         let mut set = |changes: Vec<ConfChangeSingle>| change.set_changes(changes.into());
         match self {
-            Self::Leave => {
+            Self::LeaveJoint => {
                 return members.is_joint().then_some(change);
             }
             _ if members.is_joint() => return None,
@@ -157,7 +157,7 @@ impl MembershipChange {
                 }
                 set(vec![single(ConfChangeType::RemoveNode, replica)]);
             }
-            Self::Enter { voters } => {
+            Self::EnterJoint { voters } => {
                 let are_members = voters.iter().all(|voter| members.contains(*voter));
                 if voters.is_empty() || !are_members || *voters == members.voters {
                     return None;
@@ -175,7 +175,7 @@ impl MembershipChange {
 }
 
 #[cfg(test)]
-mod against_library;
+mod raft_conformance;
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_is_one_of_both_while_the_voters_change() {
+    fn joint_quorum_needs_both_majorities() {
         let joint = Members {
             voters: set(&[1, 2, 3]),
             outgoing: set(&[1]),
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn the_value_of_a_quorum_is_what_a_majority_has() {
+    fn quorum_value_is_reached_by_a_majority() {
         let value = |replica: ReplicaId| replica.node().get() * 10;
         assert_eq!(
             Members::new(set(&[1, 2, 3]), set(&[9])).quorum_value(value),
@@ -225,19 +225,22 @@ mod tests {
     }
 
     #[test]
-    fn changes_that_do_not_fit_change_nothing() {
+    fn inapplicable_changes_are_no_ops() {
         let members = Members::new(set(&[1]), set(&[2, 3]));
-        let fits = |change: MembershipChange| change.to_raft(&members).is_some();
-        assert!(!fits(MembershipChange::Leave));
-        assert!(!fits(MembershipChange::AddLearner(replica(2))));
-        assert!(fits(MembershipChange::AddLearner(replica(4))));
-        assert!(!fits(MembershipChange::Remove(replica(1))), "it votes");
-        assert!(fits(MembershipChange::Remove(replica(3))));
-        let enter = |nodes| MembershipChange::Enter { voters: set(nodes) };
+        let applies = |change: MembershipChange| change.to_raft(&members).is_some();
+        assert!(!applies(MembershipChange::LeaveJoint));
+        assert!(!applies(MembershipChange::AddLearner(replica(2))));
+        assert!(applies(MembershipChange::AddLearner(replica(4))));
         assert!(
-            !fits(enter(&[1])) && !fits(enter(&[])) && !fits(enter(&[1, 4])),
-            "not a change, or not members"
+            !applies(MembershipChange::Remove(replica(1))),
+            "a voter cannot be removed directly"
         );
-        assert!(fits(enter(&[1, 2, 3])) && fits(enter(&[2])));
+        assert!(applies(MembershipChange::Remove(replica(3))));
+        let enter = |nodes| MembershipChange::EnterJoint { voters: set(nodes) };
+        assert!(
+            !applies(enter(&[1])) && !applies(enter(&[])) && !applies(enter(&[1, 4])),
+            "unchanged, empty or non-member voters"
+        );
+        assert!(applies(enter(&[1, 2, 3])) && applies(enter(&[2])));
     }
 }

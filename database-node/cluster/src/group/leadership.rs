@@ -1,4 +1,4 @@
-//! What a leader knows in its term, and nobody after it needs to.
+//! Volatile leader state, valid for one term.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,39 +7,39 @@ use pliantdb_core::Clock;
 use crate::ids::{Epoch, ReplicaId};
 use crate::timing::Instant;
 
-/// A leader's term.
 pub(crate) struct Leadership {
     term: u64,
-    /// The entry that the leader began its term with.
-    first: u64,
-    /// The latest moment as of which each replica has confirmed that it follows, by our clock.
+    /// The index of the term's first entry.
+    first_index: u64,
+    /// The send time, by the leader's clock, of the latest message that each replica acknowledged.
     confirmed: BTreeMap<ReplicaId, Instant>,
-    /// The same, of those whose clocks were known to run right when they did.
+    /// Like `confirmed`, but only for acknowledgements made while the replica's clock was trusted. The lease uses
+    /// these.
     promised: BTreeMap<ReplicaId, Instant>,
-    /// The latest moment of each replica's own clock at which it is known to have sent something.
-    asked: BTreeMap<ReplicaId, Instant>,
-    is_handed_over: bool,
-    /// Who was asked to take over.
-    asked_to_lead: BTreeSet<ReplicaId>,
-    /// How far a replica must have come before it may vote by order of an epoch.
-    catch_up: Option<(Epoch, u64)>,
-    /// The epoch of the last fence that was proposed: what a leader has proposed stays in its log while it leads.
+    /// The send time of each replica's latest response, by that replica's clock.
+    follower_times: BTreeMap<ReplicaId, Instant>,
+    is_lease_revoked: bool,
+    /// The replicas to which a leadership transfer was attempted.
+    transfer_targets: BTreeSet<ReplicaId>,
+    /// The index that a replica must reach before it is promoted to voter in this epoch.
+    catch_up_index: Option<(Epoch, u64)>,
+    /// The epoch of the last proposed fence. A leader's proposals stay in its log for the rest of its term.
     fenced: Option<Epoch>,
-    /// Hands out the time stamps of commands, once everything before the term is applied.
+    /// Issues command timestamps. Set once all entries of earlier terms are applied.
     clock: Option<Clock>,
 }
 
 impl Leadership {
-    pub(crate) fn new(term: u64, first: u64) -> Self {
+    pub(crate) fn new(term: u64, first_index: u64) -> Self {
         Self {
             term,
-            first,
+            first_index,
             confirmed: BTreeMap::new(),
             promised: BTreeMap::new(),
-            asked: BTreeMap::new(),
-            is_handed_over: false,
-            asked_to_lead: BTreeSet::new(),
-            catch_up: None,
+            follower_times: BTreeMap::new(),
+            is_lease_revoked: false,
+            transfer_targets: BTreeSet::new(),
+            catch_up_index: None,
             fenced: None,
             clock: None,
         }
@@ -49,9 +49,9 @@ impl Leadership {
         self.term
     }
 
-    /// The entry that the term began with: a leader that has applied it has applied all that was before.
-    pub(crate) fn first(&self) -> u64 {
-        self.first
+    /// The index of the term's first entry. Once it is applied, so are all entries of earlier terms.
+    pub(crate) fn first_index(&self) -> u64 {
+        self.first_index
     }
 
     pub(crate) fn confirm(&mut self, replica: ReplicaId, at: Instant) {
@@ -63,7 +63,7 @@ impl Leadership {
         self.confirmed.get(&replica).copied()
     }
 
-    /// A replica that confirmed this leader has promised to vote for nobody else, by a clock that runs right.
+    /// Records that a replica with a trusted clock promised not to vote for another candidate.
     pub(crate) fn promise(&mut self, replica: ReplicaId, at: Instant) {
         let promised = self.promised.entry(replica).or_default();
         *promised = at.max(*promised);
@@ -73,41 +73,41 @@ impl Leadership {
         self.promised.get(&replica).copied()
     }
 
-    pub(crate) fn note_asked(&mut self, replica: ReplicaId, at: Instant) {
-        let asked = self.asked.entry(replica).or_default();
-        *asked = at.max(*asked);
+    pub(crate) fn record_follower_time(&mut self, replica: ReplicaId, at: Instant) {
+        let latest = self.follower_times.entry(replica).or_default();
+        *latest = at.max(*latest);
     }
 
-    pub(crate) fn asked(&self, replica: ReplicaId) -> Option<Instant> {
-        self.asked.get(&replica).copied()
+    pub(crate) fn follower_time(&self, replica: ReplicaId) -> Option<Instant> {
+        self.follower_times.get(&replica).copied()
     }
 
-    /// Another was asked to stand for election, or will be. The request may arrive whenever it likes, so there is no
-    /// lease any more in this term.
-    pub(crate) fn hand_over(&mut self) {
-        self.is_handed_over = true;
+    /// Gives up the lease for the rest of the term. A leadership transfer requires this, because its `TimeoutNow` may
+    /// be delivered arbitrarily late.
+    pub(crate) fn revoke_lease(&mut self) {
+        self.is_lease_revoked = true;
     }
 
-    pub(crate) fn is_handed_over(&self) -> bool {
-        self.is_handed_over
+    pub(crate) fn is_lease_revoked(&self) -> bool {
+        self.is_lease_revoked
     }
 
-    pub(crate) fn note_asked_to_lead(&mut self, replica: ReplicaId) {
-        self.asked_to_lead.insert(replica);
+    pub(crate) fn record_transfer(&mut self, replica: ReplicaId) {
+        self.transfer_targets.insert(replica);
     }
 
-    /// Whether a replica was asked to take over in this term, and has not.
-    pub(crate) fn has_asked(&self, replica: ReplicaId) -> bool {
-        self.asked_to_lead.contains(&replica)
+    /// Whether a transfer to `replica` was already attempted in this term.
+    pub(crate) fn has_tried_transfer(&self, replica: ReplicaId) -> bool {
+        self.transfer_targets.contains(&replica)
     }
 
-    /// How far a replica must have come before it may vote: to the end of the log as it was when the order of this epoch
-    /// was first heard.
-    pub(crate) fn catch_up(&mut self, epoch: Epoch, last: u64) -> u64 {
-        match self.catch_up {
+    /// The index that a replica must reach before it is promoted to voter: the last log index when this leader first
+    /// acted on `epoch`.
+    pub(crate) fn catch_up_index(&mut self, epoch: Epoch, last: u64) -> u64 {
+        match self.catch_up_index {
             Some((known, index)) if known == epoch => index,
             _ => {
-                self.catch_up = Some((epoch, last));
+                self.catch_up_index = Some((epoch, last));
                 last
             }
         }
@@ -117,7 +117,7 @@ impl Leadership {
         self.fenced >= Some(epoch)
     }
 
-    pub(crate) fn note_fence(&mut self, epoch: Epoch) {
+    pub(crate) fn record_fence(&mut self, epoch: Epoch) {
         self.fenced = Some(epoch);
     }
 

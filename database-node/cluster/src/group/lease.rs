@@ -1,81 +1,93 @@
-//! What a leader knows of being the only one, and what a replica knows of how old it is.
+//! The leader lease, and staleness bounds for follower reads.
 
 use pliantdb_storage::store::OrderedStore;
 
-use super::{Fresh, Group, Leadership};
+use super::{Group, Leadership, StalenessBound};
 use crate::ids::ReplicaId;
-use crate::mistakes::{Mistake, has};
+use crate::seeded_bugs::{SeededBug, has};
 use crate::timing::{Instant, Now, Timing};
-use crate::wire::raft::{Body, RaftMessage, Stamp};
+use crate::wire::raft::{Body, LeaseStamp, RaftMessage};
 
 impl<L: OrderedStore> Group<L> {
-    /// How old that is at most which this replica can apply without hearing of anybody again.
-    pub(crate) fn fresh(&self) -> Option<Fresh> {
-        let reached = self.next_fresh.filter(|next| next.committed <= self.committed());
-        reached.or(self.fresh)
+    /// The best staleness bound that this replica can serve without further messages.
+    pub(crate) fn staleness_bound(&self) -> Option<StalenessBound> {
+        let reached = self
+            .next_staleness_bound
+            .filter(|next| next.committed <= self.committed());
+        reached.or(self.staleness_bound)
     }
 
-    /// Whether it has heard of a leader lately. One that does not vote never stops taking the last for its leader.
-    pub(crate) fn hears_leader(&self, now: Instant, timing: &Timing) -> bool {
-        let heard = self.heard.filter(|heard| Some(heard.leader) == self.leader());
-        heard.is_some_and(|heard| now.since(heard.at) < 2 * timing.silence_after_start())
+    /// Whether the leader made contact recently. `leader()` is not enough, because a learner never forgets its last
+    /// leader.
+    pub(crate) fn has_recent_leader_contact(&self, now: Instant, timing: &Timing) -> bool {
+        let contact = self
+            .leader_contact
+            .filter(|contact| Some(contact.leader) == self.leader());
+        contact.is_some_and(|contact| now.since(contact.at) < 2 * timing.vote_suppression())
     }
 
-    /// What a leader says that had heard of this replica at a moment is true as of that moment, however long it took to
-    /// come.
-    pub(super) fn note_fresh(&mut self, stamp: Stamp) {
-        let Some(as_of) = stamp.asked_at else {
+    /// Records a staleness bound. The stamp echoes a local send time, so the bound holds however long the message took
+    /// to arrive.
+    pub(super) fn record_staleness_bound(&mut self, stamp: LeaseStamp) {
+        let Some(as_of) = stamp.follower_sent_at else {
             return;
         };
-        let (here, committed) = (self.committed(), stamp.committed);
-        if let Some(reached) = self.next_fresh.take_if(|next| next.committed <= here) {
-            self.fresh = Some(reached);
+        let (local_commit, committed) = (self.committed(), stamp.committed);
+        if let Some(reached) = self
+            .next_staleness_bound
+            .take_if(|next| next.committed <= local_commit)
+        {
+            self.staleness_bound = Some(reached);
         }
         if self
-            .next_fresh
-            .or(self.fresh)
+            .next_staleness_bound
+            .or(self.staleness_bound)
             .is_some_and(|latest| as_of < latest.as_of)
         {
             return;
         }
-        // One that is not reached yet stays: a replica that is always a little behind would never reach the latest.
-        if self.next_fresh.is_none_or(|next| committed <= next.committed) {
-            self.next_fresh = Some(Fresh { as_of, committed });
+        // Keep a pending bound. If newer ones replaced it, a replica that always lags slightly would never reach any.
+        if self
+            .next_staleness_bound
+            .is_none_or(|next| committed <= next.committed)
+        {
+            self.next_staleness_bound = Some(StalenessBound { as_of, committed });
         }
     }
 
-    /// Whether a candidate asks while this replica may have promised a leader not to listen.
+    /// Whether a vote request arrived while this replica may still be bound by a leader's lease.
     pub(super) fn must_ignore_vote(&self, now: Now, timing: &Timing, message: &RaftMessage) -> bool {
         let Body::Vote { is_transfer, .. } = message.body else {
             return false;
         };
-        // The leader has given its lease up before it asks for that.
+        // The leader revokes its lease before it starts a transfer.
         if is_transfer {
             return false;
         }
-        let silence = timing.silence_after_start();
-        if !has(Mistake::VoteAfterRestart) && now.steady.since(self.started) < silence {
+        let suppression = timing.vote_suppression();
+        if !has(SeededBug::VoteAfterRestart) && now.monotonic.since(self.started) < suppression {
             return true;
         }
-        self.heard
-            .is_some_and(|heard| now.steady.since(heard.at) < silence && message.from != heard.leader)
+        self.leader_contact.is_some_and(|contact| {
+            now.monotonic.since(contact.at) < suppression && message.from != contact.leader
+        })
     }
 
-    /// Asks everybody to confirm that this replica leads.
-    pub(crate) fn ask_for_confirmation(&mut self) {
+    /// Sends a heartbeat so that the followers confirm this leader.
+    pub(crate) fn request_confirmation(&mut self) {
         self.raft.raft.ping();
     }
 
-    /// Since when nobody else can have become leader, as far as confirmed by a majority: `None` when this replica does
-    /// not lead, or has not committed anything yet in its term.
-    pub(crate) fn confirmed_since(&self, now: Instant) -> Option<Instant> {
-        self.followed_since(now, Leadership::confirmed)
+    /// The latest time at which a quorum confirmed this leader; `None` if this replica is not the leader or has not
+    /// committed an entry in its term.
+    pub(crate) fn quorum_confirmed_at(&self, now: Instant) -> Option<Instant> {
+        self.quorum_time(now, Leadership::confirmed)
     }
 
-    fn followed_since(
+    fn quorum_time(
         &self,
         now: Instant,
-        of: impl Fn(&Leadership, ReplicaId) -> Option<Instant>,
+        time_of: impl Fn(&Leadership, ReplicaId) -> Option<Instant>,
     ) -> Option<Instant> {
         let leadership = self.leadership.as_ref().filter(|_| self.halt.is_none())?;
         if !self.raft.raft.commit_to_current_term() {
@@ -84,42 +96,42 @@ impl<L: OrderedStore> Group<L> {
         let replica = self.replica();
         let value = |other: ReplicaId| match other == replica {
             true => Some(now),
-            false => of(leadership, other),
+            false => time_of(leadership, other),
         };
         self.config.members.quorum_value(value)?
     }
 
-    /// Whether this replica leads, beyond doubt, at this moment.
+    /// Whether this replica holds the leader lease at `now`.
     pub(crate) fn has_lease(&self, now: Instant, timing: &Timing) -> bool {
-        if has(Mistake::LeaseWhileAsleep) && self.is_asleep() && self.leadership.is_some() {
+        if has(SeededBug::LeaseWhileAsleep) && self.is_quiescent() && self.leadership.is_some() {
             return true;
         }
-        if has(Mistake::LeaseWithoutDrift) {
+        if has(SeededBug::LeaseWithoutDrift) {
             let lease = timing.tick * 2 * timing.election_ticks;
             return self
-                .confirmed_since(now)
+                .quorum_confirmed_at(now)
                 .is_some_and(|since| now < since.after(lease));
         }
-        self.leads_surely(now)
+        self.is_lease_valid(now)
     }
 
-    /// Until when this replica leads beyond doubt, as far as is known at this moment; `None` when it does not.
+    /// When the leader lease expires; `None` if this replica does not hold it.
     pub(crate) fn lease_until(&self, now: Instant) -> Option<Instant> {
-        self.leads_surely(now).then_some(())?;
-        let since = match self.is_alone() {
+        self.is_lease_valid(now).then_some(())?;
+        let since = match self.is_sole_voter() {
             true => Some(now),
-            false => self.followed_since(now, Leadership::promised),
+            false => self.quorum_time(now, Leadership::promised),
         };
         since.map(|since| since.after(self.lease))
     }
 
-    pub(super) fn leads_surely(&self, now: Instant) -> bool {
-        let is_handed_over = self.leadership.as_ref().is_none_or(Leadership::is_handed_over);
-        if is_handed_over && !has(Mistake::LeaseAfterTransfer) {
-            // Alone there is nobody to hand over to.
-            return self.is_alone() && self.leadership.is_some();
+    pub(super) fn is_lease_valid(&self, now: Instant) -> bool {
+        let is_revoked = self.leadership.as_ref().is_none_or(Leadership::is_lease_revoked);
+        if is_revoked && !has(SeededBug::LeaseAfterTransfer) {
+            // A sole voter has no transfer target.
+            return self.is_sole_voter() && self.leadership.is_some();
         }
-        self.followed_since(now, Leadership::promised)
+        self.quorum_time(now, Leadership::promised)
             .is_some_and(|since| now < since.after(self.lease))
     }
 }

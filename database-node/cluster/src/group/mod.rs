@@ -1,15 +1,15 @@
-//! One replica of a group: consensus about its log, and what a leader may do.
+//! One replica of a Raft group, built on the `raft` crate's `RawNode`.
 
+mod committed_queue;
 pub mod config;
 mod guard;
-mod held;
 mod leadership;
 mod lease;
+mod membership;
 pub mod payload;
+mod quiescence;
 mod ready;
-mod sleep;
 mod snapshots;
-mod steering;
 mod successor;
 #[cfg(test)]
 mod tests;
@@ -23,113 +23,111 @@ use raft::{ProgressState, RawNode, StateRole};
 use slog::{Discard, Logger, o};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::ids::{Epoch, Incarnation, LogPoint, ReplicaId};
+use crate::ids::{EntryId, Epoch, Incarnation, ReplicaId};
 use crate::log::{GroupLog, LogRecord};
-use crate::mistakes::{Mistake, has};
+use crate::seeded_bugs::{SeededBug, has};
 use crate::timing::{Instant, Now, Timing};
-use crate::wire::raft::{Body, RaftMessage, Stamp};
+use crate::wire::raft::{Body, LeaseStamp, RaftMessage};
+use committed_queue::CommittedQueue;
 use config::{GroupConfig, MembershipChange};
-use held::Held;
 pub(crate) use leadership::Leadership;
+pub(crate) use membership::{DesiredMembership, Step};
 use payload::{InvalidPayload, Payload};
-pub(crate) use steering::{Order, Step};
-pub(crate) use successor::Going;
+pub(crate) use successor::StoppingNodes;
 
-/// The most bytes of entries in one message, unless one entry alone has more.
+/// The maximum size of the entries in one message, unless a single entry is larger.
 pub(crate) const MAX_MESSAGE_BYTES: u64 = 1 << 20;
-/// The most messages on their way to one replica that votes: whoever writes waits for those.
+/// The maximum number of in-flight messages to a voter. Writes wait for these.
 const MAX_INFLIGHT: usize = 128;
-/// The most on their way to one that does not. Nobody waits for them, so entries gather meanwhile: fewer and larger messages
-/// and batches cost both sides less. Two of a mebibyte keep up with 20 MiB/s where an answer takes 100 ms.
+/// The same limit for a learner. No write waits for learners, so entries can accumulate into fewer, larger messages,
+/// which cost both sides less. Two messages of 1 MiB sustain 20 MiB/s at a round trip of 100 ms.
 const MAX_INFLIGHT_TO_LEARNERS: usize = 2;
-/// The most bytes that are proposed and not committed; more are refused.
+/// The maximum size of uncommitted proposals. Further proposals are rejected.
 const MAX_UNCOMMITTED_BYTES: u64 = 64 << 20;
-/// The most bytes of committed entries that are handed on at once.
+/// The maximum size of the committed entries in one `Ready`.
 const MAX_COMMITTED_BYTES: u64 = 4 << 20;
 
-/// Why a replica had to stop. Others of the group go on.
+/// The reason a replica halted. The other replicas of its group are unaffected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Halt {
-    /// Its log cannot be read.
-    #[error("the log cannot be read: {0}")]
+    /// The log cannot be read.
+    #[error("cannot read the Raft log: {0}")]
     Log(StoreError),
-    /// Its log and what the group says it has committed contradict each other: it has lost something.
-    #[error("the log contradicts what the group has committed: {0}")]
+    /// The local log conflicts with entries that the group committed, so the replica has lost data.
+    #[error("the Raft log conflicts with entries that the group committed: {0}")]
     Diverged(String),
-    /// An entry cannot be read here.
+    /// An entry cannot be decoded.
     #[error(transparent)]
     Payload(#[from] InvalidPayload),
-    /// Its state cannot be read or written, or an entry is of a version that is not known here.
+    /// The state cannot be read or written, or an entry has an unsupported version.
     #[error("the state machine stopped: {0}")]
     State(String),
-    /// Its group goes on in another life, with another replica.
-    #[error("the group goes on in another life")]
+    /// The group was forced into a new incarnation on another replica.
+    #[error("the replica was superseded by a forced failover")]
     Superseded,
-    /// Consensus itself refused something that cannot be refused.
+    /// The `raft` crate rejected an operation that must succeed.
     #[error("consensus failed: {0}")]
     Consensus(String),
 }
 
-/// What a replica is at the moment.
+/// The current role of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Role {
-    /// It takes writes.
+    /// Accepts writes.
     Leader,
-    /// It follows, or looks for a leader.
+    /// A follower or candidate.
     Follower,
-    /// It follows and does not vote.
+    /// Replicates the log but does not vote.
     Learner,
 }
 
-/// An entry that is committed.
+/// A committed entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Committed {
-    pub(crate) at: LogPoint,
-    /// What it says, unless that was for the group itself.
+    pub(crate) at: EntryId,
+    /// `None` for entries that the group handles itself.
     pub(crate) payload: Option<Payload>,
-    /// The configuration of the group from here on, when that changed.
+    /// The new configuration, if this entry changed it.
     pub(crate) config: Option<GroupConfig>,
 }
 
-/// What a replica wants done, of all replicas of a node together.
+/// Log writes and messages collected from all replicas of a node.
 #[derive(Default)]
-pub(crate) struct Work {
-    /// To be written to the log.
+pub(crate) struct PendingIo {
     pub(crate) batch: Batch,
-    /// Whether that has to be synced before anything rests on it.
+    /// Whether the batch must be synced before it is reported as persisted.
     pub(crate) must_sync: bool,
-    /// To be sent.
     pub(crate) messages: Vec<RaftMessage>,
 }
 
-/// A ready that is being written.
-struct Writing {
-    /// The number of the batch that has it.
+/// A Raft `Ready` that is being persisted.
+struct PendingReady {
+    /// The number of the batch that contains it.
     batch: u64,
-    /// The library's number.
+    /// The number that the `raft` crate gave it.
     ready: u64,
-    /// Where the snapshot in it stands.
+    /// The index of its snapshot, if it has one.
     snapshot: Option<u64>,
-    /// Up to where it says that the log is committed, if it is synced.
+    /// The commit index that becomes durable with it; 0 if it is not synced.
     commit: u64,
-    /// What may be sent when it is safe.
+    /// Messages to send once it is persisted.
     messages: Vec<RaftMessage>,
 }
 
-/// What a replica knows of its leader.
+/// A follower's last contact with its leader.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Heard {
+pub(crate) struct LeaderContact {
     pub(crate) leader: ReplicaId,
     pub(crate) term: u64,
-    pub(crate) stamp: Stamp,
-    /// When, by our clock.
+    pub(crate) stamp: LeaseStamp,
+    /// By the local clock.
     pub(crate) at: Instant,
 }
 
-/// How old what a replica has is at most: a leader that nobody had replaced had committed so much at a moment that was not
-/// before this one of the replica's own clock.
+/// Bounds a replica's staleness: a leader with a valid lease had this commit index at or after `as_of` on the local
+/// clock.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Fresh {
+pub(crate) struct StalenessBound {
     pub(crate) as_of: Instant,
     pub(crate) committed: u64,
 }
@@ -138,74 +136,74 @@ pub(crate) struct Fresh {
 pub(crate) struct Group<L: OrderedStore> {
     id: GroupId,
     raft: RawNode<GroupLog<L>>,
-    /// As of the last entry that was handed on.
+    /// The configuration as of the last dispatched entry.
     config: GroupConfig,
     seed: u64,
-    /// How long a majority's word that this replica leads is good.
+    /// How long a quorum's confirmation of this leader stays valid.
     lease: Duration,
-    /// Counts elections that were begun, so that each waits for another time.
+    /// Counts election timeouts, so that each one gets a different random duration.
     campaigns: u64,
-    /// At so many more ticks it asks for votes again, as the first leader of its group.
+    /// The remaining ticks on which the group's initial leader campaigns again.
     early_campaigns: u32,
-    writing: VecDeque<Writing>,
-    heard: Option<Heard>,
-    /// The latest word of a leader that the log here has come up to.
-    fresh: Option<Fresh>,
-    /// A later one that it had not come up to when it was heard.
-    next_fresh: Option<Fresh>,
-    /// Until when it may have promised a leader what it has forgotten: it votes for nobody for a while from then.
+    pending_readies: VecDeque<PendingReady>,
+    leader_contact: Option<LeaderContact>,
+    /// The latest bound that the local commit index has reached.
+    staleness_bound: Option<StalenessBound>,
+    /// A newer bound that the local commit index had not reached when it arrived.
+    next_staleness_bound: Option<StalenessBound>,
+    /// Vote suppression starts here, because an earlier process may have confirmed a leader's lease until then.
     started: Instant,
     leadership: Option<Leadership>,
-    /// What a supervisor wants.
-    order: Option<Order>,
-    /// That its leader asks it to take over, which it cannot do yet, and where its log ended then.
-    asked_to_lead: Option<(RaftMessage, LogPoint)>,
+    /// The membership that the supervisor last requested.
+    desired: Option<DesiredMembership>,
+    /// A `TimeoutNow` that cannot be acted on yet, and the last log entry when it arrived.
+    pending_transfer: Option<(RaftMessage, EntryId)>,
     applied: u64,
-    /// The last entry that was handed on to be applied.
-    handed: u64,
-    /// Committed entries that are not handed on yet: a change of members waits until it is safe that it is committed, and
-    /// all wait until there is room to apply them.
-    held: Held,
-    /// Up to where it is safe on this disk that the log is committed.
-    safe_commit: u64,
-    /// The snapshot that consensus has accepted, while it is being put in place; nothing is taken from consensus then.
-    installing: Option<LogPoint>,
-    /// The snapshot that is in place, until consensus is told so.
-    installed: Option<LogPoint>,
-    rest: sleep::Rest,
+    /// The last index dispatched to the applier.
+    dispatched: u64,
+    /// Committed entries that are not dispatched yet. A membership change waits until the commit index that covers it
+    /// is durable, and all entries wait for apply budget.
+    committed_queue: CommittedQueue,
+    /// The commit index that is durable on the local disk.
+    durable_commit: u64,
+    /// The snapshot that Raft accepted, while it is being installed. No `Ready` is processed meanwhile.
+    installing: Option<EntryId>,
+    /// The installed snapshot, until Raft is told about it.
+    installed: Option<EntryId>,
+    quiescence: quiescence::Quiescence,
     halt: Option<Halt>,
 }
 
-/// What a replica is opened with.
-pub(crate) struct Opening<L> {
+/// The arguments of [`Group::open`].
+pub(crate) struct GroupOptions<L> {
     pub(crate) id: GroupId,
     pub(crate) log: GroupLog<L>,
     pub(crate) config: GroupConfig,
     pub(crate) applied: u64,
     pub(crate) seed: u64,
     pub(crate) now: Now,
-    /// Whether the only voter stands for election at once. Else it waits as long as any other, so that it hears of
-    /// it when others were forced to go on without it.
-    pub(crate) leads_at_once: bool,
-    /// About so many bytes of committed entries are held, and as many that are not applied stay in the log's memory.
-    pub(crate) held_bytes: u64,
+    /// Whether a sole voter campaigns immediately. Otherwise it waits for an election timeout, which gives it time to
+    /// learn of a forced failover that replaced it.
+    pub(crate) campaigns_immediately: bool,
+    /// The approximate limit on buffered committed entries, and also on unapplied entries in the log cache.
+    pub(crate) committed_queue_bytes: u64,
 }
 
 impl<L: OrderedStore> Group<L> {
-    pub(crate) fn open(opening: Opening<L>, timing: &Timing) -> Result<Self, Halt> {
-        let Opening {
+    pub(crate) fn open(options: GroupOptions<L>, timing: &Timing) -> Result<Self, Halt> {
+        let GroupOptions {
             id,
             mut log,
             config,
             applied,
             seed,
             now,
-            leads_at_once,
-            held_bytes,
-        } = opening;
+            campaigns_immediately,
+            committed_queue_bytes,
+        } = options;
         log.set_members(config.members.clone());
-        log.keep_unapplied(held_bytes);
-        let safe_commit = log.record().commit;
+        log.set_unapplied_limit(committed_queue_bytes);
+        let durable_commit = log.record().commit;
         let election = timing.election_ticks as usize;
         let settings = raft::Config {
             id: log.replica().to_raft(),
@@ -220,10 +218,10 @@ impl<L: OrderedStore> Group<L> {
             max_committed_size_per_ready: MAX_COMMITTED_BYTES,
             check_quorum: true,
             pre_vote: true,
-            // It adds entries to an empty message that was meant to follow others, and counts them from there: the
-            // receiver then says that it has entries that nobody has (raft 0.7, found by the simulator).
+            // With batching, raft 0.7 appends entries to an empty message that was meant to follow others, and numbers
+            // them from that message's index. The receiver then acknowledges entries that do not exist.
             batch_append: false,
-            // `tell_commit` does, when nothing else will.
+            // `broadcast_commit` sends the commit index when no other message will carry it.
             skip_bcast_commit: true,
             ..raft::Config::default()
         };
@@ -237,24 +235,24 @@ impl<L: OrderedStore> Group<L> {
             lease: timing.leader_lease(),
             campaigns: 0,
             early_campaigns: 0,
-            writing: VecDeque::new(),
-            heard: None,
-            fresh: None,
-            next_fresh: None,
-            started: now.steady,
+            pending_readies: VecDeque::new(),
+            leader_contact: None,
+            staleness_bound: None,
+            next_staleness_bound: None,
+            started: now.monotonic,
             leadership: None,
-            order: None,
-            asked_to_lead: None,
+            desired: None,
+            pending_transfer: None,
             applied,
-            handed: applied,
-            held: Held::within(held_bytes),
-            safe_commit,
+            dispatched: applied,
+            committed_queue: CommittedQueue::with_limit(committed_queue_bytes),
+            durable_commit,
             installing: None,
             installed: None,
-            rest: sleep::Rest::default(),
+            quiescence: quiescence::Quiescence::default(),
             halt: None,
         };
-        if leads_at_once && group.is_alone() {
+        if campaigns_immediately && group.is_sole_voter() {
             group.campaign();
         }
         group.check_log();
@@ -289,18 +287,18 @@ impl<L: OrderedStore> Group<L> {
         self.applied
     }
 
-    /// The last entry that is known to be committed.
+    /// The commit index.
     pub(crate) fn committed(&self) -> u64 {
         self.raft.raft.raft_log.committed
     }
 
-    /// The end of the log, what is not on disk yet included. Of one that has stopped, what it has handed to the disk:
-    /// what consensus still holds never comes there.
-    pub(crate) fn last(&self) -> LogPoint {
+    /// The last log entry, including unpersisted ones. For a halted replica, it is the last entry submitted to the
+    /// disk, because entries that Raft still buffers will never be written.
+    pub(crate) fn last(&self) -> EntryId {
         if self.halt.is_some() {
             return self.log().last();
         }
-        LogPoint {
+        EntryId {
             index: self.raft.raft.raft_log.last_index(),
             term: self.raft.raft.raft_log.last_term(),
         }
@@ -310,7 +308,7 @@ impl<L: OrderedStore> Group<L> {
         self.halt.as_ref()
     }
 
-    /// Stops for a reason. That it cannot go on counts more than that it need not.
+    /// Halts the replica. A failure overrides [`Halt::Superseded`], but not the reverse.
     pub(crate) fn stop(&mut self, halt: Halt) {
         if matches!(self.halt, None | Some(Halt::Superseded)) {
             self.halt = Some(halt);
@@ -326,11 +324,11 @@ impl<L: OrderedStore> Group<L> {
         self.leadership.as_mut()
     }
 
-    /// Whether it leads and has applied all that was before its term.
-    pub(crate) fn has_begun(&self) -> bool {
+    /// Whether this replica is the leader and has applied all entries of earlier terms.
+    pub(crate) fn is_established_leader(&self) -> bool {
         self.leadership
             .as_ref()
-            .is_some_and(|leadership| self.applied >= leadership.first())
+            .is_some_and(|leadership| self.applied >= leadership.first_index())
     }
 
     pub(crate) fn role(&self) -> Role {
@@ -341,13 +339,13 @@ impl<L: OrderedStore> Group<L> {
         }
     }
 
-    /// Whether it could go on alone: it has a state and can use it.
+    /// Whether the replica has usable state, and so could be the survivor of a forced failover.
     pub(crate) fn has_data(&self) -> bool {
         let is_whole = matches!(self.halt, None | Some(Halt::Superseded));
         is_whole && self.installing.is_none() && self.last().index > 0
     }
 
-    /// The replica that leads, as far as this one knows.
+    /// The last known leader.
     pub(crate) fn leader(&self) -> Option<ReplicaId> {
         match self.raft.raft.leader_id {
             0 => None,
@@ -355,26 +353,24 @@ impl<L: OrderedStore> Group<L> {
         }
     }
 
-    /// Whether it is the only voter.
-    pub(crate) fn is_alone(&self) -> bool {
+    pub(crate) fn is_sole_voter(&self) -> bool {
         let members = &self.config.members;
         !members.is_joint() && members.voters.len() == 1 && members.voters.contains(&self.replica())
     }
 
-    /// Whether everything that was to be written is written.
-    pub(crate) fn is_written(&self) -> bool {
-        self.writing.is_empty()
+    /// Whether all pending writes are persisted.
+    pub(crate) fn is_persisted(&self) -> bool {
+        self.pending_readies.is_empty()
     }
 
-    /// A part of time has passed.
     pub(crate) fn tick(&mut self, timing: &Timing) {
         if self.halt.is_some() {
             return;
         }
-        self.count_rest(timing);
-        // The library draws a time when it feels like it; before it looks, ours is put in its place.
+        self.tick_quiescence(timing);
+        // The `raft` crate randomizes the election timeout itself. Overwrite it with a seeded value before each tick.
         let election = u64::from(timing.election_ticks);
-        let drawn = xxh3_64_with_seed(
+        let random = xxh3_64_with_seed(
             &[
                 self.id.get(),
                 self.replica().to_raft(),
@@ -385,14 +381,14 @@ impl<L: OrderedStore> Group<L> {
             .concat(),
             self.seed,
         );
-        let wait = election + 1 + drawn % election;
+        let timeout = election + 1 + random % election;
         self.raft
             .raft
-            .set_randomized_election_timeout(usize::try_from(wait).unwrap_or(usize::MAX));
-        let waited = self.raft.raft.election_elapsed as u64 + 1;
+            .set_randomized_election_timeout(usize::try_from(timeout).unwrap_or(usize::MAX));
+        let elapsed = self.raft.raft.election_elapsed as u64 + 1;
         self.raft.tick();
-        // The next time it waits for another time.
-        if waited >= wait {
+        // Use a different timeout for the next election.
+        if elapsed >= timeout {
             self.campaigns += 1;
         }
         if self.early_campaigns > 0 {
@@ -401,35 +397,35 @@ impl<L: OrderedStore> Group<L> {
                 self.campaign();
             }
         }
-        self.look();
+        self.refresh();
     }
 
-    /// Notes that it is a founder, made just now by a process that began at `started`: only an earlier process can have
-    /// promised anything in its name.
-    pub(crate) fn note_founded(&mut self, started: Instant) {
+    /// Marks this replica as a new initial member, created by a process that started at `started`. Only an earlier
+    /// process can have confirmed a lease under its id, so vote suppression counts from then.
+    pub(crate) fn mark_initial_member(&mut self, started: Instant) {
         self.started = started;
     }
 
-    /// Stands for election as the first leader, at once and at each tick until the others would: they may not have heard
-    /// of the group yet. It asks by pre-vote, which disturbs no leader that they have.
+    /// Campaigns as the initial leader, now and on every tick for one election timeout, because the other members may
+    /// not have created the group yet. Pre-vote keeps this from disrupting an existing leader.
     pub(crate) fn campaign_early(&mut self, timing: &Timing) {
         self.early_campaigns = timing.election_ticks;
         self.campaign();
     }
 
-    /// Stands for election at once.
     pub(crate) fn campaign(&mut self) {
-        // It refuses only while changes of members that are committed wait to be applied.
+        // This fails only while committed membership changes are unapplied.
         let _ = self.raft.campaign();
-        self.look();
+        self.refresh();
     }
 
-    /// Takes a message of another replica, whose node's clock is trusted or not.
+    /// Handles a message from another replica. `is_trusted` says whether the sender's clock is accurate enough for
+    /// leases.
     pub(crate) fn receive(&mut self, now: Now, timing: &Timing, mut message: RaftMessage, is_trusted: bool) {
         if self.halt.is_some() {
             return;
         }
-        if let Err(halt) = self.check(&message) {
+        if let Err(halt) = self.check_message(&message) {
             self.stop(halt);
             return;
         }
@@ -437,11 +433,11 @@ impl<L: OrderedStore> Group<L> {
             return;
         }
         if message.body == Body::TimeoutNow {
-            self.asked_to_lead = Some((message, self.last()));
-            self.take_over();
-            return self.look();
+            self.pending_transfer = Some((message, self.last()));
+            self.try_accept_transfer();
+            return self.refresh();
         }
-        if has(Mistake::HandOverUnseen)
+        if has(SeededBug::HandOverUnseen)
             && let Body::Vote {
                 is_transfer: true,
                 last,
@@ -456,25 +452,29 @@ impl<L: OrderedStore> Group<L> {
             Body::Append { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. }
         );
         let committed = self.committed();
-        // Refused only when its sender is no member, or by a candidate of an old term.
+        // This fails only if the sender is not a member, or is a candidate of an old term.
         let _ = self.raft.step(message.into_raft());
-        self.tell_commit(committed);
+        self.broadcast_commit(committed);
         self.drop_heartbeat_responses_while_installing();
         if let Some(stamp) = stamp {
             let follows = self.raft.raft.term == term && self.leader() == Some(from);
             if is_from_leader && follows && self.raft.raft.state == StateRole::Follower {
-                let stamp = match self.heard {
-                    Some(heard) if heard.term == term && heard.stamp.sent_at > stamp.sent_at => heard.stamp,
+                let stamp = match self.leader_contact {
+                    Some(leader_contact)
+                        if leader_contact.term == term && leader_contact.stamp.sent_at > stamp.sent_at =>
+                    {
+                        leader_contact.stamp
+                    }
                     _ => stamp,
                 };
-                self.heard = Some(Heard {
+                self.leader_contact = Some(LeaderContact {
                     leader: from,
                     term,
                     stamp,
-                    at: now.steady,
+                    at: now.monotonic,
                 });
-                self.note_fresh(stamp);
-                self.note_leader_heard();
+                self.record_staleness_bound(stamp);
+                self.record_leader_contact();
             }
             if !is_from_leader
                 && self.raft.raft.term == term
@@ -484,27 +484,27 @@ impl<L: OrderedStore> Group<L> {
                 if is_trusted {
                     leadership.promise(from, stamp.sent_at);
                 }
-                if let Some(asked_at) = stamp.asked_at {
-                    leadership.note_asked(from, asked_at);
+                if let Some(follower_sent_at) = stamp.follower_sent_at {
+                    leadership.record_follower_time(from, follower_sent_at);
                 }
             }
         }
-        self.look();
+        self.refresh();
     }
 
-    /// Tells the others how far the log is committed, when that is further than before. As long as entries are under way it is
-    /// told with the next ones, or when those are committed: a message for itself each time is a message more to be answered.
-    fn tell_commit(&mut self, before: u64) {
+    /// Broadcasts the commit index if it advanced past `before` and no entries are in flight. Otherwise it goes out
+    /// with the next entries or when they commit, which saves a message and its response.
+    fn broadcast_commit(&mut self, before: u64) {
         let raft = &mut self.raft.raft;
-        let is_all = raft.raft_log.committed == raft.raft_log.last_index();
-        if raft.state == StateRole::Leader && raft.raft_log.committed > before && is_all {
+        let is_fully_committed = raft.raft_log.committed == raft.raft_log.last_index();
+        if raft.state == StateRole::Leader && raft.raft_log.committed > before && is_fully_committed {
             raft.bcast_append();
         }
     }
 
-    /// Proposes an entry; gives where it will be if it is committed. `None` when it is not taken: this replica does not
-    /// lead, hands over, or has too much under way.
-    pub(crate) fn propose(&mut self, payload: &Payload) -> Option<LogPoint> {
+    /// Proposes an entry and returns its id. Returns `None` if this replica is not the leader, is transferring
+    /// leadership, or has too many uncommitted entries.
+    pub(crate) fn propose(&mut self, payload: &Payload) -> Option<EntryId> {
         if self.halt.is_some() || self.raft.raft.state != StateRole::Leader {
             return None;
         }
@@ -512,37 +512,41 @@ impl<L: OrderedStore> Group<L> {
         Some(self.last())
     }
 
-    /// Proposes a change of the members.
-    fn propose_change(&mut self, epoch: Epoch, change: MembershipChange) -> Option<LogPoint> {
+    /// Proposes a membership change.
+    fn propose_change(&mut self, epoch: Epoch, change: MembershipChange) -> Option<EntryId> {
         let raft_change = change.to_raft(&self.config.members)?;
         let context = Payload::Membership { epoch, change }.encode();
         self.raft.propose_conf_change(context, raft_change).ok()?;
         Some(self.last())
     }
 
-    /// What is wanted of the group from now on.
-    pub(crate) fn set_order(&mut self, order: Order) {
-        let is_newer = self.order.as_ref().is_none_or(|known| known.epoch <= order.epoch);
-        if is_newer || has(Mistake::OrdersWithoutEpoch) {
-            self.order = Some(order);
+    /// Records the desired membership, unless its epoch is stale.
+    pub(crate) fn set_desired(&mut self, desired: DesiredMembership) {
+        let is_newer = self
+            .desired
+            .as_ref()
+            .is_none_or(|known| known.epoch <= desired.epoch);
+        if is_newer || has(SeededBug::OrdersWithoutEpoch) {
+            self.desired = Some(desired);
         }
     }
 
-    /// Whether it has not heard of this order yet.
-    pub(crate) fn is_news(&self, order: &Order) -> bool {
-        self.order.as_ref() != Some(order)
+    /// Whether `desired` differs from the recorded desired membership.
+    pub(crate) fn is_new_desired(&self, desired: &DesiredMembership) -> bool {
+        self.desired.as_ref() != Some(desired)
     }
 
-    /// Takes the next step towards what is wanted, if this replica leads and the last one is done.
-    pub(crate) fn steer(&mut self, going: Going<'_>) {
+    /// Takes the next step towards the desired membership, if this replica is the leader and the previous step is
+    /// complete.
+    pub(crate) fn reconcile_membership(&mut self, stopping: StoppingNodes<'_>) {
         if self.halt.is_some() || self.leadership.is_none() {
             return;
         }
-        let Some(step) = self.next_step(going) else {
+        let Some(step) = self.next_step(stopping) else {
             return;
         };
         match step {
-            Step::Epoch(epoch) => {
+            Step::Fence(epoch) => {
                 let is_proposed = self
                     .leadership
                     .as_ref()
@@ -551,67 +555,67 @@ impl<L: OrderedStore> Group<L> {
                     && self.propose(&Payload::Epoch(epoch)).is_some()
                     && let Some(leadership) = &mut self.leadership
                 {
-                    leadership.note_fence(epoch);
+                    leadership.record_fence(epoch);
                 }
             }
             Step::Change(change) => {
                 let epoch = self.config.epoch;
                 self.propose_change(epoch, change);
             }
-            Step::HandOver(to) => {
+            Step::TransferLeader(to) => {
                 if let Some(leadership) = &mut self.leadership {
-                    leadership.note_asked_to_lead(to);
+                    leadership.record_transfer(to);
                 }
                 self.raft.transfer_leader(to.to_raft());
-                if has(Mistake::HandOverUnseen) {
+                if has(SeededBug::HandOverUnseen) {
                     self.raft.raft.send_timeout_now(to.to_raft());
                 }
             }
         }
-        self.look();
+        self.refresh();
     }
 
-    fn next_step(&mut self, going: Going<'_>) -> Option<Step> {
+    fn next_step(&mut self, stopping: StoppingNodes<'_>) -> Option<Step> {
         let last = self.last().index;
-        // Everything before its term is known to the leader, the latest epoch and members above all.
+        // The leader must have seen all entries of earlier terms, so that it knows the latest epoch and members.
         let knows_config = self
             .leadership
             .as_ref()
-            .is_some_and(|leadership| self.handed >= leadership.first());
+            .is_some_and(|leadership| self.dispatched >= leadership.first_index());
         let term_started = knows_config && self.raft.raft.commit_to_current_term();
-        let is_handing_over = self.raft.raft.lead_transferee.is_some();
+        let is_transferring = self.raft.raft.lead_transferee.is_some();
         let has_pending = self.raft.raft.has_pending_conf();
-        if !term_started || is_handing_over {
+        if !term_started || is_transferring {
             return None;
         }
-        if going.here
+        if stopping.includes_self
             && !has_pending
-            && let Some(successor) = self.successor(going)
+            && let Some(successor) = self.successor(stopping)
         {
-            return Some(Step::HandOver(successor));
+            return Some(Step::TransferLeader(successor));
         }
-        let order = self.order.clone()?;
+        let desired = self.desired.clone()?;
         let leadership = self.leadership.as_mut()?;
-        let catch_up = leadership.catch_up(order.epoch, last);
-        let view = steering::View {
+        let catch_up_index = leadership.catch_up_index(desired.epoch, last);
+        let view = membership::View {
             replica: self.replica(),
             config: &self.config,
             has_pending,
             last,
-            catch_up,
+            catch_up_index,
         };
         let progress = self.raft.raft.prs();
-        let at = |replica: ReplicaId| {
+        let progress_of = |replica: ReplicaId| {
             let progress = progress.get(replica.to_raft())?;
-            // Between a snapshot and the next entry a replica is being probed, and has all the same.
+            // After a snapshot, a replica stays in the probe state until the next entry, even though it is up to date.
             let is_live = progress.recent_active && progress.state != ProgressState::Snapshot;
-            Some((progress.matched, is_live && !going.has(replica)))
+            Some((progress.matched, is_live && !stopping.contains(replica)))
         };
-        steering::next_step(&view, &order, at)
+        membership::next_step(&view, &desired, progress_of)
     }
 
-    /// Looks at what consensus may have changed.
-    fn look(&mut self) {
+    /// Updates the halt and leadership state after a call into Raft.
+    fn refresh(&mut self) {
         self.check_log();
         let raft = &self.raft.raft;
         let (state, term) = (raft.state, raft.term);
@@ -626,24 +630,23 @@ impl<L: OrderedStore> Group<L> {
         {
             let first = raft.raft_log.last_index();
             self.leadership = Some(Leadership::new(term, first));
-            self.pace();
+            self.set_inflight_limits();
         }
-        let is_handing_over = self.raft.raft.lead_transferee.is_some();
-        if is_handing_over && let Some(leadership) = &mut self.leadership {
-            leadership.hand_over();
+        let is_transferring = self.raft.raft.lead_transferee.is_some();
+        if is_transferring && let Some(leadership) = &mut self.leadership {
+            leadership.revoke_lease();
         }
     }
 
-    /// Says how much may be on its way to each replica.
-    fn pace(&mut self) {
+    fn set_inflight_limits(&mut self) {
         let members = &self.config.members;
         let voters = members.voters.iter().chain(&members.outgoing);
         let learners = members
             .learners
             .iter()
             .map(|replica| (replica, MAX_INFLIGHT_TO_LEARNERS));
-        for (replica, most) in learners.chain(voters.map(|replica| (replica, MAX_INFLIGHT))) {
-            self.raft.raft.adjust_max_inflight_msgs(replica.to_raft(), most);
+        for (replica, limit) in learners.chain(voters.map(|replica| (replica, MAX_INFLIGHT))) {
+            self.raft.raft.adjust_max_inflight_msgs(replica.to_raft(), limit);
         }
     }
 
@@ -653,27 +656,26 @@ impl<L: OrderedStore> Group<L> {
         }
     }
 
-    /// Everything up to an entry is applied.
     pub(crate) fn set_applied(&mut self, index: u64) {
         if index <= self.applied {
             return;
         }
         self.applied = index;
-        // Where it was rewound, consensus has been told already, and ends the process when it is told less.
+        // After a rewind, Raft already has a higher applied index, and panics if it is given a lower one.
         if index > self.raft.raft.raft_log.applied {
             self.raft.advance_apply_to(index);
         }
         self.raft.mut_store().set_applied(index);
-        self.take_over();
-        self.look();
+        self.try_accept_transfer();
+        self.refresh();
     }
 
-    /// What was handed on is not all applied yet, as when a replica is opened anew while the applier is behind.
+    /// Lowers the applied index, for a replica that was reopened while the applier still had its entries queued.
     pub(crate) fn rewind_applied(&mut self, index: u64) {
         self.applied = self.applied.min(index);
     }
 
-    /// The log, for a replica that is opened anew on it, or destroyed.
+    /// The log's metadata, used to reopen or destroy the replica.
     pub(crate) fn record(&self) -> &LogRecord {
         self.raft.store().record()
     }

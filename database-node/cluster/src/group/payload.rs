@@ -1,4 +1,4 @@
-//! What the entries of a group's log say.
+//! The contents of log entries.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,54 +6,54 @@ use super::config::MembershipChange;
 use crate::ids::Epoch;
 use crate::meta::MetaCommand;
 
-/// What an entry does. New kinds are added at the end: the position is the encoding.
+/// The contents of a log entry. Add new variants at the end: their order is the encoding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Payload {
-    /// Changes data: a command for the state machine of a shard, encoded by [`postcard`].
+    /// A [`postcard`]-encoded command for a shard's state machine.
     Command(#[serde(with = "serde_bytes")] Vec<u8>),
-    /// From here on, orders of earlier epochs are void.
+    /// A fence: membership requests from earlier epochs are ignored from here on.
     Epoch(Epoch),
-    /// Changes the members, by order of an epoch.
+    /// A membership change.
     Membership {
-        /// The epoch of the order.
+        /// The epoch that requested the change.
         epoch: Epoch,
         /// The change.
         change: MembershipChange,
     },
-    /// Changes what the meta group knows.
+    /// A command for the meta group's state machine.
     Meta(MetaCommand),
 }
 
-/// An entry that cannot be read.
+/// A log entry that cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidPayload {
-    /// Of a later version.
+    /// The entry was written by a newer release.
     #[error(
-        "an entry of the log has version {found}, and this version reads {supported}; run a later version"
+        "a log entry has format version {found}, but this release supports version {supported}; upgrade this node"
     )]
     Newer {
-        /// Its version.
+        /// The entry's version.
         found: u8,
-        /// The version known.
+        /// The version that this release supports.
         supported: u8,
     },
-    /// Not what it can be.
-    #[error("an entry of the log cannot be read: {0}")]
+    /// The entry is corrupt.
+    #[error("cannot decode a log entry: {0}")]
     Malformed(String),
 }
 
-/// The version of the encoding, its first byte.
+/// The format version, stored in the first byte.
 const VERSION: u8 = 1;
 
 impl Payload {
-    /// Its bytes.
+    /// Encodes the payload.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        // Writing to memory and types without maps of unknown length: nothing can fail.
+        // Cannot fail: the output is in memory, and no type has a map of unknown length.
         postcard::to_stdvec(&(VERSION, self)).unwrap_or_default()
     }
 
-    /// What the bytes of an entry say; `None` for the empty one that a leader begins with.
+    /// Decodes a payload. Returns `None` for the empty entry that starts a leader's term.
     ///
     /// # Errors
     /// [`InvalidPayload`].

@@ -1,94 +1,104 @@
-//! What consensus has ready: to be written, sent and applied, in an order that a crash cannot harm.
+//! Processes Raft's `Ready`: persists, sends and applies in a crash-safe order.
 
 use pliantdb_storage::store::OrderedStore;
 use raft::StateRole;
 use raft::eraftpb::{ConfChangeV2, Entry, EntryType, HardState, MessageType};
 
+use super::committed_queue::payload_size;
 use super::config::{Members, MembershipChange};
-use super::held::bytes_of;
 use super::payload::Payload;
-use super::{Committed, Group, Halt, Work, Writing};
-use crate::ids::{Epoch, LogPoint, ReplicaId};
-use crate::mistakes::{Mistake, has};
+use super::{Committed, Group, Halt, PendingIo, PendingReady};
+use crate::ids::{EntryId, Epoch, ReplicaId};
+use crate::seeded_bugs::{SeededBug, has};
 use crate::timing::Now;
-use crate::wire::raft::{RaftMessage, Stamp};
+use crate::wire::raft::{LeaseStamp, RaftMessage};
 
 impl<L: OrderedStore> Group<L> {
-    /// Takes what consensus has ready: what is to be written goes into the batch of this number, with what may be sent
-    /// only when that is safe; gives what is committed, about so many bytes of it at most.
+    /// Drains Raft's pending work. Log writes go into batch `number`, and messages that depend on them wait until it is
+    /// persisted. Returns committed entries, up to about `budget` bytes.
     pub(crate) fn collect(
         &mut self,
         now: Now,
         number: u64,
-        work: &mut Work,
-        mut room: u64,
+        io: &mut PendingIo,
+        mut budget: u64,
     ) -> Result<Vec<Committed>, Halt> {
         let mut committed = Vec::new();
         if self.halt.is_some()
             && let Some(at) = self.installed.take()
         {
-            self.begin_anew(at, number, work)?;
+            self.reset_log_to_snapshot(at, number, io)?;
         }
         while self.halt.is_none() && self.installing.is_none() && self.raft.has_ready() {
-            self.take_ready(now, number, work)?;
-            self.release(&mut committed, &mut room)?;
-            self.look();
+            self.take_ready(now, number, io)?;
+            self.dispatch_committed(&mut committed, &mut budget)?;
+            self.refresh();
         }
-        self.release(&mut committed, &mut room)?;
-        self.secure_commit(number, work)?;
+        self.dispatch_committed(&mut committed, &mut budget)?;
+        self.persist_commit(number, io)?;
         Ok(committed)
     }
 
-    /// Whether a replica that forgot that an entry is committed would do no harm: raft goes by the members as of what is
-    /// applied, and it would go by those before (decision 8, rule 11).
-    fn is_free(&self, entry: &Entry) -> bool {
-        entry.get_entry_type() == EntryType::EntryNormal || entry.index <= self.safe_commit
+    /// Whether an entry may be dispatched. A membership change must wait until its commit is durable: Raft uses the
+    /// applied membership, so a replica that forgot the commit in a crash would revert to the old members (decision 8,
+    /// rule 11).
+    fn is_dispatchable(&self, entry: &Entry) -> bool {
+        entry.get_entry_type() == EntryType::EntryNormal || entry.index <= self.durable_commit
     }
 
-    /// Whether something is committed that is held back only until there is room to apply it.
-    pub(crate) fn waits_for_room(&self) -> bool {
+    /// Whether committed entries are waiting only for apply budget.
+    pub(crate) fn is_waiting_for_budget(&self) -> bool {
         self.halt.is_none()
-            && !self.held.is_empty()
-            && self.held.front().is_none_or(|entry| self.is_free(entry))
+            && !self.committed_queue.is_empty()
+            && self
+                .committed_queue
+                .front()
+                .is_none_or(|entry| self.is_dispatchable(entry))
     }
 
-    /// Hands on what is committed while there is room, up to a change of members of which a crash could take the word back.
-    fn release(&mut self, committed: &mut Vec<Committed>, room: &mut u64) -> Result<(), Halt> {
-        while *room > 0 && self.halt.is_none() && self.installing.is_none() {
-            let (log, first) = (self.raft.store(), self.handed + 1);
-            let refilled = self.held.refill(|last, limit| log.read(first, last + 1, limit));
+    /// Dispatches committed entries until the budget runs out or a membership change is not durably committed.
+    fn dispatch_committed(&mut self, committed: &mut Vec<Committed>, budget: &mut u64) -> Result<(), Halt> {
+        while *budget > 0 && self.halt.is_none() && self.installing.is_none() {
+            let (log, first) = (self.raft.store(), self.dispatched + 1);
+            let refilled = self
+                .committed_queue
+                .refill(|last, limit| log.read(first, last + 1, limit));
             refilled.map_err(Halt::Log)?;
-            let Some(entry) = self.held.front().filter(|entry| self.is_free(entry)) else {
+            let Some(entry) = self
+                .committed_queue
+                .front()
+                .filter(|entry| self.is_dispatchable(entry))
+            else {
                 break;
             };
-            *room = room.saturating_sub(bytes_of(entry));
-            if let Some(entry) = self.held.pop() {
-                self.handed = entry.index;
-                let entry = self.hand_on(entry)?;
+            *budget = budget.saturating_sub(payload_size(entry));
+            if let Some(entry) = self.committed_queue.pop() {
+                self.dispatched = entry.index;
+                let entry = self.decode_committed(entry)?;
                 committed.push(entry);
             }
         }
         Ok(())
     }
 
-    /// Sees to it that a change of members that holds entries back becomes safe.
-    fn secure_commit(&mut self, number: u64, work: &mut Work) -> Result<(), Halt> {
+    /// Syncs the commit index if a membership change is waiting for that.
+    fn persist_commit(&mut self, number: u64, io: &mut PendingIo) -> Result<(), Halt> {
         let Some(index) = self
-            .held
+            .committed_queue
             .front()
-            .filter(|entry| !self.is_free(entry))
+            .filter(|entry| !self.is_dispatchable(entry))
             .map(|entry| entry.index)
         else {
             return Ok(());
         };
-        if self.writing.iter().any(|writing| writing.commit >= index) {
+        if self.pending_readies.iter().any(|pending| pending.commit >= index) {
             return Ok(());
         }
         let committed = self.committed();
         let log = self.raft.mut_store();
-        log.put_commit(&mut work.batch, committed).map_err(Halt::Log)?;
-        work.must_sync = true;
-        self.writing.push_back(Writing {
+        log.put_commit(&mut io.batch, committed).map_err(Halt::Log)?;
+        io.must_sync = true;
+        self.pending_readies.push_back(PendingReady {
             batch: number,
             ready: 0,
             snapshot: None,
@@ -98,10 +108,10 @@ impl<L: OrderedStore> Group<L> {
         Ok(())
     }
 
-    fn take_ready(&mut self, now: Now, number: u64, work: &mut Work) -> Result<(), Halt> {
+    fn take_ready(&mut self, now: Now, number: u64, io: &mut PendingIo) -> Result<(), Halt> {
         let mut ready = self.raft.ready();
         let mut is_writing = false;
-        let at = LogPoint {
+        let at = EntryId {
             index: ready.snapshot().get_metadata().index,
             term: ready.snapshot().get_metadata().term,
         };
@@ -109,16 +119,16 @@ impl<L: OrderedStore> Group<L> {
             let members = self.config.members.clone();
             self.raft
                 .mut_store()
-                .reset(&mut work.batch, at, members)
+                .reset(&mut io.batch, at, members)
                 .map_err(Halt::Log)?;
-            (self.applied, self.handed) = (at.index, at.index);
-            self.held.clear();
+            (self.applied, self.dispatched) = (at.index, at.index);
+            self.committed_queue.clear();
             self.installed = None;
             is_writing = true;
         }
         let entries = ready.take_entries();
         if !entries.is_empty() {
-            let appended = self.raft.mut_store().append(&mut work.batch, entries);
+            let appended = self.raft.mut_store().append(&mut io.batch, entries);
             appended.map_err(Halt::Log)?;
             is_writing = true;
         }
@@ -128,11 +138,11 @@ impl<L: OrderedStore> Group<L> {
             if ready.must_sync() {
                 commit = state.commit;
             }
-            let noted = self.raft.mut_store().set_hard_state(&mut work.batch, &state);
-            noted.map_err(Halt::Log)?;
+            let result = self.raft.mut_store().set_hard_state(&mut io.batch, &state);
+            result.map_err(Halt::Log)?;
             is_writing = true;
         }
-        work.must_sync |= ready.must_sync();
+        io.must_sync |= ready.must_sync();
         let messages = ready.take_messages();
         let persisted_messages = ready.take_persisted_messages();
         let entries = ready.take_committed_entries();
@@ -140,42 +150,45 @@ impl<L: OrderedStore> Group<L> {
         self.raft.advance_append_async(ready);
         for message in messages {
             let sent = self.outgoing(now, message);
-            work.messages.extend(sent);
+            io.messages.extend(sent);
         }
         let messages: Vec<RaftMessage> = persisted_messages
             .into_iter()
             .filter_map(|message| self.outgoing(now, message))
             .collect();
-        if is_writing || !self.writing.is_empty() {
-            // What needs nothing written waits for what is being written before it.
+        if is_writing || !self.pending_readies.is_empty() {
+            // A `Ready` with nothing to write still waits for the writes before it.
             let batch = match is_writing {
                 true => number,
-                false => self.writing.back().map_or(number, |writing| writing.batch),
+                false => self
+                    .pending_readies
+                    .back()
+                    .map_or(number, |pending| pending.batch),
             };
-            self.writing.push_back(Writing {
+            self.pending_readies.push_back(PendingReady {
                 batch,
                 ready: ready_number,
                 snapshot: (at.index > 0).then_some(at.index),
                 commit,
                 messages,
             });
-            if has(Mistake::AcknowledgeBeforeSync) {
+            if has(SeededBug::AcknowledgeBeforeSync) {
                 let sent = self.persisted(number);
-                work.messages.extend(sent);
+                io.messages.extend(sent);
             }
         } else {
             let committed = self.committed();
             self.raft.on_persist_ready(ready_number);
-            self.tell_commit(committed);
-            work.messages.extend(messages);
+            self.broadcast_commit(committed);
+            io.messages.extend(messages);
         }
-        self.held.push(entries);
+        self.committed_queue.push(entries);
         Ok(())
     }
 
-    /// A committed entry as it is to be applied. Those that are for the group itself are applied here.
-    fn hand_on(&mut self, entry: Entry) -> Result<Committed, Halt> {
-        let at = LogPoint {
+    /// Decodes a committed entry for the applier. Fences and membership changes are applied here.
+    fn decode_committed(&mut self, entry: Entry) -> Result<Committed, Halt> {
+        let at = EntryId {
             index: entry.index,
             term: entry.term,
         };
@@ -199,21 +212,21 @@ impl<L: OrderedStore> Group<L> {
         Ok(Committed { at, payload, config })
     }
 
-    /// Applies a change of members, unless it is by order of an epoch that is over, or does not fit any more.
+    /// Applies a membership change and returns `true`, unless its epoch is stale or it no longer applies.
     fn change_members(&mut self, index: u64, epoch: Epoch, change: &MembershipChange) -> Result<bool, Halt> {
-        if epoch < self.config.epoch && !has(Mistake::OrdersWithoutEpoch) {
+        if epoch < self.config.epoch && !has(SeededBug::OrdersWithoutEpoch) {
             return Ok(false);
         }
         let Some(raft_change) = change.to_raft(&self.config.members) else {
             return Ok(false);
         };
         let mut state = self.apply_change(&raft_change)?;
-        if has(Mistake::OneStepChange) && matches!(change, MembershipChange::Enter { .. }) {
+        if has(SeededBug::OneStepChange) && matches!(change, MembershipChange::EnterJoint { .. }) {
             state = self.apply_change(&ConfChangeV2::default())?;
         }
-        self.config.members = Members::of(&state);
+        self.config.members = Members::from_raft(&state);
         self.config.changed_at = index;
-        self.pace();
+        self.set_inflight_limits();
         let votes = |members: &Members, replica| {
             members.voters.contains(&replica) || members.outgoing.contains(&replica)
         };
@@ -222,7 +235,7 @@ impl<L: OrderedStore> Group<L> {
             let term = self.raft.raft.term;
             self.raft.raft.become_follower(term, 0);
         }
-        self.look();
+        self.refresh();
         Ok(true)
     }
 
@@ -232,58 +245,66 @@ impl<L: OrderedStore> Group<L> {
             .map_err(|error| Halt::Consensus(error.to_string()))
     }
 
-    /// A message on its way out; `None` for what stays within.
+    /// Converts and stamps an outgoing message; `None` for Raft's local messages.
     fn outgoing(&mut self, now: Now, message: raft::eraftpb::Message) -> Option<RaftMessage> {
         let stamp = match message.get_msg_type() {
             MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot => {
                 let to = ReplicaId::from_raft(message.to);
-                let leadership = self.leadership.as_ref().filter(|_| self.leads_surely(now.steady));
-                Some(Stamp {
-                    sent_at: now.steady,
+                let leadership = self
+                    .leadership
+                    .as_ref()
+                    .filter(|_| self.is_lease_valid(now.monotonic));
+                Some(LeaseStamp {
+                    sent_at: now.monotonic,
                     committed: self.committed(),
-                    asked_at: leadership.and_then(|leadership| leadership.asked(to)),
+                    follower_sent_at: leadership.and_then(|leadership| leadership.follower_time(to)),
                 })
             }
             MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse => {
                 let to = ReplicaId::from_raft(message.to);
-                let heard = self.heard;
-                let heard = heard.filter(|heard| heard.term == message.term && heard.leader == to);
-                heard.map(|heard| Stamp {
-                    asked_at: Some(now.steady),
-                    ..heard.stamp
+                let contact = self.leader_contact;
+                let contact = contact.filter(|contact| contact.term == message.term && contact.leader == to);
+                contact.map(|contact| LeaseStamp {
+                    follower_sent_at: Some(now.monotonic),
+                    ..contact.stamp
                 })
             }
             MessageType::MsgTimeoutNow => {
                 if let Some(leadership) = &mut self.leadership {
-                    leadership.hand_over();
+                    leadership.revoke_lease();
                 }
                 None
             }
             _ => None,
         };
-        RaftMessage::of(self.id, self.incarnation(), stamp, message)
+        RaftMessage::from_raft(self.id, self.incarnation(), stamp, message)
     }
 
-    /// Everything up to a batch is safe; gives what may be sent now.
+    /// Handles the persistence of all batches up to `batch`, and returns the messages that waited for it.
     pub(crate) fn persisted(&mut self, batch: u64) -> Vec<RaftMessage> {
         let mut messages = Vec::new();
-        while self.writing.front().is_some_and(|writing| writing.batch <= batch) {
-            let Some(writing) = self.writing.pop_front() else {
+        while self
+            .pending_readies
+            .front()
+            .is_some_and(|pending| pending.batch <= batch)
+        {
+            let Some(pending) = self.pending_readies.pop_front() else {
                 break;
             };
-            self.safe_commit = self.safe_commit.max(writing.commit);
+            self.durable_commit = self.durable_commit.max(pending.commit);
             let committed = self.committed();
-            self.raft.on_persist_ready(writing.ready);
-            self.tell_commit(committed);
-            // What consensus says by the terms: others may have taken the place of what was written, and wait for a later batch.
+            self.raft.on_persist_ready(pending.ready);
+            self.broadcast_commit(committed);
+            // Use Raft's persisted index, which checks terms: the written entries may have been overwritten by ones in
+            // a later batch.
             let persisted = self.raft.raft.raft_log.persisted;
             self.raft.mut_store().set_persisted(persisted);
-            if let Some(snapshot) = writing.snapshot {
+            if let Some(snapshot) = pending.snapshot {
                 self.raft.advance_apply_to(snapshot);
             }
-            messages.extend(writing.messages);
+            messages.extend(pending.messages);
         }
-        self.look();
+        self.refresh();
         messages
     }
 }

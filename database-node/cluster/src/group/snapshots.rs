@@ -1,45 +1,46 @@
-//! How a replica that is too far behind gets a snapshot, as consensus sees it.
+//! The Raft side of snapshot transfers.
 
 use pliantdb_storage::store::OrderedStore;
 use raft::eraftpb::MessageType;
 use raft::{ProgressState, SnapshotStatus};
 
 use super::config::{GroupConfig, Members};
-use super::{Group, Halt, Work, Writing};
-use crate::ids::{LogPoint, ReplicaId};
-use crate::log::Available;
+use super::{Group, Halt, PendingIo, PendingReady};
+use crate::ids::{EntryId, ReplicaId};
+use crate::log::AvailableSnapshot;
 use crate::wire::raft::raft_snapshot;
 
 impl<L: OrderedStore> Group<L> {
-    /// A snapshot was sent and not fetched, or cannot be.
+    /// Tells Raft that a replica did not fetch the offered snapshot.
     pub(crate) fn snapshot_failed(&mut self, to: ReplicaId) {
         self.raft.report_snapshot(to.to_raft(), SnapshotStatus::Failure);
-        self.look();
+        self.refresh();
     }
 
-    /// Offers a snapshot of the state to those who are too far behind.
-    pub(crate) fn offer_snapshot(&mut self, snapshot: u128, at: LogPoint, members: &Members) {
+    /// Makes a snapshot available to replicas that are too far behind.
+    pub(crate) fn offer_snapshot(&mut self, snapshot: u128, at: EntryId, members: &Members) {
         let snapshot = raft_snapshot(snapshot, at, members);
-        self.log_mut().set_available(Some(Available {
+        self.log_mut().set_available(Some(AvailableSnapshot {
             snapshot,
             index: at.index,
             members: members.clone(),
         }));
     }
 
-    /// Whether consensus has accepted a snapshot; from then on nothing is taken from it until [`Group::installed`].
-    pub(crate) fn begin_install(&mut self) -> Option<LogPoint> {
+    /// Returns the snapshot that Raft has accepted, if any. No `Ready` is processed from then until
+    /// [`Group::installed`].
+    pub(crate) fn begin_install(&mut self) -> Option<EntryId> {
         if self.installing.is_some() || self.halt.is_some() {
             return None;
         }
         let metadata = self.raft.snap()?.get_metadata();
         let (index, term) = (metadata.index, metadata.term);
-        let at = LogPoint { index, term };
+        let at = EntryId { index, term };
         self.installing = (index > 0 && self.installed != Some(at)).then_some(at);
         self.installing
     }
 
-    /// Whether a snapshot is being put in place, or the log does not begin behind it yet.
+    /// Whether a snapshot is being installed, or the log has not yet been reset to it.
     pub(crate) fn is_installing(&self) -> bool {
         self.installing.is_some() || self.installed.is_some()
     }
@@ -53,26 +54,31 @@ impl<L: OrderedStore> Group<L> {
         }
     }
 
-    /// The accepted snapshot is in place, and brought this configuration. What consensus has ready is to be taken at
-    /// once.
+    /// Completes an installation with the snapshot's configuration. The caller must process Raft's `Ready` immediately
+    /// afterwards.
     pub(crate) fn installed(&mut self, config: GroupConfig) {
         self.installed = self.installing.take();
         self.config = config;
     }
 
-    /// Begins the log anew behind the state that a snapshot has put in place, in the batch of this number, when the replica
-    /// has stopped before consensus did.
-    pub(super) fn begin_anew(&mut self, at: LogPoint, number: u64, work: &mut Work) -> Result<(), Halt> {
-        (self.applied, self.handed) = (at.index, at.index);
-        self.held.clear();
+    /// Resets the log to an installed snapshot, in batch `number`. This is needed when the replica halted before Raft
+    /// could do it.
+    pub(super) fn reset_log_to_snapshot(
+        &mut self,
+        at: EntryId,
+        number: u64,
+        io: &mut PendingIo,
+    ) -> Result<(), Halt> {
+        (self.applied, self.dispatched) = (at.index, at.index);
+        self.committed_queue.clear();
         if self.log().term_at(at.index) == Some(at.term) {
             return Ok(());
         }
         let members = self.config.members.clone();
-        let reset = self.raft.mut_store().reset(&mut work.batch, at, members);
+        let reset = self.raft.mut_store().reset(&mut io.batch, at, members);
         reset.map_err(Halt::Log)?;
-        work.must_sync = true;
-        self.writing.push_back(Writing {
+        io.must_sync = true;
+        self.pending_readies.push_back(PendingReady {
             batch: number,
             ready: 0,
             snapshot: None,
@@ -82,13 +88,13 @@ impl<L: OrderedStore> Group<L> {
         Ok(())
     }
 
-    /// As if consensus had accepted a snapshot.
+    /// Simulates Raft accepting a snapshot.
     #[cfg(test)]
-    pub(crate) fn accept(&mut self, at: LogPoint) {
+    pub(crate) fn accept_snapshot(&mut self, at: EntryId) {
         self.installing = Some(at);
     }
 
-    /// The replicas that were told to fetch a snapshot and have not come further since.
+    /// The replicas that were offered a snapshot and have made no progress since.
     pub(crate) fn waiting_for_snapshot(&self) -> Vec<ReplicaId> {
         if self.leadership.is_none() {
             return Vec::new();
@@ -100,24 +106,23 @@ impl<L: OrderedStore> Group<L> {
         waiting
     }
 
-    /// The last entry that all other members are known to have; where this replica does not lead nobody asks it for any.
-    pub(crate) fn had_by_all(&self) -> u64 {
+    /// The lowest match index of the other members. On a follower it is `u64::MAX`, because no replica needs its log.
+    pub(crate) fn min_matched(&self) -> u64 {
         if self.leadership.is_none() {
             return u64::MAX;
         }
         let own = self.replica().to_raft();
         let others = self.raft.raft.prs().iter().filter(|(id, _)| **id != own);
-        let had = others.map(|(_, progress)| progress.matched).min();
-        had.unwrap_or(u64::MAX)
+        let min = others.map(|(_, progress)| progress.matched).min();
+        min.unwrap_or(u64::MAX)
     }
 
-    /// The last entry that a replica is known to have; `None` unless this one leads and the other has any.
+    /// A replica's match index; `None` if it is zero or this replica is not the leader.
     pub(crate) fn matched(&self, replica: ReplicaId) -> Option<u64> {
         let progress = self.raft.raft.prs().get(replica.to_raft())?;
         (self.leadership.is_some() && progress.matched > 0).then_some(progress.matched)
     }
 
-    /// Offers the snapshot no longer.
     pub(crate) fn withdraw_snapshot(&mut self) {
         self.log_mut().set_available(None);
     }

@@ -1,8 +1,8 @@
-//! To whom a leader hands over whose node is about to stop.
+//! Chooses the target of a leadership transfer when the leader's node shuts down.
 //!
-//! Source: D. Ongaro, "Consensus: bridging theory and practice" (2014), section 3.10. The library does its part: from then on
-//! nothing is proposed, the other is brought to the end of the log, and then asked to stand for election at once; when that
-//! has not come about within an election timeout, it is given up.
+//! See D. Ongaro, "Consensus: bridging theory and practice" (2014), section 3.10. The `raft` crate performs the
+//! transfer: it rejects proposals, brings the target up to date and sends it `TimeoutNow`. It aborts the transfer after
+//! one election timeout.
 
 use std::collections::BTreeMap;
 
@@ -13,81 +13,79 @@ use super::Group;
 use crate::ids::{NodeId, ReplicaId};
 use crate::timing::Instant;
 
-/// Who is about to stop, as far as is known here: whoever is leads nothing any more if others can.
+/// The nodes known to be shutting down. They do not lead a group if another voter can.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Going<'a> {
-    /// Whether this node is.
-    pub(crate) here: bool,
-    /// The others that are, and when they last said so.
+pub(crate) struct StoppingNodes<'a> {
+    /// Whether this node is shutting down.
+    pub(crate) includes_self: bool,
+    /// The other nodes that are shutting down, and when they last announced it.
     pub(crate) others: &'a BTreeMap<NodeId, Instant>,
 }
 
-impl Going<'_> {
-    /// Nobody.
+impl StoppingNodes<'_> {
     #[cfg(test)]
-    pub(crate) fn nobody() -> Going<'static> {
+    pub(crate) fn none() -> StoppingNodes<'static> {
         static OTHERS: BTreeMap<NodeId, Instant> = BTreeMap::new();
-        Going {
-            here: false,
+        StoppingNodes {
+            includes_self: false,
             others: &OTHERS,
         }
     }
 
-    pub(super) fn has(&self, replica: ReplicaId) -> bool {
+    pub(super) fn contains(&self, replica: ReplicaId) -> bool {
         self.others.contains_key(&replica.node())
     }
 }
 
 impl<L: OrderedStore> Group<L> {
-    /// The voter that takes over when this leader goes: one that is there, was not asked in vain before, and has the most of
-    /// the log. Of several alike the one that is to lead anyway, else another for each group.
-    pub(crate) fn successor(&self, going: Going<'_>) -> Option<ReplicaId> {
+    /// Chooses the transfer target among the live voters. It prefers one not tried before, and then the highest match
+    /// index. Ties go to the desired leader, or else are spread by group id.
+    pub(crate) fn successor(&self, stopping: StoppingNodes<'_>) -> Option<ReplicaId> {
         let leadership = self.leadership.as_ref()?;
         let progress = self.raft.raft.prs();
         let candidates = self.config.members.voters.iter().copied();
-        let candidates = candidates.filter(|replica| *replica != self.replica() && !going.has(*replica));
-        let rated = candidates.filter_map(|replica| {
+        let candidates =
+            candidates.filter(|replica| *replica != self.replica() && !stopping.contains(*replica));
+        let ranked = candidates.filter_map(|replica| {
             let progress = progress.get(replica.to_raft())?;
             let is_live = progress.recent_active && progress.state != ProgressState::Snapshot;
-            is_live.then_some((!leadership.has_asked(replica), progress.matched, replica))
+            is_live.then_some((!leadership.has_tried_transfer(replica), progress.matched, replica))
         });
-        let rated: Vec<_> = rated.collect();
-        let best = rated
+        let ranked: Vec<_> = ranked.collect();
+        let best = ranked
             .iter()
-            .map(|(is_new, matched, _)| (*is_new, *matched))
+            .map(|(is_untried, matched, _)| (*is_untried, *matched))
             .max()?;
-        let best = rated
+        let best = ranked
             .iter()
-            .filter(|(is_new, matched, _)| (*is_new, *matched) == best);
+            .filter(|(is_untried, matched, _)| (*is_untried, *matched) == best);
         let best: Vec<ReplicaId> = best.map(|(_, _, replica)| *replica).collect();
-        let ordered = self.order.as_ref().map(|order| order.leader);
-        let ordered = ordered.filter(|leader| best.contains(leader));
-        let place = usize::try_from(self.id.get()).unwrap_or_default() % best.len();
-        ordered.or_else(|| best.get(place).copied())
+        let desired_leader = self.desired.as_ref().map(|desired| desired.leader);
+        let desired_leader = desired_leader.filter(|leader| best.contains(leader));
+        let offset = usize::try_from(self.id.get()).unwrap_or_default() % best.len();
+        desired_leader.or_else(|| best.get(offset).copied())
     }
 
-    /// Stands for election if its leader has asked it to. Consensus refuses that while a change of members is committed and not
-    /// applied here, and forgets it; the leader would take no writes for an election timeout. So it is tried again when more is
-    /// applied, unless the leader has given it up and gone on.
-    pub(super) fn take_over(&mut self) {
+    /// Campaigns if the leader has sent `TimeoutNow`. Raft drops that message while a committed membership change is
+    /// unapplied, and the leader would then reject writes for an election timeout. So this retries after each apply,
+    /// until the leader aborts the transfer and appends new entries.
+    pub(super) fn try_accept_transfer(&mut self) {
         let last = self.last();
-        let asked = self.asked_to_lead.take();
-        let Some((request, _)) = asked.filter(|(_, end)| *end == last && self.halt.is_none()) else {
+        let pending = self.pending_transfer.take();
+        let Some((request, _)) = pending.filter(|(_, end)| *end == last && self.halt.is_none()) else {
             return;
         };
-        // Whether it is refused shows in what this replica is then.
+        // The resulting Raft state shows whether the message was dropped.
         let _ = self.raft.step(request.clone().into_raft());
-        let is_refused = self.raft.raft.state == StateRole::Follower && self.term() == request.term;
-        self.asked_to_lead = is_refused.then_some((request, last));
+        let was_dropped = self.raft.raft.state == StateRole::Follower && self.term() == request.term;
+        self.pending_transfer = was_dropped.then_some((request, last));
     }
 
-    /// Whether this leader has asked another to take over, and waits for that.
-    pub(crate) fn is_handing_over(&self) -> bool {
+    pub(crate) fn is_transferring(&self) -> bool {
         self.raft.raft.state == StateRole::Leader && self.raft.raft.lead_transferee.is_some()
     }
 
-    /// Whether this replica counts in majorities.
-    pub(crate) fn votes(&self) -> bool {
+    pub(crate) fn is_voter(&self) -> bool {
         let (members, replica) = (&self.config.members, self.replica());
         members.voters.contains(&replica) || members.outgoing.contains(&replica)
     }

@@ -1,4 +1,5 @@
-//! Writes that only a removed replica had when its group went on without it: kept until the owner has seen to them.
+//! Writes lost in a forced failover. They are saved from the removed replica's log until an administrator discards
+//! them.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,53 +12,53 @@ use super::keys;
 use crate::group::payload::Payload;
 use crate::ids::Incarnation;
 
-/// Where a lost write lies among those of a node: by its group, the life of that, and its place in the log.
+/// Identifies a lost write on a node by group, incarnation and log index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct LostAt([u8; 32]);
+pub struct LostWriteId([u8; 32]);
 
-impl LostAt {
-    fn of(key: &[u8]) -> Option<Self> {
+impl LostWriteId {
+    fn from_key(key: &[u8]) -> Option<Self> {
         key.get(1..)?.try_into().ok().map(Self)
     }
 
-    /// Its key, and the first key behind that.
+    /// The write's key and its immediate successor.
     fn keys(self) -> [Vec<u8>; 2] {
         [&[][..], &[0]].map(|end| [&[keys::LOST], &self.0[..], end].concat())
     }
 }
 
-/// As 64 hexadecimal digits.
-impl fmt::Display for LostAt {
+/// Formats the id as 64 hexadecimal digits.
+impl fmt::Display for LostWriteId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
     }
 }
 
-/// A text that is not the place of a lost write.
+/// A string that is not a valid [`LostWriteId`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the place of a lost write has 64 hexadecimal digits, as the node gave it")]
-pub struct InvalidLostAt;
+#[error("the id of a lost write must be 64 hexadecimal digits, as listed by the node")]
+pub struct InvalidLostWriteId;
 
-impl FromStr for LostAt {
-    type Err = InvalidLostAt;
+impl FromStr for LostWriteId {
+    type Err = InvalidLostWriteId;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let digits = |text: &str| u128::from_str_radix(text, 16).map_err(|_| InvalidLostAt);
-        let is_one = text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let digits = |text: &str| u128::from_str_radix(text, 16).map_err(|_| InvalidLostWriteId);
+        let is_valid = text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
         let (first, second) = text
             .split_at_checked(32)
-            .filter(|_| is_one)
-            .ok_or(InvalidLostAt)?;
+            .filter(|_| is_valid)
+            .ok_or(InvalidLostWriteId)?;
         let halves = [digits(first)?.to_be_bytes(), digits(second)?.to_be_bytes()];
         halves
             .as_flattened()
             .try_into()
             .map(Self)
-            .map_err(|_| InvalidLostAt)
+            .map_err(|_| InvalidLostWriteId)
     }
 }
 
-/// Whether somebody has asked for it, and it may have changed something: not what a database does by itself.
+/// Whether an operation is a client write that may change data, as opposed to internal maintenance or a pure check.
 fn is_write(operation: Operation) -> bool {
     match operation.into_write() {
         Some((_, WriteAction::Transact(changes))) => {
@@ -69,8 +70,8 @@ fn is_write(operation: Operation) -> bool {
     }
 }
 
-/// Adds the writes among a replica's last entries to a batch, so that they outlive it.
-pub(crate) fn keep(batch: &mut Batch, group: GroupId, life: Incarnation, tail: &[Entry]) {
+/// Adds the client writes in a log tail to a batch, so that they outlive the replica.
+pub(crate) fn save_lost(batch: &mut Batch, group: GroupId, incarnation: Incarnation, tail: &[Entry]) {
     let entries = tail
         .iter()
         .filter(|entry| entry.get_entry_type() == EntryType::EntryNormal);
@@ -78,21 +79,21 @@ pub(crate) fn keep(batch: &mut Batch, group: GroupId, life: Incarnation, tail: &
         if let Ok(Some(Payload::Command(bytes))) = Payload::decode(&entry.data)
             && postcard::from_bytes(&bytes).is_ok_and(|command: Command| is_write(command.operation))
         {
-            batch.put(keys::lost(group, life, entry.index), &entry.data);
+            batch.put(keys::lost(group, incarnation, entry.index), &entry.data);
         }
     }
 }
 
-/// The writes that are lost and kept, behind a place, in the order of their places: of about so many bytes, and at least one if
-/// there is any.
+/// Reads the saved lost writes that follow `after`, in id order. Returns about `limit` bytes, and at least one write if
+/// any exists.
 ///
 /// # Errors
 /// Any [`StoreError`].
 pub fn read_lost(
     store: &impl OrderedStore,
-    after: Option<LostAt>,
+    after: Option<LostWriteId>,
     limit: usize,
-) -> Result<Vec<(LostAt, Command)>, StoreError> {
+) -> Result<Vec<(LostWriteId, Command)>, StoreError> {
     let mut range = KeyRange::prefixed(&[keys::LOST]);
     if let Some(after) = after {
         let [_, next] = after.keys();
@@ -106,8 +107,8 @@ pub fn read_lost(
     {
         bytes += value.len();
         let corrupt =
-            |error: &dyn fmt::Display| StoreError::Corrupt(format!("a lost write cannot be read: {error}"));
-        let at = LostAt::of(key).ok_or_else(|| corrupt(&"its key has another length"))?;
+            |error: &dyn fmt::Display| StoreError::Corrupt(format!("cannot decode a lost write: {error}"));
+        let at = LostWriteId::from_key(key).ok_or_else(|| corrupt(&"the key has an invalid length"))?;
         if let Some(Payload::Command(command)) = Payload::decode(value).map_err(|error| corrupt(&error))? {
             found.push((
                 at,
@@ -119,9 +120,9 @@ pub fn read_lost(
     Ok(found)
 }
 
-/// Adds to a batch that the lost writes up to a place, and that there, are kept no longer: those of the same life of the group,
-/// for of others there may be new ones that nobody has seen.
-pub fn forget_lost(batch: &mut Batch, until: LostAt) {
+/// Adds to a batch the deletion of lost writes up to and including `until`. Only writes of the same group and
+/// incarnation are deleted, because others may be new and not reviewed yet.
+pub fn discard_lost(batch: &mut Batch, until: LostWriteId) {
     let [mut start, end] = until.keys();
     start.truncate(start.len() - size_of::<u64>());
     batch.delete_range(KeyRange {
@@ -165,19 +166,19 @@ mod tests {
     }
 
     #[test]
-    fn lost_writes_are_kept_until_they_are_forgotten() {
+    fn lost_writes_are_kept_until_discarded() {
         let store = MemoryStore::default();
         let database = DatabaseName::default_database();
-        let own = command(4, Operation::ForgetRequests { database, before: 1 });
+        let internal = command(4, Operation::ForgetRequests { database, before: 1 });
         let tail = [
             entry(1, &Payload::Epoch(Default::default())),
             write(2),
             write(3),
-            own,
+            internal,
         ];
         let mut batch = Batch::default();
-        keep(&mut batch, GroupId::new(4), Incarnation::FIRST, &tail);
-        keep(&mut batch, GroupId::new(5), Incarnation::FIRST, &[write(9)]);
+        save_lost(&mut batch, GroupId::new(4), Incarnation::FIRST, &tail);
+        save_lost(&mut batch, GroupId::new(5), Incarnation::FIRST, &[write(9)]);
         store.write(&batch, Durability::Synced).unwrap();
 
         let read = |after, limit| {
@@ -192,21 +193,25 @@ mod tests {
         let (rest, last) = read(Some(at), usize::MAX);
         assert_eq!(rest, [3, 9]);
 
-        let forget = |until| {
+        let discard = |until| {
             let mut batch = Batch::default();
-            forget_lost(&mut batch, until);
+            discard_lost(&mut batch, until);
             store.write(&batch, Durability::Synced).unwrap();
         };
-        forget(last.unwrap());
-        assert_eq!(read(None, usize::MAX).0, [2, 3], "those of the other group stay");
-        forget(at);
+        discard(last.unwrap());
+        assert_eq!(
+            read(None, usize::MAX).0,
+            [2, 3],
+            "the writes of the other group remain"
+        );
+        discard(at);
         assert_eq!(read(None, usize::MAX).0, [3]);
     }
 
     #[test]
-    fn no_other_text_is_a_place() {
+    fn malformed_ids_are_rejected() {
         for text in ["", "12", &"x".repeat(64), &"+".repeat(64), &"ä".repeat(32)] {
-            assert_eq!(text.parse::<LostAt>(), Err(InvalidLostAt), "{text}");
+            assert_eq!(text.parse::<LostWriteId>(), Err(InvalidLostWriteId), "{text}");
         }
     }
 }

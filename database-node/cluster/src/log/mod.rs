@@ -1,7 +1,7 @@
-//! The logs of all groups of a node, in one store with one writer.
+//! The Raft logs of all groups of a node, in one store with one writer.
 //!
-//! What is to be written goes into batches that a driver writes and syncs; until then it is here, in memory, and so is
-//! the newest part of every log. Older entries are read from the store.
+//! Writes go into batches that the driver persists. Unpersisted entries and the tail of each log are cached in memory.
+//! Older entries are read from the store.
 
 mod keys;
 mod lost;
@@ -19,21 +19,21 @@ use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
 use crate::group::config::Members;
-use crate::ids::{LogPoint, ReplicaId};
+use crate::ids::{EntryId, ReplicaId};
 use crate::wire::raft::WireEntry;
-pub(crate) use lost::keep;
-pub use lost::{InvalidLostAt, LostAt, forget_lost, read_lost};
+pub(crate) use lost::save_lost;
+pub use lost::{InvalidLostWriteId, LostWriteId, discard_lost, read_lost};
 pub use records::Identity;
-pub(crate) use records::{LogRecord, Removed};
+pub(crate) use records::{LogRecord, Tombstone};
 
-/// How many applied entries of a group stay in memory, for replicas that are a little behind.
+/// The number of applied entries cached per group, for followers that lag slightly.
 const CACHED_ENTRIES: usize = 256;
 /// The most entries that Raft gets at once from the store. The consensus thread reads them, so a replica that is far behind
 /// must not keep it from sending heartbeats.
 const MAX_STORED_ENTRIES: u64 = 512;
-/// How many bytes of applied entries of a group stay in memory.
+/// The bytes of applied entries cached per group.
 const CACHED_BYTES: usize = 1 << 20;
-/// How many bytes of entries that are safe and not applied stay in memory, unless it is said otherwise.
+/// The default limit on cached entries that are persisted but not applied, in bytes.
 const UNAPPLIED_BYTES: usize = 4 << 20;
 
 /// Reads the identity of a node.
@@ -43,15 +43,15 @@ const UNAPPLIED_BYTES: usize = 4 << 20;
 pub fn read_identity(store: &impl OrderedStore) -> Result<Option<Identity>, StoreError> {
     store
         .get(&keys::IDENTITY, |bytes| {
-            records::decode("the identity of the node", bytes)
+            records::decode("the node identity", bytes)
         })?
         .transpose()
 }
 
-/// The prefixes of all keys but those of the logs of shards: who the node is, and the meta group.
+/// The prefixes of all keys except those of shard logs: the node identity and the meta group.
 #[cfg(feature = "mistakes")]
 #[must_use]
-pub fn kept_without_groups() -> Vec<Vec<u8>> {
+pub fn non_shard_prefixes() -> Vec<Vec<u8>> {
     let meta = crate::meta::META;
     vec![
         keys::IDENTITY.to_vec(),
@@ -94,32 +94,35 @@ pub(crate) fn put_checkpoint(
     Ok(())
 }
 
-/// The records of all groups that have a log here.
+/// Reads the records of all local logs.
 pub(crate) fn read_records(store: &impl OrderedStore) -> Result<BTreeMap<GroupId, LogRecord>, StoreError> {
     let snapshot = store.snapshot();
     let mut cursor = snapshot.scan(keys::records(), Order::Ascending)?;
     let mut found = BTreeMap::new();
     while let Some((key, value)) = cursor.entry() {
         let group = keys::group_of(key)
-            .ok_or_else(|| StoreError::Corrupt("the key of a log's record has another length".to_owned()))?;
-        found.insert(group, records::decode("the record of a log", value)?);
+            .ok_or_else(|| StoreError::Corrupt("the key of a log record has an invalid length".to_owned()))?;
+        found.insert(group, records::decode("a log record", value)?);
         cursor.advance()?;
     }
     Ok(found)
 }
 
-/// Which replica of a group was removed here last.
-pub(crate) fn read_removed(store: &impl OrderedStore, group: GroupId) -> Result<Option<Removed>, StoreError> {
+/// Reads the tombstone of the group's most recently removed local replica.
+pub(crate) fn read_tombstone(
+    store: &impl OrderedStore,
+    group: GroupId,
+) -> Result<Option<Tombstone>, StoreError> {
     store
-        .get(&keys::removed(group), |bytes| {
-            records::decode("the note of a removed replica", bytes)
+        .get(&keys::tombstone(group), |bytes| {
+            records::decode("a replica tombstone", bytes)
         })?
         .transpose()
 }
 
 /// A snapshot that can be sent.
 #[derive(Debug, Clone)]
-pub(crate) struct Available {
+pub(crate) struct AvailableSnapshot {
     pub(crate) snapshot: Snapshot,
     pub(crate) index: u64,
     pub(crate) members: Members,
@@ -130,27 +133,27 @@ pub(crate) struct GroupLog<L> {
     store: Arc<L>,
     group: GroupId,
     record: LogRecord,
-    /// The newest entries, without a gap up to the last. Everything that may not be in the store yet is here.
+    /// The contiguous tail of the log. It includes every entry that may not be persisted yet.
     cache: VecDeque<Entry>,
     cached_bytes: usize,
-    /// So many bytes of entries stay in memory that are safe in the store and not applied.
+    /// The limit on cached entries that are persisted but not applied, in bytes.
     unapplied_bytes: usize,
-    last: LogPoint,
-    /// The last entry that is safe in the store.
+    last: EntryId,
+    /// The last persisted index.
     persisted: u64,
-    /// The last entry that is applied.
+    /// The last applied index.
     applied: u64,
-    /// The members as of when the replica was opened.
+    /// The members when the replica was opened.
     members: Members,
-    available: Option<Available>,
-    /// Set when consensus asked for a snapshot that is not there.
-    wanted: Cell<bool>,
-    /// Why the log could not be read. The replica must stop: what consensus was told instead is not true.
+    available: Option<AvailableSnapshot>,
+    /// Set when Raft requested a snapshot and none was available.
+    snapshot_requested: Cell<bool>,
+    /// The first read error. The replica must halt, because Raft was given a placeholder result instead.
     failed: RefCell<Option<StoreError>>,
 }
 
 impl<L: OrderedStore> GroupLog<L> {
-    /// A log without entries, behind a point: `truncated` is where the state stands that it goes on from.
+    /// Creates an empty log that starts after `record.truncated`, the position of the state.
     pub(crate) fn create(store: Arc<L>, group: GroupId, record: LogRecord, members: Members) -> Self {
         let last = record.truncated;
         Self {
@@ -164,13 +167,13 @@ impl<L: OrderedStore> GroupLog<L> {
             applied: last.index,
             members,
             available: None,
-            wanted: Cell::new(false),
+            snapshot_requested: Cell::new(false),
             failed: RefCell::new(None),
             record,
         }
     }
 
-    /// The log that is in the store.
+    /// Opens an existing log.
     pub(crate) fn open(
         store: Arc<L>,
         group: GroupId,
@@ -183,11 +186,12 @@ impl<L: OrderedStore> GroupLog<L> {
         let snapshot = store.snapshot();
         let cursor = snapshot.scan(keys::all_entries(group), Order::Descending)?;
         if let Some((key, value)) = cursor.entry() {
-            let index = keys::index_of(key)
-                .ok_or_else(|| StoreError::Corrupt("the key of an entry has another length".to_owned()))?;
-            let entry: WireEntry = records::decode("an entry of the log", value)?;
+            let index = keys::index_of(key).ok_or_else(|| {
+                StoreError::Corrupt("the key of a log entry has an invalid length".to_owned())
+            })?;
+            let entry: WireEntry = records::decode("a log entry", value)?;
             if index > log.last.index {
-                log.last = LogPoint {
+                log.last = EntryId {
                     index,
                     term: entry.term,
                 };
@@ -207,37 +211,35 @@ impl<L: OrderedStore> GroupLog<L> {
         &self.record
     }
 
-    /// The end of the log.
-    pub(crate) fn last(&self) -> LogPoint {
+    pub(crate) fn last(&self) -> EntryId {
         self.last
     }
 
-    /// The index before the first entry.
-    pub(crate) fn truncated(&self) -> LogPoint {
+    /// The entry before the first one in the log.
+    pub(crate) fn truncated(&self) -> EntryId {
         self.record.truncated
     }
 
-    /// How many entries there are.
     pub(crate) fn len(&self) -> u64 {
         self.last.index - self.record.truncated.index
     }
 
-    /// Why the log could not be read.
+    /// The first read error, if any.
     pub(crate) fn failure(&self) -> Option<StoreError> {
         self.failed.borrow().clone()
     }
 
-    /// Whether consensus has asked for a snapshot since this was called last.
-    pub(crate) fn take_wanted(&self) -> bool {
-        self.wanted.take()
+    /// Whether Raft has requested a snapshot since the last call.
+    pub(crate) fn take_snapshot_request(&self) -> bool {
+        self.snapshot_requested.take()
     }
 
     /// Offers a snapshot to replicas that are too far behind.
-    pub(crate) fn set_available(&mut self, available: Option<Available>) {
+    pub(crate) fn set_available(&mut self, available: Option<AvailableSnapshot>) {
         self.available = available;
     }
 
-    /// Appends entries, which replace those from the first on.
+    /// Appends entries, overwriting any existing ones from the first new index on.
     pub(crate) fn append(&mut self, batch: &mut Batch, entries: Vec<Entry>) -> Result<(), StoreError> {
         let Some(first) = entries.first().map(|entry| entry.index) else {
             return Ok(());
@@ -252,9 +254,9 @@ impl<L: OrderedStore> GroupLog<L> {
             self.persisted = self.persisted.min(first - 1);
         }
         for entry in entries {
-            let stored = records::encode(&WireEntry::of(entry.clone()))?;
+            let stored = records::encode(&WireEntry::from_raft(entry.clone()))?;
             batch.put(keys::entry(self.group, entry.index), stored);
-            self.last = LogPoint {
+            self.last = EntryId {
                 index: entry.index,
                 term: entry.term,
             };
@@ -264,24 +266,22 @@ impl<L: OrderedStore> GroupLog<L> {
         Ok(())
     }
 
-    /// Notes what the replica has promised.
     pub(crate) fn set_hard_state(&mut self, batch: &mut Batch, state: &HardState) -> Result<(), StoreError> {
         (self.record.term, self.record.vote, self.record.commit) = (state.term, state.vote, state.commit);
         self.put_record(batch)
     }
 
-    /// Notes up to where the log is committed.
+    /// Writes the commit index.
     pub(crate) fn put_commit(&mut self, batch: &mut Batch, commit: u64) -> Result<(), StoreError> {
         self.record.commit = self.record.commit.max(commit);
         self.put_record(batch)
     }
 
-    /// Writes the record as it is.
     pub(crate) fn put_record(&self, batch: &mut Batch) -> Result<(), StoreError> {
         put_record(batch, self.group, &self.record)
     }
 
-    /// Drops the entries up to an index that is applied, for good, by the state.
+    /// Compacts the log up to `index`, which must be durably applied.
     pub(crate) fn truncate(&mut self, batch: &mut Batch, index: u64) -> Result<(), StoreError> {
         if index <= self.record.truncated.index || index > self.last.index {
             return Ok(());
@@ -295,15 +295,15 @@ impl<L: OrderedStore> GroupLog<L> {
                 self.cached_bytes -= size(&entry);
             }
         }
-        self.record.truncated = LogPoint { index, term };
+        self.record.truncated = EntryId { index, term };
         self.put_record(batch)
     }
 
-    /// Begins again behind a point, as after a snapshot.
+    /// Clears the log and restarts it after `at`, as after a snapshot.
     pub(crate) fn reset(
         &mut self,
         batch: &mut Batch,
-        at: LogPoint,
+        at: EntryId,
         members: Members,
     ) -> Result<(), StoreError> {
         batch.delete_range(keys::all_entries(self.group));
@@ -317,46 +317,43 @@ impl<L: OrderedStore> GroupLog<L> {
         self.put_record(batch)
     }
 
-    /// Removes the log, and notes whose it was: that replica never comes back.
-    pub(crate) fn destroy(group: GroupId, batch: &mut Batch, removed: Removed) -> Result<(), StoreError> {
+    /// Removes the log and writes a tombstone, so that the replica id is never reused.
+    pub(crate) fn destroy(group: GroupId, batch: &mut Batch, tombstone: Tombstone) -> Result<(), StoreError> {
         batch.delete_range(keys::all_entries(group));
         batch.delete(keys::record(group));
-        batch.put(keys::removed(group), records::encode(&removed)?);
+        batch.put(keys::tombstone(group), records::encode(&tombstone)?);
         Ok(())
     }
 
-    /// Notes that everything up to an index is safe in the store.
     pub(crate) fn set_persisted(&mut self, index: u64) {
         self.persisted = self.persisted.max(index.min(self.last.index));
         self.evict();
     }
 
-    /// Notes that everything up to an index is applied.
     pub(crate) fn set_applied(&mut self, index: u64) {
         self.applied = self.applied.max(index);
         self.evict();
     }
 
-    /// The members as of now, for a replica that is opened anew on this log.
+    /// Sets the members that Raft starts with when a replica is opened on this log.
     pub(crate) fn set_members(&mut self, members: Members) {
         self.members = members;
     }
 
-    /// Keeps so many bytes of entries in memory that are not applied; more are read from the store again.
-    pub(crate) fn keep_unapplied(&mut self, bytes: u64) {
+    /// Limits the cached unapplied entries. Entries over the limit are read back from the store.
+    pub(crate) fn set_unapplied_limit(&mut self, bytes: u64) {
         self.unapplied_bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
     }
 
-    /// How many bytes of entries are in memory.
     #[cfg(test)]
     pub(crate) fn cached_bytes(&self) -> usize {
         self.cached_bytes
     }
 
-    /// Keeps no entry in memory that is safe in the store and applied.
-    pub(crate) fn release(&mut self) {
-        let safe = self.persisted.min(self.applied);
-        while self.cache.front().is_some_and(|entry| entry.index <= safe) {
+    /// Evicts all entries that are persisted and applied.
+    pub(crate) fn release_cache(&mut self) {
+        let evictable = self.persisted.min(self.applied);
+        while self.cache.front().is_some_and(|entry| entry.index <= evictable) {
             if let Some(entry) = self.cache.pop_front() {
                 self.cached_bytes -= size(&entry);
             }
@@ -365,13 +362,13 @@ impl<L: OrderedStore> GroupLog<L> {
     }
 
     fn evict(&mut self) {
-        let safe = self.persisted.min(self.applied);
-        let is_superfluous = |cache: &VecDeque<Entry>, bytes: usize, first: u64| {
-            let is_many = cache.len() > CACHED_ENTRIES || bytes > CACHED_BYTES;
-            (is_many && first <= safe) || (bytes > self.unapplied_bytes && first <= self.persisted)
+        let evictable = self.persisted.min(self.applied);
+        let should_evict = |cache: &VecDeque<Entry>, bytes: usize, first: u64| {
+            let is_full = cache.len() > CACHED_ENTRIES || bytes > CACHED_BYTES;
+            (is_full && first <= evictable) || (bytes > self.unapplied_bytes && first <= self.persisted)
         };
         while let Some(first) = self.cache.front().map(|entry| entry.index)
-            && is_superfluous(&self.cache, self.cached_bytes, first)
+            && should_evict(&self.cache, self.cached_bytes, first)
         {
             if let Some(entry) = self.cache.pop_front() {
                 self.cached_bytes -= size(&entry);
@@ -379,7 +376,7 @@ impl<L: OrderedStore> GroupLog<L> {
         }
     }
 
-    /// Reads entries from one index up to, not including, another, at most about `limit` bytes and at least one.
+    /// Reads the entries in `low..high`: at least one, and about `limit` bytes at most.
     pub(crate) fn read(&self, low: u64, high: u64, limit: u64) -> Result<Vec<Entry>, StoreError> {
         let (mut found, mut bytes) = (Vec::new(), 0);
         let first_cached = self.first_cached();
@@ -401,10 +398,7 @@ impl<L: OrderedStore> GroupLog<L> {
                 (None, None) => self.read_stored(index)?,
             };
             let entry = entry.ok_or_else(|| {
-                StoreError::Corrupt(format!(
-                    "entry {index} of the log of group {} is missing",
-                    self.group
-                ))
+                StoreError::Corrupt(format!("log entry {index} of group {} is missing", self.group))
             })?;
             bytes += size(&entry) as u64;
             if !found.is_empty() && bytes > limit {
@@ -415,8 +409,8 @@ impl<L: OrderedStore> GroupLog<L> {
         Ok(found)
     }
 
-    /// Of what kinds entries are, without what they say: that is all for which consensus wants any number of them, to see
-    /// whether a change of members is among them.
+    /// Reads entries without the payloads of normal ones. Raft requests an unbounded range only to look for membership
+    /// changes.
     fn read_kinds(&self, low: u64, high: u64) -> Result<Vec<Entry>, StoreError> {
         let kind = |index| {
             let mut read = self.read(index, index + 1, u64::MAX)?;
@@ -465,18 +459,18 @@ fn size(entry: &Entry) -> usize {
     entry.data.len() + entry.context.len() + 32
 }
 
-/// As the consensus library reads it. It ends the process at most errors, so a log that cannot be read answers
-/// something harmless, and says that it failed: the caller looks before anything leaves the replica.
 fn decode_entry(bytes: &[u8], index: u64) -> Result<Entry, StoreError> {
-    Ok(records::decode::<WireEntry>("an entry of the log", bytes)?.into_raft(index))
+    Ok(records::decode::<WireEntry>("a log entry", bytes)?.into_raft(index))
 }
 
+/// The `raft` crate panics on most storage errors. So a failed read returns a harmless placeholder and records the
+/// error, which the caller checks before the replica sends anything.
 impl<L: OrderedStore> Storage for GroupLog<L> {
     fn initial_state(&self) -> raft::Result<RaftState> {
         let hard_state = HardState {
             term: self.record.term,
             vote: self.record.vote,
-            // What was applied was committed, also when a crash took the word of it; and never ahead of the entries.
+            // Applied entries were committed, even if a crash lost the commit index. It must not exceed the last index.
             commit: self.record.commit.max(self.applied).min(self.last.index),
             ..HardState::default()
         };
@@ -544,7 +538,7 @@ impl<L: OrderedStore> Storage for GroupLog<L> {
 
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
         match &self.available {
-            // Whoever gets it goes on with the log behind it, and must be a member as of it.
+            // The log must continue from the snapshot, and the recipient must be a member in it.
             Some(available)
                 if available.index >= request_index.max(self.record.truncated.index)
                     && available.members.contains(ReplicaId::from_raft(to)) =>
@@ -552,7 +546,7 @@ impl<L: OrderedStore> Storage for GroupLog<L> {
                 Ok(available.snapshot.clone())
             }
             _ => {
-                self.wanted.set(true);
+                self.snapshot_requested.set(true);
                 Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable))
             }
         }

@@ -1,13 +1,13 @@
-//! What lies in a node's log besides entries. Every record begins with its version.
+//! Metadata records in a node's log store. Each record starts with a version byte.
 
 use pliantdb_storage::store::StoreError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::group::config::GroupConfig;
-use crate::ids::{Epoch, Incarnation, LogPoint, NodeId, ReplicaId};
+use crate::ids::{EntryId, Epoch, Incarnation, NodeId, ReplicaId};
 
-/// Who this node is. It is written once, when it has joined.
+/// A node's identity. It is written once, when the node joins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// The cluster.
@@ -16,43 +16,36 @@ pub struct Identity {
     pub node: NodeId,
 }
 
-/// What a replica has promised, and where its log begins.
+/// The persistent metadata of a replica: its Raft hard state and the start of its log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LogRecord {
-    /// The replica that this log is of.
+    /// The replica that owns the log.
     pub(crate) replica: ReplicaId,
-    /// The life of the group that it is in.
     pub(crate) incarnation: Incarnation,
-    /// The latest term it has heard of.
     pub(crate) term: u64,
-    /// Whom it voted for in that term; 0 for nobody.
+    /// The Raft id of the replica voted for in `term`; 0 for none.
     pub(crate) vote: u64,
-    /// Up to where it knows the log to be committed.
     pub(crate) commit: u64,
-    /// The entry before the first of the log.
-    pub(crate) truncated: LogPoint,
-    /// The epoch of what the meta group wanted when this replica was made: what it wanted before does not concern it.
+    /// The entry before the first one in the log.
+    pub(crate) truncated: EntryId,
+    /// The group's epoch when this replica was created. Decisions of earlier epochs do not apply to it.
     pub(crate) created: Epoch,
-    /// When this replica was forced to go on alone: the configuration since. It counts until the state has one of this
-    /// incarnation.
+    /// The configuration set when this replica was forced. It applies until the state has one of the same incarnation.
     pub(crate) forced: Option<GroupConfig>,
-    /// Where its log ended then.
-    pub(crate) fork: Option<LogPoint>,
+    /// The last log entry when the replica was forced.
+    pub(crate) fork: Option<EntryId>,
 }
 
-/// The last replica of a group that was removed from a node.
+/// Records the last replica of a group that was removed from this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Removed {
-    /// The life of the group in which it was.
+pub(crate) struct Tombstone {
     pub(crate) incarnation: Incarnation,
-    /// The replica.
     pub(crate) replica: ReplicaId,
 }
 
 /// The version of every record but the checkpoint.
 const VERSION: u8 = 1;
 
-/// A record's bytes.
 pub(crate) fn encode<T: Serialize>(record: &T) -> Result<Vec<u8>, StoreError> {
     encode_as(VERSION, record)
 }
@@ -62,7 +55,7 @@ pub(crate) fn encode_as<T: Serialize>(version: u8, record: &T) -> Result<Vec<u8>
     postcard::to_extend(record, vec![version]).map_err(|error| StoreError::Engine(error.to_string()))
 }
 
-/// What a record's bytes say.
+/// Decodes a record. `kind` names it in errors.
 pub(crate) fn decode<T: DeserializeOwned>(kind: &'static str, bytes: &[u8]) -> Result<T, StoreError> {
     decode_up_to(VERSION, kind, bytes)
 }
@@ -75,12 +68,12 @@ pub(crate) fn decode_up_to<T: DeserializeOwned>(
 ) -> Result<T, StoreError> {
     match bytes.split_first() {
         Some((found, rest)) if (VERSION..=supported).contains(found) => postcard::from_bytes(rest)
-            .map_err(|error| StoreError::Corrupt(format!("{kind} cannot be read: {error}"))),
+            .map_err(|error| StoreError::Corrupt(format!("cannot decode {kind}: {error}"))),
         Some((&found, _)) if found > supported => Err(StoreError::NewerRecord {
             kind,
             found,
             supported,
         }),
-        _ => Err(StoreError::Corrupt(format!("{kind} has no version"))),
+        _ => Err(StoreError::Corrupt(format!("{kind} has no valid version byte"))),
     }
 }

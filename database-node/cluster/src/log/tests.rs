@@ -1,4 +1,4 @@
-//! A log against a list of what it should have; over stores that crash, and over bad ones.
+//! Model-based tests of the log, including crashes and corrupt stores.
 
 use pliantdb_fuzzing::{Input, RUNS, bytes};
 use pliantdb_storage::store::{Durability, Fault, MemoryStore};
@@ -16,8 +16,8 @@ fn replica(generation: u32) -> ReplicaId {
     ReplicaId::new(NodeId::new(1), generation)
 }
 
-fn point(index: u64, term: u64) -> LogPoint {
-    LogPoint { index, term }
+fn point(index: u64, term: u64) -> EntryId {
+    EntryId { index, term }
 }
 
 fn record() -> LogRecord {
@@ -49,31 +49,31 @@ fn context() -> GetEntriesContext {
     GetEntriesContext::empty(false)
 }
 
-/// What a log should have.
+/// The expected contents of the log.
 #[derive(Debug, Clone)]
 struct Model {
-    truncated: LogPoint,
+    truncated: EntryId,
     entries: Vec<Entry>,
 }
 
 impl Model {
-    fn last(&self) -> LogPoint {
+    fn last(&self) -> EntryId {
         let last = self.entries.last().map(|entry| point(entry.index, entry.term));
         last.unwrap_or(self.truncated)
     }
 }
 
-struct Pair {
+struct Harness {
     store: Arc<MemoryStore>,
     log: GroupLog<MemoryStore>,
     model: Model,
-    /// As of each batch that can be lost, beginning with what cannot.
-    past: Vec<Model>,
+    /// The model at the last sync, followed by the model after each unsynced batch.
+    history: Vec<Model>,
     persisted: u64,
     applied: u64,
 }
 
-impl Pair {
+impl Harness {
     fn new() -> Self {
         let store = Arc::new(MemoryStore::default());
         let log = GroupLog::create(Arc::clone(&store), GROUP, record(), Members::default());
@@ -81,23 +81,23 @@ impl Pair {
             truncated: point(1, 1),
             entries: Vec::new(),
         };
-        let pair = Self {
+        let harness = Self {
             store,
             log,
-            past: vec![model.clone()],
+            history: vec![model.clone()],
             model,
             persisted: 1,
             applied: 1,
         };
         let mut batch = Batch::default();
-        pair.log.put_record(&mut batch).unwrap();
-        pair.store.write(&batch, Durability::Synced).unwrap();
-        pair
+        harness.log.put_record(&mut batch).unwrap();
+        harness.store.write(&batch, Durability::Synced).unwrap();
+        harness
     }
 
     fn write(&mut self, batch: &Batch) {
         self.store.write(batch, Durability::Buffered).unwrap();
-        self.past.push(self.model.clone());
+        self.history.push(self.model.clone());
     }
 
     fn append(&mut self, back: u64, sizes: &[u16]) {
@@ -122,7 +122,7 @@ impl Pair {
 
     fn sync(&mut self) {
         self.store.sync().unwrap();
-        self.past = vec![self.model.clone()];
+        self.history = vec![self.model.clone()];
         self.persisted = self.model.last().index;
         self.log.set_persisted(self.persisted);
     }
@@ -157,13 +157,13 @@ impl Pair {
     }
 
     fn crash(&mut self, kept: usize) {
-        let kept = kept % self.past.len();
+        let kept = kept % self.history.len();
         self.store.crash_keeping(kept);
-        self.model = self.past.swap_remove(kept);
-        self.past = vec![self.model.clone()];
+        self.model = self.history.swap_remove(kept);
+        self.history = vec![self.model.clone()];
         let records = read_records(self.store.as_ref()).unwrap();
         let record = records.get(&GROUP).cloned().unwrap();
-        // The state has never more than the log, and may have less.
+        // The applied index may lag the log, but never exceeds it.
         self.applied = self
             .model
             .truncated
@@ -174,8 +174,8 @@ impl Pair {
         self.log = GroupLog::open(store, GROUP, record, Members::default(), self.applied).unwrap();
     }
 
-    /// The log has what it should have, and nothing else.
-    fn compare(&self) {
+    /// Asserts that the log matches the model.
+    fn assert_matches_model(&self) {
         let (log, model) = (&self.log, &self.model);
         let last = model.last();
         assert_eq!((log.truncated(), log.last()), (model.truncated, last));
@@ -207,7 +207,7 @@ impl Pair {
         if let Some(entry) = model.entries.first() {
             let one = log.entries(first, last.index + 1, 0, context()).unwrap();
             assert_eq!(one, std::slice::from_ref(entry), "at least one");
-            // So many bytes as the first two have.
+            // A limit that fits exactly the first two entries.
             let two = log.entries(
                 first,
                 last.index + 1,
@@ -222,7 +222,7 @@ impl Pair {
         let state = log.initial_state().unwrap().hard_state;
         assert!(state.commit >= self.applied.min(last.index) && state.commit <= last.index);
         assert_eq!(log.failure(), None);
-        // What is not known to be safe is in memory.
+        // Unpersisted entries must be cached.
         let in_memory = log.cache.front().map_or(last.index + 1, |entry| entry.index);
         assert!(in_memory <= self.persisted + 1);
         assert_eq!(log.cached_bytes, log.cache.iter().map(size).sum::<usize>());
@@ -255,105 +255,105 @@ fn action() -> impl Strategy<Value = Action> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
-    fn a_log_has_what_was_appended_and_not_dropped(actions in proptest::collection::vec(action(), 1..40)) {
-        let mut pair = Pair::new();
+    fn log_matches_model(actions in proptest::collection::vec(action(), 1..40)) {
+        let mut harness = Harness::new();
         for action in &actions {
             match action {
-                Action::Append(back, sizes) => pair.append(*back, sizes),
-                // More than stays in memory.
-                Action::Many => pair.append(0, &[1; 300]),
-                Action::Sync => pair.sync(),
-                Action::Apply(count) => pair.apply(*count),
-                Action::Truncate(index) => pair.truncate(*index),
-                Action::Reset(ahead) => pair.reset(*ahead),
-                Action::Crash(kept) => pair.crash(*kept),
+                Action::Append(back, sizes) => harness.append(*back, sizes),
+                // More entries than the cache holds.
+                Action::Many => harness.append(0, &[1; 300]),
+                Action::Sync => harness.sync(),
+                Action::Apply(count) => harness.apply(*count),
+                Action::Truncate(index) => harness.truncate(*index),
+                Action::Reset(ahead) => harness.reset(*ahead),
+                Action::Crash(kept) => harness.crash(*kept),
             }
-            pair.compare();
+            harness.assert_matches_model();
         }
     }
 
     #[test]
-    fn a_log_that_cannot_be_read_says_so(
+    fn read_errors_are_recorded(
         count in 1_u64..600,
         low in 1_u64..700,
         length in 0_u64..700,
         is_reopened in any::<bool>(),
     ) {
-        let mut pair = Pair::new();
+        let mut harness = Harness::new();
         for _ in 0..count {
-            pair.append(0, &[5]);
+            harness.append(0, &[5]);
         }
-        pair.sync();
-        pair.apply(count);
+        harness.sync();
+        harness.apply(count);
         if is_reopened {
-            pair.crash(0);
+            harness.crash(0);
         }
-        pair.store.set_fault(Fault::Corrupt { prefix: vec![1] });
-        let last = pair.model.last().index;
+        harness.store.set_fault(Fault::Corrupt { prefix: vec![1] });
+        let last = harness.model.last().index;
         let high = (low + length).min(last + 1);
-        let first_cached = pair.log.cache.front().map_or(last + 1, |entry| entry.index);
+        let first_cached = harness.log.cache.front().map_or(last + 1, |entry| entry.index);
         let (low, reads_store) = (low.max(2), low.max(2) < high.min(first_cached));
         if low < high {
-            let found = pair.log.entries(low, high, u64::MAX, context()).unwrap();
+            let found = harness.log.entries(low, high, u64::MAX, context()).unwrap();
             prop_assert_eq!(found.is_empty(), reads_store);
         }
-        prop_assert_eq!(pair.log.failure().is_some(), low < high && reads_store);
+        prop_assert_eq!(harness.log.failure().is_some(), low < high && reads_store);
         for index in 1..=last {
-            let term = pair.log.term(index);
+            let term = harness.log.term(index);
             prop_assert_eq!(term.is_ok(), index == 1 || index == last || index >= first_cached);
         }
-        prop_assert_eq!(pair.log.failure().is_some(), first_cached > 2 && last > 2);
+        prop_assert_eq!(harness.log.failure().is_some(), first_cached > 2 && last > 2);
     }
 }
 
 #[test]
-fn a_log_whose_last_entry_is_damaged_cannot_be_opened() {
-    let mut pair = Pair::new();
-    pair.append(0, &[5, 6]);
-    pair.sync();
-    pair.store.set_fault(Fault::Corrupt { prefix: vec![1] });
-    let store = Arc::clone(&pair.store);
+fn open_fails_on_corrupt_last_entry() {
+    let mut harness = Harness::new();
+    harness.append(0, &[5, 6]);
+    harness.sync();
+    harness.store.set_fault(Fault::Corrupt { prefix: vec![1] });
+    let store = Arc::clone(&harness.store);
     assert!(GroupLog::open(store, GROUP, record(), Members::default(), 1).is_err());
 }
 
 #[test]
 fn long_backlog_is_read_in_bounded_steps() {
-    let mut pair = Pair::new();
-    pair.append(0, &[4; 2_000]);
-    pair.sync();
-    pair.apply(2_000);
-    let (mut read, end) = (Vec::new(), pair.model.last().index + 1);
-    while read.len() < pair.model.entries.len() {
-        let step = pair
+    let mut harness = Harness::new();
+    harness.append(0, &[4; 2_000]);
+    harness.sync();
+    harness.apply(2_000);
+    let (mut read, end) = (Vec::new(), harness.model.last().index + 1);
+    while read.len() < harness.model.entries.len() {
+        let step = harness
             .log
             .entries(2 + read.len() as u64, end, 1 << 20, context())
             .unwrap();
         assert!((1..=MAX_STORED_ENTRIES as usize + CACHED_ENTRIES).contains(&step.len()));
         read.extend(step);
     }
-    assert_eq!(read, pair.model.entries);
+    assert_eq!(read, harness.model.entries);
 }
 
 #[test]
-fn a_gap_in_the_store_is_a_failure() {
-    let mut pair = Pair::new();
-    pair.append(0, &[5, 6, 8]);
-    pair.sync();
+fn missing_entry_is_a_read_error() {
+    let mut harness = Harness::new();
+    harness.append(0, &[5, 6, 8]);
+    harness.sync();
     let mut batch = Batch::default();
     batch.delete(keys::entry(GROUP, 3));
-    pair.store.write(&batch, Durability::Synced).unwrap();
-    pair.crash(0);
-    assert_eq!(pair.log.entries(2, 5, u64::MAX, context()), Ok(Vec::new()));
-    assert!(matches!(pair.log.failure(), Some(StoreError::Corrupt(_))));
+    harness.store.write(&batch, Durability::Synced).unwrap();
+    harness.crash(0);
+    assert_eq!(harness.log.entries(2, 5, u64::MAX, context()), Ok(Vec::new()));
+    assert!(matches!(harness.log.failure(), Some(StoreError::Corrupt(_))));
 }
 
 #[test]
-fn what_is_not_known_to_be_in_the_store_stays_in_memory() {
+fn unpersisted_entries_stay_cached() {
     let store = Arc::new(MemoryStore::default());
     let mut log = GroupLog::create(store, GROUP, record(), Members::default());
     let mut append = |term, indexes: std::ops::Range<u64>, persisted| {
         let entries: Vec<Entry> = indexes.map(|index| entry(index, term, 1)).collect();
-        // The batch waits for its turn.
+        // The batch is never written.
         log.append(&mut Batch::default(), entries.clone()).unwrap();
         log.set_persisted(persisted);
         log.set_applied(log.last().index);
@@ -367,51 +367,51 @@ fn what_is_not_known_to_be_in_the_store_stays_in_memory() {
 }
 
 #[test]
-fn logs_of_other_groups_are_not_touched() {
-    let mut pair = Pair::new();
-    pair.append(0, &[5, 6]);
-    pair.sync();
+fn logs_of_different_groups_are_isolated() {
+    let mut harness = Harness::new();
+    harness.append(0, &[5, 6]);
+    harness.sync();
     let other = GroupId::new(2);
-    let mut log = GroupLog::create(Arc::clone(&pair.store), other, record(), Members::default());
+    let mut log = GroupLog::create(Arc::clone(&harness.store), other, record(), Members::default());
     let mut batch = Batch::default();
     log.append(&mut batch, vec![entry(2, 1, 4)]).unwrap();
     log.reset(&mut batch, point(9, 2), Members::default()).unwrap();
-    let removed = Removed {
+    let tombstone = Tombstone {
         incarnation: Incarnation::FIRST,
         replica: replica(1),
     };
-    GroupLog::<MemoryStore>::destroy(other, &mut batch, removed).unwrap();
-    pair.store.write(&batch, Durability::Synced).unwrap();
-    pair.compare();
-    assert_eq!(read_removed(pair.store.as_ref(), other), Ok(Some(removed)));
-    assert_eq!(read_removed(pair.store.as_ref(), GROUP), Ok(None));
-    assert_eq!(read_records(pair.store.as_ref()).unwrap().len(), 1);
-    pair.crash(0);
-    pair.compare();
+    GroupLog::<MemoryStore>::destroy(other, &mut batch, tombstone).unwrap();
+    harness.store.write(&batch, Durability::Synced).unwrap();
+    harness.assert_matches_model();
+    assert_eq!(read_tombstone(harness.store.as_ref(), other), Ok(Some(tombstone)));
+    assert_eq!(read_tombstone(harness.store.as_ref(), GROUP), Ok(None));
+    assert_eq!(read_records(harness.store.as_ref()).unwrap().len(), 1);
+    harness.crash(0);
+    harness.assert_matches_model();
 }
 
 #[test]
-fn a_snapshot_is_offered_to_members_that_it_helps() {
-    let pair = &mut Pair::new();
+fn snapshot_is_offered_only_to_members_and_if_recent_enough() {
+    let harness = &mut Harness::new();
     let to = ReplicaId::new(NodeId::new(2), 1);
     let members = Members::new([to].into(), std::collections::BTreeSet::new());
-    let temporarily = Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable));
-    assert_eq!(pair.log.snapshot(0, to.to_raft()), temporarily);
-    assert!(pair.log.take_wanted() && !pair.log.take_wanted());
+    let unavailable = Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable));
+    assert_eq!(harness.log.snapshot(0, to.to_raft()), unavailable);
+    assert!(harness.log.take_snapshot_request() && !harness.log.take_snapshot_request());
     let snapshot = crate::wire::raft::raft_snapshot(7, point(5, 1), &members);
-    pair.log.set_available(Some(Available {
+    harness.log.set_available(Some(AvailableSnapshot {
         snapshot: snapshot.clone(),
         index: 5,
         members,
     }));
-    assert_eq!(pair.log.snapshot(5, to.to_raft()), Ok(snapshot));
-    assert!(!pair.log.take_wanted());
+    assert_eq!(harness.log.snapshot(5, to.to_raft()), Ok(snapshot));
+    assert!(!harness.log.take_snapshot_request());
     for (index, replica) in [(6, to), (0, replica(1))] {
         assert!(
-            pair.log.snapshot(index, replica.to_raft()).is_err(),
-            "too old, or not for it"
+            harness.log.snapshot(index, replica.to_raft()).is_err(),
+            "the snapshot is too old, or the replica is not a member"
         );
-        assert!(pair.log.take_wanted());
+        assert!(harness.log.take_snapshot_request());
     }
 }
 
@@ -424,7 +424,7 @@ fn members() -> Members {
     }
 }
 
-/// docs/testing.md
+/// See docs/testing.md.
 #[test]
 fn fuzz_records() {
     let config = GroupConfig {
@@ -438,7 +438,7 @@ fn fuzz_records() {
         fork: Some(point(3, 1)),
         ..record()
     };
-    let change = MembershipChange::Enter {
+    let change = MembershipChange::EnterJoint {
         voters: members().voters,
     };
     let epoch = Epoch::default().next();
@@ -470,12 +470,12 @@ fn fuzz_records() {
                 assert_eq!(again, Ok(record));
             }
             if let Ok(entry) = records::decode::<WireEntry>("an entry", &bytes) {
-                let library = entry.clone().into_raft(1);
+                let raft_entry = entry.clone().into_raft(1);
                 assert_eq!(
-                    library.get_entry_type() != EntryType::EntryNormal,
+                    raft_entry.get_entry_type() != EntryType::EntryNormal,
                     entry.is_membership
                 );
-                assert_eq!(WireEntry::of(library), entry);
+                assert_eq!(WireEntry::from_raft(raft_entry), entry);
             }
             if let Ok(Some(payload)) = Payload::decode(&bytes) {
                 assert_eq!(Payload::decode(&payload.encode()), Ok(Some(payload)));
@@ -484,19 +484,26 @@ fn fuzz_records() {
 }
 
 #[test]
-fn what_is_safe_and_not_applied_is_kept_in_memory_only_so_far() {
-    let mut pair = Pair::new();
-    pair.log.keep_unapplied(10_000);
-    pair.append(0, &[1_000; 100]);
-    assert!(pair.log.cached_bytes() > 100_000, "until it is safe");
-    pair.sync();
-    assert!(pair.log.cached_bytes() <= 10_000, "{}", pair.log.cached_bytes());
-    let entries = pair.model.entries.clone();
-    let last = pair.model.last().index;
-    let read = pair.log.entries(2, last + 1, u64::MAX, context()).unwrap();
+fn cache_of_unapplied_entries_is_bounded() {
+    let mut harness = Harness::new();
+    harness.log.set_unapplied_limit(10_000);
+    harness.append(0, &[1_000; 100]);
+    assert!(
+        harness.log.cached_bytes() > 100_000,
+        "unpersisted entries stay cached"
+    );
+    harness.sync();
+    assert!(
+        harness.log.cached_bytes() <= 10_000,
+        "{}",
+        harness.log.cached_bytes()
+    );
+    let entries = harness.model.entries.clone();
+    let last = harness.model.last().index;
+    let read = harness.log.entries(2, last + 1, u64::MAX, context()).unwrap();
     assert_eq!(read, entries);
-    // Where consensus wants any number of them, it wants to know of what kinds they are.
-    let kinds = pair.log.entries(2, last + 1, None, context()).unwrap();
+    // Raft requests an unbounded range only to inspect entry types.
+    let kinds = harness.log.entries(2, last + 1, None, context()).unwrap();
     assert_eq!(kinds.len(), 100);
     assert!(kinds.iter().all(|kind| kind.data.is_empty()));
 }

@@ -1,4 +1,4 @@
-//! How commands change what the meta group knows.
+//! Applies commands to the meta group's state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,19 +13,19 @@ use super::{
     NodeRecord, NodeState, Switch,
 };
 use crate::group::config::Members;
-use crate::ids::{Epoch, Incarnation, LogPoint, NodeId, ReplicaId};
-use crate::mistakes::{Mistake, has};
+use crate::ids::{EntryId, Epoch, Incarnation, NodeId, ReplicaId};
+use crate::seeded_bugs::{SeededBug, has};
 
 type Outcome = Result<MetaOutcome, MetaRejection>;
 
-/// How many nodes a majority of which can vouch for a leader when any one of them is gone.
+/// The smallest cluster that keeps a majority after losing any one node.
 const MAJORITY_NODES: usize = 3;
 
 impl Meta {
-    /// Applies a command, which lies at an index of the log. A refused one changes nothing.
+    /// Applies the command at log index `index`. A rejected command changes nothing.
     ///
     /// # Errors
-    /// [`MetaRejection`], the same on every node.
+    /// [`MetaRejection`], which is the same on every node.
     pub fn apply(&mut self, command: &MetaCommand, index: u64) -> Outcome {
         let (mode, failover) = (self.mode, self.failover);
         let plan_inputs = self.plan_inputs();
@@ -70,11 +70,11 @@ impl Meta {
                 epoch,
                 replica,
                 fork,
-                gone,
+                lost_leader,
             } => {
                 let outcome = self.force_another(*group, *epoch, *replica, *fork);
                 if outcome.is_ok() {
-                    self.lead_instead(*gone, replica.node());
+                    self.replace_lost_leader(*lost_leader, replica.node());
                 }
                 outcome
             }
@@ -90,19 +90,19 @@ impl Meta {
             }
         }?;
         self.prune_rebalancing(plan_inputs);
-        match command.only_group(&outcome) {
-            Some(group) => self.retarget_these(&[group]),
-            None => self.retarget(),
+        match command.single_affected_group(&outcome) {
+            Some(group) => self.recompute_desired_for(&[group]),
+            None => self.recompute_desired(),
         }
         self.finish_switch();
-        self.note_shortage();
-        // Whoever leads now may not know yet that it needs a lease.
+        self.update_under_replication();
+        // The current leader may not know yet that it needs a lease.
         if (mode, failover) != (self.mode, self.failover) || self.switch.is_some() {
             self.unarmed_since = Some(index);
         }
-        // The gate opens when the last node can, and never closes.
-        let all_know = self.nodes.values().map(|node| node.apply_version).min();
-        self.apply_version = self.apply_version.max(all_know.unwrap_or_default());
+        // The apply version rises once every node supports it, and never falls.
+        let min_supported = self.nodes.values().map(|node| node.apply_version).min();
+        self.apply_version = self.apply_version.max(min_supported.unwrap_or_default());
         Ok(outcome)
     }
 
@@ -112,16 +112,15 @@ impl Meta {
 
     fn refuse_during_switch(&self) -> Result<(), MetaRejection> {
         self.switch
-            .map_or(Ok(()), |switch| Err(MetaRejection::SwitchUnderWay(switch.id)))
+            .map_or(Ok(()), |switch| Err(MetaRejection::SwitchInProgress(switch.id)))
     }
 
-    /// The life of the meta group.
     fn meta_incarnation(&self) -> Incarnation {
         let record = self.groups.get(&META);
         record.map_or(Incarnation::FIRST, |record| record.incarnation)
     }
 
-    fn need_nodes(&self, what: &str, needed: usize, found: usize) -> Result<(), MetaRejection> {
+    fn require_nodes(&self, what: &str, needed: usize, found: usize) -> Result<(), MetaRejection> {
         match found < needed {
             true => {
                 let what = what.to_owned();
@@ -143,7 +142,7 @@ impl Meta {
         }
         if node.apply_version < self.apply_version {
             return Err(MetaRejection::Invalid(format!(
-                "the node applies commands up to version {}, and the cluster writes version {}; run a later version",
+                "the node supports apply version {}, but the cluster writes version {}; upgrade the node",
                 node.apply_version, self.apply_version
             )));
         }
@@ -157,11 +156,11 @@ impl Meta {
         let state = self.node(node)?.state;
         if is_draining && state == NodeState::Active {
             self.refuse_if_leader(node)?;
-            let left = self.active().count() - 1;
-            if self.mode == Mode::Quorum || self.goal() == Mode::Quorum {
-                self.need_nodes("quorum mode", usize::from(self.replication_factor), left)?;
+            let remaining = self.active().count() - 1;
+            if self.mode == Mode::Quorum || self.target_mode() == Mode::Quorum {
+                self.require_nodes("quorum mode", usize::from(self.replication_factor), remaining)?;
             }
-            self.refuse_automatic_below(left)?;
+            self.require_failover_nodes(remaining)?;
         }
         self.node(node)?.state = match is_draining {
             true => NodeState::Draining,
@@ -172,15 +171,15 @@ impl Meta {
 
     fn refuse_if_leader(&self, node: NodeId) -> Result<(), MetaRejection> {
         let leads = |mode: Mode| matches!(mode, Mode::OneLeader { leader } if leader == node);
-        match leads(self.mode) || leads(self.goal()) {
+        match leads(self.mode) || leads(self.target_mode()) {
             true => Err(MetaRejection::IsLeader(node)),
             false => Ok(()),
         }
     }
 
-    fn refuse_automatic_below(&self, left: usize) -> Result<(), MetaRejection> {
+    fn require_failover_nodes(&self, remaining: usize) -> Result<(), MetaRejection> {
         match self.failover {
-            Failover::Automatic { .. } => self.need_nodes("automatic failover", MAJORITY_NODES, left),
+            Failover::Automatic { .. } => self.require_nodes("automatic failover", MAJORITY_NODES, remaining),
             Failover::Manual => Ok(()),
         }
     }
@@ -188,16 +187,16 @@ impl Meta {
     fn remove_node(&mut self, node: NodeId, is_lost: bool) -> Outcome {
         let state = self.node(node)?.state;
         self.refuse_if_leader(node)?;
-        self.need_nodes(
+        self.require_nodes(
             "a cluster",
             1,
             self.active().filter(|other| *other != node).count(),
         )?;
         let shards = self.groups.iter().filter(|(group, _)| **group != META);
-        let holds = shards.filter(|(_, record)| record.replicas.contains_key(&node));
-        let groups = holds.count();
-        let is_held = groups > 0 || self.groups.values().any(|record| !record.is_settled());
-        if !is_lost && (state == NodeState::Active || is_held) {
+        let hosted = shards.filter(|(_, record)| record.replicas.contains_key(&node));
+        let groups = hosted.count();
+        let is_needed = groups > 0 || self.groups.values().any(|record| !record.is_settled());
+        if !is_lost && (state == NodeState::Active || is_needed) {
             return Err(MetaRejection::HoldsGroups { node, groups });
         }
         self.nodes.remove(&node);
@@ -215,9 +214,13 @@ impl Meta {
         }
         self.last_group += 1;
         let group = GroupId::new(self.last_group);
-        // A database begins as one shard, so the number of its first group is free for it.
+        // A database starts as one shard, so it can use the id of its first group.
         let id = u32::try_from(self.last_group).ok().and_then(DatabaseId::new);
-        let id = id.ok_or_else(|| MetaRejection::Invalid("there are too many databases".to_owned()))?;
+        let id = id.ok_or_else(|| {
+            MetaRejection::Invalid(
+                "cannot create the database: the cluster has run out of database ids".to_owned(),
+            )
+        })?;
         let shard = Shard {
             database: name.clone(),
             entry: DatabaseEntry { id, slots },
@@ -228,7 +231,7 @@ impl Meta {
         Ok(MetaOutcome::Group(group))
     }
 
-    /// Takes over the databases and accounts of a storage: each database is one group, of the same number.
+    /// Imports the databases and accounts of a standalone storage. Each database becomes a group with the same id.
     pub(crate) fn inherit(&mut self, heritage: &StandaloneContents) {
         for (name, entry) in &heritage.databases {
             let group = GroupId::new(entry.id.get().into());
@@ -239,9 +242,9 @@ impl Meta {
                 end_slot: entry.slots.get(),
             };
             self.add_group(group, Some(shard));
-            // Nobody begins with an empty state.
+            // The group has data, so no replica may start with an empty state.
             if let Some(record) = self.groups.get_mut(&group) {
-                record.founders = Members::default();
+                record.initial_members = Members::default();
             }
         }
         self.last_group = self.last_group.max(heritage.last_database.into());
@@ -257,27 +260,27 @@ impl Meta {
         Ok(MetaOutcome::Done)
     }
 
-    /// Adds a group as it is to be now, with everybody who is to be in it as a founder.
+    /// Adds a group, with its desired replicas as the initial members.
     pub(super) fn add_group(&mut self, group: GroupId, shard: Option<Shard>) {
         let record = GroupRecord {
             shard,
-            incarnation: Incarnation::FIRST.within(self.meta_incarnation()),
+            incarnation: Incarnation::FIRST.under_meta(self.meta_incarnation()),
             replicas: BTreeMap::new(),
             voters: BTreeSet::new(),
             leader: NodeId::FIRST,
             epoch: self.epoch,
             settled: self.epoch,
-            founders: Members::default(),
+            initial_members: Members::default(),
             forced: None,
-            former: BTreeMap::new(),
-            tried: BTreeSet::new(),
+            superseded: BTreeMap::new(),
+            abandoned: BTreeSet::new(),
             retiring: BTreeMap::new(),
             generations: BTreeMap::new(),
         };
         self.groups.insert(group, record);
-        self.retarget_these(&[group]);
+        self.recompute_desired_for(&[group]);
         if let Some(record) = self.groups.get_mut(&group) {
-            record.founders = Members::new(record.voting(), record.learning());
+            record.initial_members = Members::new(record.voter_replicas(), record.learner_replicas());
         }
     }
 
@@ -289,7 +292,7 @@ impl Meta {
         match to {
             Mode::Quorum => {
                 let needed = usize::from(self.replication_factor).max(MAJORITY_NODES);
-                self.need_nodes("quorum mode", needed, self.active().count())?;
+                self.require_nodes("quorum mode", needed, self.active().count())?;
                 self.require_eligible_nodes(|_| true)?;
             }
             Mode::OneLeader { leader } => {
@@ -299,7 +302,7 @@ impl Meta {
                 self.refuse_one_leader_with_filters()?;
             }
         }
-        // The id must be new also when nothing has to move.
+        // The switch needs a new id even if nothing has to move.
         self.epoch = self.epoch.next();
         let id = self.epoch;
         self.switch = Some(Switch {
@@ -307,7 +310,7 @@ impl Meta {
             to,
             is_aborting: false,
         });
-        // Every group has to be seen as wanted after this.
+        // Every group must settle again before the switch completes.
         for record in self.groups.values_mut() {
             record.epoch = id;
         }
@@ -340,7 +343,7 @@ impl Meta {
         Ok(MetaOutcome::Done)
     }
 
-    /// Ends the change under way when every group is where it leads.
+    /// Completes the switch in progress once every group has settled.
     fn finish_switch(&mut self) {
         let Some(switch) = self.switch else {
             return;
@@ -352,26 +355,27 @@ impl Meta {
             self.mode = switch.to;
         }
         self.switch = None;
-        self.retarget();
+        self.recompute_desired();
     }
 
-    /// A lost node leaves groups with fewer voters than it takes to lose another; it is over when all have grown again.
-    fn note_shortage(&mut self) {
-        let is_short = |record: &GroupRecord| record.voters.len() < MAJORITY_NODES;
+    /// Sets the flag when a group has too few voters to lose another, and clears it once all groups have recovered and
+    /// settled.
+    fn update_under_replication(&mut self) {
+        let is_under_replicated = |record: &GroupRecord| record.voters.len() < MAJORITY_NODES;
         match self.mode {
-            Mode::Quorum if self.groups.values().any(is_short) => self.is_short = true,
+            Mode::Quorum if self.groups.values().any(is_under_replicated) => self.is_under_replicated = true,
             Mode::Quorum if !self.groups.values().all(GroupRecord::is_settled) => {}
-            _ => self.is_short = false,
+            _ => self.is_under_replicated = false,
         }
     }
 
     fn set_failover(&mut self, failover: Failover) -> Outcome {
         if let Failover::Automatic { delay } = failover {
-            self.need_nodes("automatic failover", MAJORITY_NODES, self.active().count())?;
-            let (least, most) = (Duration::from_secs(3), Duration::from_secs(24 * 3600));
-            if delay < least || delay > most {
+            self.require_nodes("automatic failover", MAJORITY_NODES, self.active().count())?;
+            let (min, max) = (Duration::from_secs(3), Duration::from_secs(24 * 3600));
+            if delay < min || delay > max {
                 return Err(MetaRejection::Invalid(format!(
-                    "the failover delay is {delay:?}; choose {least:?} to 24 hours"
+                    "the failover delay is {delay:?}; choose {min:?} to 24 hours"
                 )));
             }
         }
@@ -385,8 +389,8 @@ impl Meta {
                 "the replication factor is {factor}; choose 3, 5 or 7"
             )));
         }
-        if self.mode == Mode::Quorum || self.goal() == Mode::Quorum {
-            self.need_nodes(
+        if self.mode == Mode::Quorum || self.target_mode() == Mode::Quorum {
+            self.require_nodes(
                 "this replication factor",
                 usize::from(factor),
                 self.active().count(),
@@ -404,7 +408,7 @@ impl Meta {
         if record.replicas.get(&node) != Some(&replica) {
             return Err(MetaRejection::UnknownReplica { group, replica });
         }
-        record.renew(node);
+        record.assign_new_replica(node);
         record.epoch = next;
         self.epoch = next;
         Ok(MetaOutcome::Done)
@@ -415,55 +419,55 @@ impl Meta {
             let (as_of, now) = (force.as_of, self.epoch);
             return Err(MetaRejection::Outdated { as_of, now });
         }
-        if force.holders.is_empty() {
+        if force.survivors.is_empty() {
             return Err(MetaRejection::NothingToDo);
         }
-        // Decided before and applied after the terms of the lease were changed: the leader may go by the new ones.
-        let goes_by_lease = self.leased().is_some() && self.unarmed_since.is_none();
-        let is_blind = has(Mistake::LossyFailoverDuringSwitch);
-        if force.consent == Consent::LeaseExpired && !goes_by_lease && !is_blind {
-            let reason = "the leader does not go by the lease that is said to have run out".to_owned();
+        // The failover settings may have changed between proposal and apply, and the leader may be using the new ones.
+        let is_armed = self.leased_leader().is_some() && self.unarmed_since.is_none();
+        let skips_check = has(SeededBug::LossyFailoverDuringSwitch);
+        if force.consent == Consent::LeaseExpired && !is_armed && !skips_check {
+            let reason = "cannot fail over on an expired lease: automatic failover is not armed for the current leader".to_owned();
             return Err(MetaRejection::Invalid(reason));
         }
-        for (group, (replica, _)) in &force.holders {
+        for (group, (replica, _)) in &force.survivors {
             let record = self
                 .groups
                 .get(group)
                 .ok_or(MetaRejection::UnknownGroup(*group))?;
-            if !record.can_go_on_with(*replica) {
+            if !record.can_recover_from(*replica) {
                 let (group, replica) = (*group, *replica);
                 return Err(MetaRejection::UnknownReplica { group, replica });
             }
         }
         self.abandon_moves();
         if let Some(leader) = force.leader {
-            // It is needed, whatever was meant for it before.
+            // The new leader must be active, even if it was draining.
             self.node(leader)?.state = NodeState::Active;
             self.mode = Mode::OneLeader { leader };
         }
-        // Whatever was under way ends here, whether or not its groups were forced. In quorum mode it is given up: a
-        // group that has shrunk gives less until it has grown again.
+        // Any switch ends here, whether or not its groups were forced. In quorum mode it is aborted instead, because a
+        // group that has already shrunk gives a weaker guarantee until it has grown back.
         match (&mut self.switch, force.leader) {
             (Some(switch), None) => switch.is_aborting = true,
             (switch, _) => *switch = None,
         }
-        self.epoch = self.epoch.max(force.heard).next();
+        self.epoch = self.epoch.max(force.max_seen_epoch).next();
         let epoch = self.epoch;
         for record in self.groups.values_mut() {
             record.epoch = epoch;
         }
-        // The meta group comes first: what it decides from then on is of its new life.
-        for (group, (replica, fork)) in &force.holders {
+        // The meta group comes first, so that the other groups are qualified by its new incarnation.
+        for (group, (replica, fork)) in &force.survivors {
             let meta = (*group != META).then(|| self.meta_incarnation());
             if let Some(record) = self.groups.get_mut(group) {
-                record.go_on_with(*replica, *fork, epoch, meta);
+                record.force_replica(*replica, *fork, epoch, meta);
             }
         }
         Ok(MetaOutcome::Done)
     }
 
-    /// Lets another replica of the life before go on instead of the one that was forced.
-    fn force_another(&mut self, group: GroupId, as_of: Epoch, to: ReplicaId, fork: LogPoint) -> Outcome {
+    /// Forces another replica of the previous incarnation instead of the unconfirmed one.
+    fn force_another(&mut self, group: GroupId, as_of: Epoch, to: ReplicaId, fork: EntryId) -> Outcome {
         let (next, meta) = (self.epoch.next(), self.meta_incarnation());
         let record = self.groups.get_mut(&group);
         let record = record.ok_or(MetaRejection::UnknownGroup(group))?;
@@ -472,19 +476,19 @@ impl Meta {
             let now = forced.epoch;
             return Err(MetaRejection::Outdated { as_of, now });
         }
-        if record.former.get(&to.node()) != Some(&to) {
+        if record.superseded.get(&to.node()) != Some(&to) {
             return Err(MetaRejection::UnknownReplica { group, replica: to });
         }
-        record.go_on_with(to, fork, next, Some(meta));
+        record.force_replica(to, fork, next, Some(meta));
         record.epoch = next;
         self.epoch = next;
         Ok(MetaOutcome::Done)
     }
 
-    /// The node that was to lead by a promotion is gone, and another takes its place in it.
-    fn lead_instead(&mut self, gone: Option<NodeId>, leader: NodeId) {
+    /// Makes `leader` the leader of one-leader mode if the node that was being promoted is unreachable.
+    fn replace_lost_leader(&mut self, lost_leader: Option<NodeId>, leader: NodeId) {
         let is_led_by = |node: NodeId| self.mode == Mode::OneLeader { leader: node };
-        if gone.is_some_and(is_led_by)
+        if lost_leader.is_some_and(is_led_by)
             && self.switch.is_none()
             && let Some(node) = self.nodes.get_mut(&leader)
         {
@@ -503,7 +507,7 @@ impl Meta {
             return Err(MetaRejection::Outdated { as_of, now });
         }
         forced.is_confirmed = true;
-        record.former.clear();
+        record.superseded.clear();
         Ok(MetaOutcome::Done)
     }
 }

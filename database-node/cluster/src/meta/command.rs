@@ -1,4 +1,4 @@
-//! What changes the meta group, and what comes of it.
+//! The meta group's commands and their results.
 
 use std::collections::BTreeMap;
 
@@ -7,155 +7,155 @@ use pliantdb_core::{DatabaseName, GroupId, Rejection, SlotCount};
 use serde::{Deserialize, Serialize};
 
 use super::{Failover, Mode, RebalanceCommand};
-use crate::ids::{Epoch, LogPoint, NodeId, ReplicaId};
+use crate::ids::{EntryId, Epoch, NodeId, ReplicaId};
 
-/// A change of what the meta group knows. New kinds are added at the end: the position is the encoding.
+/// A change to the meta group's state. Add new variants at the end: their order is the encoding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MetaCommand {
-    /// A node joins.
+    /// Adds a node.
     AddNode {
         /// Its name.
         name: String,
-        /// Drawn by it once; the same again is the same node.
+        /// A random token that the node generates once. A repeated token identifies the same node.
         token: u128,
         /// Its attributes.
         attributes: BTreeMap<String, String>,
-        /// The newest version of commands that it can apply.
+        /// The highest command version that it can apply.
         apply_version: u16,
     },
-    /// What a node can apply has changed.
+    /// Updates the apply version that a node supports.
     SetApplyVersion {
         /// The node.
         node: NodeId,
-        /// The newest version of commands that it can apply.
+        /// The highest command version that it can apply.
         apply_version: u16,
     },
-    /// A node is to hold data no longer, or again.
+    /// Starts or cancels the drain of a node.
     SetDraining {
         /// The node.
         node: NodeId,
         /// Whether it drains.
         is_draining: bool,
     },
-    /// A node leaves: one that holds nothing any more, or one that is gone for ever.
+    /// Removes a node that is drained or permanently lost.
     RemoveNode {
         /// The node.
         node: NodeId,
-        /// Whether it is gone with what it holds. It must never come back.
+        /// Whether the node is lost with its data. It must never return.
         is_lost: bool,
     },
-    /// Makes a database of one shard.
+    /// Creates a database with one shard.
     CreateDatabase {
         /// Its name.
         name: DatabaseName,
         /// Its slots.
         slots: SlotCount,
     },
-    /// Begins to change the mode, or the leader.
+    /// Starts a mode or leader change.
     Switch {
-        /// Where it leads.
+        /// The target mode.
         to: Mode,
     },
-    /// Gives up the change that is under way.
+    /// Aborts the switch in progress.
     AbortSwitch {
-        /// Which.
+        /// The id of the switch.
         switch: Epoch,
     },
-    /// A group is as wanted.
+    /// Records that a group has reached its desired state.
     Settled {
         /// The group.
         group: GroupId,
-        /// In which epoch.
+        /// The epoch of that desired state.
         epoch: Epoch,
     },
-    /// Sets what happens when the leader is gone.
+    /// Sets the failover policy.
     SetFailover(Failover),
-    /// Sets on how many nodes the data of a group is in quorum mode.
+    /// Sets the default number of replicas per group in quorum mode.
     SetReplicationFactor(u8),
-    /// A replica has lost its log or its data: another takes its place.
+    /// Replaces a replica that lost its log or data with a new generation on the same node.
     ReplaceReplica {
         /// Its group.
         group: GroupId,
         /// The replica.
         replica: ReplicaId,
     },
-    /// Groups go on with one replica each, whatever others had.
+    /// Forces a failover: each listed group continues from one replica, and entries that it lacks are lost.
     Force(Force),
-    /// Another replica of the life before goes on, for the one that was forced is gone or lacks something. Nothing was
-    /// acknowledged in its life.
+    /// Forces another replica of the previous incarnation, because the forced one is unreachable or has a shorter log.
+    /// The abandoned incarnation acknowledged no writes.
     ForceAnother {
         /// The group.
         group: GroupId,
-        /// The epoch in which it was forced; void when that has been confirmed, or something was decided since.
+        /// The epoch of the failover to replace. The command is rejected if that was confirmed or replaced since.
         epoch: Epoch,
         /// The replica.
         replica: ReplicaId,
-        /// The end of its log.
-        fork: LogPoint,
-        /// The node that was to lead in one-leader mode, when it is gone: the replica's leads in its place.
-        gone: Option<NodeId>,
+        /// Its last log entry.
+        fork: EntryId,
+        /// The leader of one-leader mode, if it is unreachable. The replica's node then leads instead.
+        lost_leader: Option<NodeId>,
     },
-    /// A forced replica was seen to go on.
+    /// Confirms a forced failover, so that the forced replica may serve requests.
     ConfirmForce {
         /// The group.
         group: GroupId,
         /// The epoch in which it was forced.
         epoch: Epoch,
     },
-    /// The leader is known to go by the lease that automatic failover rests on.
+    /// Enables automatic failover, once the leader is known to honour the lease.
     ArmFailover {
-        /// The entry that it had to know of.
+        /// The meta log index that the leader had to apply.
         as_of: u64,
     },
-    /// Deletes a database with all that it has.
+    /// Deletes a database and all its data.
     DeleteDatabase {
         /// Its name.
         name: DatabaseName,
     },
-    /// Changes who may use the cluster.
+    /// Changes users, roles or API keys.
     ChangeAccounts(AccountsChange),
-    /// A node has other attributes than when it joined.
+    /// Replaces a node's attributes.
     SetAttributes {
         /// The node.
         node: NodeId,
-        /// All of them.
+        /// The complete new set.
         attributes: BTreeMap<String, String>,
     },
     /// Changes placement or rebalancing. Proposing it before apply version 2 would halt older nodes.
     Rebalance(RebalanceCommand),
 }
 
-/// How groups are forced.
+/// The parameters of a forced failover.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Force {
-    /// The epoch as of which this was decided. If anything was decided since, a switch begun or ended above all, this
-    /// is void.
+    /// The epoch on which the decision was based. The command is rejected if the epoch has changed since, for example
+    /// because a switch began or ended.
     pub as_of: Epoch,
-    /// Epochs up to this one have been heard of by groups, of a life of the meta group that may be over.
-    pub heard: Epoch,
-    /// The node that leads from now on; `None` in quorum mode.
+    /// The highest epoch that groups may have seen, possibly from an earlier incarnation of the meta group.
+    pub max_seen_epoch: Epoch,
+    /// The new leader; `None` in quorum mode.
     pub leader: Option<NodeId>,
-    /// The replica with which each group goes on, and the end of its log.
-    pub holders: BTreeMap<GroupId, (ReplicaId, LogPoint)>,
-    /// What makes it permissible.
+    /// The surviving replica of each group, and its last log entry.
+    pub survivors: BTreeMap<GroupId, (ReplicaId, EntryId)>,
+    /// Why the failover is allowed.
     pub consent: Consent,
 }
 
-/// What makes it permissible to force groups.
+/// The justification for a forced failover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Consent {
-    /// The former leader's process is known to be gone.
+    /// The old leader's process is known to have stopped.
     ProcessGone,
-    /// Its lease has run out.
+    /// The old leader's lease has expired.
     LeaseExpired,
-    /// The owner accepts that it may go on acknowledging what will be lost.
+    /// The administrator accepts that the old leader may keep acknowledging writes that will be lost.
     AcceptSplitBrain,
 }
 
 impl MetaCommand {
-    /// The group that alone can be another after this command, when it is only one; a change under way aside, which may
-    /// have come to its end by it.
-    pub(crate) fn only_group(&self, outcome: &MetaOutcome) -> Option<GroupId> {
+    /// The only group that this command can change, if it is limited to one. This ignores a switch that the command may
+    /// have completed.
+    pub(crate) fn single_affected_group(&self, outcome: &MetaOutcome) -> Option<GroupId> {
         match (self, outcome) {
             (
                 Self::Settled { group, .. }
@@ -169,30 +169,32 @@ impl MetaCommand {
     }
 }
 
-/// What came of a command.
+/// The result of a successful command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MetaOutcome {
-    /// It was done.
+    /// The command was applied.
     Done,
     /// The node that joined.
     Node(NodeId),
-    /// The group that was made.
+    /// The group that was created.
     Group(GroupId),
-    /// The change that was begun.
+    /// The id of the switch that started.
     Switch(Epoch),
 }
 
-/// Why a command was refused. It changed nothing.
+/// Why a command was rejected. A rejected command changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum MetaRejection {
     /// There is no such node.
-    #[error("there is no node {0}")]
+    #[error("node {0} does not exist")]
     UnknownNode(NodeId),
     /// There is no such group.
-    #[error("there is no group {0}")]
+    #[error("group {0} does not exist")]
     UnknownGroup(GroupId),
     /// Another node has the name.
-    #[error("the name {name:?} belongs to node {node}; remove that node first, or choose another name")]
+    #[error(
+        "the name {name:?} is already used by node {node}; remove that node first, or choose another name"
+    )]
     NameTaken {
         /// The name.
         name: String,
@@ -200,45 +202,45 @@ pub enum MetaRejection {
         node: NodeId,
     },
     /// Another database has the name.
-    #[error("there is a database {0} already")]
+    #[error("database {0} already exists")]
     DatabaseExists(DatabaseName),
     /// There is no such database.
-    #[error("there is no database {0}")]
+    #[error("database {0} does not exist")]
     UnknownDatabase(DatabaseName),
-    /// The users, roles and keys do not allow the change.
+    /// The change to users, roles or API keys is invalid.
     #[error(transparent)]
     Accounts(#[from] Rejection),
-    /// A change is under way.
-    #[error("the change {0} is under way; wait for its end, or abort it")]
-    SwitchUnderWay(Epoch),
-    /// No such change is under way.
-    #[error("no change {0} is under way")]
+    /// A switch is in progress.
+    #[error("switch {0} is in progress; wait for it to finish, or abort it")]
+    SwitchInProgress(Epoch),
+    /// The switch is not in progress.
+    #[error("switch {0} is not in progress")]
     NoSuchSwitch(Epoch),
     /// Nothing would change.
-    #[error("the cluster is as wanted already")]
+    #[error("the cluster is already in the requested state")]
     NothingToDo,
     /// Too few nodes.
-    #[error("{what} needs {needed} active nodes, and there are {found}")]
+    #[error("{what} needs {needed} active nodes, but would have {found}")]
     TooFewNodes {
-        /// For what.
+        /// The feature that needs the nodes.
         what: String,
-        /// How many it needs.
+        /// The number required.
         needed: usize,
-        /// How many there are.
+        /// The number available.
         found: usize,
     },
-    /// The node leads.
-    #[error("node {0} is the leader; promote another first")]
+    /// The node is the leader of one-leader mode.
+    #[error("node {0} is the leader; promote another node first")]
     IsLeader(NodeId),
-    /// The node holds something.
-    #[error("node {node} still holds {groups} groups; drain it first, or say that it is lost")]
+    /// The node is not drained yet. The server's command line matches on "still holds" in this message.
+    #[error("node {node} still holds {groups} groups; drain it first, or remove it as lost")]
     HoldsGroups {
         /// The node.
         node: NodeId,
-        /// How many.
+        /// The number of groups with a replica on it.
         groups: usize,
     },
-    /// Not a replica of the group, or not any more.
+    /// The replica is not, or is no longer, a member of the group.
     #[error("{replica} is not a replica of group {group}")]
     UnknownReplica {
         /// The group.
@@ -246,15 +248,18 @@ pub enum MetaRejection {
         /// The replica.
         replica: ReplicaId,
     },
-    /// Something was decided since.
-    #[error("this was decided as of {as_of}, and now it is {now}: look again")]
+    /// The command was based on an outdated epoch.
+    #[error(
+        "the cluster changed from epoch {as_of} to {now} while the request was in progress; check its status \
+         and retry"
+    )]
     Outdated {
-        /// When it was decided.
+        /// The epoch on which the command was based.
         as_of: Epoch,
-        /// What it is.
+        /// The current epoch.
         now: Epoch,
     },
-    /// Not a possible value.
+    /// A value is invalid, or a precondition is not met.
     #[error("{0}")]
     Invalid(String),
 }

@@ -1,14 +1,15 @@
-//! What the meta group knows: the nodes, the mode, who is to hold which group. Every node has a copy.
+//! The meta group's state machine: the nodes, the mode, and the desired placement of each group. Every node has a
+//! replica.
 //!
-//! Commands say what happened or what is wanted; [`retarget`] derives from that who is to hold each group, and counts
-//! the epoch when that changes. What then is done to bring the groups there is the supervisor's business, and whatever
-//! it needs to know after a crash is here.
+//! Commands record facts and requests. The `desired_state` module derives each group's desired replicas from them, and
+//! advances the epoch when those change. The supervisor reconciles the groups towards that state. Everything it needs
+//! after a crash is stored here.
 
 mod apply;
 mod command;
+mod desired_state;
 mod placement;
 mod rebalancing;
-mod retarget;
 #[cfg(test)]
 mod tests;
 
@@ -28,12 +29,12 @@ pub use rebalancing::{
 };
 
 use crate::group::config::Members;
-use crate::ids::{Epoch, Incarnation, LogPoint, NodeId, ReplicaId};
+use crate::ids::{EntryId, Epoch, Incarnation, NodeId, ReplicaId};
 
-/// The group that knows about all others.
+/// The id of the meta group.
 pub const META: GroupId = GroupId::new(0);
 
-/// Everything that the meta group knows.
+/// The replicated state of the meta group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Meta {
     cluster: u128,
@@ -45,11 +46,11 @@ pub struct Meta {
     switch: Option<Switch>,
     epoch: Epoch,
     failover: Failover,
-    /// The entry that the leader has to know of before automatic failover may replace it; `None` when it does.
+    /// See [`Meta::unarmed_since`].
     unarmed_since: Option<u64>,
     replication_factor: u8,
-    /// Whether too few nodes are left, or were, for every group to have a majority when one more is gone.
-    is_short: bool,
+    /// Set when a group has too few voters to tolerate another node loss, until all groups have recovered.
+    is_under_replicated: bool,
     apply_version: u16,
     accounts: Accounts,
     /// Encoded by the checkpoint, after the fields of apply version 1.
@@ -57,134 +58,134 @@ pub struct Meta {
     rebalancing: Rebalancing,
 }
 
-/// Who acknowledges writes.
+/// The replication mode, which determines when a write is acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Mode {
-    /// One node acknowledges after its own sync, and all others follow.
+    /// One node acknowledges writes after its own sync. All other nodes are learners.
     OneLeader {
-        /// The node.
+        /// The leader of all databases.
         leader: NodeId,
     },
-    /// A majority of each group's voters has it on disk.
+    /// A write is acknowledged once a majority of its group's voters have persisted it.
     Quorum,
 }
 
-/// What an acknowledged write survives.
+/// The failures that an acknowledged write survives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Guarantee {
-    /// Everything but the loss of the leader's disk, or a failover that says what it loses.
+    /// Any failure except the loss of the leader's disk or a forced failover, which reports its losses.
     Leader,
     /// The loss of any minority of each group's voters.
     Majority,
 }
 
-/// A change of mode, or of the leader, that is under way.
+/// A mode or leader change in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Switch {
-    /// Which attempt this is: the epoch that it began in.
+    /// The epoch in which the switch began, which identifies it.
     pub id: Epoch,
-    /// Where it leads.
+    /// The target mode.
     pub to: Mode,
-    /// Whether it was given up, and the groups are going back.
+    /// Whether the switch was aborted and the groups are rolling back.
     pub is_aborting: bool,
 }
 
-/// What happens when the leader of one-leader mode is gone.
+/// How a failed leader is replaced in one-leader mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Failover {
-    /// Somebody promotes another by hand.
+    /// An administrator promotes another node.
     Manual,
-    /// The leader acts only while a majority of the meta group vouches for it; another takes over when nobody has for
-    /// a while. It needs three nodes.
+    /// The leader serves only while it holds a lease granted by a majority of the meta group. Another node takes over
+    /// when the lease expires. Requires three nodes.
     Automatic {
-        /// For how long.
+        /// How long after the last lease renewal another node takes over.
         delay: Duration,
     },
 }
 
-/// A node, as the cluster knows it.
+/// A member node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRecord {
-    /// What it was called when it joined; no two nodes that are here have the same.
+    /// The name that it joined with, unique among current members.
     pub name: String,
-    /// What it asked to join with, so that asking twice makes one node.
+    /// Its join token, which makes repeated join requests idempotent.
     pub token: u128,
-    /// Its attributes: zone, region, address and what else its owner chose.
+    /// Its attributes: zone, region, address and any that the user sets.
     pub attributes: BTreeMap<String, String>,
-    /// Whether it is to hold data.
+    /// Whether it is active or draining.
     pub state: NodeState,
-    /// The newest version of commands that it can apply.
+    /// The highest command version that it can apply.
     pub apply_version: u16,
 }
 
-/// Whether a node is to hold data.
+/// Whether a node should host replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeState {
-    /// It is.
+    /// The node may host replicas.
     Active,
-    /// It goes on serving until others hold what it holds.
+    /// The node keeps serving until its replicas have moved to other nodes.
     Draining,
 }
 
-/// A group, as the cluster wants it.
+/// The desired state of a group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupRecord {
-    /// What it keeps; `None` for the meta group.
+    /// The shard that it stores; `None` for the meta group.
     pub shard: Option<Shard>,
-    /// Its life.
+    /// Its current incarnation.
     pub incarnation: Incarnation,
-    /// The replicas that are to be, one a node.
+    /// The desired replicas, at most one per node.
     pub replicas: BTreeMap<NodeId, ReplicaId>,
-    /// The nodes whose replicas are to vote.
+    /// The nodes of the desired voters.
     pub voters: BTreeSet<NodeId>,
-    /// The node whose replica is to lead.
+    /// The node of the desired leader.
     pub leader: NodeId,
-    /// The epoch in which this was wanted.
+    /// The epoch of this desired state.
     pub epoch: Epoch,
-    /// The latest epoch in which the group was seen to be as wanted.
+    /// The latest epoch whose desired state the group was observed to have reached.
     pub settled: Epoch,
-    /// Who was in it when it was made: these begin with an empty log instead of waiting for a snapshot. Nobody of a group that
-    /// began with what a storage had.
-    pub founders: Members,
-    /// The last time it was forced.
+    /// The members at creation, which start with an empty log instead of waiting for a snapshot. Empty for a group that
+    /// was converted from a standalone database.
+    pub initial_members: Members,
+    /// The last forced failover.
     pub forced: Option<Forced>,
-    /// The other replicas of the life before, until the forced one is confirmed: they take no part any more, and one of
-    /// them goes on when that one is gone.
-    pub former: BTreeMap<NodeId, ReplicaId>,
-    /// The lives that were begun since and given up for another before they were confirmed: nobody was answered in them.
-    pub tried: BTreeSet<Incarnation>,
-    /// Replicas that are not to be any more and may still hold what others need, until the group was seen to be as
-    /// wanted. A node that is wanted again goes on with the one it has.
+    /// The other replicas of the previous incarnation, until the forced replica is confirmed. They no longer
+    /// participate, but one of them is forced instead if that replica is lost.
+    pub superseded: BTreeMap<NodeId, ReplicaId>,
+    /// Incarnations that were forced and then abandoned before confirmation. They never served a request.
+    pub abandoned: BTreeSet<Incarnation>,
+    /// Replicas that are no longer desired but may hold data that others need, until the group settles. A node that
+    /// becomes desired again reuses its replica.
     retiring: BTreeMap<NodeId, ReplicaId>,
-    /// The latest generation given to a node's replicas.
+    /// The latest replica generation assigned on each node.
     generations: BTreeMap<NodeId, u32>,
 }
 
-/// How a group was forced to go on with one replica.
+/// A forced failover, in which a group continues from a single replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Forced {
-    /// The replica.
+    /// The surviving replica.
     pub replica: ReplicaId,
-    /// The epoch in which that was decided.
+    /// The epoch of the decision.
     pub epoch: Epoch,
-    /// The end of its log as known when that was decided: what others had behind it is lost.
-    pub fork: LogPoint,
-    /// The life that its log is of.
+    /// The replica's last log entry as known at the decision. Later entries on other replicas are lost.
+    pub fork: EntryId,
+    /// The incarnation that its log comes from.
     pub from: Incarnation,
-    /// Whether the replica was seen to go on, with a log that none of the others that are there exceeds. Before that it
-    /// answers nobody, and another can be taken instead.
+    /// Whether the replica was seen to lead, with no reachable replica having a longer log. Until then it serves no
+    /// requests, and another replica can be forced instead.
     pub is_confirmed: bool,
 }
 
 impl Meta {
-    /// A cluster of one node.
+    /// Creates the state of a new single-node cluster.
     #[must_use]
-    pub fn found(cluster: u128, founder: NodeRecord) -> Self {
-        let apply_version = founder.apply_version;
+    pub fn bootstrap(cluster: u128, first_node: NodeRecord) -> Self {
+        let apply_version = first_node.apply_version;
         let node = NodeId::FIRST;
         let mut meta = Self {
             cluster,
-            nodes: BTreeMap::from([(node, founder)]),
+            nodes: BTreeMap::from([(node, first_node)]),
             last_node: node.get(),
             groups: BTreeMap::new(),
             last_group: 0,
@@ -194,7 +195,7 @@ impl Meta {
             failover: Failover::Manual,
             unarmed_since: Some(0),
             replication_factor: 3,
-            is_short: false,
+            is_under_replicated: false,
             apply_version,
             accounts: Accounts::default(),
             rebalancing: Rebalancing::default(),
@@ -203,13 +204,13 @@ impl Meta {
         meta
     }
 
-    /// The highest number that a group or a database ever had.
+    /// The highest group or database id ever assigned.
     #[must_use]
     pub fn last_group(&self) -> u64 {
         self.last_group
     }
 
-    /// The cluster.
+    /// The cluster id.
     #[must_use]
     pub fn cluster(&self) -> u128 {
         self.cluster
@@ -233,43 +234,44 @@ impl Meta {
         self.groups.get(&group)
     }
 
-    /// The mode that was last reached.
+    /// The current mode. It changes when a switch completes.
     #[must_use]
     pub fn mode(&self) -> Mode {
         self.mode
     }
 
-    /// The change that is under way.
+    /// The switch in progress.
     #[must_use]
     pub fn switch(&self) -> Option<Switch> {
         self.switch
     }
 
-    /// The latest decision about who holds what.
+    /// The latest epoch.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// What happens when the leader is gone.
+    /// The failover policy.
     #[must_use]
     pub fn failover(&self) -> Failover {
         self.failover
     }
 
-    /// The entry that the leader has to know of before it may be replaced without being asked; `None` when it does.
+    /// The meta log index that the leader must apply before automatic failover may replace it; `None` once failover is
+    /// armed.
     #[must_use]
     pub fn unarmed_since(&self) -> Option<u64> {
         self.unarmed_since
     }
 
-    /// On how many nodes the data of a group is in quorum mode.
+    /// The default number of replicas per group in quorum mode.
     #[must_use]
     pub fn replication_factor(&self) -> u8 {
         self.replication_factor
     }
 
-    /// The version of commands that leaders may write: every node can apply it.
+    /// The command version that leaders may write. Every node can apply it.
     #[must_use]
     pub fn apply_version(&self) -> u16 {
         self.apply_version
@@ -281,44 +283,45 @@ impl Meta {
         &self.accounts
     }
 
-    /// Whether there was such a group, and it was deleted.
+    /// Whether the group existed and was deleted.
     pub(crate) fn is_deleted(&self, group: GroupId) -> bool {
         group.get() <= self.last_group && !self.groups.contains_key(&group)
     }
 
-    /// What an acknowledged write survives: the stronger only while every group gives it and is to go on giving it.
+    /// The current durability guarantee. It is `Majority` only while every group provides it and no switch is in
+    /// progress.
     #[must_use]
     pub fn guarantee(&self) -> Guarantee {
-        // A forced group is one replica until others have what it has.
-        let is_whole =
+        // A forced group has a single copy until it has settled again.
+        let is_replicated =
             |record: &GroupRecord| record.forced.is_none_or(|forced| record.settled >= forced.epoch);
         match (self.mode, self.switch) {
-            (Mode::Quorum, None) if !self.is_short && self.groups.values().all(is_whole) => {
+            (Mode::Quorum, None) if !self.is_under_replicated && self.groups.values().all(is_replicated) => {
                 Guarantee::Majority
             }
             _ => Guarantee::Leader,
         }
     }
 
-    /// The node that alone acknowledges, when it may be replaced by itself: it needs a lease.
+    /// The leader and the failover delay, in one-leader mode with automatic failover. That leader needs a lease.
     #[must_use]
-    pub fn leased(&self) -> Option<(NodeId, Duration)> {
+    pub fn leased_leader(&self) -> Option<(NodeId, Duration)> {
         match (self.mode, self.failover) {
             (Mode::OneLeader { leader }, Failover::Automatic { delay }) => Some((leader, delay)),
             _ => None,
         }
     }
 
-    /// Where the groups are to be brought: what is under way, else what is.
+    /// The target of the switch in progress, or the current mode if there is none or it is aborting.
     #[must_use]
-    pub fn goal(&self) -> Mode {
+    pub fn target_mode(&self) -> Mode {
         match self.switch {
             Some(switch) if !switch.is_aborting => switch.to,
             _ => self.mode,
         }
     }
 
-    /// The nodes that are to hold data.
+    /// The nodes that are not draining.
     fn active(&self) -> impl Iterator<Item = NodeId> {
         let active = self
             .nodes
@@ -329,16 +332,16 @@ impl Meta {
 }
 
 impl GroupRecord {
-    /// The replicas that are to vote.
+    /// The desired voters.
     #[must_use]
-    pub fn voting(&self) -> BTreeSet<ReplicaId> {
+    pub fn voter_replicas(&self) -> BTreeSet<ReplicaId> {
         let voters = self.voters.iter().filter_map(|node| self.replicas.get(node));
         voters.copied().collect()
     }
 
-    /// The replicas that are to follow.
+    /// The desired learners.
     #[must_use]
-    pub fn learning(&self) -> BTreeSet<ReplicaId> {
+    pub fn learner_replicas(&self) -> BTreeSet<ReplicaId> {
         let learners = self
             .replicas
             .iter()
@@ -346,7 +349,7 @@ impl GroupRecord {
         learners.map(|(_, replica)| *replica).collect()
     }
 
-    /// The replica that a node has, wanted or on its way out.
+    /// The desired or retiring replica on a node.
     #[must_use]
     pub fn replica_on(&self, node: NodeId) -> Option<ReplicaId> {
         self.replicas
@@ -355,35 +358,36 @@ impl GroupRecord {
             .copied()
     }
 
-    /// Whether the group can go on with a replica: it is to be, is on its way out, or may be taken instead of a forced one
-    /// that is gone.
+    /// Whether a replica may be forced: it is desired, retiring, or superseded by an unconfirmed forced failover.
     #[must_use]
-    pub fn can_go_on_with(&self, replica: ReplicaId) -> bool {
+    pub fn can_recover_from(&self, replica: ReplicaId) -> bool {
         let node = replica.node();
-        self.replica_on(node) == Some(replica) || self.former.get(&node) == Some(&replica)
+        self.replica_on(node) == Some(replica) || self.superseded.get(&node) == Some(&replica)
     }
 
-    /// Whether a life is the one before the group was forced, or was begun since and given up.
+    /// Whether `incarnation` preceded the last forced failover or was abandoned since.
     #[must_use]
-    pub fn is_left(&self, life: Incarnation) -> bool {
-        self.forced.is_some_and(|forced| forced.from == life) || self.tried.contains(&life)
+    pub fn is_previous_incarnation(&self, incarnation: Incarnation) -> bool {
+        self.forced.is_some_and(|forced| forced.from == incarnation) || self.abandoned.contains(&incarnation)
     }
 
-    /// How the group was forced, as long as that is not confirmed.
+    /// The last forced failover, if it is not confirmed yet.
     #[must_use]
     pub fn unconfirmed(&self) -> Option<Forced> {
         self.forced.filter(|forced| !forced.is_confirmed)
     }
 
-    /// Whether it was seen to be as wanted.
+    /// Whether the group was observed to have reached its desired state.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.settled == self.epoch
     }
 
-    /// Whether members are those that are to be.
+    /// Whether `members` are the desired members.
     #[must_use]
-    pub fn is_met_by(&self, members: &Members) -> bool {
-        !members.is_joint() && members.voters == self.voting() && members.learners == self.learning()
+    pub fn is_satisfied_by(&self, members: &Members) -> bool {
+        !members.is_joint()
+            && members.voters == self.voter_replicas()
+            && members.learners == self.learner_replicas()
     }
 }

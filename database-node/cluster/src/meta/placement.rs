@@ -15,7 +15,7 @@ pub const ZONE: &str = "zone";
 /// The node attribute over which replicas spread within a zone.
 pub const MACHINE: &str = "machine";
 
-/// A database's placement rule, as its owner wrote it.
+/// A database's placement rule, as the user wrote it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rule {
     /// Overrides the cluster's replication factor.
@@ -134,30 +134,30 @@ impl Meta {
             return true;
         }
         let policy = self.policy_of(record);
-        let wanted = usize::from(self.replicas_under(policy));
+        let desired = usize::from(self.replicas_under(policy));
         let is_draining = |node: &NodeId| {
             self.nodes
                 .get(node)
                 .is_some_and(|node| node.state == NodeState::Draining)
         };
-        let needs_target = record.voters.len() < wanted || record.voters.iter().any(is_draining);
+        let needs_target = record.voters.len() < desired || record.voters.iter().any(is_draining);
         let has_target = || self.candidates(policy).any(|node| !record.voters.contains(&node));
-        record.voters.len() <= wanted && !(needs_target && has_target())
+        record.voters.len() <= desired && !(needs_target && has_target())
     }
 
-    /// Chooses up to `count` voters, including `must`: for a new group, for a mode switch, and for the meta group.
+    /// Chooses up to `count` voters, including `required`: for a new group, for a mode switch, and for the meta group.
     ///
     /// Choosing again from the result returns the same voters.
     pub(super) fn select_voters(
         &self,
         record: &GroupRecord,
         count: usize,
-        must: Option<NodeId>,
+        required: Option<NodeId>,
         load: &BTreeMap<NodeId, usize>,
     ) -> BTreeSet<NodeId> {
         let policy = self.policy_of(record);
         let candidates: BTreeSet<NodeId> = self.candidates(policy).collect();
-        let mut chosen: BTreeSet<NodeId> = must.into_iter().collect();
+        let mut chosen: BTreeSet<NodeId> = required.into_iter().collect();
         while chosen.len() < count {
             let best = candidates.difference(&chosen).min_by_key(|node| {
                 (
@@ -182,7 +182,7 @@ impl Meta {
         };
         let can_stay = record.voters.len() == chosen.len()
             && record.voters.is_subset(&candidates)
-            && must.is_none_or(|must| record.voters.contains(&must))
+            && required.is_none_or(|required| record.voters.contains(&required))
             && crowding(&record.voters) <= crowding(&chosen);
         if can_stay { record.voters.clone() } else { chosen }
     }

@@ -8,7 +8,7 @@ use serde::ser::{SerializeTuple, Serializer};
 use serde::{Deserialize, Serialize};
 
 use crate::group::config::GroupConfig;
-use crate::ids::LogPoint;
+use crate::ids::EntryId;
 use crate::meta::Meta;
 
 /// The meta group's state at a log position.
@@ -17,7 +17,7 @@ use crate::meta::Meta;
 /// the state of rebalancing follows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
-    pub(crate) at: LogPoint,
+    pub(crate) at: EntryId,
     pub(crate) config: GroupConfig,
     /// Shared, so that the supervisor can read it while it acts.
     pub(crate) meta: Arc<Meta>,

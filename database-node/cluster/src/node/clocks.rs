@@ -1,11 +1,10 @@
-//! How fast the clocks of other nodes run against ours, as far as what they say shows it. Leases rest on it: a promise that
-//! a clock measures which is too fast ends too early.
+//! Detects clock drift between nodes from message timestamps. Leases depend on this: a follower whose clock runs too
+//! fast ends its vote suppression too early.
 //!
-//! A node says what its clock shows between two moments of ours: that at which we sent what it answers, and that at which
-//! the answer came. Two such answers give bounds for how fast its clock runs against ours, however long messages take: it
-//! counted so much, and ours at least from when the first had come to when the second was asked for, and at most from when
-//! the first was asked for to when the second had come. So Marzullo and Owicki, "Maintaining the Time in a Distributed
-//! System" (1983), and NTP, do for offsets.
+//! A peer reads its clock between two local times: when the request was sent and when the response arrived. Two such
+//! samples bound the peer's clock rate, whatever the network delay. The local time between the two readings is at least
+//! from the first response to the second request, and at most from the first request to the second response. NTP bounds
+//! offsets in the same way; see Marzullo and Owicki, "Maintaining the Time in a Distributed System" (1983).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -14,39 +13,41 @@ use pliantdb_storage::store::OrderedStore;
 
 use super::Node;
 use crate::ids::NodeId;
-use crate::mistakes::{Mistake, has};
+use crate::seeded_bugs::{SeededBug, has};
 use crate::timing::{Instant, Now, Timing};
 use crate::wire::raft::{Body, RaftMessage};
 
-/// Answers are compared with earlier ones up to this age; and what was shown counts for as long.
+/// Samples are compared with earlier ones up to this age, and a verified clock stays trusted for as long.
 const WINDOW: Duration = Duration::from_secs(16);
-/// How far apart the answers are that are kept.
+/// The interval between retained samples.
 const SPACING: Duration = Duration::from_secs(1);
-/// No more than one answer in this time is looked at.
-const PAUSE: Duration = Duration::from_millis(20);
-/// A clock that seems to run faster or slower by this, in parts per million, is another: the process was started anew.
-const ABSURD: (i128, i128) = (1_000_000, -500_000);
+/// At most one sample per this interval is processed.
+const MIN_SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
+/// A rate beyond these limits (fast, slow), in parts per million, means that the peer restarted with a new clock.
+const RESTART_THRESHOLD: (i128, i128) = (1_000_000, -500_000);
 
-/// What a clock of another node showed, between two moments of ours.
+/// A reading of a peer's clock, taken between two local times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Sample {
     pub(super) sent: Instant,
-    pub(super) theirs: Instant,
+    pub(super) peer_time: Instant,
     pub(super) received: Instant,
 }
 
 impl Sample {
-    /// What a message says of its sender's clock.
-    pub(super) fn of(message: &RaftMessage, received: Instant) -> Option<Self> {
+    /// Extracts a sample from a message's stamp.
+    pub(super) fn from_message(message: &RaftMessage, received: Instant) -> Option<Self> {
         let stamp = message.stamp?;
-        let asked_at = stamp.asked_at?;
-        let (sent, theirs) = match message.body {
-            Body::Append { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. } => (asked_at, stamp.sent_at),
-            _ => (stamp.sent_at, asked_at),
+        let follower_sent_at = stamp.follower_sent_at?;
+        let (sent, peer_time) = match message.body {
+            Body::Append { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. } => {
+                (follower_sent_at, stamp.sent_at)
+            }
+            _ => (stamp.sent_at, follower_sent_at),
         };
         Some(Self {
             sent,
-            theirs,
+            peer_time,
             received,
         })
     }
@@ -55,38 +56,38 @@ impl Sample {
         self.received.since(self.sent)
     }
 
-    /// By how much their clock ran faster than ours since an earlier sample, at least and at most, in parts per million.
-    /// There is no upper bound when this was asked for before the earlier had come.
+    /// The lower and upper bound on how much faster the peer's clock ran since `earlier`, in parts per million. There
+    /// is no upper bound if the two round trips overlap.
     fn rate_since(&self, earlier: &Self) -> (i128, Option<i128>) {
-        let counted = i128::from(self.theirs.nanos()) - i128::from(earlier.theirs.nanos());
-        let most = self.received.since(earlier.sent).as_nanos().max(1) as i128;
-        let least = self.sent.since(earlier.received).as_nanos() as i128;
-        let ppm = |ours: i128| (counted - ours) * 1_000_000 / ours;
-        (ppm(most), (least > 0).then(|| ppm(least)))
+        let peer_elapsed = i128::from(self.peer_time.nanos()) - i128::from(earlier.peer_time.nanos());
+        let max = self.received.since(earlier.sent).as_nanos().max(1) as i128;
+        let min = self.sent.since(earlier.received).as_nanos() as i128;
+        let ppm = |local_elapsed: i128| (peer_elapsed - local_elapsed) * 1_000_000 / local_elapsed;
+        (ppm(max), (min > 0).then(|| ppm(min)))
     }
 }
 
 /// The clock of another node.
 #[derive(Debug, Default)]
 struct PeerClock {
-    /// From the oldest to the newest.
-    kept: VecDeque<Sample>,
-    /// The most certain since the last that is kept.
+    /// Retained samples, oldest first.
+    retained: VecDeque<Sample>,
+    /// The sample with the shortest round trip since the last retained one.
     best: Option<Sample>,
     last: Option<Sample>,
-    /// When it was last shown to run right.
-    shown: Option<Instant>,
-    is_off: bool,
+    /// When the clock was last verified to be within the bound.
+    verified_at: Option<Instant>,
+    is_drifting: bool,
 }
 
-/// The clocks of other nodes. Kept over leaderships and groups: it is nodes that have clocks.
+/// The clocks of all peers. They are tracked per node, across groups and terms.
 #[derive(Debug)]
 pub(super) struct Clocks {
-    /// What was sent before is of another process.
+    /// Requests sent before this came from an earlier process.
     started: Instant,
-    /// By how much a clock may run faster or slower than another, in parts per million.
+    /// The maximum drift between two clocks, in parts per million.
     bound: i128,
-    /// By how much more than that it may seem to.
+    /// The measurement uncertainty allowed on top of `bound`.
     slack: i128,
     peers: BTreeMap<NodeId, PeerClock>,
 }
@@ -101,98 +102,99 @@ impl Clocks {
         }
     }
 
-    /// Takes what a clock showed; gives by how much it is wrong when that is news.
-    pub(super) fn note(&mut self, node: NodeId, sample: Sample) -> Option<i64> {
+    /// Records a sample. Returns the drift, in parts per million, when it first exceeds the bound.
+    pub(super) fn record(&mut self, node: NodeId, sample: Sample) -> Option<i64> {
         if sample.sent < self.started || sample.received < sample.sent {
             return None;
         }
         let (bound, slack) = (self.bound, self.slack);
-        self.peers.entry(node).or_default().note(sample, bound, slack)
+        self.peers.entry(node).or_default().record(sample, bound, slack)
     }
 
-    /// Whether a node's clock is known to run right, as far as leases need it.
+    /// Whether a node's clock was recently verified to be accurate enough for leases.
     pub(super) fn trusts(&self, node: NodeId, now: Instant) -> bool {
-        let shown = self.peers.get(&node).and_then(|clock| clock.shown);
-        shown.is_some_and(|shown| now.since(shown) <= WINDOW) || has(Mistake::DriftUnnoticed)
+        let verified_at = self.peers.get(&node).and_then(|clock| clock.verified_at);
+        verified_at.is_some_and(|verified_at| now.since(verified_at) <= WINDOW)
+            || has(SeededBug::DriftUnnoticed)
     }
 
-    /// Whether a node's clock is known to run wrong.
-    pub(super) fn is_off(&self, node: NodeId) -> bool {
-        self.peers.get(&node).is_some_and(|clock| clock.is_off) && !has(Mistake::DriftUnnoticed)
+    /// Whether a node's clock is known to exceed the drift bound.
+    pub(super) fn is_drifting(&self, node: NodeId) -> bool {
+        self.peers.get(&node).is_some_and(|clock| clock.is_drifting) && !has(SeededBug::DriftUnnoticed)
     }
 }
 
 impl PeerClock {
-    fn note(&mut self, sample: Sample, bound: i128, slack: i128) -> Option<i64> {
+    fn record(&mut self, sample: Sample, bound: i128, slack: i128) -> Option<i64> {
         if let Some(last) = &self.last {
-            if sample.received.since(last.received) < PAUSE {
+            if sample.received.since(last.received) < MIN_SAMPLE_INTERVAL {
                 return None;
             }
-            let (least, most) = sample.rate_since(last);
-            if least > ABSURD.0 || most.is_some_and(|most| most < ABSURD.1) {
+            let (min, max) = sample.rate_since(last);
+            if min > RESTART_THRESHOLD.0 || max.is_some_and(|max| max < RESTART_THRESHOLD.1) {
                 *self = Self::default();
-            } else if sample.theirs < last.theirs {
-                // It was overtaken.
+            } else if sample.peer_time < last.peer_time {
+                // A reordered message.
                 return None;
             }
         }
         self.last = Some(sample);
         while self
-            .kept
+            .retained
             .front()
-            .is_some_and(|kept| sample.received.since(kept.received) > WINDOW)
+            .is_some_and(|retained| sample.received.since(retained.received) > WINDOW)
         {
-            self.kept.pop_front();
+            self.retained.pop_front();
         }
-        let (mut wrong, mut is_shown) = (None, false);
-        for kept in &self.kept {
-            let (least, most) = sample.rate_since(kept);
-            if least > bound {
-                wrong = Some(least);
+        let (mut drift, mut is_verified) = (None, false);
+        for retained in &self.retained {
+            let (min, max) = sample.rate_since(retained);
+            if min > bound {
+                drift = Some(min);
             }
-            let Some(most) = most else {
+            let Some(max) = max else {
                 continue;
             };
-            if most < -bound {
-                wrong = Some(most);
+            if max < -bound {
+                drift = Some(max);
             }
-            is_shown |= least >= -bound - slack && most <= bound + slack;
+            is_verified |= min >= -bound - slack && max <= bound + slack;
         }
-        self.keep(sample);
-        match wrong {
+        self.retain(sample);
+        match drift {
             Some(ppm) => {
-                self.shown = None;
-                let is_news = !std::mem::replace(&mut self.is_off, true);
-                return is_news.then(|| i64::try_from(ppm).unwrap_or(i64::MAX));
+                self.verified_at = None;
+                let is_new = !std::mem::replace(&mut self.is_drifting, true);
+                return is_new.then(|| i64::try_from(ppm).unwrap_or(i64::MAX));
             }
-            None if is_shown => (self.shown, self.is_off) = (Some(sample.received), false),
+            None if is_verified => (self.verified_at, self.is_drifting) = (Some(sample.received), false),
             None => {}
         }
         None
     }
 
-    fn keep(&mut self, sample: Sample) {
+    fn retain(&mut self, sample: Sample) {
         let best = match self.best {
             Some(best) if best.uncertainty() <= sample.uncertainty() => best,
             _ => sample,
         };
         self.best = Some(best);
         let is_due = self
-            .kept
+            .retained
             .back()
-            .is_none_or(|kept| sample.received.since(kept.received) >= SPACING);
+            .is_none_or(|retained| sample.received.since(retained.received) >= SPACING);
         if is_due {
-            self.kept.push_back(best);
+            self.retained.push_back(best);
             self.best = None;
         }
     }
 }
 
 impl<L: OrderedStore> Node<L> {
-    /// Whether the clock of another node is known to run right against this node's, as far as leases need it.
+    /// Whether another node's clock was recently verified to be accurate enough for leases.
     #[must_use]
     pub fn trusts_clock_of(&self, node: NodeId, now: Now) -> bool {
-        self.clocks.trusts(node, now.steady)
+        self.clocks.trusts(node, now.monotonic)
     }
 }
 

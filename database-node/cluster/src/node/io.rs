@@ -1,4 +1,4 @@
-//! What goes into a node, and what comes out.
+//! The settings, inputs and outputs of a node.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,48 +7,47 @@ use pliantdb_core::{Error, GroupId, Operation, Rejection, Request, Response};
 use pliantdb_core::{Outcome, Timestamp};
 use pliantdb_storage::store::Batch;
 
-use crate::applier::{Done, Task};
+use crate::applier::{Task, TaskResult};
 use crate::group::Halt;
-use crate::ids::{Epoch, Incarnation, LogPoint, NodeId, ReplicaId};
+use crate::ids::{EntryId, Epoch, Incarnation, NodeId, ReplicaId};
 use crate::meta::{Consent, MetaCommand, MetaOutcome, MetaRejection};
 use crate::timing::Timing;
 use crate::wire::{Envelope, Peer};
 
-/// What a node is started with.
+/// A node's startup settings.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Its name, when it founds or joins a cluster.
+    /// The name under which it bootstraps or joins a cluster.
     pub name: String,
     /// Its attributes.
     pub attributes: BTreeMap<String, String>,
-    /// The newest version of commands that it can apply.
+    /// The highest command version that it can apply.
     pub apply_version: u16,
-    /// Drawn at random for each start: elections and the ids of snapshots come of it, and one start is told from another
-    /// by it.
+    /// A random value, new for each start. It seeds election timeouts and snapshot ids, and identifies the process.
     pub seed: u64,
-    /// How long things may take.
+    /// Timeouts and intervals.
     pub timing: Timing,
-    /// How much is kept and sent.
+    /// Size limits.
     pub limits: Limits,
 }
 
-/// How much is kept and sent.
+/// Limits on buffers, logs and snapshot chunks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// When a group has applied so many entries more than survive a crash, everything is flushed.
+    /// The state store is flushed when one group has this many applied entries that are not durable.
     pub flush_entries: u64,
-    /// The same when so many bytes were applied, of all groups together: after a crash they are applied again.
+    /// The state store is flushed when all groups together have this many such bytes. It bounds the replay after a
+    /// crash.
     pub flush_bytes: u64,
-    /// About so many bytes of commands are given to the applier at most, of all groups together; what is committed beyond
-    /// that waits in the log. A group of which nothing is under way may have a 256th of it more.
+    /// The approximate limit on command bytes in flight to the applier, across all groups. Further committed entries
+    /// wait in the log. A group with nothing in flight may exceed the limit by 1/256.
     pub apply_bytes: u64,
-    /// About so many bytes of each group's committed entries wait in memory until they are given to the applier; more are
-    /// read from the log again.
-    pub held_bytes: u64,
-    /// So many entries that are applied for good are kept for replicas that are behind; those that are further behind
-    /// get a snapshot.
+    /// The approximate limit on each group's committed entries buffered in memory for the applier. Further entries are
+    /// read back from the log.
+    pub committed_queue_bytes: u64,
+    /// The number of durably applied entries retained for lagging replicas. Replicas further behind get a snapshot.
     pub tail_entries: u64,
-    /// About how many bytes of a snapshot are sent at once.
+    /// The approximate size of a snapshot chunk.
     pub chunk_bytes: usize,
     /// The node announces no higher apply version than this, which keeps a rollback possible. If the cluster's version
     /// has already risen, the node still applies it.
@@ -61,7 +60,7 @@ impl Default for Limits {
             flush_entries: 16_384,
             flush_bytes: 256 << 20,
             apply_bytes: 64 << 20,
-            held_bytes: 4 << 20,
+            committed_queue_bytes: 4 << 20,
             tail_entries: 8_192,
             chunk_bytes: 256 << 10,
             max_apply_version: u16::MAX,
@@ -69,315 +68,317 @@ impl Default for Limits {
     }
 }
 
-/// Something that happens to a node.
+/// An event for the node to handle.
 #[derive(Debug, Clone)]
 pub enum Input {
-    /// Time has passed: to be called at least once a tick.
+    /// A timer event. The driver must send it at least once per tick.
     Tick,
-    /// A message has come.
+    /// Messages arrived.
     Receive(Envelope),
-    /// Everything up to a batch is in the log for good.
+    /// All log batches up to this number are persisted.
     Persisted(u64),
-    /// A task is done.
-    Done(Done),
-    /// How much room there is on the disks of this node. What the node itself has to write to go on goes into what is kept
-    /// free for that. As long as it is not enough, to be told again now and then: applied entries of logs are then let go of.
-    Space(Room),
-    /// Somebody asks for something.
-    Ask {
-        /// What it is known by, chosen by whoever drives the node; no two that wait for an answer have the same.
+    /// The applier finished a task.
+    Done(TaskResult),
+    /// The free space on the node's disks. The node's internal writes continue, using the reserve. While space is
+    /// short, the driver must repeat this periodically, so that logs release their applied entries.
+    Space(FreeSpaceLevel),
+    /// A client request.
+    Request {
+        /// The request id, chosen by the driver. It must be unique among pending requests.
         token: u64,
-        /// What.
-        ask: Ask,
+        /// The request.
+        request: NodeRequest,
     },
 }
 
-/// How much room there is on the disks of a node.
+/// How much free space a node's disks have.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Room {
-    /// Clients write nothing.
-    None,
-    /// Clients write only what frees some.
-    Little,
-    /// Enough.
+pub enum FreeSpaceLevel {
+    /// All client writes are rejected.
+    Exhausted,
+    /// Only client writes that free space are accepted.
+    Low,
+    /// All writes are accepted.
     #[default]
-    Enough,
+    Sufficient,
 }
 
-/// What can be asked of a node.
+/// A client request to a node.
 #[derive(Debug, Clone)]
-pub enum Ask {
-    /// To write.
+pub enum NodeRequest {
+    /// A write.
     Write {
-        /// The group that has it.
+        /// The target group.
         group: GroupId,
-        /// What to write.
+        /// The operation.
         operation: Operation,
     },
-    /// To read.
+    /// A read.
     Read {
-        /// The group that has it.
+        /// The target group.
         group: GroupId,
-        /// What to read.
+        /// The read request.
         request: Request,
-        /// How fresh.
+        /// The required consistency.
         freshness: Freshness,
     },
-    /// To read the state of this node's replica without the node, once it is fresh enough: [`Answer::Ready`]. Whatever is
-    /// read then is as fresh as was asked for at the moment of this question.
-    Await {
-        /// The group that has it.
+    /// Waits until the local replica is fresh enough, and responds with [`NodeResponse::Ready`]. The caller then reads
+    /// the state directly, with the requested consistency as of this request.
+    ReadBarrier {
+        /// The target group.
         group: GroupId,
-        /// How fresh.
+        /// The required consistency.
         freshness: Freshness,
     },
-    /// To change the cluster.
+    /// A change to the cluster.
     Change(MetaCommand),
-    /// To replace a leader that is gone, or groups that cannot elect one: what others have and the chosen replicas have
-    /// not is lost.
-    Force {
-        /// The node that leads from now on; `None` in quorum mode.
+    /// Replaces a lost leader, or recovers groups that cannot elect one. Entries that the surviving replicas lack are
+    /// lost.
+    ForceFailover {
+        /// The new leader; `None` in quorum mode.
         leader: Option<NodeId>,
-        /// What makes it permissible.
+        /// Why the failover is allowed.
         consent: Consent,
     },
-    /// To hand over whatever this node leads, for its process is about to stop: [`Answer::SteppedAside`] when that is done,
-    /// or did not come about within some seconds. From then on it hands over again whatever it comes to lead, until it is
-    /// stopped. In one-leader mode another leads the databases only if a leader that is gone is replaced by itself: then
-    /// by a promotion, which loses nothing, and for which there must be time.
-    StepAside {
-        /// How long whoever asks waits for the answer, and the process goes on meanwhile.
-        within: Duration,
+    /// Transfers all leadership away before the process stops. The response is [`NodeResponse::LeadershipTransferred`],
+    /// on completion or after a few seconds. Until it stops, the node also transfers any leadership that it gains
+    /// later. In one-leader mode, the databases move only under automatic failover, through a lossless promotion, and
+    /// only if `timeout` is long enough.
+    TransferLeadership {
+        /// How long the caller waits for the response before it stops the process.
+        timeout: Duration,
     },
-    /// To go on with this node alone when the meta group cannot elect a leader any more.
-    ForceMeta {
-        /// What makes it permissible.
+    /// Continues from this node alone when the meta group can no longer elect a leader.
+    UnsafeRecover {
+        /// Why the recovery is allowed.
         consent: Consent,
     },
 }
 
-/// How fresh an answer is to be.
+/// The consistency level of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Freshness {
-    /// As fresh as if there were one copy only: everything that anybody was told of before. By the leader.
+    /// Sees every write acknowledged before the read. Served by the leader, using its lease.
     Linearizable,
-    /// The same, resting on a majority that is asked, and on no clock.
+    /// Like `Linearizable`, but confirmed by a quorum, so it does not depend on clocks.
     Quorum,
-    /// At least as fresh as an answer that was given before, by any replica: whoever wrote reads what it wrote.
-    AtLeast(Mark),
-    /// Not older than this, by any replica.
+    /// Sees at least an earlier response's position (read-your-writes). Served by any replica.
+    AtLeast(LogPosition),
+    /// Is at most this stale. Served by any replica.
     Within(Duration),
 }
 
-/// How far a group had come when it gave an answer.
+/// The position in a group's log that a response reflects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Mark {
-    /// In which life.
+pub struct LogPosition {
+    /// The group's incarnation.
     pub incarnation: Incarnation,
-    /// Of a write, the term of the entry that made it; of a read, the term in which it was answered. When a group is
-    /// forced, what is behind the fork is lost, and whatever is of a later term than the fork's.
+    /// For a write, the term of its entry. For a read, the term in which it was served. A forced failover loses all
+    /// positions after the fork, and all with a later term than the fork's.
     pub term: u64,
-    /// Up to which entry.
+    /// The log index.
     pub index: u64,
 }
 
-/// What came of an [`Ask`].
+/// The response to a [`NodeRequest`].
 #[derive(Debug, Clone, PartialEq)]
-pub enum Answer {
-    /// A write was made or rejected, by this entry.
+pub enum NodeResponse {
+    /// A write was committed and applied, successfully or not.
     Written {
-        /// Where in the log: for [`Freshness::AtLeast`].
-        at: Mark,
-        /// What it came to.
+        /// The entry's position, for [`Freshness::AtLeast`].
+        at: LogPosition,
+        /// The result of the write.
         result: Result<Outcome, Rejection>,
     },
-    /// What was read.
+    /// A read was served.
     Read {
-        /// Up to which entry the answer goes.
-        at: Mark,
-        /// The answer.
+        /// The position that the result reflects.
+        at: LogPosition,
+        /// The result of the read.
         result: Result<Response, Error>,
     },
-    /// The replica here is fresh enough.
+    /// The local replica is fresh enough.
     Ready {
-        /// Up to which entry it has applied, at least: what is read afterwards may be of later ones.
-        at: Mark,
+        /// The applied position. Subsequent reads may reflect later entries.
+        at: LogPosition,
     },
-    /// This node has handed over what it led, and whoever waited for a write that it had proposed is answered.
-    SteppedAside {
-        /// How many groups it leads still, since no other voter could take over.
-        kept: usize,
+    /// The node has transferred its leadership and responded to the writes that it had proposed.
+    LeadershipTransferred {
+        /// The number of groups that it still leads because no other voter could take over.
+        retained: usize,
     },
-    /// What came of a change of the cluster.
+    /// The result of a change to the cluster.
     Changed(Result<MetaOutcome, MetaRejection>),
-    /// It was not done here.
+    /// This node did not complete the request.
     Refused(Refusal),
 }
 
-/// Why something was not done.
+/// Why a node did not complete a request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// Another node leads the group, if one does.
-    #[error("this node does not lead the group; {}", leader.map_or_else(|| "no leader is known".to_owned(), |node| format!("node {node} does")))]
+    /// This node is not the group's leader.
+    #[error("this node is not the group's leader; {}", leader.map_or_else(|| "no leader is known".to_owned(), |node| format!("the leader is node {node}")))]
     NotLeader {
-        /// Which, as far as is known.
+        /// The last known leader.
         leader: Option<NodeId>,
     },
-    /// It may have been done, or may yet be: ask again with the same request id.
-    #[error("whether it was done is not known: the leader changed meanwhile")]
-    Unknown,
-    /// There is no such group here.
+    /// The request may have taken effect, or may still do so. Retry with the same request id.
+    #[error("the outcome is unknown because the leader changed during the request")]
+    OutcomeUnknown,
+    /// The node has no replica of the group.
     #[error("this node has no replica of group {0}")]
     UnknownGroup(GroupId),
-    /// Not now.
-    #[error("{0}; try again soon")]
+    /// A transient condition. The request can be retried.
+    #[error("{0}; retry shortly")]
     Busy(&'static str),
-    /// The leader's disk is nearly full. Reads go on.
+    /// The leader's disk is nearly full. Reads still work.
     #[error(
-        "the disk of the node that leads the group is nearly full; make room there, or let another node lead"
+        "the disk of the group's leader is nearly full; free space on that node, or move the leadership to \
+         another node"
     )]
     DiskFull,
-    /// The replica is behind.
-    #[error("the replica is {behind:?} behind or more, and at most {allowed:?} was asked for")]
+    /// The replica is too stale for the read.
+    #[error("the replica may be {behind:?} behind, but the read allows at most {allowed:?}")]
     Stale {
-        /// By how much, at least.
+        /// The replica's staleness bound.
         behind: Duration,
-        /// How much was asked for.
+        /// The staleness that the read allows.
         allowed: Duration,
     },
-    /// What was to be read at least belongs to a life of the group that is over: it may be lost.
-    #[error("the group was forced since that answer, in {now}: what it told of may be lost")]
-    OtherLife {
-        /// The life that the group is in here.
+    /// The position in [`Freshness::AtLeast`] is from another incarnation, so its write may be lost.
+    #[error(
+        "the requested position may have been lost in a forced failover; the group is in incarnation {now}"
+    )]
+    IncarnationMismatch {
+        /// The local replica's incarnation.
         now: Incarnation,
     },
-    /// The replica has stopped.
+    /// The replica has halted.
     #[error("the replica has stopped: {0}")]
     Halted(String),
-    /// It cannot be done as things are.
+    /// The request is invalid, or a precondition is not met.
     #[error("{0}")]
-    Impossible(String),
+    Invalid(String),
 }
 
-/// What a node wants done.
+/// An action for the driver to perform.
 #[derive(Debug, Clone)]
 pub enum Output {
-    /// To be written to the log, in order, and answered by [`Input::Persisted`]. Several may share a sync.
+    /// Write a batch to the log, in order, and then send [`Input::Persisted`]. Several batches may share a sync.
     Persist {
-        /// Its number, one more than that of the last.
+        /// The batch's sequence number.
         number: u64,
-        /// What is to be written.
+        /// The writes.
         batch: Batch,
-        /// Whether it must be synced; else it is only to be in order.
+        /// Whether the batch must be synced. Otherwise only its order matters.
         must_sync: bool,
     },
-    /// To be given to the applier, in order, whose word comes back as [`Input::Done`].
+    /// Pass a task to the applier, in order, and return its result as [`Input::TaskResult`].
     Run(Task),
-    /// To be sent. It may get lost.
+    /// Send messages. Delivery is best-effort.
     Send {
-        /// To whom.
+        /// The recipient.
         to: Peer,
-        /// What.
+        /// The messages.
         envelope: Envelope,
     },
-    /// The answer to what was asked.
+    /// Respond to a request.
     Reply {
-        /// As asked.
+        /// The request's token.
         token: u64,
-        /// The answer.
-        answer: Answer,
+        /// The response.
+        response: NodeResponse,
     },
-    /// Something that an owner or a test wants to know of.
+    /// An event for logs, metrics and tests.
     Event(Event),
 }
 
-/// Something worth telling.
+/// A notable change on a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// This node is part of the cluster now.
+    /// This node has joined the cluster.
     Joined(NodeId),
-    /// It could not join.
+    /// The cluster rejected this node's join request.
     CannotJoin(String),
-    /// A replica leads.
+    /// A local replica became leader.
     BecameLeader {
-        /// Of which group.
+        /// The group.
         group: GroupId,
-        /// In which life.
+        /// Its incarnation.
         incarnation: Incarnation,
-        /// In which term.
+        /// The leader's term.
         term: u64,
     },
-    /// A replica had to stop.
+    /// A local replica halted.
     Halted {
-        /// Of which group.
+        /// The group.
         group: GroupId,
-        /// Why.
+        /// The cause.
         halt: Halt,
     },
-    /// A replica goes on alone.
+    /// A local replica became the sole voter in a forced failover.
     Forced {
-        /// Of which group.
+        /// The group.
         group: GroupId,
-        /// In which life from now on.
+        /// The new incarnation.
         incarnation: Incarnation,
-        /// The end of its log.
-        fork: LogPoint,
+        /// The replica's last log entry.
+        fork: EntryId,
     },
-    /// A replica of a forced group was removed; the writes that it had beyond the fork are kept
-    /// ([`crate::log::read_lost`]).
+    /// A replica was removed after a forced failover. Its writes beyond the fork are saved ([`crate::log::read_lost`]).
     Removed {
-        /// Of which group.
+        /// The group.
         group: GroupId,
-        /// Which.
+        /// The replica.
         replica: ReplicaId,
-        /// What is lost, from this index on.
+        /// The first lost index.
         from: u64,
-        /// So many entries.
+        /// The number of lost entries.
         lost: u64,
     },
-    /// A group that was forced goes on in this life for good; one that was forced on it before and is not told of so was
-    /// given up, and nobody was answered in that life.
+    /// A forced failover was confirmed. Any earlier forced incarnation without this event was abandoned, and served no
+    /// requests.
     ForceConfirmed {
         /// The group.
         group: GroupId,
-        /// Its life.
+        /// The confirmed incarnation.
         incarnation: Incarnation,
     },
-    /// A change of mode or leader was begun, given up or completed.
+    /// A mode or leader change started, began to abort, or ended.
     Switch {
-        /// Which.
+        /// The id of the switch.
         id: Epoch,
-        /// What became of it.
+        /// Its new phase.
         phase: SwitchPhase,
     },
-    /// A snapshot was put in place.
+    /// A snapshot was installed.
     Installed {
-        /// Of which group.
+        /// The group.
         group: GroupId,
-        /// Where it stands.
-        at: LogPoint,
-        /// The time of its last command.
+        /// The snapshot's last entry.
+        at: EntryId,
+        /// The timestamp of its last command.
         timestamp: Timestamp,
     },
-    /// The steady clock of another node runs out of bound against this node's, which of the two is wrong nobody knows: no
-    /// lease rests on it.
+    /// A peer's monotonic clock drifts too far from this node's. Either clock may be at fault. Leases no longer rely on
+    /// that peer.
     ClockDrift {
-        /// Which node.
+        /// The peer.
         node: NodeId,
-        /// By how much it runs faster, or slower if negative, in parts per million: at least so much was measured.
+        /// The least measured drift, in parts per million: positive if the peer is faster, negative if slower.
         ppm: i64,
     },
-    /// The log cannot be written any more: the node is of no use until it is started again.
+    /// The log cannot be written. The node is unusable until it is restarted.
     LogFailed(String),
 }
 
-/// How far a switch is.
+/// The phase of a switch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SwitchPhase {
-    /// Begun.
+    /// The switch started.
     Begun,
-    /// Given up.
+    /// The switch was aborted and is rolling back.
     Aborting,
-    /// Ended: where it led to, or back.
+    /// The switch completed, or finished rolling back.
     Ended,
 }

@@ -1,35 +1,35 @@
-//! A node of a cluster: the replicas that it holds, and what it does with what happens to it.
+//! A cluster node: its replicas, and the event loop step that drives them.
 //!
-//! [`Node::step`] takes the time and one [`Input`], and returns what is to be done; [`Node::take`] and [`Node::give`] do the
-//! same for several at once. It reads the log, and does no other I/O: whoever drives it writes, sends and applies, in any
-//! order that keeps each queue's own.
+//! [`Node::step`] takes the time and one [`Input`], and returns the resulting [`Output`]s. [`Node::handle_input`] and
+//! [`Node::take_outputs`] do the same for a batch of inputs. The node reads its log but performs no other I/O. The
+//! driver persists, sends and applies. It may interleave these freely, but must keep the order within each queue.
 //!
-//! - `io`: what goes in and comes out
-//! - `replicas`: which replicas there are, as the meta group wants it
-//! - `applying`: from committed entries to answers
-//! - `clients`: what is asked of the node; `standing`: what need not be asked
-//! - `snapshots`: how a replica that is far behind gets the state; `throttle`: how fast
-//! - `checkpoint`: the meta group's state as it is stored
+//! - `io`: the input and output types
+//! - `replicas`: creates and removes replicas to match the meta state
+//! - `apply`: applies committed entries and compacts logs
+//! - `clients`: client requests; `lease_state`: reads that bypass the node
+//! - `snapshots`: snapshot transfers; `throttle`: their rate limit
+//! - `checkpoint`: the stored form of the meta state
 //! - `usage`: sizes and free space, for the planner
-//! - `reports`: what is told to the supervisor; `supervisor`: who brings all groups to where they are to be
-//! - `clocks`: whose clocks run right
-//! - `joining`: how a node becomes one; `founding`: the first one
-//! - `sleep`: groups in which nothing happens
-//! - `stepping_aside`: what a node does before it stops
+//! - `reports`: status reports to the supervisor; `supervisor`: the meta leader's reconcile loop
+//! - `clocks`: clock drift detection
+//! - `join`: joining a cluster; `bootstrap`: creating one
+//! - `quiescence`: idle groups
+//! - `shutdown`: leadership transfer before the node stops
 
-mod applying;
+mod apply;
+mod bootstrap;
 mod checkpoint;
 mod clients;
 mod clocks;
-mod founding;
 mod io;
-mod joining;
+mod join;
+mod lease_state;
+mod quiescence;
 mod replicas;
 mod reports;
-mod sleep;
+mod shutdown;
 mod snapshots;
-mod standing;
-mod stepping_aside;
 mod supervisor;
 #[cfg(test)]
 mod tests;
@@ -44,48 +44,50 @@ use pliantdb_core::GroupId;
 use pliantdb_storage::group::Position;
 use pliantdb_storage::store::{Batch, OrderedStore, StoreError};
 
-use crate::applier::{Done, Found, Task};
+use crate::applier::{RecoveredState, Task, TaskResult};
 use crate::group::config::GroupConfig;
-use crate::group::{Group, Halt, MAX_MESSAGE_BYTES, Work};
+use crate::group::{Group, Halt, MAX_MESSAGE_BYTES, PendingIo};
 use crate::ids::NodeId;
 use crate::log::{self, Identity};
 use crate::meta::{META, Meta, NodeRecord, NodeState};
 use crate::timing::{Instant, Now};
 use crate::wire::raft::RaftMessage;
-use crate::wire::{Envelope, Message, Peer, UNDERSTANDS};
-use applying::Applying;
+use crate::wire::{Envelope, MESSAGE_LEVEL_ATTRIBUTE, Message, Peer};
+use apply::ApplyState;
+pub use bootstrap::BootstrapNode;
 pub(crate) use checkpoint::Checkpoint;
 use clients::Clients;
 pub use clients::MAX_COMMAND;
 use clocks::{Clocks, Sample};
-pub use founding::Founder;
 pub use io::{
-    Answer, Ask, Event, Freshness, Input, Limits, Mark, Output, Refusal, Room, Settings, SwitchPhase,
+    Event, FreeSpaceLevel, Freshness, Input, Limits, LogPosition, NodeRequest, NodeResponse, Output, Refusal,
+    Settings, SwitchPhase,
 };
-use joining::Joining;
-use replicas::Unmatched;
+use join::JoinState;
+pub use lease_state::LeaseState;
+use quiescence::QuiescenceState;
+use replicas::Unreconciled;
 use reports::Reporting;
-use sleep::Sleeping;
+use shutdown::ShutdownState;
 use snapshots::Snapshots;
-pub use standing::Standing;
-use stepping_aside::SteppingAside;
 use supervisor::Supervisor;
 pub use supervisor::{RebalanceProgress, SwitchHold};
 use throttle::Throttle;
 pub use usage::Usage;
 use usage::UsageReporter;
 
-/// Why a node could not found a cluster.
+/// Why a node could not bootstrap a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum FoundError {
-    /// It is one of a cluster: what it has belongs to that.
+pub enum BootstrapError {
+    /// The node already belongs to a cluster.
     #[error(
-        "this is node {node} of cluster {cluster:032x} already; a new cluster needs a directory of its own"
+        "this data directory already belongs to node {node} of cluster {cluster:032x}; use an empty \
+         directory to create a new cluster"
     )]
     IsMember {
-        /// As whom.
+        /// The node's id.
         node: NodeId,
-        /// Of which.
+        /// The id of its cluster.
         cluster: u128,
     },
     /// The log cannot be written.
@@ -93,7 +95,7 @@ pub enum FoundError {
     Store(#[from] StoreError),
 }
 
-/// A node.
+/// The consensus state of one cluster node.
 pub struct Node<L: OrderedStore> {
     settings: Settings,
     log: Arc<L>,
@@ -101,88 +103,92 @@ pub struct Node<L: OrderedStore> {
     /// `None` until the node has joined.
     meta: Option<Checkpoint>,
     groups: BTreeMap<GroupId, Group<L>>,
-    /// The groups to look at before this step ends.
-    touched: BTreeSet<GroupId>,
-    /// The groups that were looked at since it was last told how they stand.
-    looked_at: BTreeSet<GroupId>,
-    /// What decided about all groups when it was.
-    stood_on: Option<standing::Basis>,
-    /// The groups that have something being written.
-    writing: BTreeSet<GroupId>,
-    unmatched: Unmatched,
-    applying: Applying,
+    /// The groups to process before this step ends.
+    dirty: BTreeSet<GroupId>,
+    /// The groups whose lease state may have changed since the last [`Node::take_lease_states`].
+    lease_state_dirty: BTreeSet<GroupId>,
+    /// The node-wide inputs to the lease states at that call.
+    lease_inputs: Option<lease_state::LeaseInputs>,
+    /// The groups with unpersisted writes.
+    persisting: BTreeSet<GroupId>,
+    unreconciled: Unreconciled,
+    apply: ApplyState,
     clients: Clients,
     snapshots: Snapshots,
     throttle: Throttle,
     usage: UsageReporter,
     reporting: Reporting,
-    sleeping: Sleeping,
-    stepping_aside: SteppingAside,
-    joining: Option<Joining>,
+    quiescence: QuiescenceState,
+    shutdown: ShutdownState,
+    joining: Option<JoinState>,
     clocks: Clocks,
-    /// How much room there is on the disks here.
-    room: Room,
-    /// There while this node leads the meta group.
+    free_space_level: FreeSpaceLevel,
+    /// Present while this node is the meta leader.
     supervisor: Option<Supervisor>,
     /// Set only by tests.
     switch_hold: Option<SwitchHold>,
-    /// Who asked to force the meta group, until that is done.
-    forced_meta: Option<(u64, crate::meta::Consent)>,
-    /// What was found when the state was opened, until the replicas are.
-    found: Found,
+    /// The pending unsafe recovery request.
+    pending_recovery: Option<(u64, crate::meta::Consent)>,
+    /// What the applier found at startup, used to open the replicas and resume snapshot transfers.
+    recovered: RecoveredState,
     /// The number of the last batch.
     batch: u64,
-    /// What is to be written besides what the groups write.
-    work: Work,
+    /// The log writes and Raft messages of the current step.
+    io: PendingIo,
     outgoing: BTreeMap<Peer, Vec<Message>>,
     outputs: Vec<Output>,
-    /// When this process began.
+    /// When this process started.
     started: Instant,
     last_tick: Instant,
     ticks: u64,
 }
 
 impl<L: OrderedStore> Node<L> {
-    /// Opens a node on its log and what its applier has found in its state. One without an identity is in no cluster:
-    /// [`Node::found`] or [`Node::join`] one.
+    /// Opens a node from its log and the state that its applier recovered. A node without an identity belongs to no
+    /// cluster yet: call [`Node::bootstrap`] or [`Node::join`].
     ///
     /// # Errors
     /// [`StoreError`] when the log cannot be read.
-    pub fn open(settings: Settings, log: Arc<L>, found: Found, now: Now) -> Result<Self, StoreError> {
+    pub fn open(
+        settings: Settings,
+        log: Arc<L>,
+        recovered: RecoveredState,
+        now: Now,
+    ) -> Result<Self, StoreError> {
         let identity = log::read_identity(log.as_ref())?;
         let meta = log::read_checkpoint(log.as_ref())?;
-        let clocks = Clocks::new(now.steady, &settings.timing);
+        let clocks = Clocks::new(now.monotonic, &settings.timing);
         let mut node = Self {
-            sleeping: Sleeping::new(settings.seed),
+            quiescence: QuiescenceState::new(settings.seed),
             settings,
             identity,
             meta,
             groups: BTreeMap::new(),
-            touched: BTreeSet::new(),
-            looked_at: BTreeSet::new(),
-            stood_on: None,
-            writing: BTreeSet::new(),
-            unmatched: Unmatched::All,
-            applying: Applying::default(),
+            dirty: BTreeSet::new(),
+            lease_state_dirty: BTreeSet::new(),
+            lease_inputs: None,
+            persisting: BTreeSet::new(),
+            unreconciled: Unreconciled::All,
+            apply: ApplyState::default(),
             clients: Clients::default(),
             snapshots: Snapshots::default(),
             throttle: Throttle::default(),
             usage: UsageReporter::default(),
             reporting: Reporting::default(),
-            stepping_aside: SteppingAside::default(),
+            shutdown: ShutdownState::default(),
             joining: None,
             clocks,
-            room: Room::default(),
+            free_space_level: FreeSpaceLevel::default(),
             supervisor: None,
             switch_hold: None,
-            forced_meta: None,
-            found,
+            pending_recovery: None,
+            recovered,
             batch: 0,
-            work: Work::default(),
+            io: PendingIo::default(),
             outgoing: BTreeMap::new(),
             outputs: Vec::new(),
-            started: now.steady,
-            last_tick: now.steady,
+            started: now.monotonic,
+            last_tick: now.monotonic,
             ticks: 0,
             log,
         };
@@ -190,89 +196,89 @@ impl<L: OrderedStore> Node<L> {
         Ok(node)
     }
 
-    /// Founds a cluster of this node alone.
+    /// Bootstraps a single-node cluster.
     ///
     /// # Errors
-    /// [`FoundError`], and nothing has changed.
-    pub fn found(&mut self, cluster: u128, token: u128, now: Now) -> Result<(), FoundError> {
+    /// [`BootstrapError`]. The node is unchanged.
+    pub fn bootstrap(&mut self, cluster: u128, token: u128, now: Now) -> Result<(), BootstrapError> {
         if let Some(Identity { cluster, node }) = self.identity {
-            return Err(FoundError::IsMember { node, cluster });
+            return Err(BootstrapError::IsMember { node, cluster });
         }
         let node = NodeId::FIRST;
-        let founder = NodeRecord {
+        let first_node = NodeRecord {
             name: self.settings.name.clone(),
             token,
             attributes: self.settings.attributes.clone(),
             state: NodeState::Active,
             apply_version: self.announced_version(),
         };
-        let meta = Meta::found(cluster, founder);
+        let meta = Meta::bootstrap(cluster, first_node);
         let identity = Identity { cluster, node };
         self.become_member(identity)?;
-        Ok(self.found_meta(meta, now)?)
+        Ok(self.bootstrap_meta(meta, now)?)
     }
 
-    /// Asks nodes of a cluster to be one of them, until one answers.
+    /// Sends join requests to the seed nodes until the node is admitted.
     pub fn join(&mut self, token: u128, seeds: Vec<Peer>) {
-        self.joining = Some(Joining::new(token, seeds));
+        self.joining = Some(JoinState::new(token, seeds));
     }
 
-    /// Who this node is, once it is part of a cluster.
+    /// This node's id, once it has joined a cluster.
     #[must_use]
     pub fn id(&self) -> Option<NodeId> {
         self.identity.map(|identity| identity.node)
     }
 
-    /// The cluster of which this node is part, once it is.
+    /// The cluster id, once this node has joined.
     #[must_use]
     pub fn cluster(&self) -> Option<u128> {
         self.identity.map(|identity| identity.cluster)
     }
 
-    /// What this node knows of the cluster. It may be behind.
+    /// The local copy of the meta state. It may be stale.
     #[must_use]
     pub fn meta(&self) -> Option<&Meta> {
         self.meta.as_ref().map(|checkpoint| checkpoint.meta.as_ref())
     }
 
-    /// The same, to be kept while the node goes on.
+    /// Like [`Node::meta`], as a snapshot that the caller can keep.
     #[must_use]
     pub fn shared_meta(&self) -> Option<Arc<Meta>> {
         self.meta.as_ref().map(|checkpoint| Arc::clone(&checkpoint.meta))
     }
 
-    /// The leader of a group, as far as this node knows.
+    /// The last known leader of a group.
     #[must_use]
     pub fn leader(&self, group: GroupId) -> Option<NodeId> {
         self.groups.get(&group)?.leader().map(|replica| replica.node())
     }
 
-    /// The leader of a group as far as this node knows, with its term: who leads in a later one has taken its place.
+    /// The last known leader of a group, and its term.
     #[must_use]
     pub fn leader_in_term(&self, group: GroupId) -> Option<(NodeId, u64)> {
         let group = self.groups.get(&group)?;
         Some((group.leader()?.node(), group.term()))
     }
 
-    /// The life of a group in which its replica here is.
+    /// The incarnation of a group's local replica.
     #[must_use]
     pub fn incarnation(&self, group: GroupId) -> Option<crate::ids::Incarnation> {
         self.groups.get(&group).map(Group::incarnation)
     }
 
-    /// How far this node has applied the meta group's log.
+    /// The applied index of the meta group.
     #[must_use]
     pub fn meta_applied(&self) -> u64 {
         self.meta.as_ref().map_or(0, |checkpoint| checkpoint.at.index)
     }
 
-    /// How far the meta group's log goes here, decided or not: whatever this node has helped to decide is in that.
+    /// The last index of the local meta log, committed or not. It covers every entry that this node has acknowledged.
     #[must_use]
-    pub fn meta_written(&self) -> u64 {
+    pub fn meta_last_index(&self) -> u64 {
         self.groups.get(&META).map_or(0, |group| group.last().index)
     }
 
-    /// Whether this node leads a group, as far as it knows.
+    /// Whether this node believes that it leads a group.
     #[must_use]
     pub fn leads(&self, group: GroupId) -> bool {
         self.groups
@@ -280,53 +286,54 @@ impl<L: OrderedStore> Node<L> {
             .is_some_and(|group| group.leadership().is_some())
     }
 
-    /// Whether a snapshot of a group is on its way to the replica here, or is put in place.
+    /// Whether the local replica is fetching or installing a snapshot.
     #[must_use]
     pub fn is_fetching(&self, group: GroupId) -> bool {
         self.snapshots.is_fetching(group)
     }
 
-    /// Takes what happened, and gives what is to be done.
+    /// Handles one input and returns the resulting outputs.
     pub fn step(&mut self, now: Now, input: Input) -> Vec<Output> {
-        self.take(now, input);
-        self.give(now)
+        self.handle_input(now, input);
+        self.take_outputs(now)
     }
 
-    /// Takes what happened. What follows from it is looked at by [`Node::give`], once for all that was taken before: when
-    /// much happens at once, a group's entries and messages go together, and what all have to write is one batch.
-    pub fn take(&mut self, now: Now, input: Input) {
-        // What happens next goes by the replicas that are to be here by now.
-        self.match_replicas(now);
+    /// Handles an input, and defers its effects to [`Node::take_outputs`]. Under load, this batches each group's
+    /// entries and messages, and puts the log writes of all groups into one batch.
+    pub fn handle_input(&mut self, now: Now, input: Input) {
+        // The input must see the replicas that the latest meta state calls for.
+        self.reconcile_replicas(now);
         match input {
             Input::Tick => self.tick(now),
             Input::Receive(envelope) => self.receive(now, envelope),
-            Input::Persisted(batch) => self.persisted(batch),
-            Input::Done(done) => self.done(now, done),
-            Input::Space(room) => self.room_is(room),
-            Input::Ask { token, ask } => self.ask(now, token, ask),
+            Input::Persisted(batch) => self.handle_persisted(batch),
+            Input::Done(done) => self.handle_task_result(now, done),
+            Input::Space(free_space_level) => self.set_free_space_level(free_space_level),
+            Input::Request { token, request } => self.handle_request(now, token, request),
         }
     }
 
-    /// What is to be done after all that was taken. Replies rest on this moment, so `now` must not be earlier.
-    pub fn give(&mut self, now: Now) -> Vec<Output> {
-        self.settle(now);
+    /// Returns the outputs of all inputs handled so far. Lease checks for replies use `now`, so it must not be earlier
+    /// than the time of any of those inputs.
+    pub fn take_outputs(&mut self, now: Now) -> Vec<Output> {
+        self.process_dirty_groups(now);
         mem::take(&mut self.outputs)
     }
 
     fn tick(&mut self, now: Now) {
         let timing = &self.settings.timing;
-        // Time that was slept through is not made up for: messages that came meanwhile are still to be read.
-        if now.steady.since(self.last_tick) < timing.tick {
+        // Missed ticks are not made up, because the messages that arrived during the pause are still queued.
+        if now.monotonic.since(self.last_tick) < timing.tick {
             return;
         }
-        self.last_tick = now.steady;
+        self.last_tick = now.monotonic;
         self.ticks += 1;
         self.tick_groups(now);
         self.tick_snapshots(now);
         self.tick_clients(now);
         self.tick_joining(now);
-        self.tick_stepping_aside(now);
-        // A move takes about ten rounds of reports and orders, so they are not spaced out while one runs.
+        self.tick_shutdown(now);
+        // A move takes about ten rounds of reports and membership requests, so they run on every tick during one.
         let is_moving = self
             .meta()
             .is_some_and(|meta| !meta.rebalancing().moves.is_empty());
@@ -335,7 +342,7 @@ impl<L: OrderedStore> Node<L> {
                 .ticks
                 .is_multiple_of(u64::from(self.settings.timing.report_ticks));
         // A node that has just started reports at every tick until it is up to date.
-        if is_due || !self.knows_all() {
+        if is_due || !self.is_meta_current() {
             self.report(now);
         }
         if is_due {
@@ -358,8 +365,8 @@ impl<L: OrderedStore> Node<L> {
         let (from, to) = (envelope.from, envelope.to);
         if let Some(identity) = self.identity {
             let is_for_us = envelope.to == Peer::Node(identity.node);
-            let is_of_us = envelope.cluster == identity.cluster || matches!(from, Peer::Joiner(_));
-            if !is_for_us || !is_of_us {
+            let is_same_cluster = envelope.cluster == identity.cluster || matches!(from, Peer::Joiner(_));
+            if !is_for_us || !is_same_cluster {
                 return;
             }
         }
@@ -369,28 +376,28 @@ impl<L: OrderedStore> Node<L> {
                     self.receive_raft(now, message);
                 }
                 (Message::Fetch(fetch), Peer::Node(node)) => {
-                    self.fetch_asked(now, node, fetch, self.settings.limits.chunk_bytes);
+                    self.handle_fetch(now, node, fetch, self.settings.limits.chunk_bytes);
                 }
                 (Message::FetchUpTo { fetch, bytes }, Peer::Node(node)) => {
-                    self.fetch_asked(now, node, fetch, bytes as usize);
+                    self.handle_fetch(now, node, fetch, bytes as usize);
                 }
-                (Message::Usage(report), Peer::Node(node)) => self.usage_reported(node, report),
-                (Message::Chunk(chunk), Peer::Node(node)) => self.chunk_came(now, node, chunk),
-                (Message::Report(report), Peer::Node(node)) => self.report_came(now, node, report),
-                (Message::Heard(heard), Peer::Node(node)) => self.report_heard(node, heard),
+                (Message::Usage(report), Peer::Node(node)) => self.handle_usage_report(node, report),
+                (Message::Chunk(chunk), Peer::Node(node)) => self.handle_chunk(now, node, chunk),
+                (Message::Report(report), Peer::Node(node)) => self.handle_report(now, node, report),
+                (Message::ReportAck(ack), Peer::Node(node)) => self.handle_report_ack(node, ack),
                 (
-                    Message::Order {
+                    Message::Reconfigure {
                         group,
                         incarnation,
-                        order,
+                        desired,
                     },
                     Peer::Node(_),
-                ) => self.order_came(group, incarnation, order),
-                (Message::Sleep(sleep), Peer::Node(node)) if sleep.from.node() == node => {
-                    self.sleep_came(node, &sleep);
+                ) => self.handle_reconfigure(group, incarnation, desired),
+                (Message::Quiesce(quiesce), Peer::Node(node)) if quiesce.from.node() == node => {
+                    self.handle_quiesce(node, &quiesce);
                 }
-                (Message::Beat(beat), Peer::Node(node)) => {
-                    self.beat_came(node, beat);
+                (Message::NodeHeartbeat(heartbeat), Peer::Node(node)) => {
+                    self.handle_node_heartbeat(node, heartbeat);
                 }
                 (
                     Message::Wake {
@@ -400,14 +407,14 @@ impl<L: OrderedStore> Node<L> {
                         to,
                     },
                     Peer::Node(node),
-                ) if from.node() == node => self.wake_asked(group, incarnation, from, to),
-                (Message::StepsAside, Peer::Node(node)) => self.steps_aside(now, node),
-                (Message::AwaitsPromotion { left }, Peer::Node(node)) => {
-                    self.awaits_promotion(now, node, left);
+                ) if from.node() == node => self.handle_wake(group, incarnation, from, to),
+                (Message::ShuttingDown, Peer::Node(node)) => self.handle_shutting_down(now, node),
+                (Message::AwaitsPromotion { remaining }, Peer::Node(node)) => {
+                    self.handle_awaits_promotion(now, node, remaining);
                 }
-                (Message::Join(join), _) => self.join_asked(from, join),
+                (Message::Join(join), _) => self.handle_join(from, join),
                 (Message::Joined { cluster, node }, Peer::Node(_)) if Some(to) == self.address() => {
-                    self.joined(cluster, node);
+                    self.handle_join_response(cluster, node);
                 }
                 _ => {}
             }
@@ -416,139 +423,139 @@ impl<L: OrderedStore> Node<L> {
 
     fn receive_raft(&mut self, now: Now, message: RaftMessage) {
         let group_id = message.group;
-        self.make_room_for(now, &message);
+        self.maybe_create_replica(now, &message);
         let Some(group) = self.groups.get_mut(&group_id) else {
             return;
         };
         if message.to != group.replica() || message.incarnation != group.incarnation() {
             return;
         }
-        if self.applying.is_forcing(group_id) || (group_id != META && !self.knows_all()) {
+        if self.apply.is_forcing(group_id) || (group_id != META && !self.is_meta_current()) {
             return;
         }
         self.wake_for(&message);
         let node = message.from.node();
-        self.note_clock(node, Sample::of(&message, now.steady));
+        self.record_clock_sample(node, Sample::from_message(&message, now.monotonic));
         let Some(message) = self.take_snapshot_offer(now, message) else {
             return;
         };
-        let is_trusted = self.clocks.trusts(node, now.steady);
+        let is_trusted = self.clocks.trusts(node, now.monotonic);
         if let Some(group) = self.groups.get_mut(&group_id) {
             group.receive(now, &self.settings.timing, message, is_trusted);
-            self.touched.insert(group_id);
+            self.dirty.insert(group_id);
         }
     }
 
-    /// Takes what a node's clock showed.
-    fn note_clock(&mut self, node: NodeId, sample: Option<Sample>) {
-        if let Some(ppm) = sample.and_then(|sample| self.clocks.note(node, sample)) {
+    /// Records a clock sample of another node, and reports newly detected drift.
+    fn record_clock_sample(&mut self, node: NodeId, sample: Option<Sample>) {
+        if let Some(ppm) = sample.and_then(|sample| self.clocks.record(node, sample)) {
             self.event(Event::ClockDrift { node, ppm });
         }
     }
 
-    /// Whether the clocks of a majority of the meta group's voters, this node's with them, run alike.
-    fn counts_right(&self, now: Now) -> bool {
-        let is_right = |node: NodeId| self.id() == Some(node) || self.clocks.trusts(node, now.steady);
+    /// Whether this node's clock agrees with those of a quorum of the meta group, counting itself.
+    fn is_clock_trusted_by_quorum(&self, now: Now) -> bool {
+        let is_trusted = |node: NodeId| self.id() == Some(node) || self.clocks.trusts(node, now.monotonic);
         let meta = self.groups.get(&META);
         meta.is_some_and(|meta| {
             let members = &meta.config().members;
-            members.has_quorum(|replica| is_right(replica.node()))
+            members.has_quorum(|replica| is_trusted(replica.node()))
         })
     }
 
-    fn order_came(
+    fn handle_reconfigure(
         &mut self,
         group: GroupId,
         incarnation: crate::ids::Incarnation,
-        order: crate::group::Order,
+        desired: crate::group::DesiredMembership,
     ) {
-        let Some(here) = self
+        let Some(local) = self
             .groups
             .get(&group)
-            .filter(|here| here.incarnation() == incarnation)
+            .filter(|local| local.incarnation() == incarnation)
         else {
             return;
         };
-        if here.leadership().is_some() && here.is_news(&order) {
+        if local.leadership().is_some() && local.is_new_desired(&desired) {
             self.wake(group);
         }
-        if let Some(here) = self.groups.get_mut(&group) {
-            here.set_order(order);
-            self.touched.insert(group);
+        if let Some(local) = self.groups.get_mut(&group) {
+            local.set_desired(desired);
+            self.dirty.insert(group);
         }
     }
 
-    fn persisted(&mut self, batch: u64) {
-        let writing = std::mem::take(&mut self.writing);
-        for id in writing {
+    fn handle_persisted(&mut self, batch: u64) {
+        let persisting = std::mem::take(&mut self.persisting);
+        for id in persisting {
             let Some(group) = self.groups.get_mut(&id) else {
                 continue;
             };
             let messages = group.persisted(batch);
-            self.work.messages.extend(messages);
-            if !group.is_written() {
-                self.writing.insert(id);
+            self.io.messages.extend(messages);
+            if !group.is_persisted() {
+                self.persisting.insert(id);
             }
-            self.touched.insert(id);
+            self.dirty.insert(id);
         }
     }
 
-    fn done(&mut self, now: Now, done: Done) {
+    fn handle_task_result(&mut self, now: Now, done: TaskResult) {
         match done {
-            Done::Applied {
+            TaskResult::Applied {
                 group,
                 position,
                 results,
-            } => self.applied(now, group, &position, results),
-            Done::Read {
+            } => self.handle_applied(now, group, &position, results),
+            TaskResult::Read {
                 group,
                 read,
                 applied,
                 result,
-            } => self.read_done(now, group, read, applied, result),
-            Done::SnapshotTaken {
+            } => self.handle_read_result(now, group, read, applied, result),
+            TaskResult::SnapshotTaken {
                 group,
                 snapshot,
                 position,
-            } => self.snapshot_taken(now, group, snapshot, &position),
-            Done::ChunkRead {
+            } => self.handle_snapshot_taken(now, group, snapshot, &position),
+            TaskResult::ChunkRead {
                 group,
                 snapshot,
                 number,
                 chunk,
                 to,
-            } => self.chunk_read(group, snapshot, number, chunk, to),
-            Done::Staged { group, staged } => self.chunk_staged(now, group, staged),
-            Done::Installing { group, is_written } => self.installing(group, is_written),
-            Done::Installed { group, position } => self.installed(group, &position),
-            Done::Destroyed { group } => self.destroyed(group),
-            Done::Flushed { durable } => self.flushed(&durable),
-            Done::Failed { group, error } => self.task_failed(group, &error),
+            } => self.handle_chunk_read(group, snapshot, number, chunk, to),
+            TaskResult::Staged { group, staged } => self.handle_chunk_staged(now, group, staged),
+            TaskResult::Installing { group, is_written } => self.continue_install(group, is_written),
+            TaskResult::Installed { group, position } => self.handle_installed(group, &position),
+            TaskResult::Destroyed { group } => self.handle_destroyed(group),
+            TaskResult::Flushed { durable } => self.handle_flushed(&durable),
+            TaskResult::Failed { group, error } => self.task_failed(group, &error),
         }
     }
 
-    /// Looks at every group that something happened to, until nothing is left to do.
-    fn settle(&mut self, now: Now) {
+    /// Processes dirty groups until none remain, and then emits the batch and the messages.
+    fn process_dirty_groups(&mut self, now: Now) {
         loop {
-            let is_matched = self.match_replicas(now);
-            match self.touched.pop_first() {
-                Some(id) => self.look_at(now, id),
-                None if is_matched => {}
+            let did_reconcile = self.reconcile_replicas(now);
+            match self.dirty.pop_first() {
+                Some(id) => self.process_group(now, id),
+                None if did_reconcile => {}
                 None => break,
             }
         }
-        self.answer_stepped_aside(now);
-        self.write();
-        self.send();
+        self.complete_transfer_requests(now);
+        self.emit_batch();
+        self.emit_messages();
     }
 
-    fn look_at(&mut self, now: Now, id: GroupId) {
-        let going = self.stepping_aside.going(id);
-        self.looked_at.insert(id);
+    fn process_group(&mut self, now: Now, id: GroupId) {
+        let stopping = self.shutdown.stopping_nodes(id);
+        self.lease_state_dirty.insert(id);
         let Some(group) = self.groups.get_mut(&id) else {
             return;
         };
-        group.steer(going);
+        group.reconcile_membership(stopping);
         if group.begin_install().is_some() {
             self.install(id);
         }
@@ -556,45 +563,45 @@ impl<L: OrderedStore> Node<L> {
         let Some(group) = self.groups.get_mut(&id) else {
             return;
         };
-        let room = self.applying.room(id, self.settings.limits.apply_bytes);
-        match group.collect(now, number, &mut self.work, room) {
-            Ok(committed) if !committed.is_empty() => self.committed(now, id, committed),
+        let budget = self.apply.budget(id, self.settings.limits.apply_bytes);
+        match group.collect(now, number, &mut self.io, budget) {
+            Ok(committed) if !committed.is_empty() => self.handle_committed(now, id, committed),
             Ok(_) => {}
             Err(halt) => group.stop(halt),
         }
-        let waits = self.groups.get(&id).is_some_and(Group::waits_for_room);
-        self.applying.note_waiting(id, waits);
-        if self.groups.get(&id).is_some_and(|group| !group.is_written()) {
-            self.writing.insert(id);
+        let is_waiting = self.groups.get(&id).is_some_and(Group::is_waiting_for_budget);
+        self.apply.set_waiting(id, is_waiting);
+        if self.groups.get(&id).is_some_and(|group| !group.is_persisted()) {
+            self.persisting.insert(id);
         }
-        self.look_at_halt(id);
-        self.look_at_leadership(id);
+        self.process_halt(id);
+        self.process_leadership_change(id);
         if id == META {
-            self.answer_reports(now);
+            self.ack_reports(now);
         }
-        self.look_at_snapshot(id);
-        self.look_at_reads(now, id);
-        self.look_at_log(id);
-        self.look_at_force(now, id);
-        self.look_at_sleep(id);
-        self.reporting.may_have_changed(id);
+        self.maybe_take_snapshot(id);
+        self.advance_reads(now, id);
+        self.compact_log(id);
+        self.process_force(now, id);
+        self.process_quiescence(id);
+        self.reporting.mark_changed(id);
     }
 
-    fn look_at_halt(&mut self, id: GroupId) {
+    fn process_halt(&mut self, id: GroupId) {
         let Some(halt) = self.groups.get(&id).and_then(Group::halt).cloned() else {
             return;
         };
-        if self.applying.note_halt(id, &halt) {
+        if self.apply.record_halt(id, &halt) {
             if halt != Halt::Superseded {
                 self.event(Event::Halted { group: id, halt });
             }
-            self.refuse_all(id, &Refusal::Unknown);
+            self.refuse_all(id, &Refusal::OutcomeUnknown);
         }
     }
 
-    /// Hands what is to be written to the driver, as one batch.
-    fn write(&mut self) {
-        let Work { batch, must_sync, .. } = &mut self.work;
+    /// Emits the pending log writes as one batch.
+    fn emit_batch(&mut self) {
+        let PendingIo { batch, must_sync, .. } = &mut self.io;
         if batch.is_empty() {
             return;
         }
@@ -606,17 +613,17 @@ impl<L: OrderedStore> Node<L> {
         });
     }
 
-    /// Hands what is to be sent to the driver, one envelope for each node, and in it one message of what follows each other:
-    /// consensus makes one of every entry, which each would be answered.
-    fn send(&mut self) {
-        for message in mem::take(&mut self.work.messages) {
+    /// Emits one envelope per peer, and merges consecutive Raft messages. Raft creates one message per entry, and each
+    /// would get its own response.
+    fn emit_messages(&mut self) {
+        for message in mem::take(&mut self.io.messages) {
             let to = Peer::Node(message.to.node());
-            let before = self.outgoing.entry(to).or_default();
-            let message = match before.last_mut() {
-                Some(Message::Raft(last)) => last.take_in(message, MAX_MESSAGE_BYTES),
+            let queue = self.outgoing.entry(to).or_default();
+            let message = match queue.last_mut() {
+                Some(Message::Raft(last)) => last.merge(message, MAX_MESSAGE_BYTES),
                 _ => Some(message),
             };
-            before.extend(message.map(Message::Raft));
+            queue.extend(message.map(Message::Raft));
         }
         let Some(from) = self.address() else {
             self.outgoing.clear();
@@ -634,34 +641,34 @@ impl<L: OrderedStore> Node<L> {
         }
     }
 
-    /// As whom this node sends.
+    /// The sender address of this node's envelopes.
     fn address(&self) -> Option<Peer> {
         let joiner = || self.joining.as_ref().map(|joining| Peer::Joiner(joining.token()));
         self.id().map(Peer::Node).or_else(joiner)
     }
 
-    /// Says something to another, unless that would not understand it: it would take what cannot be read for a broken
-    /// connection, and lose what was said before.
-    fn tell(&mut self, to: Peer, message: Message) {
-        let needs = message.needs();
-        if needs > 1 && self.understood_by(to) < needs {
+    /// Queues a message, unless the peer is too old to decode it. Such a peer would close the connection and lose
+    /// earlier messages.
+    fn send_to(&mut self, to: Peer, message: Message) {
+        let required_level = message.required_level();
+        if required_level > 1 && self.message_level_of(to) < required_level {
             return;
         }
         self.outgoing.entry(to).or_default().push(message);
     }
 
-    /// Which kinds of message another is known to understand.
-    fn understood_by(&self, peer: Peer) -> u16 {
+    /// The message level that a peer is known to support.
+    fn message_level_of(&self, peer: Peer) -> u16 {
         let record = match peer {
             Peer::Node(node) => self.meta().and_then(|meta| meta.nodes().get(&node)),
             Peer::Joiner(_) => None,
         };
-        let said = record.and_then(|record| record.attributes.get(UNDERSTANDS));
-        let said = said.and_then(|said| said.parse().ok()).unwrap_or(1);
+        let level = record.and_then(|record| record.attributes.get(MESSAGE_LEVEL_ATTRIBUTE));
+        let level = level.and_then(|level| level.parse().ok()).unwrap_or(1);
         // Apply version 2 came with the messages of level 3.
         match self.meta().is_some_and(Meta::supports_rebalancing) {
-            true => said.max(3),
-            false => said,
+            true => level.max(3),
+            false => level,
         }
     }
 
@@ -669,18 +676,18 @@ impl<L: OrderedStore> Node<L> {
         self.outputs.push(Output::Run(task));
     }
 
-    fn reply(&mut self, token: u64, answer: Answer) {
-        self.outputs.push(Output::Reply { token, answer });
+    fn reply(&mut self, token: u64, response: NodeResponse) {
+        self.outputs.push(Output::Reply { token, response });
     }
 
     fn event(&mut self, event: Event) {
         self.outputs.push(Output::Event(event));
     }
 
-    /// The batch that this step writes.
+    /// The batch of the current step. Calling this marks it for syncing.
     fn batch(&mut self) -> &mut Batch {
-        self.work.must_sync = true;
-        &mut self.work.batch
+        self.io.must_sync = true;
+        &mut self.io.batch
     }
 
     fn log_failed(&mut self, error: &StoreError) {
@@ -691,16 +698,16 @@ impl<L: OrderedStore> Node<L> {
         let halt = Halt::State(error.to_string());
         match group {
             Some(id) => {
-                self.applying.failed(id);
-                // Nobody is to keep anything for a replica that does not go on.
-                self.snapshots.forget_fetching(id);
+                self.apply.failed(id);
+                // A halted replica must not make the sender retain its snapshot.
+                self.snapshots.cancel_fetch(id);
                 if let Some(group) = self.groups.get_mut(&id) {
                     group.stop(halt);
-                    self.touched.insert(id);
+                    self.dirty.insert(id);
                 }
             }
-            // A flush that failed leaves everything in the log.
-            None => self.applying.flush_failed(),
+            // After a failed flush, the entries simply stay in the log.
+            None => self.apply.flush_failed(),
         }
     }
 

@@ -1,4 +1,4 @@
-//! What this node tells the supervisor of its replicas.
+//! Reports the status of the local replicas to the meta leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,49 +7,47 @@ use pliantdb_storage::store::OrderedStore;
 
 use super::Node;
 use crate::group::{Group, Halt, Role};
-use crate::ids::{LogPoint, NodeId, ReplicaId};
+use crate::ids::{EntryId, NodeId, ReplicaId};
 use crate::meta::{META, Meta, Mode};
 use crate::timing::{Instant, Now};
-use crate::wire::{Heard, Message, Peer, ReplicaReport, Report};
+use crate::wire::{Message, Peer, ReplicaReport, Report, ReportAck};
 
-/// What was told, and what was heard of it.
+/// Tracks sent and acknowledged reports, so that only changes are sent.
 #[derive(Default)]
 pub(super) struct Reporting {
-    /// To which leader of the meta group, in which term.
+    /// The meta leader and term that the reports go to.
     to: Option<(ReplicaId, u64)>,
-    /// What that one is known to have heard.
-    heard: BTreeMap<GroupId, ReplicaReport>,
-    /// The groups of which that one may not know how they are.
+    /// The replica states that it has acknowledged.
+    acked: BTreeMap<GroupId, ReplicaReport>,
+    /// The groups that may differ from their acknowledged state.
     changed: BTreeSet<GroupId>,
-    /// What was sent and not yet heard.
+    /// Unacknowledged reports, by send time.
     sent: BTreeMap<Instant, Vec<ReplicaReport>>,
-    /// As of when a majority of the meta group last vouched for this node.
-    vouched: Option<Instant>,
-    /// Up to where this node has to have applied the meta group's log to know, since its start, all that was decided
-    /// before it; `None` until it was told.
-    start: Option<u64>,
+    /// The send time of the last report whose acknowledgement granted this node a lease.
+    lease_granted_at: Option<Instant>,
+    /// The meta commit index from the first acknowledgement. It covers all decisions made before this process started.
+    startup_index: Option<u64>,
 }
 
-/// How many reports can be on their way before they are given up.
-const MOST_SENT: usize = 16;
+/// The maximum number of unacknowledged reports. Older ones are dropped.
+const MAX_UNACKED: usize = 16;
 
 impl Reporting {
-    pub(super) fn may_have_changed(&mut self, id: GroupId) {
+    pub(super) fn mark_changed(&mut self, id: GroupId) {
         self.changed.insert(id);
     }
 
-    pub(super) fn vouched(&self) -> Option<Instant> {
-        self.vouched
+    pub(super) fn lease_granted_at(&self) -> Option<Instant> {
+        self.lease_granted_at
     }
 
-    /// What this node has to have applied to know all that was decided before it was started.
-    pub(super) fn start(&self) -> Option<u64> {
-        self.start
+    pub(super) fn startup_index(&self) -> Option<u64> {
+        self.startup_index
     }
 }
 
 impl<L: OrderedStore> Node<L> {
-    /// Tells the leader of the meta group what is new.
+    /// Reports changes to the meta leader.
     pub(super) fn report(&mut self, now: Now) {
         let Some(group) = self.groups.get(&META) else {
             return;
@@ -58,99 +56,101 @@ impl<L: OrderedStore> Node<L> {
             return;
         };
         if self.reporting.to != Some((leader, term)) {
-            let (vouched, start) = (self.reporting.vouched, self.reporting.start);
+            let (lease_granted_at, startup_index) =
+                (self.reporting.lease_granted_at, self.reporting.startup_index);
             self.reporting = Reporting {
                 to: Some((leader, term)),
-                vouched,
-                start,
+                lease_granted_at,
+                startup_index,
                 changed: self.groups.keys().copied().collect(),
                 ..Reporting::default()
             };
         }
-        // Others are as they were when that was heard.
+        // All other groups still match their acknowledged state.
         let changed = self.reporting.changed.iter();
         let changed = changed.filter_map(|id| Some(report_of(*id, self.groups.get(id)?)));
-        let is_new = |report: &ReplicaReport| self.reporting.heard.get(&report.group) != Some(report);
+        let is_new = |report: &ReplicaReport| self.reporting.acked.get(&report.group) != Some(report);
         let replicas: Vec<ReplicaReport> = changed.chain(self.stateless()).filter(is_new).collect();
         self.reporting.changed = replicas.iter().map(|report| report.group).collect();
-        if self.reporting.sent.len() >= MOST_SENT {
+        if self.reporting.sent.len() >= MAX_UNACKED {
             self.reporting.sent.pop_first();
         }
-        self.reporting.sent.insert(now.steady, replicas.clone());
+        self.reporting.sent.insert(now.monotonic, replicas.clone());
         let report = Report {
-            sent_at: now.steady,
+            sent_at: now.monotonic,
             process: self.settings.seed,
             meta_applied: self.meta.as_ref().map_or(0, |meta| meta.at.index),
             apply_version: self.announced_version(),
             replicas,
         };
         match (leader.node(), self.id()) {
-            (to, Some(node)) if to == node => self.report_came(now, node, report),
-            (to, _) => self.tell(Peer::Node(to), Message::Report(report)),
+            (to, Some(node)) if to == node => self.handle_report(now, node, report),
+            (to, _) => self.send_to(Peer::Node(to), Message::Report(report)),
         }
     }
 
-    /// Whoever is to lead alone from now on, and was not to `before`, is vouched for only after it has said how it is: it does
-    /// not wait with that until the next report is due.
-    pub(super) fn report_to_lead(&mut self, now: Now, before: Mode) {
-        let goal = self.meta().map(Meta::goal);
-        let is_to_lead = matches!(goal, Some(Mode::OneLeader { leader }) if Some(leader) == self.id());
-        if is_to_lead && goal != Some(before) {
+    /// Reports immediately if this node has just become the target leader of one-leader mode, because it gets its lease
+    /// only in response to a report.
+    pub(super) fn report_if_promoted(&mut self, now: Now, before: Mode) {
+        let target_mode = self.meta().map(Meta::target_mode);
+        let is_target_leader =
+            matches!(target_mode, Some(Mode::OneLeader { leader }) if Some(leader) == self.id());
+        if is_target_leader && target_mode != Some(before) {
             self.report(now);
         }
     }
 
-    /// The replicas that this node has, as it sees them.
+    /// The current status of the local replicas.
     #[must_use]
     pub fn replicas(&self) -> Vec<ReplicaReport> {
         let groups = self.groups.iter().map(|(id, group)| report_of(*id, group));
         groups.chain(self.stateless()).collect()
     }
 
-    /// The replicas whose log is here and whose state is not.
+    /// The replicas that have a log but no state.
     fn stateless(&self) -> impl Iterator<Item = ReplicaReport> + '_ {
-        let stateless = self.applying.aside.stateless.iter();
+        let stateless = self.apply.inactive.stateless.iter();
         stateless.map(|(id, record)| ReplicaReport {
             group: *id,
             replica: record.replica,
             incarnation: record.incarnation,
             term: record.term,
             role: Role::Follower,
-            last: LogPoint::default(),
+            last: EntryId::default(),
             applied: 0,
             config: super::replicas::empty_config(record.incarnation),
             is_installing: false,
             fork: record.fork,
             is_superseded: false,
-            halted: Some("its state is gone".to_owned()),
+            halted: Some("the replica's state is missing".to_owned()),
         })
     }
 
-    pub(super) fn report_heard(&mut self, from: NodeId, heard: Heard) {
+    pub(super) fn handle_report_ack(&mut self, from: NodeId, ack: ReportAck) {
         let Some((leader, term)) = self.reporting.to else {
             return;
         };
-        if leader.node() != from || term != heard.term {
+        if leader.node() != from || term != ack.term {
             return;
         }
-        if heard.wants_all {
-            self.reporting.heard.clear();
+        if ack.needs_full_report {
+            self.reporting.acked.clear();
             self.reporting.changed.extend(self.groups.keys());
         }
-        if let Some(replicas) = self.reporting.sent.remove(&heard.sent_at) {
-            // Reports may overtake each other: whoever is not as was heard last is reported again.
+        if let Some(replicas) = self.reporting.sent.remove(&ack.sent_at) {
+            // Reports can be reordered, so any replica that differs from this acknowledged state is reported again.
             self.reporting
                 .changed
                 .extend(replicas.iter().map(|report| report.group));
-            let known = replicas.into_iter().map(|report| (report.group, report));
-            self.reporting.heard.extend(known);
-            self.reporting.start.get_or_insert(heard.meta_committed);
-            if heard.is_vouched && !self.clocks.is_off(from) {
-                let vouched = self.reporting.vouched.unwrap_or_default();
-                self.reporting.vouched = Some(vouched.max(heard.sent_at));
+            let acked = replicas.into_iter().map(|report| (report.group, report));
+            self.reporting.acked.extend(acked);
+            self.reporting.startup_index.get_or_insert(ack.meta_committed);
+            if ack.grants_lease && !self.clocks.is_drifting(from) {
+                let lease_granted_at = self.reporting.lease_granted_at.unwrap_or_default();
+                self.reporting.lease_granted_at = Some(lease_granted_at.max(ack.sent_at));
             }
-            // Answers may wait for just that.
-            self.touched.extend(self.clients.read_groups());
+            // Pending reads may be waiting for the lease.
+            self.dirty.extend(self.clients.read_groups());
         }
     }
 }

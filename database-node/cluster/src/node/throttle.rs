@@ -8,7 +8,7 @@ use pliantdb_storage::store::OrderedStore;
 
 use super::Node;
 use crate::meta::{META, Meta};
-use crate::mistakes::{Mistake, has};
+use crate::seeded_bugs::{SeededBug, has};
 use crate::timing::{Instant, Now};
 
 /// Unused bandwidth is saved up for this long. It covers two ticks, at which waiting fetches resume.
@@ -129,10 +129,10 @@ impl<L: OrderedStore> Node<L> {
         let (Some(meta), Some(node)) = (meta, self.id()) else {
             return true;
         };
-        let is_wanted = meta
+        let is_desired = meta
             .group(id)
             .is_some_and(|record| record.replicas.contains_key(&node));
-        if !is_wanted {
+        if !is_desired {
             // An empty replica is left over from a rolled-back move. One with data may be needed for a joint quorum.
             return self.groups.get(&id).is_some_and(|group| group.last().index > 0);
         }
@@ -140,7 +140,7 @@ impl<L: OrderedStore> Node<L> {
         let running = running.filter(|running| {
             running.is_copying() && running.change.to == Some(node) && running.change.needs_permit()
         });
-        let Some(running) = running.filter(|_| !has(Mistake::TransferIgnoresClose)) else {
+        let Some(running) = running.filter(|_| !has(SeededBug::TransferIgnoresClose)) else {
             return true;
         };
         // A wall clock that is slow, or is set back, must not extend the permit.
@@ -152,7 +152,7 @@ impl<L: OrderedStore> Node<L> {
             return true;
         };
         let key = (running.id, closes_ms);
-        let mut deadline = now.steady.after(Duration::from_millis(closes_ms - wall_ms));
+        let mut deadline = now.monotonic.after(Duration::from_millis(closes_ms - wall_ms));
         if let Some((_, earlier)) = self
             .throttle
             .deadlines
@@ -162,7 +162,7 @@ impl<L: OrderedStore> Node<L> {
             deadline = deadline.min(*earlier);
         }
         self.throttle.deadlines.insert(id, (key, deadline));
-        now.steady < deadline
+        now.monotonic < deadline
     }
 }
 

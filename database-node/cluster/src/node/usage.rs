@@ -44,9 +44,8 @@ impl<L: OrderedStore> Node<L> {
         let led = self
             .groups
             .iter()
-            .filter(|(id, group)| **id != META && group.has_begun());
-        led.map(|(id, _)| (*id, self.applying.applied_bytes(*id)))
-            .collect()
+            .filter(|(id, group)| **id != META && group.is_established_leader());
+        led.map(|(id, _)| (*id, self.apply.applied_bytes(*id))).collect()
     }
 
     pub(super) fn report_usage(&mut self) {
@@ -68,8 +67,8 @@ impl<L: OrderedStore> Node<L> {
             bytes_per_second: self.throttle.bytes_per_second(),
         };
         match self.id() == Some(leader) {
-            true => self.usage_reported(leader, report),
-            false => self.tell(Peer::Node(leader), Message::Usage(report)),
+            true => self.handle_usage_report(leader, report),
+            false => self.send_to(Peer::Node(leader), Message::Usage(report)),
         }
     }
 }

@@ -1,5 +1,4 @@
-//! What nodes say to each other. Every message has a version and a bounded size, and nothing in it is believed before
-//! it is checked.
+//! Messages between nodes. Every message is versioned and bounded in size, and its contents are validated before use.
 
 pub mod raft;
 #[cfg(test)]
@@ -12,96 +11,96 @@ use pliantdb_core::GroupId;
 use serde::{Deserialize, Serialize};
 
 use crate::group::config::GroupConfig;
-use crate::group::{Order, Role};
-use crate::ids::{Incarnation, LogPoint, NodeId, ReplicaId};
+use crate::group::{DesiredMembership, Role};
+use crate::ids::{EntryId, Incarnation, NodeId, ReplicaId};
 use crate::timing::Instant;
 use raft::RaftMessage;
 
-/// The version of what nodes say.
+/// The version of the wire format.
 pub const WIRE_VERSION: u8 = 1;
 
-/// Which kinds of message this version understands: counted up with every new one.
-pub const UNDERSTOOD: u16 = 3;
+/// The message level that this release supports. It increases when message types are added.
+pub const MESSAGE_LEVEL: u16 = 3;
 
-/// The attribute of a node by which the cluster knows what it understands ([`UNDERSTOOD`]): whoever starts a node sets it, and
-/// tells the cluster when it has changed. A node without it understands 1.
-pub const UNDERSTANDS: &str = "understands";
+/// The node attribute that announces a node's [`MESSAGE_LEVEL`]. The driver sets it at startup, and updates the meta
+/// state when it changes. A node without it has level 1.
+pub const MESSAGE_LEVEL_ATTRIBUTE: &str = "understands";
 
-/// Who sends, or is sent to.
+/// The sender or receiver of an envelope.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Peer {
-    /// A node of the cluster.
+    /// A member node.
     Node(NodeId),
-    /// One that wants to be, by the token that it drew.
+    /// A joining node, identified by its join token.
     Joiner(u128),
 }
 
-/// Messages from one to another, in their order.
+/// An ordered batch of messages from one peer to another.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Envelope {
-    /// The cluster of the sender; 0 when it has none yet.
+    /// The sender's cluster id; 0 if it has not joined yet.
     pub cluster: u128,
     /// The sender.
     pub from: Peer,
     /// The receiver.
     pub to: Peer,
-    /// What it says.
+    /// The messages.
     pub messages: Vec<Message>,
 }
 
-/// One message. New kinds are added at the end: the position is the encoding. They are sent only to nodes that are known to
-/// understand them ([`Message::needs`]): others would close the connection.
+/// A message between nodes. Add new variants at the end: their order is the encoding. They may be sent only to nodes
+/// that support them ([`Message::required_level`]), because older nodes would close the connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// Of a replica to another.
+    /// A Raft message between two replicas.
     Raft(RaftMessage),
-    /// Asks for a chunk of a snapshot.
+    /// Requests a snapshot chunk.
     Fetch(Fetch),
     /// A chunk of a snapshot.
     Chunk(FetchedChunk),
-    /// What a node holds, to the leader of the meta group.
+    /// A node's status report to the meta leader.
     Report(Report),
-    /// The answer to a report: a majority of the meta group followed whoever answers after the report had come.
-    Heard(Heard),
-    /// What the leader of the meta group wants of a group, to its leader.
-    Order {
+    /// The meta leader's acknowledgement of a report.
+    ReportAck(ReportAck),
+    /// The meta leader's membership request to a group's leader.
+    Reconfigure {
         /// The group.
         group: GroupId,
-        /// The life of the group that is meant.
+        /// The incarnation that the request applies to.
         incarnation: Incarnation,
-        /// What is wanted.
-        order: Order,
+        /// The desired members and leader.
+        desired: DesiredMembership,
     },
-    /// Asks to join.
+    /// A join request.
     Join(Join),
-    /// The answer to a node that asked to join.
+    /// The response to a join request.
     Joined {
-        /// The cluster.
+        /// The cluster id.
         cluster: u128,
-        /// Who it is from now on; or why it cannot join.
+        /// The assigned node id, or the reason for the rejection.
         node: Result<NodeId, String>,
     },
-    /// A leader's group goes to sleep.
-    Sleep(Sleep),
-    /// The sender is there, for all groups that sleep under its leadership.
-    Beat(Beat),
-    /// A replica that is awake asks its leader to be it too.
+    /// A leader quiesces its group.
+    Quiesce(Quiesce),
+    /// A heartbeat for all quiescent groups that the sender leads.
+    NodeHeartbeat(NodeHeartbeat),
+    /// An awake replica asks its leader to wake.
     Wake {
         /// The group.
         group: GroupId,
-        /// The life of the group in which the sender is.
+        /// The sender's incarnation.
         incarnation: Incarnation,
         /// The sender.
         from: ReplicaId,
         /// The receiver, which may be the leader.
         to: ReplicaId,
     },
-    /// The sender is about to stop: it is not to be handed anything to lead.
-    StepsAside,
-    /// The sender, which leads all databases, is about to stop and waits for another to be promoted in its place.
+    /// The sender is shutting down, and must not be made a leader.
+    ShuttingDown,
+    /// The sender leads all databases, is shutting down, and waits for another node to be promoted.
     AwaitsPromotion {
-        /// For how long it does when that begins now.
-        left: Duration,
+        /// How much longer it will wait.
+        remaining: Duration,
     },
     /// A [`Message::Fetch`] whose sender chooses the chunk size.
     FetchUpTo {
@@ -115,33 +114,33 @@ pub enum Message {
 }
 
 impl Message {
-    /// What its receiver has to understand ([`UNDERSTOOD`]).
+    /// The [`MESSAGE_LEVEL`] that the receiver must support.
     #[must_use]
-    pub fn needs(&self) -> u16 {
+    pub fn required_level(&self) -> u16 {
         match self {
             Self::Raft(_)
             | Self::Fetch(_)
             | Self::Chunk(_)
             | Self::Report(_)
-            | Self::Heard(_)
-            | Self::Order { .. }
+            | Self::ReportAck(_)
+            | Self::Reconfigure { .. }
             | Self::Join(_)
             | Self::Joined { .. }
-            | Self::Sleep(_)
-            | Self::Beat(_)
+            | Self::Quiesce(_)
+            | Self::NodeHeartbeat(_)
             | Self::Wake { .. } => 1,
-            Self::StepsAside | Self::AwaitsPromotion { .. } => 2,
+            Self::ShuttingDown | Self::AwaitsPromotion { .. } => 2,
             Self::FetchUpTo { .. } | Self::Usage(_) => 3,
         }
     }
 }
 
-/// A leader tells a replica that nothing is to be done, and that it says no more until something is.
+/// Tells a follower that the group is idle, and that the leader stops sending Raft heartbeats.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sleep {
+pub struct Quiesce {
     /// The group.
     pub group: GroupId,
-    /// The life of the group.
+    /// The group's incarnation.
     pub incarnation: Incarnation,
     /// The leader.
     pub from: ReplicaId,
@@ -149,49 +148,49 @@ pub struct Sleep {
     pub to: ReplicaId,
     /// The leader's term.
     pub term: u64,
-    /// The end of its log, up to which all is committed.
-    pub last: LogPoint,
+    /// The leader's last log entry, which is committed.
+    pub last: EntryId,
     /// When it was sent, by the leader's clock.
     pub sent_at: Instant,
-    /// What the leader's node says from now on in its place.
-    pub beat: Beat,
+    /// The node heartbeat that replaces the group's heartbeats from now on.
+    pub heartbeat: NodeHeartbeat,
 }
 
-/// That a node is there, and still leads all groups that sleep under it. Whoever has not heard that for an election
-/// timeout, or hears another one, lets its replicas of them wake.
+/// Says that a node is alive and still leads all its quiescent groups. A follower wakes its replicas of them if the
+/// heartbeat changes, or is missing for an election timeout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Beat {
-    /// Which process of the node this is: drawn when it was started.
+pub struct NodeHeartbeat {
+    /// The random id of the sending process.
     pub process: u64,
-    /// How often that process has lost the leadership of a group that it had put to sleep.
-    pub lost: u64,
+    /// How many times that process has lost the leadership of a group that it had quiesced.
+    pub lost_leaderships: u64,
 }
 
-/// A node that wants to join.
+/// A join request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Join {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Drawn once.
+    /// A random token that the node generates once, which makes the request idempotent.
     pub token: u128,
     /// Its attributes.
     pub attributes: BTreeMap<String, String>,
-    /// The newest version of commands that it can apply.
+    /// The highest command version that it can apply.
     pub apply_version: u16,
 }
 
-/// Which chunk of a snapshot is wanted.
+/// A request for a snapshot chunk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fetch {
     /// The group.
     pub group: GroupId,
-    /// The replica that is sent it.
+    /// The requesting replica.
     pub to: ReplicaId,
     /// The snapshot.
     pub snapshot: u128,
     /// The number of the chunk, from 0.
     pub number: u32,
-    /// The cursor that came with the chunk before; empty for the first.
+    /// The cursor of the previous chunk; empty for the first.
     #[serde(with = "serde_bytes")]
     pub after: Vec<u8>,
 }
@@ -206,31 +205,31 @@ pub struct FetchedChunk {
     /// The number of the chunk.
     pub number: u32,
     /// The chunk; `None` when the sender no longer has the snapshot.
-    pub chunk: Option<SentChunk>,
+    pub chunk: Option<ChunkData>,
 }
 
-/// What is in a chunk.
+/// The contents of a snapshot chunk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SentChunk {
-    /// Its bytes, with a checksum of their own.
+pub struct ChunkData {
+    /// The data, which includes its own checksum.
     #[serde(with = "serde_bytes")]
     pub bytes: Vec<u8>,
-    /// The cursor to ask for the next; `None` when this is the last.
+    /// The cursor for the next chunk; `None` if this is the last.
     pub next: Option<Vec<u8>>,
 }
 
-/// What a node holds and can.
+/// A node's status report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     /// When it was sent, by the sender's clock.
     pub sent_at: Instant,
-    /// Drawn by the sender's process when it was started.
+    /// The random id of the sending process.
     pub process: u64,
-    /// How far the sender has applied the meta group's log.
+    /// The sender's applied index in the meta group.
     pub meta_applied: u64,
-    /// The newest version of commands that the sender can apply.
+    /// The highest command version that the sender can apply.
     pub apply_version: u16,
-    /// The replicas of which something is new since the last report that was heard.
+    /// The replicas that changed since the last acknowledged report.
     pub replicas: Vec<ReplicaReport>,
 }
 
@@ -247,85 +246,87 @@ pub struct UsageReport {
     pub bytes_per_second: u64,
 }
 
-/// A replica, as its node sees it.
+/// The status of a replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaReport {
     /// The group.
     pub group: GroupId,
     /// The replica.
     pub replica: ReplicaId,
-    /// The life of the group that it is in.
+    /// Its incarnation.
     pub incarnation: Incarnation,
     /// Its term.
     pub term: u64,
-    /// What it is.
+    /// Its Raft role.
     pub role: Role,
-    /// The end of its log.
-    pub last: LogPoint,
-    /// How far it has applied the log.
+    /// Its last log entry.
+    pub last: EntryId,
+    /// Its applied index.
     pub applied: u64,
-    /// The configuration as of then.
+    /// Its current configuration.
     pub config: GroupConfig,
-    /// Whether a snapshot is being put in the place of its state.
+    /// Whether it is installing a snapshot.
     pub is_installing: bool,
-    /// Where its log ended when it was forced, if it was.
-    pub fork: Option<LogPoint>,
-    /// Whether it takes no part any more, since its group goes on in another life: its log has ended for good.
+    /// Its last log entry when it was forced, if it ever was.
+    pub fork: Option<EntryId>,
+    /// Whether a forced failover has superseded it. Its log is then final.
     pub is_superseded: bool,
-    /// Why it had to stop.
+    /// The failure that halted it, if any.
     pub halted: Option<String>,
 }
 
-/// The answer to a report: a majority of the meta group followed whoever answers after the report had come.
+/// Acknowledges a report. A quorum of the meta group confirmed the sender as leader after the report arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Heard {
+pub struct ReportAck {
     /// The report's [`Report::sent_at`].
     pub sent_at: Instant,
-    /// The term of the meta group whose leader answers.
+    /// The meta leader's term.
     pub term: u64,
-    /// Up to where the meta group had committed: whoever has applied that knows all that was decided by then.
+    /// The meta group's commit index, which covers all decisions made before the report arrived.
     pub meta_committed: u64,
-    /// Whether whoever answers vouches for the receiver as a leader of one-leader mode: nobody will be put in the
-    /// receiver's place before the agreed delay has passed.
-    pub is_vouched: bool,
-    /// Whether the receiver is to report all its replicas anew.
-    pub wants_all: bool,
+    /// Whether the receiver gets a lease as the leader of one-leader mode: it will not be replaced before the failover
+    /// delay has passed.
+    pub grants_lease: bool,
+    /// Whether the receiver must report all its replicas again.
+    pub needs_full_report: bool,
 }
 
-/// Bytes that are not an envelope.
+/// An envelope that cannot be encoded or decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Malformed {
-    /// Of another version.
-    #[error("a message between nodes has version {found}, and this version speaks {WIRE_VERSION}")]
+pub enum WireError {
+    /// The wire version is unsupported.
+    #[error(
+        "a message from another node has wire version {found}, but this release supports version {WIRE_VERSION}"
+    )]
     Version {
-        /// Its version.
+        /// The message's version.
         found: u8,
     },
-    /// Not what it can be.
-    #[error("a message between nodes cannot be read: {0}")]
-    Form(String),
+    /// The encoding is invalid.
+    #[error("cannot decode a message from another node: {0}")]
+    Malformed(String),
 }
 
 impl Envelope {
-    /// Its bytes.
+    /// Encodes the envelope.
     ///
     /// # Errors
-    /// [`Malformed::Form`], which nothing that is sent causes.
-    pub fn encode(&self) -> Result<Vec<u8>, Malformed> {
-        postcard::to_stdvec(&(WIRE_VERSION, self)).map_err(|error| Malformed::Form(error.to_string()))
+    /// [`WireError::WireError`], which no current message type can cause.
+    pub fn encode(&self) -> Result<Vec<u8>, WireError> {
+        postcard::to_stdvec(&(WIRE_VERSION, self)).map_err(|error| WireError::Malformed(error.to_string()))
     }
 
-    /// What bytes say. The caller bounds their number.
+    /// Decodes an envelope. The caller must limit the size of `bytes`.
     ///
     /// # Errors
-    /// [`Malformed`].
-    pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+    /// [`WireError`].
+    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         match bytes.split_first() {
             Some((&WIRE_VERSION, rest)) => {
-                postcard::from_bytes(rest).map_err(|error| Malformed::Form(error.to_string()))
+                postcard::from_bytes(rest).map_err(|error| WireError::Malformed(error.to_string()))
             }
-            Some((&found, _)) => Err(Malformed::Version { found }),
-            None => Err(Malformed::Form("it is empty".to_owned())),
+            Some((&found, _)) => Err(WireError::Version { found }),
+            None => Err(WireError::Malformed("the message is empty".to_owned())),
         }
     }
 }

@@ -1,12 +1,12 @@
-//! What replicas of a group say to each other. The types of the consensus library are made of these after checks, and
-//! never of bytes.
+//! The wire form of Raft messages. The `raft` crate's protobuf types are built from these after validation, and are
+//! never parsed from the network.
 
 use pliantdb_core::GroupId;
 use raft::eraftpb::{self, EntryType, MessageType};
 use serde::{Deserialize, Serialize};
 
 use crate::group::config::Members;
-use crate::ids::{Incarnation, LogPoint, ReplicaId};
+use crate::ids::{EntryId, Incarnation, ReplicaId};
 use crate::timing::Instant;
 
 /// A message between two replicas of a group.
@@ -14,111 +14,111 @@ use crate::timing::Instant;
 pub struct RaftMessage {
     /// The group.
     pub group: GroupId,
-    /// The life of the group in which the sender is.
+    /// The sender's incarnation.
     pub incarnation: Incarnation,
     /// The sender.
     pub from: ReplicaId,
     /// The receiver.
     pub to: ReplicaId,
-    /// The sender's term; of a pre-vote the one it would have.
+    /// The sender's term; in a pre-vote, the term that it would campaign in.
     pub term: u64,
-    /// From a leader: when it sent this. To a leader: the latest of those that the sender has heard of in this term.
-    pub stamp: Option<Stamp>,
-    /// What it says.
+    /// From a leader: a new stamp. To a leader: the latest stamp that the sender has received in this term.
+    pub stamp: Option<LeaseStamp>,
+    /// The message itself.
     pub body: Body,
 }
 
-/// A moment in the life of a leader. A replica gives it back, and so confirms that it followed the leader then.
+/// A leader's timestamp. A follower echoes it to confirm that it still followed that leader at that time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stamp {
+pub struct LeaseStamp {
     /// When the leader sent it, by the leader's own clock.
     pub sent_at: Instant,
-    /// Up to where the leader had committed.
+    /// The leader's commit index.
     pub committed: u64,
-    /// To a leader: when the replica sent this, by its own clock. From a leader that nobody can have replaced: the latest
-    /// such moment that it has heard of, so the replica knows as of when what it is told is true.
-    pub asked_at: Option<Instant>,
+    /// To a leader: the follower's send time, by its own clock. From a leader with a valid lease: the latest such time
+    /// that it has received, which bounds the follower's staleness.
+    pub follower_sent_at: Option<Instant>,
 }
 
-/// What a replica says to another.
+/// The type and contents of a Raft message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Body {
-    /// A leader's entries behind a point of its log.
+    /// Raft's `AppendEntries`.
     Append {
-        /// The entry before them.
-        previous: LogPoint,
-        /// The entries, without a gap.
+        /// The entry before the new ones.
+        previous: EntryId,
+        /// The new entries, which are contiguous.
         entries: Vec<WireEntry>,
-        /// Up to where the leader has committed.
+        /// The leader's commit index.
         commit: u64,
     },
-    /// The answer to [`Body::Append`].
-    Appended {
-        /// The last index that both have, or where they differ.
+    /// The response to [`Body::Append`].
+    AppendResponse {
+        /// The last matching index, or the rejected index.
         index: u64,
-        /// Up to where the sender has committed.
+        /// The sender's commit index.
         commit: u64,
-        /// Set when it did not fit: where the leader should try next.
+        /// Set if the logs do not match.
         rejected: Option<Rejected>,
     },
-    /// A request for a vote.
+    /// Raft's `RequestVote`.
     Vote {
-        /// Whether it only asks what the answer would be.
+        /// Whether this is a pre-vote.
         is_pre_vote: bool,
-        /// The end of the candidate's log.
-        last: LogPoint,
+        /// The candidate's last log entry.
+        last: EntryId,
         /// The last committed entry that the candidate knows of.
-        committed: LogPoint,
-        /// Whether the leader itself asked for this election.
+        committed: EntryId,
+        /// Whether the election is part of a leadership transfer.
         is_transfer: bool,
     },
-    /// The answer to [`Body::Vote`].
-    Voted {
-        /// As asked.
+    /// The response to [`Body::Vote`].
+    VoteResponse {
+        /// Whether the request was a pre-vote.
         is_pre_vote: bool,
-        /// Whether the vote is given.
+        /// Whether the vote is granted.
         is_granted: bool,
-        /// The last committed entry that the sender knows of; given when the vote is not.
-        committed: LogPoint,
+        /// The last committed entry that the sender knows of; set only if the vote is rejected.
+        committed: EntryId,
     },
-    /// A leader is alive.
+    /// A leader's heartbeat.
     Heartbeat {
-        /// Up to where the receiver may commit.
+        /// The index up to which the receiver may commit.
         commit: u64,
     },
-    /// The answer to [`Body::Heartbeat`].
-    HeartbeatAnswer {
-        /// Up to where the sender has committed.
+    /// The response to [`Body::Heartbeat`].
+    HeartbeatResponse {
+        /// The sender's commit index.
         commit: u64,
     },
-    /// The receiver lacks entries that the leader no longer has: it is to fetch a snapshot from the sender.
+    /// Offers a snapshot to a replica that needs entries which the leader has compacted.
     Snapshot {
-        /// Which one: what to ask for.
+        /// The id by which to fetch it.
         snapshot: u128,
-        /// The last entry that is in it.
-        at: LogPoint,
-        /// Who is in the group as of then.
+        /// The snapshot's last entry.
+        at: EntryId,
+        /// The members as of that entry.
         members: Members,
     },
-    /// The leader hands over: the receiver is to stand for election at once.
+    /// Tells the target of a leadership transfer to campaign immediately.
     TimeoutNow,
 }
 
-/// Where the logs of a leader and another replica may meet.
+/// A follower's hint at where its log may match the leader's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rejected {
-    /// The last index that may fit.
+    /// The highest index that may match.
     pub hint: u64,
-    /// The term of the receiver's entry there.
+    /// The term of the follower's entry at that index.
     pub hint_term: u64,
-    /// Not 0: a snapshot is wanted that has at least this index.
+    /// If not 0, requests a snapshot with at least this index.
     pub request_snapshot: u64,
 }
 
 /// An entry of a group's log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WireEntry {
-    /// Its term. Its index follows from its place.
+    /// The entry's term. Its index is implied by its position.
     pub term: u64,
     /// Whether it changes the members of the group.
     pub is_membership: bool,
@@ -128,13 +128,13 @@ pub struct WireEntry {
 }
 
 impl WireEntry {
-    pub(crate) fn of(entry: eraftpb::Entry) -> Self {
+    pub(crate) fn from_raft(entry: eraftpb::Entry) -> Self {
         let is_membership = entry.get_entry_type() != EntryType::EntryNormal;
         Self {
             term: entry.term,
             is_membership,
             payload: match is_membership {
-                // What the library keeps in `data` is for its own check at the leader; ours is here.
+                // The `raft` crate needs `data` only for a check on the leader. The payload is in `context`.
                 true => entry.context.to_vec(),
                 false => entry.data.to_vec(),
             },
@@ -158,26 +158,30 @@ impl WireEntry {
     }
 }
 
-/// What the library says when a leader asks for an election.
+/// The context that the `raft` crate sets on the vote requests of a leadership transfer.
 const TRANSFER: &[u8] = b"CampaignTransfer";
 
 impl RaftMessage {
-    /// A message of the library as one of ours; none of those that stay within a replica.
-    pub(crate) fn of(
+    /// Converts a message of the `raft` crate; `None` for its local message types.
+    pub(crate) fn from_raft(
         group: GroupId,
         incarnation: Incarnation,
-        stamp: Option<Stamp>,
+        stamp: Option<LeaseStamp>,
         mut message: eraftpb::Message,
     ) -> Option<Self> {
-        let point = |index, term| LogPoint { index, term };
+        let point = |index, term| EntryId { index, term };
         let kind = message.get_msg_type();
         let body = match kind {
             MessageType::MsgAppend => Body::Append {
                 previous: point(message.index, message.log_term),
-                entries: message.take_entries().into_iter().map(WireEntry::of).collect(),
+                entries: message
+                    .take_entries()
+                    .into_iter()
+                    .map(WireEntry::from_raft)
+                    .collect(),
                 commit: message.commit,
             },
-            MessageType::MsgAppendResponse => Body::Appended {
+            MessageType::MsgAppendResponse => Body::AppendResponse {
                 index: message.index,
                 commit: message.commit,
                 rejected: (message.reject || message.request_snapshot != 0).then_some(Rejected {
@@ -192,15 +196,17 @@ impl RaftMessage {
                 committed: point(message.commit, message.commit_term),
                 is_transfer: message.context.as_ref() == TRANSFER,
             },
-            MessageType::MsgRequestVoteResponse | MessageType::MsgRequestPreVoteResponse => Body::Voted {
-                is_pre_vote: kind == MessageType::MsgRequestPreVoteResponse,
-                is_granted: !message.reject,
-                committed: point(message.commit, message.commit_term),
-            },
+            MessageType::MsgRequestVoteResponse | MessageType::MsgRequestPreVoteResponse => {
+                Body::VoteResponse {
+                    is_pre_vote: kind == MessageType::MsgRequestPreVoteResponse,
+                    is_granted: !message.reject,
+                    committed: point(message.commit, message.commit_term),
+                }
+            }
             MessageType::MsgHeartbeat => Body::Heartbeat {
                 commit: message.commit,
             },
-            MessageType::MsgHeartbeatResponse => Body::HeartbeatAnswer {
+            MessageType::MsgHeartbeatResponse => Body::HeartbeatResponse {
                 commit: message.commit,
             },
             MessageType::MsgSnapshot => {
@@ -209,7 +215,7 @@ impl RaftMessage {
                 Body::Snapshot {
                     snapshot: u128::from_be_bytes(snapshot.get_data().try_into().ok()?),
                     at: point(metadata.index, metadata.term),
-                    members: Members::of(metadata.get_conf_state()),
+                    members: Members::from_raft(metadata.get_conf_state()),
                 }
             }
             MessageType::MsgTimeoutNow => Body::TimeoutNow,
@@ -226,13 +232,13 @@ impl RaftMessage {
         })
     }
 
-    /// Takes in what follows it on its way to the same replica, where one message says what both do: entries that continue
-    /// its own, up to so many bytes, or an answer to later ones. Else gives it back.
+    /// Merges `next` into this message, or returns it if the two cannot be merged. Appends merge if they are contiguous
+    /// and fit in `max_bytes`. Successful append responses merge if `next` is not behind.
     ///
-    /// Whoever appends both after each other has what it has by the one, and answers once; and an answer to a later message of
-    /// the same term says what the one before did, with the later stamp.
-    pub fn take_in(&mut self, next: Self, most_bytes: u64) -> Option<Self> {
-        let of = |message: &Self| {
+    /// Merging is safe: one append has the same effect as the two in sequence, and a later response of the same term
+    /// implies the earlier one. The later stamp is kept.
+    pub fn merge(&mut self, next: Self, max_bytes: u64) -> Option<Self> {
+        let route = |message: &Self| {
             (
                 message.group,
                 message.incarnation,
@@ -241,7 +247,7 @@ impl RaftMessage {
                 message.term,
             )
         };
-        if of(self) != of(&next) {
+        if route(self) != route(&next) {
             return Some(next);
         }
         match (&mut self.body, &next.body) {
@@ -257,14 +263,14 @@ impl RaftMessage {
                     commit: next_commit,
                 },
             ) => {
-                let last = LogPoint {
+                let last = EntryId {
                     index: previous.index + entries.len() as u64,
                     term: entries.last().map_or(previous.term, |entry| entry.term),
                 };
                 let bytes = |entries: &[WireEntry]| -> usize {
                     entries.iter().map(|entry| entry.payload.len()).sum()
                 };
-                let fits = || (bytes(entries) + bytes(next_entries)) as u64 <= most_bytes;
+                let fits = || (bytes(entries) + bytes(next_entries)) as u64 <= max_bytes;
                 if last != *next_previous || next_commit < commit || !fits() {
                     return Some(next);
                 }
@@ -280,12 +286,12 @@ impl RaftMessage {
                 *commit = next_commit;
             }
             (
-                Body::Appended {
+                Body::AppendResponse {
                     index,
                     commit,
                     rejected: None,
                 },
-                Body::Appended {
+                Body::AppendResponse {
                     index: next_index,
                     commit: next_commit,
                     rejected: None,
@@ -299,7 +305,7 @@ impl RaftMessage {
         None
     }
 
-    /// As the library takes it.
+    /// Converts the message for the `raft` crate.
     pub(crate) fn into_raft(self) -> eraftpb::Message {
         let mut message = eraftpb::Message {
             from: self.from.to_raft(),
@@ -319,7 +325,7 @@ impl RaftMessage {
                 message.entries = entries.collect::<Vec<_>>().into();
                 MessageType::MsgAppend
             }
-            Body::Appended {
+            Body::AppendResponse {
                 index,
                 commit,
                 rejected,
@@ -348,7 +354,7 @@ impl RaftMessage {
                     false => MessageType::MsgRequestVote,
                 }
             }
-            Body::Voted {
+            Body::VoteResponse {
                 is_pre_vote,
                 is_granted,
                 committed,
@@ -364,7 +370,7 @@ impl RaftMessage {
                 message.commit = commit;
                 MessageType::MsgHeartbeat
             }
-            Body::HeartbeatAnswer { commit } => {
+            Body::HeartbeatResponse { commit } => {
                 message.commit = commit;
                 MessageType::MsgHeartbeatResponse
             }
@@ -383,14 +389,14 @@ impl RaftMessage {
     }
 }
 
-/// A snapshot as the library knows it: where it stands, and which it is.
-pub(crate) fn raft_snapshot(snapshot: u128, at: LogPoint, members: &Members) -> eraftpb::Snapshot {
-    let mut made = eraftpb::Snapshot {
+/// The `raft` crate's form of a snapshot, whose data is only the snapshot id.
+pub(crate) fn raft_snapshot(snapshot: u128, at: EntryId, members: &Members) -> eraftpb::Snapshot {
+    let mut converted = eraftpb::Snapshot {
         data: snapshot.to_be_bytes().to_vec().into(),
         ..eraftpb::Snapshot::default()
     };
-    let metadata = made.mut_metadata();
+    let metadata = converted.mut_metadata();
     (metadata.index, metadata.term) = (at.index, at.term);
     metadata.set_conf_state(members.to_raft());
-    made
+    converted
 }

@@ -1,11 +1,11 @@
-//! Everything that nodes say comes back as it was, also by way of the library's own messages.
+//! Round-trip tests of the wire format, and of the conversion to and from the `raft` crate's messages.
 
 use ::raft::eraftpb;
 use ::raft::eraftpb::MessageType;
 use expect_test::expect_file;
 use pliantdb_fuzzing::{Input, RUNS, bytes, lines};
 
-use super::raft::{Body, Rejected, Stamp, WireEntry, raft_snapshot};
+use super::raft::{Body, LeaseStamp, Rejected, WireEntry, raft_snapshot};
 use super::*;
 use crate::group::config::{Members, MembershipChange};
 use crate::group::payload::Payload;
@@ -15,8 +15,8 @@ fn replica(node: u32) -> ReplicaId {
     ReplicaId::new(NodeId::new(node), 2)
 }
 
-fn point(index: u64, term: u64) -> LogPoint {
-    LogPoint { index, term }
+fn point(index: u64, term: u64) -> EntryId {
+    EntryId { index, term }
 }
 
 fn members() -> Members {
@@ -31,7 +31,7 @@ fn members() -> Members {
 fn entries() -> Vec<WireEntry> {
     let change = Payload::Membership {
         epoch: Epoch::default().next(),
-        change: MembershipChange::Enter {
+        change: MembershipChange::EnterJoint {
             voters: members().voters,
         },
     };
@@ -47,7 +47,7 @@ fn entries() -> Vec<WireEntry> {
     ]
 }
 
-/// One of each kind that replicas send, with all that can be in it.
+/// Every Raft message type, with each combination of optional fields.
 fn bodies() -> Vec<Body> {
     let mut bodies = vec![
         Body::Append {
@@ -61,7 +61,7 @@ fn bodies() -> Vec<Body> {
             commit: 9,
         },
         Body::Heartbeat { commit: 5 },
-        Body::HeartbeatAnswer { commit: 5 },
+        Body::HeartbeatResponse { commit: 5 },
         Body::Snapshot {
             snapshot: u128::MAX - 3,
             at: point(11, 4),
@@ -79,7 +79,7 @@ fn bodies() -> Vec<Body> {
         ..rejected
     };
     for rejected in [None, Some(rejected), Some(snapshot)] {
-        bodies.push(Body::Appended {
+        bodies.push(Body::AppendResponse {
             index: 9,
             commit: 4,
             rejected,
@@ -93,7 +93,7 @@ fn bodies() -> Vec<Body> {
                 committed: point(8, 3),
                 is_transfer: yes,
             });
-            bodies.push(Body::Voted {
+            bodies.push(Body::VoteResponse {
                 is_pre_vote,
                 is_granted: yes,
                 committed: point(8, 3),
@@ -110,19 +110,19 @@ fn message(body: Body) -> RaftMessage {
         from: replica(1),
         to: replica(2),
         term: 5,
-        stamp: Some(Stamp {
+        stamp: Some(LeaseStamp {
             sent_at: Instant::from_nanos(77),
             committed: 4,
-            asked_at: Some(Instant::from_nanos(78)),
+            follower_sent_at: Some(Instant::from_nanos(78)),
         }),
         body,
     }
 }
 
-fn beat() -> Beat {
-    Beat {
+fn node_heartbeat() -> NodeHeartbeat {
+    NodeHeartbeat {
         process: u64::MAX,
-        lost: 3,
+        lost_leaderships: 3,
     }
 }
 
@@ -135,7 +135,7 @@ fn config() -> GroupConfig {
     }
 }
 
-/// One of each kind that nodes send.
+/// Every node message type.
 fn messages() -> Vec<Message> {
     let fetch = Fetch {
         group: GroupId::new(3),
@@ -173,11 +173,11 @@ fn messages() -> Vec<Message> {
     messages.extend([
         Message::Fetch(fetch),
         chunk(None),
-        chunk(Some(SentChunk {
+        chunk(Some(ChunkData {
             bytes: vec![1; 300],
             next: Some(vec![9]),
         })),
-        chunk(Some(SentChunk {
+        chunk(Some(ChunkData {
             bytes: Vec::new(),
             next: None,
         })),
@@ -188,17 +188,17 @@ fn messages() -> Vec<Message> {
             apply_version: 3,
             replicas: vec![report],
         }),
-        Message::Heard(Heard {
+        Message::ReportAck(ReportAck {
             sent_at: Instant::from_nanos(1),
             term: 9,
             meta_committed: 12,
-            is_vouched: false,
-            wants_all: true,
+            grants_lease: false,
+            needs_full_report: true,
         }),
-        Message::Order {
+        Message::Reconfigure {
             group: GroupId::new(3),
             incarnation: Incarnation::FIRST,
-            order: Order {
+            desired: DesiredMembership {
                 epoch: Epoch::default().next(),
                 voters: members().voters,
                 learners: members().learners,
@@ -219,7 +219,7 @@ fn messages() -> Vec<Message> {
             cluster: 7,
             node: Err("the name is taken".to_owned()),
         },
-        Message::Sleep(Sleep {
+        Message::Quiesce(Quiesce {
             group: GroupId::new(3),
             incarnation: Incarnation::FIRST,
             from: replica(1),
@@ -227,18 +227,18 @@ fn messages() -> Vec<Message> {
             term: 5,
             last: point(9, 3),
             sent_at: Instant::from_nanos(77),
-            beat: beat(),
+            heartbeat: node_heartbeat(),
         }),
-        Message::Beat(beat()),
+        Message::NodeHeartbeat(node_heartbeat()),
         Message::Wake {
             group: GroupId::new(3),
             incarnation: Incarnation::FIRST,
             from: replica(2),
             to: replica(1),
         },
-        Message::StepsAside,
+        Message::ShuttingDown,
         Message::AwaitsPromotion {
-            left: Duration::from_millis(9_500),
+            remaining: Duration::from_millis(9_500),
         },
         Message::FetchUpTo {
             fetch: Fetch {
@@ -270,7 +270,7 @@ fn envelope(messages: Vec<Message>) -> Envelope {
 }
 
 #[test]
-fn everything_that_nodes_say_arrives() {
+fn envelopes_round_trip() {
     for message in messages() {
         let sent = envelope(vec![message]);
         assert_eq!(Envelope::decode(&sent.encode().unwrap()), Ok(sent));
@@ -279,9 +279,9 @@ fn everything_that_nodes_say_arrives() {
     assert_eq!(Envelope::decode(&sent.encode().unwrap()), Ok(sent));
 }
 
-/// Nodes of two versions make one cluster while it is upgraded.
+/// Nodes of two releases share a cluster during an upgrade.
 #[test]
-fn nodes_say_it_with_the_bytes_that_they_always_had() {
+fn wire_encoding_is_stable() {
     let sent = messages()
         .into_iter()
         .map(|message| envelope(vec![message]).encode());
@@ -289,34 +289,37 @@ fn nodes_say_it_with_the_bytes_that_they_always_had() {
 }
 
 #[test]
-fn bytes_of_another_version_are_refused() {
+fn other_wire_versions_are_rejected() {
     let mut bytes = envelope(Vec::new()).encode().unwrap();
     bytes[0] = WIRE_VERSION + 1;
     assert_eq!(
         Envelope::decode(&bytes),
-        Err(Malformed::Version {
+        Err(WireError::Version {
             found: WIRE_VERSION + 1
         })
     );
-    assert!(matches!(Envelope::decode(&[]), Err(Malformed::Form(_))));
+    assert!(matches!(Envelope::decode(&[]), Err(WireError::Malformed(_))));
     assert!(matches!(
         Envelope::decode(&[WIRE_VERSION]),
-        Err(Malformed::Form(_))
+        Err(WireError::Malformed(_))
     ));
 }
 
 #[test]
-fn what_replicas_say_is_the_same_for_the_library() {
+fn wire_messages_round_trip_through_raft_types() {
     for body in bodies() {
         let sent = message(body);
         let (group, incarnation, stamp) = (sent.group, sent.incarnation, sent.stamp);
-        let library = sent.clone().into_raft();
-        assert_eq!(RaftMessage::of(group, incarnation, stamp, library), Some(sent));
+        let raft_message = sent.clone().into_raft();
+        assert_eq!(
+            RaftMessage::from_raft(group, incarnation, stamp, raft_message),
+            Some(sent)
+        );
     }
 }
 
-/// A message with what the library sets in any kind.
-fn library_message(kind: MessageType) -> eraftpb::Message {
+/// A message with the fields that the `raft` crate always sets.
+fn raw_message(kind: MessageType) -> eraftpb::Message {
     let mut message = eraftpb::Message {
         from: replica(1).to_raft(),
         to: replica(2).to_raft(),
@@ -327,57 +330,57 @@ fn library_message(kind: MessageType) -> eraftpb::Message {
     message
 }
 
-/// What the library itself makes, field by field as in its source (raft 0.7.0, `raft.rs`).
+/// The messages are built field by field as in raft 0.7.0 (`raft.rs`).
 #[test]
-fn what_the_library_says_arrives_whole() {
-    let mut append = library_message(MessageType::MsgAppend);
+fn raft_messages_round_trip_through_wire_types() {
+    let mut append = raw_message(MessageType::MsgAppend);
     (append.index, append.log_term, append.commit) = (7, 2, 6);
-    let of_library = entries()
+    let raft_entries = entries()
         .into_iter()
         .zip(8..)
         .map(|(entry, index)| entry.into_raft(index));
-    append.entries = of_library.collect::<Vec<_>>().into();
+    append.entries = raft_entries.collect::<Vec<_>>().into();
 
-    let mut appended = library_message(MessageType::MsgAppendResponse);
+    let mut appended = raw_message(MessageType::MsgAppendResponse);
     (appended.index, appended.commit) = (9, 4);
     let mut rejected = appended.clone();
     (rejected.reject, rejected.reject_hint, rejected.log_term) = (true, 3, 1);
     let mut requested = rejected.clone();
     requested.request_snapshot = 12;
 
-    let mut vote = library_message(MessageType::MsgRequestVote);
+    let mut vote = raw_message(MessageType::MsgRequestVote);
     (vote.index, vote.log_term, vote.commit, vote.commit_term) = (9, 3, 8, 3);
     let mut transfer = vote.clone();
     transfer.context = b"CampaignTransfer".to_vec().into();
     let mut pre_vote = vote.clone();
     pre_vote.set_msg_type(MessageType::MsgRequestPreVote);
 
-    let granted = library_message(MessageType::MsgRequestVoteResponse);
+    let granted = raw_message(MessageType::MsgRequestVoteResponse);
     let mut denied = granted.clone();
     (denied.reject, denied.commit, denied.commit_term) = (true, 8, 3);
     let mut pre_denied = denied.clone();
     pre_denied.set_msg_type(MessageType::MsgRequestPreVoteResponse);
 
-    let mut heartbeat = library_message(MessageType::MsgHeartbeat);
+    let mut heartbeat = raw_message(MessageType::MsgHeartbeat);
     heartbeat.commit = 5;
-    let mut answer = library_message(MessageType::MsgHeartbeatResponse);
-    answer.commit = 5;
+    let mut response = raw_message(MessageType::MsgHeartbeatResponse);
+    response.commit = 5;
 
-    let mut snapshot = library_message(MessageType::MsgSnapshot);
+    let mut snapshot = raw_message(MessageType::MsgSnapshot);
     snapshot.set_snapshot(raft_snapshot(17, point(11, 4), &members()));
-    let timeout = library_message(MessageType::MsgTimeoutNow);
+    let timeout = raw_message(MessageType::MsgTimeoutNow);
 
     for sent in [
         append, appended, rejected, requested, vote, transfer, pre_vote, granted, denied, pre_denied,
-        heartbeat, answer, snapshot, timeout,
+        heartbeat, response, snapshot, timeout,
     ] {
-        let ours = RaftMessage::of(GroupId::new(1), Incarnation::FIRST, None, sent.clone()).unwrap();
+        let ours = RaftMessage::from_raft(GroupId::new(1), Incarnation::FIRST, None, sent.clone()).unwrap();
         assert_eq!(ours.into_raft(), sent);
     }
 }
 
 #[test]
-fn what_stays_within_a_replica_is_not_sent() {
+fn local_raft_messages_are_not_sent() {
     for kind in [
         MessageType::MsgHup,
         MessageType::MsgBeat,
@@ -389,18 +392,17 @@ fn what_stays_within_a_replica_is_not_sent() {
         MessageType::MsgReadIndex,
         MessageType::MsgReadIndexResp,
     ] {
-        let message = library_message(kind);
+        let message = raw_message(kind);
         assert_eq!(
-            RaftMessage::of(GroupId::new(1), Incarnation::FIRST, None, message),
+            RaftMessage::from_raft(GroupId::new(1), Incarnation::FIRST, None, message),
             None,
             "{kind:?}"
         );
     }
 }
 
-/// docs/testing.md
-/// Entries of so many terms, one each, behind a point.
-fn append(previous: LogPoint, terms: &[u64], commit: u64) -> RaftMessage {
+/// An append with one entry per element of `terms`.
+fn append(previous: EntryId, terms: &[u64], commit: u64) -> RaftMessage {
     let entry = |term| WireEntry {
         term,
         is_membership: false,
@@ -414,7 +416,7 @@ fn append(previous: LogPoint, terms: &[u64], commit: u64) -> RaftMessage {
 }
 
 fn appended(index: u64, commit: u64) -> RaftMessage {
-    message(Body::Appended {
+    message(Body::AppendResponse {
         index,
         commit,
         rejected: None,
@@ -422,29 +424,29 @@ fn appended(index: u64, commit: u64) -> RaftMessage {
 }
 
 #[test]
-fn entries_that_follow_each_other_go_in_one_message() {
+fn contiguous_appends_are_merged() {
     let mut first = append(point(7, 2), &[2, 3], 6);
     let mut next = append(point(9, 3), &[3], 8);
-    next.stamp = Some(Stamp {
+    next.stamp = Some(LeaseStamp {
         sent_at: Instant::from_nanos(99),
         committed: 8,
-        asked_at: None,
+        follower_sent_at: None,
     });
     let stamp = next.stamp;
-    assert_eq!(first.take_in(next, 30), None);
+    assert_eq!(first.merge(next, 30), None);
     let mut both = append(point(7, 2), &[2, 3, 3], 8);
     both.stamp = stamp;
     assert_eq!(first, both);
-    // What only tells of the commit index follows too.
-    let mut told = append(point(10, 3), &[], 10);
-    told.stamp = stamp;
-    assert_eq!(first.take_in(told, 30), None);
+    // An empty append that only carries the commit index merges too.
+    let mut commit_only = append(point(10, 3), &[], 10);
+    commit_only.stamp = stamp;
+    assert_eq!(first.merge(commit_only, 30), None);
     both.body = append(point(7, 2), &[2, 3, 3], 10).body;
     assert_eq!(first, both);
 }
 
 #[test]
-fn what_does_not_follow_goes_by_itself() {
+fn incompatible_messages_are_not_merged() {
     let first = || append(point(7, 2), &[2, 3], 6);
     let mut of_another_term = append(point(9, 3), &[3], 8);
     of_another_term.term += 1;
@@ -462,17 +464,17 @@ fn what_does_not_follow_goes_by_itself() {
         appended(9, 8),
     ] {
         let mut before = first();
-        assert_eq!(before.take_in(next.clone(), 30), Some(next));
+        assert_eq!(before.merge(next.clone(), 30), Some(next));
         assert_eq!(before, first());
     }
 }
 
 #[test]
-fn an_answer_to_later_entries_stands_for_the_one_before() {
+fn later_append_response_replaces_earlier_one() {
     let mut first = appended(7, 5);
-    assert_eq!(first.take_in(appended(9, 6), 30), None);
+    assert_eq!(first.merge(appended(9, 6), 30), None);
     assert_eq!(first, appended(9, 6));
-    let rejected = message(Body::Appended {
+    let rejected = message(Body::AppendResponse {
         index: 12,
         commit: 6,
         rejected: Some(Rejected {
@@ -482,7 +484,7 @@ fn an_answer_to_later_entries_stands_for_the_one_before() {
         }),
     });
     for next in [appended(8, 6), appended(10, 5), rejected] {
-        assert_eq!(first.take_in(next.clone(), 30), Some(next));
+        assert_eq!(first.merge(next.clone(), 30), Some(next));
         assert_eq!(first, appended(9, 6));
     }
 }

@@ -176,7 +176,7 @@ impl Outbox {
                 lane.bytes = lane.bytes.saturating_sub(size);
                 let message = match (taken.last_mut(), message) {
                     (Some(Message::Raft(last)), Message::Raft(next)) => {
-                        last.take_in(next, BATCH as u64).map(Message::Raft)
+                        last.merge(next, BATCH as u64).map(Message::Raft)
                     }
                     (_, message) => Some(message),
                 };
@@ -245,7 +245,7 @@ fn size_of(message: &Message) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use pliantdb_cluster::wire::{Beat, FetchedChunk, SentChunk};
+    use pliantdb_cluster::wire::{ChunkData, FetchedChunk, NodeHeartbeat};
     use pliantdb_core::GroupId;
 
     use super::*;
@@ -257,7 +257,10 @@ mod tests {
     };
 
     fn beat(lost: u64) -> Message {
-        Message::Beat(Beat { process: 1, lost })
+        Message::NodeHeartbeat(NodeHeartbeat {
+            process: 1,
+            lost_leaderships: lost,
+        })
     }
 
     fn chunk(bytes: usize) -> Message {
@@ -265,7 +268,7 @@ mod tests {
             group: GroupId::new(1),
             snapshot: 1,
             number: 0,
-            chunk: Some(SentChunk {
+            chunk: Some(ChunkData {
                 bytes: vec![0; bytes],
                 next: None,
             }),

@@ -79,7 +79,7 @@ pub(crate) async fn read(shared: &Shared, mut stream: RecvStream, from: Identity
 #[cfg(test)]
 mod tests {
     use pliantdb_cluster::NodeId;
-    use pliantdb_cluster::wire::{Beat, Message, Peer};
+    use pliantdb_cluster::wire::{Message, NodeHeartbeat, Peer};
     use pliantdb_core::protocol::framed;
     use proptest::prelude::*;
 
@@ -93,15 +93,15 @@ mod tests {
     }
 
     fn envelope(from: Identity, number: u64) -> Envelope {
-        let beat = Beat {
+        let beat = NodeHeartbeat {
             process: 1,
-            lost: number,
+            lost_leaderships: number,
         };
         Envelope {
             cluster: from.cluster,
             from: from.peer,
             to: Peer::Node(NodeId::new(9)),
-            messages: vec![Message::Beat(beat); 3],
+            messages: vec![Message::NodeHeartbeat(beat); 3],
         }
     }
 

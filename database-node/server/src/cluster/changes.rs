@@ -420,7 +420,7 @@ mod tests {
     use super::*;
 
     fn meta() -> Meta {
-        Meta::found(
+        Meta::bootstrap(
             1,
             NodeRecord {
                 name: "db-1".to_owned(),

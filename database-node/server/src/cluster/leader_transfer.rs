@@ -67,14 +67,14 @@ async fn transfer(member: &Member, own: NodeId, deadline: Instant) -> Result<(),
                 .is_some_and(|node| node.state == NodeState::Active)
         };
         let has_followers = meta.nodes().keys().any(|node| *node != own && is_active(node));
-        has_followers && (meta.mode() == leading || meta.goal() == leading)
+        has_followers && (meta.mode() == leading || meta.target_mode() == leading)
     };
     let mut search_deadline = Instant::now() + SEARCH_TIMEOUT;
     while let Some(meta) = member.meta().filter(|meta| needs_successor(meta)) {
         if meta.switch().is_some() {
             // An open switch to or from this node needs it to finish.
             search_deadline = Instant::now() + SEARCH_TIMEOUT;
-        } else if meta.leased().is_some() && Instant::now() + MIN_SWITCH_TIME > deadline {
+        } else if meta.leased_leader().is_some() && Instant::now() + MIN_SWITCH_TIME > deadline {
             return Err(Failed::TooLate);
         } else {
             let followers = eligible_followers(member, &meta, own).await;
@@ -115,7 +115,7 @@ async fn eligible_followers(member: &Member, meta: &Meta, own: NodeId) -> Vec<No
 async fn first_that_can_lead(member: &Member, meta: &Meta, followers: Vec<NodeStatus>) -> Option<NodeStatus> {
     for follower in followers {
         let node = follower.node;
-        if meta.leased().is_some() && !core_says(member, move |core| core.can_hold_lease(node)).await {
+        if meta.leased_leader().is_some() && !core_says(member, move |core| core.can_hold_lease(node)).await {
             continue;
         }
         // The request also detects a node that crashed after its last report.

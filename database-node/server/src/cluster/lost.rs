@@ -1,7 +1,7 @@
 //! What only this node had when databases went on without it, as it is shown.
 
 use jiff::Timestamp;
-use pliantdb_cluster::log::{InvalidLostAt, LostAt};
+use pliantdb_cluster::log::{InvalidLostWriteId, LostWriteId};
 use pliantdb_core::admin::{LostChange, LostWrite, LostWrites};
 use pliantdb_core::{
     Body, Command, DocumentAction, DocumentChange, Expiry, KeyAction, KeyCondition, KeyName, NamespaceName,
@@ -30,9 +30,9 @@ impl Cluster {
     }
 }
 
-fn place(field: &'static str, text: &str) -> Result<LostAt, AdminError> {
+fn place(field: &'static str, text: &str) -> Result<LostWriteId, AdminError> {
     text.parse()
-        .map_err(|error: InvalidLostAt| invalid(field, text, error.to_string()))
+        .map_err(|error: InvalidLostWriteId| invalid(field, text, error.to_string()))
 }
 
 fn unusable(error: impl std::fmt::Display) -> AdminError {
@@ -41,7 +41,7 @@ fn unusable(error: impl std::fmt::Display) -> AdminError {
 }
 
 /// What a command was to do.
-fn shown(at: LostAt, command: Command) -> Vec<LostWrite> {
+fn shown(at: LostWriteId, command: Command) -> Vec<LostWrite> {
     // No other is kept.
     let Some((database, write)) = command.operation.into_write() else {
         return Vec::new();

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use pliantdb_cluster::meta::MANAGED;
 use pliantdb_cluster::node::Limits;
-use pliantdb_cluster::wire::UNDERSTANDS;
+use pliantdb_cluster::wire::MESSAGE_LEVEL_ATTRIBUTE;
 use pliantdb_cluster::{Meta, Timing};
 use pliantdb_cluster_driver::Failure;
 use pliantdb_cluster_member::{ADDRESS, Certificates, Formation, Member, Opening, Options, StartError};
@@ -62,7 +62,7 @@ const INTERNAL_ATTRIBUTES: [&str; 9] = [
     MANAGED,
     QUIC,
     SCHEMAS,
-    UNDERSTANDS,
+    MESSAGE_LEVEL_ATTRIBUTE,
     VERSION,
 ];
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use jiff::SignedDuration;
-use pliantdb_cluster::wire::UNDERSTANDS;
+use pliantdb_cluster::wire::MESSAGE_LEVEL_ATTRIBUTE;
 use pliantdb_cluster::{Mode, NodeId, meta};
 use pliantdb_cluster_member::{ADDRESS, Status};
 use pliantdb_core::admin;
@@ -51,7 +51,7 @@ pub(super) fn shown(status: Status, disk_full: bool) -> admin::ClusterStatus {
     };
     let nodes = status.nodes.into_iter().map(|mut node| {
         node.attributes.remove(ADDRESS);
-        node.attributes.remove(UNDERSTANDS);
+        node.attributes.remove(MESSAGE_LEVEL_ATTRIBUTE);
         node.attributes.remove(SCHEMAS);
         node.attributes.remove(meta::MANAGED);
         let [http, quic, fingerprint, version] =

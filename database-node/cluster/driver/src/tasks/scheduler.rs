@@ -8,7 +8,7 @@ use std::mem;
 use std::time::{Duration, Instant};
 
 use pliantdb_cluster::Applier;
-use pliantdb_cluster::applier::{Done, PendingSync, Started, Task};
+use pliantdb_cluster::applier::{PendingSync, Started, Task, TaskResult};
 use pliantdb_core::GroupId;
 use pliantdb_storage::store::{OrderedStore, StoreError};
 
@@ -25,7 +25,7 @@ pub(super) struct Scheduler<S: OrderedStore> {
     in_sync: Vec<(Option<GroupId>, PendingSync<S>)>,
     /// The tasks that started after the running sync began. They share the next one.
     next_sync: Vec<(Option<GroupId>, PendingSync<S>)>,
-    results: Vec<Done>,
+    results: Vec<TaskResult>,
 }
 
 impl<S: OrderedStore> Scheduler<S> {
@@ -89,7 +89,7 @@ impl<S: OrderedStore> Scheduler<S> {
     }
 
     /// Removes and returns the results of finished tasks.
-    pub(super) fn results(&mut self) -> impl Iterator<Item = Done> {
+    pub(super) fn results(&mut self) -> impl Iterator<Item = TaskResult> {
         self.results.drain(..)
     }
 

@@ -135,14 +135,14 @@ fn installation() -> [Task; 4] {
     ]
 }
 
-fn describe(done: &Done) -> String {
+fn describe(done: &TaskResult) -> String {
     match done {
-        Done::Applied { group, position, .. } => format!("applied {group} at {}", position.index),
-        Done::Staged { group, .. } => format!("staged {group}"),
-        Done::Installing { group, .. } => format!("installing {group}"),
-        Done::Installed { group, position } => format!("installed {group} at {}", position.index),
-        Done::Destroyed { group } => format!("destroyed {group}"),
-        Done::Flushed { durable } => format!("flushed {:?}", durable.values()),
+        TaskResult::Applied { group, position, .. } => format!("applied {group} at {}", position.index),
+        TaskResult::Staged { group, .. } => format!("staged {group}"),
+        TaskResult::Installing { group, .. } => format!("installing {group}"),
+        TaskResult::Installed { group, position } => format!("installed {group} at {}", position.index),
+        TaskResult::Destroyed { group } => format!("destroyed {group}"),
+        TaskResult::Flushed { durable } => format!("flushed {:?}", durable.values()),
         other => format!("{other:?}"),
     }
 }

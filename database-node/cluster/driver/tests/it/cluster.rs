@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use pliantdb_cluster::meta::{MetaCommand, MetaOutcome};
-use pliantdb_cluster::node::{Answer, Ask, Event, Freshness, Limits, Mark, Refusal};
+use pliantdb_cluster::node::{Event, Freshness, Limits, LogPosition, NodeRequest, NodeResponse, Refusal};
 use pliantdb_cluster::wire::{Envelope, Peer};
 use pliantdb_cluster::{Meta, Settings, Timing};
 use pliantdb_cluster_driver::{Driver, Failure, Handle, Options, Stopped};
@@ -196,9 +196,9 @@ impl<D: Disks> Cluster<D> {
         let mut changed = None;
         wait_until(|| {
             for driver in self.drivers.values() {
-                match driver.handle().ask(Ask::Change(command.clone())).unwrap() {
-                    Answer::Changed(Ok(outcome)) => changed = Some(outcome),
-                    Answer::Changed(Err(rejection)) => panic!("{rejection}"),
+                match driver.handle().ask(NodeRequest::Change(command.clone())).unwrap() {
+                    NodeResponse::Changed(Ok(outcome)) => changed = Some(outcome),
+                    NodeResponse::Changed(Err(rejection)) => panic!("{rejection}"),
                     _ => continue,
                 }
                 return true;
@@ -217,7 +217,7 @@ impl<D: Disks> Cluster<D> {
     }
 
     /// Sets a key by asking one node after the other, until one has.
-    pub fn set(&self, group: GroupId, database: &str, key: &str, value: u64) -> Mark {
+    pub fn set(&self, group: GroupId, database: &str, key: &str, value: u64) -> LogPosition {
         let mut set = None;
         wait_until(|| {
             for driver in self.drivers.values() {
@@ -242,7 +242,7 @@ pub fn wait_until(mut is_so: impl FnMut() -> bool) {
 }
 
 /// What sets a key.
-pub fn setting(group: GroupId, database: &str, key: &str, value: u64) -> Ask {
+pub fn setting(group: GroupId, database: &str, key: &str, value: u64) -> NodeRequest {
     let database: DatabaseName = database.parse().unwrap();
     let action = WriteAction::ChangeKey {
         namespace: namespace(),
@@ -254,7 +254,7 @@ pub fn setting(group: GroupId, database: &str, key: &str, value: u64) -> Ask {
         },
     };
     let operation = Operation::write(database, action, None);
-    Ask::Write { group, operation }
+    NodeRequest::Write { group, operation }
 }
 
 fn namespace() -> NamespaceName {
@@ -268,13 +268,13 @@ pub fn set_by<S: OrderedStore>(
     database: &str,
     key: &str,
     value: u64,
-) -> Result<Option<Mark>, Stopped> {
+) -> Result<Option<LogPosition>, Stopped> {
     match handle.ask(setting(group, database, key, value))? {
-        Answer::Written { at, result } => {
+        NodeResponse::Written { at, result } => {
             result.unwrap();
             Ok(Some(at))
         }
-        Answer::Refused(_) => Ok(None),
+        NodeResponse::Refused(_) => Ok(None),
         answer => panic!("{answer:?}"),
     }
 }
@@ -291,17 +291,17 @@ pub fn get<S: OrderedStore>(
         namespace: namespace(),
         key,
     };
-    let ask = Ask::Read {
+    let ask = NodeRequest::Read {
         group,
         request,
         freshness,
     };
     match handle.ask(ask).unwrap() {
-        Answer::Read {
+        NodeResponse::Read {
             result: Ok(Response::Value(value)),
             ..
         } => Ok(value.map(|value| value.as_str().parse().unwrap())),
-        Answer::Refused(refusal) => Err(refusal),
+        NodeResponse::Refused(refusal) => Err(refusal),
         answer => panic!("{answer:?}"),
     }
 }

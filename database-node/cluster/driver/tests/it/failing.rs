@@ -4,7 +4,7 @@ use std::sync::mpsc::channel;
 use std::thread;
 use std::time::Duration;
 
-use pliantdb_cluster::node::{Answer, Freshness};
+use pliantdb_cluster::node::{Freshness, NodeResponse};
 use pliantdb_cluster::{Mode, meta::MetaCommand};
 use pliantdb_cluster_driver::{Failure, Stopped};
 use pliantdb_storage::store::{Fault, StoreError};
@@ -116,7 +116,10 @@ fn who_is_to_be_called_is_called_once_whatever_happens() {
     assert!(ask(2).is_ok());
     let (value, answer) = called.recv_timeout(Duration::from_secs(10)).unwrap();
     assert!(
-        matches!((value, &answer), (2, Ok(Answer::Written { result: Ok(_), .. }))),
+        matches!(
+            (value, &answer),
+            (2, Ok(NodeResponse::Written { result: Ok(_), .. }))
+        ),
         "{answer:?}"
     );
     // A callback that panics does the node no harm.

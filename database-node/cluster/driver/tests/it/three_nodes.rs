@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures::executor::block_on;
 use futures::future::join_all;
-use pliantdb_cluster::node::{Answer, Freshness};
+use pliantdb_cluster::node::{Freshness, NodeResponse};
 use pliantdb_cluster::{Mode, meta::MetaCommand};
 use pliantdb_cluster_driver::Options;
 
@@ -143,7 +143,7 @@ fn who_asks_too_much_waits_for_its_turn() {
     // Tasks.
     let asks = (0..200).map(|value| handle.ask_async(setting(group, "first", "task", value)));
     for answer in block_on(join_all(asks)) {
-        assert!(matches!(answer, Ok(Answer::Written { .. })), "{answer:?}");
+        assert!(matches!(answer, Ok(NodeResponse::Written { .. })), "{answer:?}");
     }
     assert_eq!(get(&handle, group, "15", Freshness::Linearizable), Ok(Some(19)));
     assert_eq!(
@@ -166,7 +166,7 @@ fn a_group_that_is_only_read_by_the_word_of_its_leader_stays_awake() {
     let readable = || (0..NODES).find(|node| cluster.handle(*node).readable(group).is_some());
     wait_until(|| readable().is_some());
     let leader = cluster.handle(readable().unwrap());
-    let naps = || leader.look(|node| node.naps()).unwrap();
+    let naps = || leader.look(|node| node.quiesce_count()).unwrap();
     let before = naps();
     // It would fall asleep after 2 s.
     let (began, mut reads) = (Instant::now(), 0);

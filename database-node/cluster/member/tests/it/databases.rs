@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use pliantdb_cluster::applier::Watch;
-use pliantdb_cluster::node::{Answer, Ask, Refusal};
+use pliantdb_cluster::applier::StateObserver;
+use pliantdb_cluster::node::{NodeRequest, NodeResponse, Refusal};
 use pliantdb_cluster_driver::Handle;
 use pliantdb_cluster_member::{Member, Options, StartError};
 use pliantdb_core::{GroupId, Operation};
@@ -56,7 +56,7 @@ impl Databases {
     }
 }
 
-impl Watch<StateStore> for Databases {
+impl StateObserver<StateStore> for Databases {
     fn opened(&mut self, state: &GroupState<StateStore>) {
         let proposer = Proposing {
             handle: Arc::clone(&self.0.handle),
@@ -92,8 +92,8 @@ impl Proposer for Proposing {
         let answer = loop {
             let operation = operation.clone();
             let handle = self.handle.get().unwrap();
-            match handle.ask(Ask::Write { group, operation }).unwrap() {
-                Answer::Refused(Refusal::Busy(_) | Refusal::NotLeader { .. })
+            match handle.ask(NodeRequest::Write { group, operation }).unwrap() {
+                NodeResponse::Refused(Refusal::Busy(_) | Refusal::NotLeader { .. })
                     if began.elapsed() < PATIENCE =>
                 {
                     std::thread::sleep(Duration::from_millis(20));
@@ -101,7 +101,7 @@ impl Proposer for Proposing {
                 answer => break answer,
             }
         };
-        let Answer::Written { result, .. } = answer else {
+        let NodeResponse::Written { result, .. } = answer else {
             panic!("{answer:?}");
         };
         done(result.map_err(StorageError::Rejected));

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use pliantdb_cluster::node::{Answer, Ask, Refusal};
+use pliantdb_cluster::node::{NodeRequest, NodeResponse, Refusal};
 use pliantdb_cluster_member::Member;
 use pliantdb_core::{Body, Expiry, GroupId, KeyAction, KeyCondition, Operation, WriteAction};
 use pliantdb_storage::StorageError;
@@ -43,15 +43,15 @@ async fn ask(member: &Member, group: GroupId, key: usize, action: KeyAction) -> 
     let operation = Operation::write("shop".parse().unwrap(), action, None);
     match member
         .handle()
-        .ask_async(Ask::Write { group, operation })
+        .ask_async(NodeRequest::Write { group, operation })
         .await
         .unwrap()
     {
-        Answer::Written { result, .. } => {
+        NodeResponse::Written { result, .. } => {
             result.unwrap();
             Ok(())
         }
-        Answer::Refused(refusal) => Err(refusal),
+        NodeResponse::Refused(refusal) => Err(refusal),
         answer => panic!("{answer:?}"),
     }
 }

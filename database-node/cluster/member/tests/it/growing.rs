@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pliantdb_cluster::META;
-use pliantdb_cluster::node::{Ask, Founder, Freshness};
+use pliantdb_cluster::node::{BootstrapNode, Freshness, NodeRequest};
 use pliantdb_cluster_member::{Formation, Member, StartError};
 use pliantdb_core::access::{Accounts, AccountsChange, ApiKey, KeyHash, KeyOwner, UserChange, administrator};
 use pliantdb_core::protocol::Secret;
@@ -261,12 +261,12 @@ async fn is_fresh(member: &Member) {
     let (_, meta) = member.joined().await.unwrap();
     for group in meta.groups().keys().filter(|group| **group != META) {
         loop {
-            let ask = Ask::Await {
+            let ask = NodeRequest::ReadBarrier {
                 group: *group,
                 freshness: Freshness::Linearizable,
             };
             match member.handle().ask_async(ask).await.unwrap() {
-                pliantdb_cluster::node::Answer::Ready { .. } => break,
+                pliantdb_cluster::node::NodeResponse::Ready { .. } => break,
                 _ => tokio::time::sleep(Duration::from_millis(20)).await,
             }
         }
@@ -542,14 +542,14 @@ fn grows_until_it_is_killed() {
     let Opened::Growing(growth) = NodeDirectory::open(Path::new(&path), options).unwrap() else {
         panic!("there is nothing to grow");
     };
-    let founder = Founder {
+    let founder = BootstrapNode {
         cluster: 7,
         token: 8,
         name: "first".to_owned(),
         attributes: std::collections::BTreeMap::new(),
         apply_version: pliantdb_core::APPLY_VERSION,
     };
-    let founding = founder.found_with(growth.contents()).unwrap();
+    let founding = founder.bootstrap_from(growth.contents()).unwrap();
     let finished = growth.finish(&founding, &mut |taken| {
         if taken == STEPS[step] {
             std::process::abort();

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 
-use pliantdb_cluster::applier::Watch;
+use pliantdb_cluster::applier::StateObserver;
 use pliantdb_cluster::meta::MetaCommand;
-use pliantdb_cluster::node::{Answer, Ask, Freshness};
+use pliantdb_cluster::node::{Freshness, NodeRequest, NodeResponse};
 use pliantdb_cluster_member::{Member, StartError};
 use pliantdb_core::{
     Body, Expiry, GroupId, KeyAction, KeyCondition, Operation, Request, Response, WriteAction,
@@ -33,10 +33,13 @@ async fn set(member: &Member, group: GroupId, value: &str) {
     let operation = Operation::write("shop".parse().unwrap(), action, None);
     loop {
         let operation = operation.clone();
-        let answer = member.handle().ask_async(Ask::Write { group, operation }).await;
+        let answer = member
+            .handle()
+            .ask_async(NodeRequest::Write { group, operation })
+            .await;
         match answer.unwrap() {
-            Answer::Written { result, .. } => return drop(result.unwrap()),
-            Answer::Refused(_) => tokio::time::sleep(std::time::Duration::from_millis(20)).await,
+            NodeResponse::Written { result, .. } => return drop(result.unwrap()),
+            NodeResponse::Refused(_) => tokio::time::sleep(std::time::Duration::from_millis(20)).await,
             answer => panic!("{answer:?}"),
         }
     }
@@ -50,17 +53,17 @@ async fn get(member: &Member, group: GroupId) -> String {
     let freshness = Freshness::Linearizable;
     loop {
         let request = request.clone();
-        let ask = Ask::Read {
+        let ask = NodeRequest::Read {
             group,
             request,
             freshness,
         };
         match member.handle().ask_async(ask).await.unwrap() {
-            Answer::Read {
+            NodeResponse::Read {
                 result: Ok(Response::Value(value)),
                 ..
             } => return value.unwrap().as_str().to_owned(),
-            Answer::Refused(_) => tokio::time::sleep(std::time::Duration::from_millis(20)).await,
+            NodeResponse::Refused(_) => tokio::time::sleep(std::time::Duration::from_millis(20)).await,
             answer => panic!("{answer:?}"),
         }
     }
@@ -149,7 +152,7 @@ enum Heard {
 
 struct Watcher(Mutex<Sender<Heard>>);
 
-impl Watch<StateStore> for Watcher {
+impl StateObserver<StateStore> for Watcher {
     fn opened(&mut self, state: &GroupState<StateStore>) {
         let heard = Heard::Opened(state.group(), state.position().index);
         self.0.get_mut().unwrap().send(heard).unwrap();

@@ -128,7 +128,7 @@ fn number(value: Value) -> Body {
 #[must_use]
 pub fn contents(world: &World, host: usize, database: &Database) -> Option<Contents> {
     let process = world.hosts.get(host)?.process.as_ref()?;
-    let answer = |request: &Request| process.applier.answer(database.group, request);
+    let answer = |request: &Request| process.applier.query(database.group, request);
     let listing = pliantdb_core::Listing {
         limit: 100_000,
         ..pliantdb_core::Listing::default()

@@ -1,7 +1,7 @@
 //! What owners do, whatever is under way.
 
 use pliantdb_cluster::meta::{Consent, Failover, MetaCommand, NodeState};
-use pliantdb_cluster::node::Ask;
+use pliantdb_cluster::node::NodeRequest;
 use pliantdb_cluster::{Mode, NodeId};
 use pliantdb_core::GroupId;
 use rand::RngExt;
@@ -21,7 +21,10 @@ impl Faults {
         };
         if let Some(switch) = meta.switch() {
             if world.random.random_bool(0.4) {
-                self.tell(world, Ask::Change(MetaCommand::AbortSwitch { switch: switch.id }));
+                self.tell(
+                    world,
+                    NodeRequest::Change(MetaCommand::AbortSwitch { switch: switch.id }),
+                );
             }
             return;
         }
@@ -42,7 +45,7 @@ impl Faults {
         };
         self.changes += 1;
         world.say(|| format!("the owner wants {to:?}"));
-        self.tell(world, Ask::Change(MetaCommand::Switch { to }));
+        self.tell(world, NodeRequest::Change(MetaCommand::Switch { to }));
         if world.random.random_bool(0.2) {
             self.mend(world, 10 * MS..2 * SECOND, Mending::Abort);
         }
@@ -64,7 +67,10 @@ impl Faults {
     pub(super) fn drain(&mut self, world: &mut World, node: NodeId) {
         world.say(|| format!("the owner drains {node}"));
         let is_draining = true;
-        self.tell(world, Ask::Change(MetaCommand::SetDraining { node, is_draining }));
+        self.tell(
+            world,
+            NodeRequest::Change(MetaCommand::SetDraining { node, is_draining }),
+        );
         self.mend(world, SECOND..15 * SECOND, Mending::Keep(node));
     }
 
@@ -110,7 +116,7 @@ impl Faults {
             self.owners.ask(token, now, host, consent, false);
             return self.tell(
                 world,
-                Ask::Force {
+                NodeRequest::ForceFailover {
                     leader: None,
                     consent,
                 },
@@ -131,7 +137,7 @@ impl Faults {
         if let Some((_, host)) = known.max() {
             self.next_token += 1;
             self.owners.ask(self.next_token, world.now(), host, consent, true);
-            world.ask(host, self.next_token, Ask::ForceMeta { consent });
+            world.ask(host, self.next_token, NodeRequest::UnsafeRecover { consent });
         }
     }
 
@@ -141,17 +147,20 @@ impl Faults {
         if let Some(database) = Self::passing(world).filter(|found| rests_on(world, found.group, lost)) {
             // It was made when the node that was to lead it was gone already: nobody has anything of it.
             let name = database.name;
-            self.tell(world, Ask::Change(MetaCommand::DeleteDatabase { name }));
+            self.tell(world, NodeRequest::Change(MetaCommand::DeleteDatabase { name }));
         }
         if is_known {
             let is_lost = true;
             // Nothing can lead there any more.
             if let Some(switch) = Self::meta(world).and_then(|(_, meta)| meta.switch()) {
-                self.tell(world, Ask::Change(MetaCommand::AbortSwitch { switch: switch.id }));
+                self.tell(
+                    world,
+                    NodeRequest::Change(MetaCommand::AbortSwitch { switch: switch.id }),
+                );
             }
             self.tell(
                 world,
-                Ask::Change(MetaCommand::RemoveNode { node: lost, is_lost }),
+                NodeRequest::Change(MetaCommand::RemoveNode { node: lost, is_lost }),
             );
             return self.mend(world, SECOND..2 * SECOND, Mending::Replace { host, lost });
         }
@@ -164,14 +173,17 @@ impl Faults {
         let delay = std::time::Duration::from_secs(4);
         self.tell(
             world,
-            Ask::Change(MetaCommand::SetFailover(Failover::Automatic { delay })),
+            NodeRequest::Change(MetaCommand::SetFailover(Failover::Automatic { delay })),
         );
     }
 
     /// Makes a database.
     pub fn create_database(&mut self, world: &mut World, name: &str) {
         if let (Ok(name), Ok(slots)) = (name.parse(), pliantdb_core::SlotCount::try_from(4)) {
-            self.tell(world, Ask::Change(MetaCommand::CreateDatabase { name, slots }));
+            self.tell(
+                world,
+                NodeRequest::Change(MetaCommand::CreateDatabase { name, slots }),
+            );
         }
     }
 
@@ -191,7 +203,7 @@ impl Faults {
             Some(Database { name, group }) => {
                 world.say(|| format!("the owner deletes the database {name}, which is group {group}"));
                 clients.leave(group);
-                self.tell(world, Ask::Change(MetaCommand::DeleteDatabase { name }));
+                self.tell(world, NodeRequest::Change(MetaCommand::DeleteDatabase { name }));
             }
             None => self.create_database(world, PASSING),
         }
@@ -199,7 +211,7 @@ impl Faults {
 
     /// Wants a mode.
     pub fn switch(&mut self, world: &mut World, to: Mode) {
-        self.tell(world, Ask::Change(MetaCommand::Switch { to }));
+        self.tell(world, NodeRequest::Change(MetaCommand::Switch { to }));
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use pliantdb_cluster::meta::{GroupRecord, MetaCommand, MoveLimits, Permit, Policy, RebalanceCommand, Rule};
-use pliantdb_cluster::node::Ask;
+use pliantdb_cluster::node::NodeRequest;
 use pliantdb_cluster::{Meta, Mode, NodeId};
 use pliantdb_core::DatabaseName;
 use pliantdb_core::admin::rebalance::Approval;
@@ -16,7 +16,7 @@ use crate::world::{MS, SECOND, World};
 impl Faults {
     fn command(&mut self, world: &mut World, command: RebalanceCommand) {
         world.say(|| format!("the owner sends {command:?}"));
-        self.tell(world, Ask::Change(MetaCommand::Rebalance(command)));
+        self.tell(world, NodeRequest::Change(MetaCommand::Rebalance(command)));
     }
 
     /// The owner's next action. It repeats about once per second.

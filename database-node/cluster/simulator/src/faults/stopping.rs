@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use pliantdb_cluster::META;
-use pliantdb_cluster::node::{Answer, Ask};
+use pliantdb_cluster::node::{NodeRequest, NodeResponse};
 use rand::RngExt;
 
 use super::{Faults, Mending, happening};
@@ -60,14 +60,21 @@ impl Faults {
         world.say(|| format!("machine {host} is to stop"));
         let patience = world.random.random_range(PATIENCE);
         let within = Duration::from_nanos(patience);
-        world.ask(host, self.next_token, Ask::StepAside { within });
+        world.ask(
+            host,
+            self.next_token,
+            NodeRequest::TransferLeadership { timeout: within },
+        );
         world.schedule(patience, happening(Mending::Stop { host, life }));
     }
 
     /// Whoever is to stop says that it has handed over, or is no member yet.
-    pub fn answered(&mut self, world: &mut World, token: u64, answer: &Answer) {
+    pub fn answered(&mut self, world: &mut World, token: u64, answer: &NodeResponse) {
         if let Some((host, life)) = self.stopping.remove(&token) {
-            self.stops.1 += u64::from(matches!(answer, Answer::SteppedAside { kept: 0 }));
+            self.stops.1 += u64::from(matches!(
+                answer,
+                NodeResponse::LeadershipTransferred { retained: 0 }
+            ));
             let after = world.random.random_range(0..500 * MS);
             world.schedule(after, happening(Mending::Stop { host, life }));
         }

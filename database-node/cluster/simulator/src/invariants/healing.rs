@@ -118,7 +118,7 @@ fn describe(what: &str, world: &World) -> String {
         seen.push(format!("{:?} {:?}", rebalancing.plan, rebalancing.moves));
         seen.push(format!("{:?}", progress(world)));
         for (group, record) in meta.groups() {
-            let (voters, learners) = (record.voting(), record.learning());
+            let (voters, learners) = (record.voter_replicas(), record.learner_replicas());
             let (leader, epoch, settled) = (record.leader, record.epoch, record.settled);
             seen.push(format!(
                 "group {group} {} is to be led by {leader} with {voters:?} and {learners:?} as of {epoch}, settled {settled}",

@@ -243,7 +243,7 @@ mod tests {
             is_asked_again: false,
             at,
         };
-        let at = pliantdb_cluster::node::Mark {
+        let at = pliantdb_cluster::node::LogPosition {
             incarnation: Incarnation::FIRST,
             term: 1,
             index: 9,

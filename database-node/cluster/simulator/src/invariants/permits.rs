@@ -149,14 +149,14 @@ impl PermitMonitor {
         let wall_ms = local.wall_ms.max(running.started_ms);
         let has_closed = permit.closes_ms.is_some_and(|closes_ms| {
             let deadline = local
-                .steady
+                .monotonic
                 .after(Duration::from_millis(closes_ms.saturating_sub(wall_ms)));
             let earliest = self
                 .deadlines
                 .entry((running.id, machine.life, closes_ms))
                 .or_insert(deadline);
             *earliest = deadline.min(*earliest);
-            local.steady >= *earliest
+            local.monotonic >= *earliest
         });
         wall_ms >= permit.not_before_ms.unwrap_or(0) && !has_closed
     }

@@ -35,7 +35,7 @@ impl Clock {
 
     /// Lets the steady clock run otherwise from now on.
     pub fn set_rate(&mut self, now: Time, rate: u64) {
-        self.shown = self.now(now).steady.nanos();
+        self.shown = self.now(now).monotonic.nanos();
         match self.rates.last_mut().filter(|(since, _)| *since == now) {
             Some(last) => last.1 = rate,
             None => self.rates.push((now, rate)),
@@ -61,7 +61,7 @@ impl Clock {
         let (since, rate) = self.rate();
         let passed = u128::from(now - since) * u128::from(rate) / u128::from(MILLION);
         Now {
-            steady: Instant::from_nanos(self.shown + passed as u64),
+            monotonic: Instant::from_nanos(self.shown + passed as u64),
             wall_ms: wall.max(0) as u64,
         }
     }

@@ -103,7 +103,7 @@ impl World {
             _ => None,
         };
         let done = process.applier.run(task);
-        if let Some(pliantdb_cluster::applier::Done::Failed { error, .. }) = &done
+        if let Some(pliantdb_cluster::applier::TaskResult::Failed { error, .. }) = &done
             && matches!(error, pliantdb_storage::StorageError::Commit(_))
         {
             // What a store that cannot write has done only recovery can tell.

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use pliantdb_cluster::node::{Answer, Ask};
+use pliantdb_cluster::node::{NodeRequest, NodeResponse};
 
 use super::Time;
 
@@ -53,14 +53,14 @@ pub enum Happening {
         /// What it is known by.
         token: u64,
         /// What.
-        ask: Box<Ask>,
+        ask: Box<NodeRequest>,
     },
     /// An answer arrives at a client.
     Answered {
         /// To which question.
         token: u64,
         /// What.
-        answer: Box<Answer>,
+        answer: Box<NodeResponse>,
         /// From which machine.
         from: usize,
     },

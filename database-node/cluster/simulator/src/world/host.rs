@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use pliantdb_cluster::applier::Task;
-use pliantdb_cluster::node::{Answer, Ask, Freshness, Limits, Standing};
-use pliantdb_cluster::wire::{UNDERSTANDS, UNDERSTOOD};
+use pliantdb_cluster::node::{Freshness, LeaseState, Limits, NodeRequest, NodeResponse};
+use pliantdb_cluster::wire::{MESSAGE_LEVEL, MESSAGE_LEVEL_ATTRIBUTE};
 use pliantdb_cluster::{Applier, Node, NodeId, Now, Output, Settings, Timing};
 use pliantdb_core::{GroupId, Order};
 use pliantdb_storage::store::{
@@ -64,14 +64,14 @@ pub struct Process {
     /// When its sizes and free space are next measured.
     pub(super) next_measurement: Time,
     /// What it has published for readers who do not ask it.
-    standings: BTreeMap<GroupId, Standing>,
+    standings: BTreeMap<GroupId, LeaseState>,
 }
 
 impl Process {
     /// What the node gives, once what it has published is up to date.
     pub fn give(&mut self, now: Now) -> Vec<Output> {
-        let outputs = self.node.give(now);
-        for (group, standing) in self.node.take_standings(now) {
+        let outputs = self.node.take_outputs(now);
+        for (group, standing) in self.node.take_lease_states(now) {
             match standing {
                 Some(standing) => self.standings.insert(group, standing),
                 None => self.standings.remove(&group),
@@ -82,17 +82,17 @@ impl Process {
 
     /// The answer that can be had without asking the node.
     #[must_use]
-    pub fn published(&self, now: Now, ask: &Ask) -> Option<Answer> {
-        let Ask::Await { group, freshness } = ask else {
+    pub fn published(&self, now: Now, ask: &NodeRequest) -> Option<NodeResponse> {
+        let NodeRequest::ReadBarrier { group, freshness } = ask else {
             return None;
         };
         let standing = self.standings.get(group)?;
         let at = match freshness {
-            Freshness::Linearizable => standing.readable(now.steady),
-            Freshness::AtLeast(mark) => Some(*mark).filter(|mark| standing.has(*mark)),
+            Freshness::Linearizable => standing.applied_read_index(now.monotonic),
+            Freshness::AtLeast(mark) => Some(*mark).filter(|mark| standing.has_applied(*mark)),
             _ => None,
         };
-        at.map(|at| Answer::Ready { at })
+        at.map(|at| NodeResponse::Ready { at })
     }
 
     /// Gives the disk all that waits, as one sync.
@@ -160,7 +160,7 @@ impl Host {
         self.started = now;
         let settings = Settings {
             name: self.name(),
-            attributes: BTreeMap::from([(UNDERSTANDS.to_owned(), UNDERSTOOD.to_string())]),
+            attributes: BTreeMap::from([(MESSAGE_LEVEL_ATTRIBUTE.to_owned(), MESSAGE_LEVEL.to_string())]),
             apply_version: pliantdb_core::APPLY_VERSION,
             seed,
             timing,
@@ -202,7 +202,7 @@ impl Host {
         let mut batch = Batch::default();
         {
             let snapshot = self.log.snapshot();
-            for prefix in pliantdb_cluster::log::kept_without_groups() {
+            for prefix in pliantdb_cluster::log::non_shard_prefixes() {
                 let Ok(mut cursor) = snapshot.scan(KeyRange::prefixed(&prefix), Order::Ascending) else {
                     return;
                 };

@@ -1,7 +1,7 @@
 //! Machines are switched on and off, lose what is on their disks, and become part of the cluster.
 
 use pliantdb_cluster::Input;
-use pliantdb_cluster::node::{Limits, Room};
+use pliantdb_cluster::node::{FreeSpaceLevel, Limits};
 use pliantdb_cluster::wire::Peer;
 use rand::RngExt;
 
@@ -34,7 +34,7 @@ impl World {
         self.say(|| format!("machine {host} starts"));
         self.notice_replicas(host);
         if self.hosts.get(host).is_some_and(|machine| machine.is_space_short) {
-            self.step(host, Input::Space(Room::Little));
+            self.step(host, Input::Space(FreeSpaceLevel::Low));
         }
         self.schedule(0, Happening::Tick { host, life });
     }
@@ -46,8 +46,8 @@ impl World {
         }
         self.say(|| format!("machine {host} is short of room: {is_short}"));
         let room = match is_short {
-            true => Room::Little,
-            false => Room::Enough,
+            true => FreeSpaceLevel::Low,
+            false => FreeSpaceLevel::Sufficient,
         };
         self.step(host, Input::Space(room));
     }
@@ -99,7 +99,7 @@ impl World {
             .and_then(|machine| machine.process.as_mut());
         if let (Some(process), Some(now)) = (process, now) {
             // A store in memory that is not full takes everything.
-            let _ = process.node.found(7, token, now);
+            let _ = process.node.bootstrap(7, token, now);
         }
     }
 
@@ -131,7 +131,7 @@ fn limits(max_apply_version: u16) -> Limits {
         flush_entries: 40,
         flush_bytes: 20_000,
         apply_bytes: 1_000,
-        held_bytes: 400,
+        committed_queue_bytes: 400,
         tail_entries: 20,
         chunk_bytes: 2_000,
         max_apply_version,

@@ -14,7 +14,7 @@ mod usage;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-use pliantdb_cluster::node::{Answer, Ask, Event};
+use pliantdb_cluster::node::{Event, NodeRequest, NodeResponse};
 use pliantdb_cluster::wire::{Envelope, Peer};
 use pliantdb_cluster::{Incarnation, Input, META, NodeId, Output, Timing};
 use pliantdb_core::{GroupId, Request, Response};
@@ -232,7 +232,7 @@ impl World {
                 Happening::Apply { host, life } => self.apply(host, life),
                 Happening::Give { host, life } => self.give(host, life),
                 Happening::Asked { host, token, ask } => {
-                    self.step(host, Input::Ask { token, ask: *ask });
+                    self.step(host, Input::Request { token, request: *ask });
                 }
                 what => return Some(what),
             }
@@ -268,7 +268,7 @@ impl World {
     }
 
     /// Asks a node something.
-    pub fn ask(&mut self, host: usize, token: u64, ask: Ask) {
+    pub fn ask(&mut self, host: usize, token: u64, ask: NodeRequest) {
         let delay = self.random.random_range(100_000..2 * MS);
         self.schedule(
             delay,
@@ -288,7 +288,7 @@ impl World {
         request: &Request,
     ) -> Option<Result<Response, pliantdb_core::Error>> {
         let process = self.hosts.get(host)?.process.as_ref()?;
-        process.applier.answer(group, request)
+        process.applier.query(group, request)
     }
 
     fn tick(&mut self, host: usize, life: u64) {
@@ -356,7 +356,7 @@ impl World {
             .hosts
             .get(host)
             .is_some_and(|machine| machine.stands_until > self.now)
-            && let Input::Ask { token, ask } = input
+            && let Input::Request { token, request: ask } = input
         {
             let after = self
                 .hosts
@@ -374,16 +374,16 @@ impl World {
             return;
         };
         // A reader looks at what is published first.
-        if let Input::Ask { token, ask } = &input
+        if let Input::Request { token, request: ask } = &input
             && let Some(answer) = process.published(local, ask)
         {
             let token = *token;
             return self.answer(host, token, answer);
         }
-        let written = process.node.meta_written();
-        process.node.take(local, input);
+        let written = process.node.meta_last_index();
+        process.node.handle_input(local, input);
         if process.node.leads(META) {
-            let appended = written + 1..=process.node.meta_written();
+            let appended = written + 1..=process.node.meta_last_index();
             self.moves.permits.proposed(appended, local.wall_ms);
         }
         let (share, random) = &mut self.gathered;
@@ -433,7 +433,10 @@ impl World {
                     }
                 }
                 Output::Send { to, envelope } => self.send(host, to, &envelope),
-                Output::Reply { token, answer } => self.answer(host, token, answer),
+                Output::Reply {
+                    token,
+                    response: answer,
+                } => self.answer(host, token, answer),
                 Output::Event(event) => self.hear(host, event),
             }
         }
@@ -441,7 +444,7 @@ impl World {
         self.work(host);
     }
 
-    fn answer(&mut self, from: usize, token: u64, answer: Answer) {
+    fn answer(&mut self, from: usize, token: u64, answer: NodeResponse) {
         let delay = self.random.random_range(100_000..2 * MS);
         let answer = Box::new(answer);
         self.schedule(delay, Happening::Answered { token, answer, from });

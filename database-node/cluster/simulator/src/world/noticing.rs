@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use pliantdb_cluster::applier::{Done, Task};
+use pliantdb_cluster::applier::{Task, TaskResult};
 use pliantdb_cluster::group::Role;
 use pliantdb_cluster::group::config::GroupConfig;
 use pliantdb_cluster::node::Event;
@@ -144,9 +144,9 @@ impl World {
     }
 
     /// Looks at what an applier has done.
-    pub(super) fn notice_done(&mut self, host: usize, done: &Done) {
+    pub(super) fn notice_done(&mut self, host: usize, done: &TaskResult) {
         match done {
-            Done::Staged {
+            TaskResult::Staged {
                 group,
                 staged: Some(staged),
             } if staged.is_complete => {
@@ -155,7 +155,7 @@ impl World {
                     self.noticed.note(host, Step::MoveInstalling, Some(*group), None);
                 }
             }
-            Done::Installed { group, .. } => {
+            TaskResult::Installed { group, .. } => {
                 self.noticed
                     .note(host, Step::SnapshotInstalled, Some(*group), None);
             }

@@ -1,13 +1,13 @@
 //! What is known to be wrong is found.
 
-use pliantdb_cluster::mistakes::Mistake;
+use pliantdb_cluster::seeded_bugs::SeededBug;
 use pliantdb_simulator::caught;
 
 /// Seeds from this one on are tried; without the mistake they hold ([`crate::seeds`]).
 const FIRST: u64 = 1;
 
 /// Fails unless a mistake is caught in so many seeds.
-fn is_caught(mistake: Mistake, seeds: u64) {
+fn is_caught(mistake: SeededBug, seeds: u64) {
     match caught(mistake, FIRST, seeds) {
         Some(caught) => println!(
             "{mistake:?}: caught in {} seeds, {:.0} virtual minutes: {}",
@@ -21,7 +21,7 @@ macro_rules! are_caught {
     ($($name:ident: $mistake:ident in $seeds:literal),* $(,)?) => {$(
         #[test]
         fn $name() {
-            is_caught(Mistake::$mistake, $seeds);
+            is_caught(SeededBug::$mistake, $seeds);
         }
     )*};
 }

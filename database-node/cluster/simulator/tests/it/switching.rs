@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use pliantdb_cluster::meta::Failover;
-use pliantdb_cluster::node::{Answer, Ask, Refusal};
+use pliantdb_cluster::node::{NodeRequest, NodeResponse, Refusal};
 use pliantdb_cluster::{Mode, NodeId};
 use pliantdb_core::{GroupId, KeyAction, Number, Operation, RequestId, WriteAction};
 use pliantdb_simulator::Scenario;
@@ -131,22 +131,22 @@ impl Load {
     fn ask(&mut self, write: Write) {
         self.tokens += 1;
         let (group, operation) = (GROUP, write.operation.clone());
-        let ask = Ask::Write { group, operation };
+        let ask = NodeRequest::Write { group, operation };
         self.world.ask(self.leader, self.tokens, ask);
         self.asked.insert(self.tokens, write);
     }
 
-    fn answered(&mut self, token: u64, answer: Answer) {
+    fn answered(&mut self, token: u64, answer: NodeResponse) {
         let Some(write) = self.asked.remove(&token) else {
             return;
         };
         let now = self.world.now();
         match answer {
-            Answer::Written { result, .. } => {
+            NodeResponse::Written { result, .. } => {
                 result.unwrap();
                 self.longest = self.longest.max(now - write.due);
             }
-            Answer::Refused(refusal) => {
+            NodeResponse::Refused(refusal) => {
                 if let Refusal::NotLeader { leader: Some(leader) } = refusal {
                     self.leader = self.world.host_of(leader).unwrap();
                 }

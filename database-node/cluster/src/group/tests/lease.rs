@@ -1,107 +1,110 @@
-//! When a leader has a lease.
+//! The leader lease.
 
 use super::*;
 
 #[test]
-fn there_is_no_lease_before_a_majority_has_confirmed_it() {
+fn lease_requires_quorum_confirmation() {
     let mut net = Net::new(&[1, 2, 3]);
     net.group(1).campaign();
-    net.settle_where(|message| !matches!(message.body, Body::Appended { .. }));
+    net.settle_where(|message| !matches!(message.body, Body::AppendResponse { .. }));
     assert_eq!(net.group(1).role(), Role::Leader);
-    assert!(!net.has_lease(1), "nothing of its term is committed");
-    net.group(1).ask_for_confirmation();
-    net.settle_where(|message| !matches!(message.body, Body::Appended { .. } | Body::Append { .. }));
+    assert!(!net.has_lease(1), "no entry of the current term is committed");
+    net.group(1).request_confirmation();
+    net.settle_where(|message| !matches!(message.body, Body::AppendResponse { .. } | Body::Append { .. }));
     assert!(
         !net.has_lease(1),
-        "confirmed, and it does not know what was committed before"
+        "the leader is confirmed, but does not know the commit index yet"
     );
     net.propose(1, 1);
     net.tick(1, 3);
     net.settle_where(|message| ![message.from, message.to].contains(&replica(3)));
-    assert!(net.has_lease(1), "one of two others is a majority with itself");
+    assert!(net.has_lease(1), "the leader and one follower are a quorum");
     for node in [2, 3] {
         assert!(!net.has_lease(node));
     }
 }
 
 #[test]
-fn a_lease_counts_from_when_the_leader_asked() {
+fn lease_starts_at_heartbeat_send_time() {
     let mut net = Net::led_by(1, &[1, 2, 3]);
     assert!(net.has_lease(1));
     let lease = net.timing.leader_lease();
-    net.pass(lease - Duration::from_nanos(1));
+    net.advance(lease - Duration::from_nanos(1));
     assert!(net.has_lease(1));
-    net.pass(Duration::from_nanos(1));
-    assert!(!net.has_lease(1), "it ends by itself");
-    // It asks, and the answer takes a while.
-    net.group(1).ask_for_confirmation();
+    net.advance(Duration::from_nanos(1));
+    assert!(!net.has_lease(1), "the lease expires");
+    // The responses to this heartbeat are delayed.
+    net.group(1).request_confirmation();
     net.collect(1);
     let half = lease / 2;
-    net.pass(half);
+    net.advance(half);
     net.settle();
     assert!(net.has_lease(1));
-    net.pass(lease - half);
-    assert!(!net.has_lease(1), "the time on the way counts");
+    net.advance(lease - half);
+    assert!(!net.has_lease(1), "the network delay counts against the lease");
 }
 
 #[test]
-fn a_promise_by_a_wrong_clock_is_no_lease() {
+fn untrusted_clocks_grant_no_lease() {
     let mut net = Net::new(&[1, 2, 3]);
     net.distrusted.extend([2, 3]);
     net.elect(1);
-    net.group(1).ask_for_confirmation();
+    net.group(1).request_confirmation();
     net.settle();
     assert!(!net.has_lease(1));
     let now = net.now;
     assert_eq!(
-        net.group(1).confirmed_since(now),
+        net.group(1).quorum_confirmed_at(now),
         Some(now),
-        "what needs no clock counts"
+        "quorum confirmation does not depend on clocks"
     );
     net.distrusted.remove(&2);
-    net.group(1).ask_for_confirmation();
+    net.group(1).request_confirmation();
     net.settle();
-    assert!(net.has_lease(1), "one of two others is a majority");
+    assert!(net.has_lease(1), "the leader and one follower are a quorum");
 }
 
 #[test]
-fn an_old_answer_does_not_prolong_a_lease() {
+fn delayed_response_does_not_extend_lease() {
     let mut net = Net::led_by(1, &[1, 2, 3]);
-    net.group(1).ask_for_confirmation();
+    net.group(1).request_confirmation();
     net.collect(1);
-    let asked = std::mem::take(&mut net.sent);
-    for message in asked {
+    let heartbeats = std::mem::take(&mut net.sent);
+    for message in heartbeats {
         net.receive(message);
     }
     for node in [2, 3] {
         net.collect(node);
     }
-    let answers = std::mem::take(&mut net.sent);
-    assert_eq!(answers.len(), 2);
-    net.pass(net.timing.leader_lease());
-    for message in answers {
+    let responses = std::mem::take(&mut net.sent);
+    assert_eq!(responses.len(), 2);
+    net.advance(net.timing.leader_lease());
+    for message in responses {
         net.receive(message);
     }
     assert!(!net.has_lease(1));
 }
 
 #[test]
-fn a_leader_that_hands_over_has_no_lease_in_its_term_any_more() {
+fn leadership_transfer_revokes_lease_for_the_term() {
     let mut net = Net::led_by(1, &[1, 2, 3]);
-    net.group(1).set_order(Order {
+    net.group(1).set_desired(DesiredMembership {
         epoch: Epoch::default(),
         voters: set(&[1, 2, 3]),
         learners: BTreeSet::new(),
         leader: replica(2),
     });
     assert!(net.has_lease(1));
-    net.group(1).steer(Going::nobody());
-    assert!(!net.has_lease(1), "at once, before anything is sent");
+    net.group(1).reconcile_membership(StoppingNodes::none());
+    assert!(
+        !net.has_lease(1),
+        "the lease is revoked before any message is sent"
+    );
     net.settle_where(|message| message.body != Body::TimeoutNow);
-    // The request may still be on its way when the leader has given the attempt up.
-    net.group(1).order = None;
+    // `TimeoutNow` may still be in flight after the leader aborts the transfer.
+    net.group(1).desired = None;
     for _ in 0..15 {
-        net.pass(net.timing.tick);
+        net.advance(net.timing.tick);
         net.tick(1, 1);
         net.settle();
     }
@@ -109,8 +112,8 @@ fn a_leader_that_hands_over_has_no_lease_in_its_term_any_more() {
     net.propose(1, 1);
     net.settle();
     assert!(!net.has_lease(1));
-    // In another term it may have one again.
-    net.pass(net.timing.silence_after_start());
+    // The leader of a later term gets a lease again.
+    net.advance(net.timing.vote_suppression());
     net.tick(2, 10);
     net.tick(3, 10);
     net.elect(2);

@@ -1,4 +1,4 @@
-//! A few replicas that talk as a test tells them to: promises and leases, and what the library must not be led to.
+//! Replica tests on a scripted network: leases, vote suppression, and workarounds for bugs in the `raft` crate.
 
 mod lease;
 mod votes;
@@ -15,7 +15,7 @@ use crate::ids::NodeId;
 use crate::wire::raft::{Rejected, WireEntry};
 
 const GROUP: GroupId = GroupId::new(1);
-const FOUNDATION: LogPoint = LogPoint { index: 1, term: 1 };
+const INITIAL_ENTRY: EntryId = EntryId { index: 1, term: 1 };
 
 fn replica(node: u32) -> ReplicaId {
     ReplicaId::new(NodeId::new(node), 1)
@@ -29,7 +29,7 @@ struct Host {
     group: Group<MemoryStore>,
     store: Arc<MemoryStore>,
     batch: u64,
-    /// Whether what is committed is applied at once.
+    /// Whether committed entries are applied immediately.
     applies: bool,
 }
 
@@ -41,31 +41,31 @@ fn open(
     now: Now,
 ) -> Group<MemoryStore> {
     let log = GroupLog::open(Arc::clone(store), GROUP, record, config.members.clone(), applied).unwrap();
-    let opening = Opening {
+    let options = GroupOptions {
         id: GROUP,
         log,
         config,
         applied,
         seed: 7,
         now,
-        leads_at_once: false,
-        held_bytes: 4 << 20,
+        campaigns_immediately: false,
+        committed_queue_bytes: 4 << 20,
     };
-    Group::open(opening, &Timing::default()).unwrap()
+    Group::open(options, &Timing::default()).unwrap()
 }
 
-/// Replicas, and what is on its way between them.
+/// Replicas and the messages in flight between them.
 struct Net {
     hosts: BTreeMap<u32, Host>,
     timing: Timing,
     now: Instant,
-    /// Whose clocks nobody trusts.
+    /// The nodes whose clocks are not trusted.
     distrusted: BTreeSet<u32>,
     sent: VecDeque<RaftMessage>,
 }
 
 impl Net {
-    /// Voters that were started long ago and know no leader.
+    /// Creates voters that are past vote suppression and have no leader.
     fn new(nodes: &[u32]) -> Self {
         let mut net = Self {
             hosts: BTreeMap::new(),
@@ -78,17 +78,17 @@ impl Net {
             incarnation: Incarnation::FIRST,
             members: Members::new(set(nodes), BTreeSet::new()),
             epoch: Epoch::default(),
-            changed_at: FOUNDATION.index,
+            changed_at: INITIAL_ENTRY.index,
         };
         for node in nodes {
             let store = Arc::new(MemoryStore::default());
             let record = LogRecord {
                 replica: replica(*node),
                 incarnation: Incarnation::FIRST,
-                term: FOUNDATION.term,
+                term: INITIAL_ENTRY.term,
                 vote: 0,
-                commit: FOUNDATION.index,
-                truncated: FOUNDATION,
+                commit: INITIAL_ENTRY.index,
+                truncated: INITIAL_ENTRY,
                 created: Epoch::default(),
                 forced: None,
                 fork: None,
@@ -97,7 +97,7 @@ impl Net {
             let mut batch = Batch::default();
             log.put_record(&mut batch).unwrap();
             store.write(&batch, Durability::Synced).unwrap();
-            let group = open(&store, record, config.clone(), FOUNDATION.index, net.now());
+            let group = open(&store, record, config.clone(), INITIAL_ENTRY.index, net.now());
             let host = Host {
                 group,
                 store,
@@ -106,11 +106,10 @@ impl Net {
             };
             net.hosts.insert(*node, host);
         }
-        net.pass(net.timing.silence_after_start());
+        net.advance(net.timing.vote_suppression());
         net
     }
 
-    /// With a leader that all follow.
     fn led_by(leader: u32, nodes: &[u32]) -> Self {
         let mut net = Self::new(nodes);
         net.elect(leader);
@@ -119,12 +118,12 @@ impl Net {
 
     fn now(&self) -> Now {
         Now {
-            steady: self.now,
+            monotonic: self.now,
             wall_ms: 0,
         }
     }
 
-    fn pass(&mut self, duration: Duration) {
+    fn advance(&mut self, duration: Duration) {
         self.now = self.now.after(duration);
     }
 
@@ -142,24 +141,24 @@ impl Net {
         assert_eq!(self.group(node).role(), Role::Leader);
     }
 
-    /// Writes what a replica has ready, and puts what it says on its way.
+    /// Persists a replica's pending writes and queues its messages.
     fn collect(&mut self, node: u32) {
         let now = self.now();
         let host = self.hosts.get_mut(&node).unwrap();
         loop {
             host.batch += 1;
-            let mut work = Work::default();
-            let committed = host.group.collect(now, host.batch, &mut work, u64::MAX).unwrap();
-            host.store.write(&work.batch, Durability::Synced).unwrap();
-            let mut messages = work.messages;
+            let mut io = PendingIo::default();
+            let committed = host.group.collect(now, host.batch, &mut io, u64::MAX).unwrap();
+            host.store.write(&io.batch, Durability::Synced).unwrap();
+            let mut messages = io.messages;
             messages.extend(host.group.persisted(host.batch));
             if let Some(last) = committed.last().filter(|_| host.applies) {
                 host.group.set_applied(last.at.index);
             }
             for message in &messages {
-                is_true(&host.group, message);
+                assert_matches_log(&host.group, message);
             }
-            let is_done = messages.is_empty() && committed.is_empty() && work.batch.is_empty();
+            let is_done = messages.is_empty() && committed.is_empty() && io.batch.is_empty();
             self.sent.extend(messages);
             if is_done {
                 return;
@@ -180,7 +179,7 @@ impl Net {
             .receive(now, &timing, message, is_trusted);
     }
 
-    /// Delivers everything that `arrives`, and what is said to that, at once; the rest is lost.
+    /// Delivers messages that match `arrives` until none remain, and drops the others.
     fn settle_where(&mut self, arrives: impl Fn(&RaftMessage) -> bool) {
         self.collect_all();
         while let Some(message) = self.sent.pop_front() {
@@ -196,7 +195,7 @@ impl Net {
         self.settle_where(|_| true);
     }
 
-    fn propose(&mut self, node: u32, number: u8) -> LogPoint {
+    fn propose(&mut self, node: u32, number: u8) -> EntryId {
         self.group(node).propose(&Payload::Command(vec![number])).unwrap()
     }
 
@@ -212,7 +211,6 @@ impl Net {
         }
     }
 
-    /// A process ends and is started again.
     fn restart(&mut self, node: u32) {
         let now = self.now();
         let host = self.hosts.get_mut(&node).unwrap();
@@ -225,8 +223,8 @@ impl Net {
         host.group = open(&host.store, record, config, applied, now);
     }
 
-    /// Everybody has the same log.
-    fn assert_same(&mut self) {
+    /// Asserts that all replicas have the same log.
+    fn assert_same_logs(&mut self) {
         let logs: BTreeSet<Vec<(u64, u64)>> = self
             .hosts
             .values()
@@ -240,25 +238,28 @@ impl Net {
     }
 }
 
-/// A replica sends the entries that it has, where it has them, and acknowledges none that it has not.
-fn is_true(group: &Group<MemoryStore>, message: &RaftMessage) {
+/// Asserts that a replica sends entries at their real indexes, and acknowledges only entries that it has.
+fn assert_matches_log(group: &Group<MemoryStore>, message: &RaftMessage) {
     match &message.body {
         Body::Append {
             previous, entries, ..
         } => {
             let first = previous.index + 1;
             let end = first + entries.len() as u64;
-            let here = group.log().read(first, end, u64::MAX).unwrap_or_default();
-            let here: Vec<WireEntry> = here.into_iter().map(WireEntry::of).collect();
-            assert_eq!(*entries, here, "entries of another place, behind {previous:?}");
+            let local = group.log().read(first, end, u64::MAX).unwrap_or_default();
+            let local: Vec<WireEntry> = local.into_iter().map(WireEntry::from_raft).collect();
+            assert_eq!(
+                *entries, local,
+                "the entries after {previous:?} differ from the log"
+            );
         }
-        Body::Appended {
+        Body::AppendResponse {
             index,
             rejected: None,
             ..
         } => assert!(
             *index <= group.last().index,
-            "it acknowledges more than it has: {message:?}"
+            "the replica acknowledges entries that it does not have: {message:?}"
         ),
         _ => {}
     }
@@ -272,7 +273,7 @@ fn appended(from: u32, to: u32, term: u64, index: u64, rejected: Option<Rejected
         to: replica(to),
         term,
         stamp: None,
-        body: Body::Appended {
+        body: Body::AppendResponse {
             index,
             commit: 0,
             rejected,
@@ -289,20 +290,20 @@ fn rejected(hint: u64, hint_term: u64) -> Option<Rejected> {
 }
 
 #[test]
-fn a_fence_is_proposed_once() {
+fn fence_is_proposed_once() {
     let mut net = Net::led_by(1, &[1, 2, 3]);
     let last = net.group(1).last().index;
     let epoch = Epoch::default().next();
     for epoch in [epoch, epoch.next()] {
-        net.group(1).set_order(Order {
+        net.group(1).set_desired(DesiredMembership {
             epoch,
             voters: set(&[1, 2, 3]),
             learners: BTreeSet::new(),
             leader: replica(1),
         });
-        // Nobody answers.
+        // No follower responds.
         for _ in 0..20 {
-            net.group(1).steer(Going::nobody());
+            net.group(1).reconcile_membership(StoppingNodes::none());
             net.collect(1);
         }
     }
@@ -317,17 +318,17 @@ fn a_fence_is_proposed_once() {
 }
 
 #[test]
-fn the_only_voter_needs_nobody() {
+fn sole_voter_always_has_a_lease() {
     let mut net = Net::led_by(1, &[1]);
     assert!(net.has_lease(1));
-    net.pass(Duration::from_secs(1000));
+    net.advance(Duration::from_secs(1000));
     assert!(net.has_lease(1));
 }
 
-/// raft 0.7.0 does not have https://github.com/tikv/raft-rs/pull/557: a late refusal in a probe sets the next entry to
-/// send before those that are known to match.
+/// raft 0.7.0 lacks https://github.com/tikv/raft-rs/pull/557: a stale rejection in the probe state moves the next index
+/// to or below the match index.
 #[test]
-fn a_late_refusal_costs_a_message_and_nothing_else() {
+fn stale_rejection_is_harmless() {
     let mut net = Net::led_by(1, &[1, 2, 3]);
     for number in 0..5 {
         net.propose(1, number);
@@ -335,18 +336,18 @@ fn a_late_refusal_costs_a_message_and_nothing_else() {
     }
     let term = net.group(1).term();
     let last = net.group(1).last().index;
-    // One that is on its way does not fit, so the leader probes from what is known to match.
+    // An in-flight append is rejected, so the leader probes from the match index.
     net.propose(1, 5);
     net.collect(1);
     net.sent.clear();
     net.receive(appended(2, 1, term, last + 1, rejected(last, term)));
-    // And then comes what was said long ago.
+    // Then a stale rejection arrives.
     net.receive(appended(2, 1, term, last, rejected(1, 1)));
     let raft = &net.group(1).raft.raft;
     let progress = raft.prs().get(replica(2).to_raft()).unwrap();
     assert!(
         progress.next_idx <= progress.matched,
-        "the mistake is there, or this shows nothing"
+        "the raft bug must be triggered for this test to be meaningful"
     );
     net.settle();
     net.tick(1, 3);
@@ -354,15 +355,14 @@ fn a_late_refusal_costs_a_message_and_nothing_else() {
     let raft = &net.group(1).raft.raft;
     let progress = raft.prs().get(replica(2).to_raft()).unwrap();
     assert!(progress.next_idx > progress.matched && progress.matched == last + 1);
-    net.assert_same();
+    net.assert_same_logs();
     assert!(net.hosts.values().all(|host| host.group.halt().is_none()));
 }
 
-/// The same, when the leader no longer has what it would send.
 #[test]
 fn heartbeat_responses_do_not_pile_up_during_an_installation() {
     let mut net = Net::led_by(1, &[1, 2, 3]);
-    net.group(2).accept(FOUNDATION);
+    net.group(2).accept_snapshot(INITIAL_ENTRY);
     for _ in 0..50 {
         net.group(1).raft.ping();
         net.settle();
@@ -380,8 +380,9 @@ fn heartbeat_responses_do_not_pile_up_during_an_installation() {
     assert_eq!(net.sent.len(), 1);
 }
 
+/// Like `stale_rejection_is_harmless`, but the leader has already compacted the entries that it would send.
 #[test]
-fn a_late_refusal_behind_the_log_asks_for_a_snapshot_that_is_not_needed() {
+fn stale_rejection_after_compaction_triggers_a_harmless_snapshot() {
     let mut net = Net::led_by(1, &[1, 2, 3]);
     for number in 0..5 {
         net.propose(1, number);
@@ -400,22 +401,25 @@ fn a_late_refusal_behind_the_log_asks_for_a_snapshot_that_is_not_needed() {
     net.receive(appended(2, 1, term, last.index + 1, rejected(last.index, term)));
     net.receive(appended(2, 1, term, last.index, rejected(1, 1)));
     net.settle();
-    assert!(net.group(1).log().take_wanted());
+    assert!(net.group(1).log().take_snapshot_request());
     let members = net.group(1).config().members.clone();
     net.group(1).offer_snapshot(9, last, &members);
     net.tick(1, 3);
     net.settle();
     net.tick(1, 3);
     net.settle();
-    assert!(net.group(2).begin_install().is_none(), "it has all that is in it");
+    assert!(
+        net.group(2).begin_install().is_none(),
+        "the follower already has everything in the snapshot"
+    );
     assert_eq!(net.group(2).last().index, last.index + 1);
     assert!(net.hosts.values().all(|host| host.group.halt().is_none()));
 }
 
-/// raft 0.7.0 does not have https://github.com/tikv/raft-rs/pull/543: it ends the process when more is said to be applied
-/// than is committed and persisted, and so it must never be told so.
+/// raft 0.7.0 lacks https://github.com/tikv/raft-rs/pull/543: it panics if the applied index exceeds the committed and
+/// persisted index, so it must never be given one that does.
 #[test]
-fn what_was_applied_before_a_start_is_committed_and_persisted() {
+fn applied_entries_count_as_committed_after_restart() {
     let mut net = Net::led_by(1, &[1, 2, 3]);
     for number in 0..5 {
         net.propose(1, number);
@@ -424,8 +428,8 @@ fn what_was_applied_before_a_start_is_committed_and_persisted() {
     let host = net.host(2);
     let (applied, config) = (host.group.applied(), host.group.config().clone());
     let mut record = host.group.record().clone();
-    // The word of what is committed comes with a batch that a crash may take.
-    record.commit = FOUNDATION.index;
+    // The commit index is written in an unsynced batch, which a crash can lose.
+    record.commit = INITIAL_ENTRY.index;
     let now = net.now();
     let host = net.host(2);
     host.group = open(&host.store, record, config, applied, now);
@@ -436,20 +440,20 @@ fn what_was_applied_before_a_start_is_committed_and_persisted() {
     net.tick(1, 3);
     net.settle();
     assert_eq!(net.group(2).applied(), applied + 1);
-    net.assert_same();
+    net.assert_same_logs();
 }
 
-/// The same: entries are handed on only when they are on this disk too.
+/// For the same reason, entries are dispatched only after they are persisted locally.
 #[test]
-fn what_is_committed_elsewhere_is_not_applied_before_it_is_written_here() {
+fn committed_entry_is_not_applied_before_local_persistence() {
     let mut net = Net::led_by(1, &[1, 2, 3]);
     let before = net.group(1).applied();
     net.propose(1, 1);
-    // The leader's disk is slow, and the others have the entry.
-    let (now, mut work) = (net.now(), Work::default());
-    let committed = net.group(1).collect(now, 1000, &mut work, u64::MAX).unwrap();
+    // The leader's disk is slow, and the followers have the entry.
+    let (now, mut io) = (net.now(), PendingIo::default());
+    let committed = net.group(1).collect(now, 1000, &mut io, u64::MAX).unwrap();
     assert!(committed.is_empty());
-    net.sent.extend(std::mem::take(&mut work.messages));
+    net.sent.extend(std::mem::take(&mut io.messages));
     while let Some(message) = net.sent.pop_front() {
         let to = message.to.node().get();
         net.receive(message);
@@ -458,11 +462,11 @@ fn what_is_committed_elsewhere_is_not_applied_before_it_is_written_here() {
         }
     }
     assert_eq!(net.group(1).committed(), before + 1);
-    let mut later = Work::default();
+    let mut later = PendingIo::default();
     let committed = net.group(1).collect(now, 1001, &mut later, u64::MAX).unwrap();
-    assert!(committed.is_empty(), "it is not written here");
+    assert!(committed.is_empty(), "the entry is not persisted locally");
     let host = net.host(1);
-    host.store.write(&work.batch, Durability::Synced).unwrap();
+    host.store.write(&io.batch, Durability::Synced).unwrap();
     host.store.write(&later.batch, Durability::Synced).unwrap();
     host.batch = 1001;
     let messages = host.group.persisted(1001);
@@ -471,14 +475,14 @@ fn what_is_committed_elsewhere_is_not_applied_before_it_is_written_here() {
     assert_eq!(net.group(1).applied(), before + 1);
 }
 
-/// What a leader has written here and another has replaced is not safe when the word of the first batch comes.
+/// Entries that overwrite those of an earlier leader are not durable when only the first batch is persisted.
 #[test]
-fn what_others_have_replaced_stays_in_memory_until_it_is_written_here() {
+fn overwriting_entries_stay_cached_until_persisted() {
     let mut net = Net::led_by(1, &[1, 2, 3]);
     net.settle();
     let (now, timing) = (net.now(), net.timing.clone());
     let (before, term) = (net.group(2).last(), net.group(2).term());
-    net.group(2).log_mut().keep_unapplied(2_000);
+    net.group(2).log_mut().set_unapplied_limit(2_000);
     let append = |from: u32, term: u64, count: usize| {
         let entry = WireEntry {
             term,
@@ -499,7 +503,7 @@ fn what_others_have_replaced_stays_in_memory_until_it_is_written_here() {
             },
         }
     };
-    let (mut first, mut second) = (Work::default(), Work::default());
+    let (mut first, mut second) = (PendingIo::default(), PendingIo::default());
     net.group(2).receive(now, &timing, append(1, term, 20), true);
     net.group(2).collect(now, 1000, &mut first, u64::MAX).unwrap();
     net.group(2).receive(now, &timing, append(3, term + 1, 30), true);
@@ -524,9 +528,10 @@ fn what_others_have_replaced_stays_in_memory_until_it_is_written_here() {
     assert!(cached <= 2_000, "{cached}");
 }
 
-/// A replica that is opened anew while the applier is behind, as when it is forced, is told later what was applied.
+/// A replica can be reopened while the applier is behind, as in a forced failover. It learns of the applied entries
+/// later.
 #[test]
-fn what_was_handed_on_before_a_replica_was_opened_anew_is_applied_later() {
+fn reopened_replica_accepts_late_apply_results() {
     let mut net = Net::led_by(1, &[1]);
     let applied = net.group(1).applied();
     net.host(1).applies = false;
@@ -535,24 +540,24 @@ fn what_was_handed_on_before_a_replica_was_opened_anew_is_applied_later() {
         net.settle();
     }
     let host = net.host(1);
-    let (record, config, handed) = (
+    let (record, config, dispatched) = (
         host.group.record().clone(),
         host.group.config().clone(),
         host.group.last().index,
     );
     let now = net.now();
     let host = net.host(1);
-    host.group = open(&host.store, record, config, handed, now);
+    host.group = open(&host.store, record, config, dispatched, now);
     host.group.rewind_applied(applied);
-    for index in applied + 1..=handed {
+    for index in applied + 1..=dispatched {
         host.group.set_applied(index);
         assert_eq!(host.group.applied(), index);
     }
 }
 
-/// With `batch_append`, raft 0.7.0 adds entries to an empty message that stands behind others.
+/// With `batch_append`, raft 0.7.0 adds entries to an empty message that is queued after others.
 #[test]
-fn entries_are_sent_from_where_they_are() {
+fn appends_carry_entries_at_their_real_indexes() {
     let mut net = Net::led_by(1, &[1, 2, 3]);
     let term = net.group(1).term();
     let known = net.group(1).last().index;
@@ -560,23 +565,23 @@ fn entries_are_sent_from_where_they_are() {
         net.propose(1, number);
     }
     net.collect(1);
-    // Both get the entries, and only one is heard.
+    // Both followers get the entries, but only one response arrives.
     for message in std::mem::take(&mut net.sent) {
         net.receive(message);
     }
     for node in [2, 3] {
         net.collect(node);
     }
-    let answers = std::mem::take(&mut net.sent);
-    let (from_second, from_third): (Vec<_>, Vec<_>) = answers
+    let responses = std::mem::take(&mut net.sent);
+    let (from_second, from_third): (Vec<_>, Vec<_>) = responses
         .into_iter()
         .partition(|message| message.from == replica(2));
-    // The leader commits with it, and tells everybody in messages without entries.
+    // The leader commits, and broadcasts the commit index in empty appends.
     for message in from_third {
         net.receive(message);
     }
     assert_eq!(net.group(1).committed(), known + 3);
-    // Before those are sent comes a refusal that was overtaken: the leader begins again behind what it knows to match.
+    // Before those are sent, a reordered rejection arrives, and the leader restarts from the match index.
     net.receive(appended(2, 1, term, known + 3, rejected(known, term)));
     net.collect(1);
     net.settle();
@@ -589,5 +594,5 @@ fn entries_are_sent_from_where_they_are() {
     net.tick(1, 3);
     net.settle();
     assert_eq!(net.group(2).last().index, known + 4);
-    net.assert_same();
+    net.assert_same_logs();
 }

@@ -1,17 +1,17 @@
-//! Who votes for whom.
+//! Voting and leadership transfer.
 
 use super::*;
 
 #[test]
-fn who_is_asked_to_lead_gets_votes_at_once() {
+fn transfer_target_is_elected_immediately() {
     let mut net = Net::led_by(1, &[1, 2, 3]);
-    net.group(1).set_order(Order {
+    net.group(1).set_desired(DesiredMembership {
         epoch: Epoch::default(),
         voters: set(&[1, 2, 3]),
         learners: BTreeSet::new(),
         leader: replica(2),
     });
-    net.group(1).steer(Going::nobody());
+    net.group(1).reconcile_membership(StoppingNodes::none());
     net.settle();
     assert_eq!(
         (net.group(2).role(), net.group(1).role()),
@@ -20,22 +20,22 @@ fn who_is_asked_to_lead_gets_votes_at_once() {
     assert!(net.has_lease(2) && !net.has_lease(1));
 }
 
-/// The second was asked to take over, and has not applied the change of members before that.
-fn asked_before_it_can() -> Net {
+/// Replica 2 has received `TimeoutNow`, but has not applied the preceding membership change.
+fn with_deferred_transfer() -> Net {
     let mut net = Net::led_by(1, &[1, 2, 3]);
     net.host(2).applies = false;
-    net.group(1).set_order(Order {
+    net.group(1).set_desired(DesiredMembership {
         epoch: Epoch::default(),
         voters: set(&[1, 2]),
         learners: set(&[3]),
         leader: replica(2),
     });
-    // The change begins, ends, and then the other is to lead.
+    // Three steps: enter joint consensus, leave it, and transfer leadership.
     for _ in 0..3 {
-        net.group(1).steer(Going::nobody());
+        net.group(1).reconcile_membership(StoppingNodes::none());
         net.settle();
     }
-    assert!(net.group(1).is_handing_over());
+    assert!(net.group(1).is_transferring());
     assert_eq!(net.group(2).role(), Role::Follower);
     net
 }
@@ -47,8 +47,8 @@ fn apply_all(net: &mut Net, node: u32) {
 }
 
 #[test]
-fn who_is_asked_to_lead_before_it_can_does_so_as_soon_as_it_can() {
-    let mut net = asked_before_it_can();
+fn deferred_transfer_completes_after_apply() {
+    let mut net = with_deferred_transfer();
     apply_all(&mut net, 2);
     assert_eq!(
         (net.group(2).role(), net.group(1).role()),
@@ -57,8 +57,8 @@ fn who_is_asked_to_lead_before_it_can_does_so_as_soon_as_it_can() {
 }
 
 #[test]
-fn who_is_asked_to_lead_and_cannot_leaves_a_leader_alone_that_goes_on() {
-    let mut net = asked_before_it_can();
+fn deferred_transfer_is_dropped_after_leader_aborts_it() {
+    let mut net = with_deferred_transfer();
     let election = net.timing.election_ticks;
     net.tick(1, election);
     net.propose(1, 1);
@@ -70,7 +70,7 @@ fn who_is_asked_to_lead_and_cannot_leaves_a_leader_alone_that_goes_on() {
     );
 }
 
-fn vote(from: u32, to: u32, term: u64, last: LogPoint, is_transfer: bool) -> RaftMessage {
+fn vote(from: u32, to: u32, term: u64, last: EntryId, is_transfer: bool) -> RaftMessage {
     RaftMessage {
         group: GROUP,
         incarnation: Incarnation::FIRST,
@@ -81,13 +81,13 @@ fn vote(from: u32, to: u32, term: u64, last: LogPoint, is_transfer: bool) -> Raf
         body: Body::Vote {
             is_pre_vote: false,
             last,
-            committed: FOUNDATION,
+            committed: INITIAL_ENTRY,
             is_transfer,
         },
     }
 }
 
-/// Whether a replica gives its vote to one whose log is long enough.
+/// Whether a replica votes for a candidate whose log is up to date.
 fn grants(net: &mut Net, from: u32, to: u32, is_transfer: bool) -> bool {
     let last = net.group(to).last();
     let term = net.group(to).term() + 1;
@@ -96,91 +96,98 @@ fn grants(net: &mut Net, from: u32, to: u32, is_transfer: bool) -> bool {
     net.collect(to);
     net.sent
         .drain(..)
-        .any(|message| matches!(message.body, Body::Voted { is_granted: true, .. }))
+        .any(|message| matches!(message.body, Body::VoteResponse { is_granted: true, .. }))
 }
 
 #[test]
-fn nobody_votes_for_another_within_its_promise() {
+fn votes_are_suppressed_after_leader_contact() {
     let mut net = Net::led_by(1, &[1, 2, 3]);
-    // The library counts ticks, which may come late and then fast; a promise is by the clock.
+    // Raft counts ticks, which can arrive late and in bursts. Vote suppression uses the clock.
     net.tick(2, 10);
     net.sent.clear();
     assert!(!grants(&mut net, 3, 2, false));
-    net.pass(net.timing.silence_after_start() - Duration::from_nanos(1));
+    net.advance(net.timing.vote_suppression() - Duration::from_nanos(1));
     assert!(!grants(&mut net, 3, 2, false));
-    net.pass(Duration::from_nanos(1));
+    net.advance(Duration::from_nanos(1));
     assert!(grants(&mut net, 3, 2, false));
 }
 
 #[test]
-fn a_promise_is_kept_until_after_the_lease_that_rests_on_it() {
+fn vote_suppression_outlasts_the_lease() {
     let mut net = Net::led_by(1, &[1, 2, 3]);
     net.tick(2, 10);
     net.sent.clear();
-    net.pass(net.timing.leader_lease());
+    net.advance(net.timing.leader_lease());
     assert!(!net.has_lease(1));
     assert!(!grants(&mut net, 3, 2, false));
 }
 
 #[test]
-fn a_promise_binds_nobody_who_asks_for_the_leader() {
+fn transfer_vote_bypasses_suppression() {
     let mut net = Net::led_by(1, &[1, 2, 3]);
     assert!(grants(&mut net, 3, 2, true));
 }
 
 #[test]
-fn nobody_votes_just_after_a_start() {
+fn votes_are_suppressed_after_restart() {
     let mut net = Net::led_by(1, &[1, 2, 3]);
     net.restart(2);
-    assert_eq!(net.group(2).leader(), None, "it has forgotten whom it follows");
-    assert!(!grants(&mut net, 3, 2, false), "and may have promised");
-    net.pass(net.timing.silence_after_start());
+    assert_eq!(
+        net.group(2).leader(),
+        None,
+        "the replica has forgotten its leader"
+    );
+    assert!(
+        !grants(&mut net, 3, 2, false),
+        "the replica may have confirmed a lease before the restart"
+    );
+    net.advance(net.timing.vote_suppression());
     assert!(grants(&mut net, 3, 2, false));
 }
 
 #[test]
-fn a_vote_survives_a_restart() {
+fn vote_survives_restart() {
     let mut net = Net::led_by(1, &[1, 2, 3]);
-    net.pass(net.timing.silence_after_start());
+    net.advance(net.timing.vote_suppression());
     net.tick(2, 10);
     net.sent.clear();
     assert!(grants(&mut net, 3, 2, false));
     let (term, last) = (net.group(2).term(), net.group(2).last());
     net.restart(2);
-    net.pass(net.timing.silence_after_start());
+    net.advance(net.timing.vote_suppression());
     net.receive(vote(1, 2, term, last, false));
     net.collect(2);
     let is_granted = net
         .sent
         .drain(..)
-        .any(|message| matches!(message.body, Body::Voted { is_granted: true, .. }));
-    assert!(!is_granted, "one vote a term");
+        .any(|message| matches!(message.body, Body::VoteResponse { is_granted: true, .. }));
+    assert!(!is_granted, "one vote per term");
 }
 
 #[test]
-fn who_stops_hands_over_to_whoever_has_the_most_of_the_log_and_stays() {
+fn stopping_leader_transfers_to_most_up_to_date_remaining_voter() {
     for lagging in [2, 3] {
         let other = 5 - lagging;
         let mut net = Net::led_by(1, &[1, 2, 3]);
         net.group(1).propose(&Payload::Command(vec![1])).unwrap();
         net.collect(1);
         net.settle_where(|message| message.to != replica(lagging));
-        let nobody = BTreeMap::new();
-        let going = Going {
-            here: true,
-            others: &nobody,
+        let no_others = BTreeMap::new();
+        let only_self = StoppingNodes {
+            includes_self: true,
+            others: &no_others,
         };
-        assert_eq!(net.group(1).successor(going), Some(replica(other)));
-        let stops = BTreeMap::from([(replica(other).node(), Instant::default())]);
-        let others = Going {
-            here: true,
-            others: &stops,
+        assert_eq!(net.group(1).successor(only_self), Some(replica(other)));
+        let other_stopping = BTreeMap::from([(replica(other).node(), Instant::default())]);
+        let others = StoppingNodes {
+            includes_self: true,
+            others: &other_stopping,
         };
         assert_eq!(net.group(1).successor(others), Some(replica(lagging)));
-        net.group(1).steer(going);
+        net.group(1).reconcile_membership(only_self);
         assert!(
             net.group(1).propose(&Payload::Command(vec![2])).is_none(),
-            "nothing new"
+            "proposals are rejected during the transfer"
         );
         net.settle();
         assert_eq!(net.group(other).role(), Role::Leader);
@@ -188,7 +195,7 @@ fn who_stops_hands_over_to_whoever_has_the_most_of_the_log_and_stays() {
         assert_eq!(
             net.group(lagging).last().index,
             last,
-            "what was proposed is everywhere"
+            "the proposed entry reaches every replica"
         );
     }
 }

@@ -11,13 +11,13 @@ use super::{
 };
 use crate::ids::{Epoch, NodeId};
 use crate::meta::{GroupRecord, Meta, MetaRejection, Mode, NodeState, Policy, ZONE};
-use crate::mistakes::{Mistake, has};
+use crate::seeded_bugs::{SeededBug, has};
 
 type Applied<T = ()> = Result<T, MetaRejection>;
 
 /// How many ended plans are kept, so that an operator that was down can still report them.
 const HISTORY: usize = 3;
-/// A planned move is given up after this many failures.
+/// A planned move is abandoned after this many failures.
 const MAX_FAILURES: u8 = 3;
 
 /// The inputs whose change makes a plan obsolete.
@@ -159,7 +159,7 @@ impl Meta {
         {
             return invalid(format!("replicationFactor is {factor}; choose 3, 5 or 7"));
         }
-        let is_quorum = self.mode == Mode::Quorum && self.goal() == Mode::Quorum;
+        let is_quorum = self.mode == Mode::Quorum && self.target_mode() == Mode::Quorum;
         if rule.filter.is_some() && !is_quorum {
             return invalid(
                 "filter needs quorum mode, because every node holds every database in one-leader mode; switch the \
@@ -252,7 +252,7 @@ impl Meta {
         match step {
             Some((plan, index)) => {
                 let is_allowed =
-                    |permit: Permit| permit.allows_start(now_ms) || has(Mistake::MoveOutsidePermit);
+                    |permit: Permit| permit.allows_start(now_ms) || has(SeededBug::MoveOutsidePermit);
                 if !self.permit().is_some_and(is_allowed) {
                     return invalid(format!("plan {plan} has no open permit"));
                 }
@@ -298,7 +298,7 @@ impl Meta {
     /// Whether a move that has not changed the voters yet is still valid and wanted.
     fn is_applicable(&self, change: &Move, record: &GroupRecord) -> bool {
         let policy = self.policy_of(record);
-        let wanted = usize::from(self.replicas_under(policy));
+        let desired = usize::from(self.replicas_under(policy));
         let state = |node: NodeId| self.nodes.get(&node).map(|node| node.state);
         let votes = |node: NodeId| record.voters.contains(&node) && state(node).is_some();
         let is_active = |node: NodeId| state(node) == Some(NodeState::Active);
@@ -308,8 +308,8 @@ impl Meta {
                 let was_undrained = change.reason == MoveReason::Drain && is_active(from);
                 votes(from) && can_receive(to) && !was_undrained
             }
-            (MoveKind::AddReplica, None, Some(to)) => can_receive(to) && record.voters.len() < wanted,
-            (MoveKind::RemoveReplica, Some(from), None) => votes(from) && record.voters.len() > wanted,
+            (MoveKind::AddReplica, None, Some(to)) => can_receive(to) && record.voters.len() < desired,
+            (MoveKind::RemoveReplica, Some(from), None) => votes(from) && record.voters.len() > desired,
             (MoveKind::TransferLeader, Some(_), Some(to)) => votes(to) && is_active(to),
             _ => false,
         }
@@ -366,7 +366,7 @@ impl Meta {
             step.state = MoveState::Done;
         } else if step.failures >= MAX_FAILURES {
             step.state = MoveState::Failed;
-        } else if has(Mistake::PausedMoveNeverResumes) {
+        } else if has(SeededBug::PausedMoveNeverResumes) {
             step.state = MoveState::Copying;
         }
     }
@@ -399,7 +399,7 @@ impl Meta {
     /// `None` while there is no plan.
     pub(in crate::meta) fn plan_inputs(&self) -> Option<PlanInputs> {
         self.rebalancing.plan.as_ref()?;
-        // Not the machine: a rescheduled pod must not invalidate an approved plan.
+        // The `machine` attribute is excluded: a rescheduled pod must not invalidate an approved plan.
         let policies = self.rebalancing.policies.values();
         let keys: BTreeSet<&str> = policies.map(Policy::spread_by).chain([ZONE]).collect();
         let domains = |node| {

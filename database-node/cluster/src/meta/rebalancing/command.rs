@@ -87,7 +87,7 @@ pub enum RebalanceCommand {
         group: GroupId,
         /// The move's id.
         id: u64,
-        /// How.
+        /// How the move ends.
         end: MoveEnd,
     },
 }

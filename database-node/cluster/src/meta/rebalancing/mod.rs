@@ -9,8 +9,8 @@
 //!    └─────────────────┴───────────────────┘  End(Paused), End(Failed)
 //! ```
 //!
-//! While it is copying, the target is only a learner, so rolling back costs no redundancy. `Promote` changes the wanted
-//! voters, and the group's leader gets there by joint consensus. Moves that copy nothing start in `Finishing`.
+//! While it is copying, the target is only a learner, so rolling back costs no redundancy. `Promote` changes the
+//! desired voters, and the group's leader gets there by joint consensus. Moves that copy nothing start in `Finishing`.
 
 mod apply;
 mod command;
@@ -43,7 +43,7 @@ const MOVE_OVERHEAD: Duration = Duration::from_secs(1);
 /// The replicated state of rebalancing. Its field order is the storage format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rebalancing {
-    /// `None` until the owner chooses; see [`Meta::approval`].
+    /// `None` until the user chooses; see [`Meta::approval`].
     approval: Option<Approval>,
     /// The limits on data movement.
     pub limits: MoveLimits,
@@ -141,7 +141,7 @@ pub struct Move {
     pub from: Option<NodeId>,
     /// The node that receives it.
     pub to: Option<NodeId>,
-    /// Why.
+    /// Why the move is needed.
     pub reason: MoveReason,
     /// The bytes to copy, as last measured.
     pub bytes: u64,

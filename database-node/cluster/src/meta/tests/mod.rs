@@ -1,9 +1,9 @@
-//! Every rule about who holds what, one at a time; then any commands in any order.
+//! Tests of the meta state machine: each rule in isolation, and random command sequences.
 
-mod any_order;
-mod force;
+mod forced_failover;
 mod modes;
 mod placement;
+mod random_commands;
 mod recorded;
 
 use pliantdb_core::access::{AccountsChange, UserChange};
@@ -25,7 +25,7 @@ fn nodes(numbers: &[u32]) -> BTreeSet<NodeId> {
     numbers.iter().copied().map(node).collect()
 }
 
-fn leads(number: u32) -> Mode {
+fn one_leader(number: u32) -> Mode {
     Mode::OneLeader { leader: node(number) }
 }
 
@@ -65,7 +65,7 @@ fn remove(number: u32, is_lost: bool) -> MetaCommand {
     }
 }
 
-/// A cluster, and the index of the last entry that it has applied.
+/// A meta state and its last applied index.
 #[derive(Debug, Clone)]
 struct Cluster {
     meta: Meta,
@@ -73,22 +73,22 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// One node.
-    fn found() -> Self {
-        let founder = NodeRecord {
+    /// A single-node cluster.
+    fn bootstrap() -> Self {
+        let first_node = NodeRecord {
             name: "node-1".to_owned(),
             token: 1,
             attributes: BTreeMap::new(),
             state: NodeState::Active,
             apply_version: 1,
         };
-        let meta = Meta::found(7, founder);
+        let meta = Meta::bootstrap(7, first_node);
         Self { meta, index: 1 }
     }
 
-    /// Settled nodes and a database.
-    fn of(count: u32) -> Self {
-        let mut cluster = Self::found();
+    /// A settled cluster of `count` nodes with one database.
+    fn with_nodes(count: u32) -> Self {
+        let mut cluster = Self::bootstrap();
         for number in 2..=count {
             cluster.apply(join(number));
         }
@@ -98,7 +98,7 @@ impl Cluster {
     }
 
     fn in_quorum(count: u32) -> Self {
-        let mut cluster = Self::of(count);
+        let mut cluster = Self::with_nodes(count);
         cluster.switch(Mode::Quorum);
         cluster.settle();
         assert_eq!(cluster.meta.mode(), Mode::Quorum);
@@ -112,7 +112,7 @@ impl Cluster {
         if outcome.is_err() {
             assert_eq!(
                 self.meta, before,
-                "a refused command changes nothing: {command:?}"
+                "a rejected command must change nothing: {command:?}"
             );
         }
         outcome
@@ -139,7 +139,7 @@ impl Cluster {
         self.apply(MetaCommand::Settled { group, epoch });
     }
 
-    /// Every group is seen to be as wanted, until nothing more is wanted.
+    /// Settles all groups until the desired state stops changing.
     fn settle(&mut self) {
         for _ in 0..10 {
             let groups = self
@@ -157,7 +157,7 @@ impl Cluster {
                 }
             }
         }
-        panic!("it never settles: {:?}", self.meta);
+        panic!("the cluster does not settle: {:?}", self.meta);
     }
 
     fn shard(&self) -> &GroupRecord {
@@ -168,41 +168,45 @@ impl Cluster {
         self.meta.group(META).unwrap().voters.clone()
     }
 
-    fn force(&self, leader: Option<u32>, holders: &[(GroupId, ReplicaId)]) -> Force {
-        let holders = holders
+    fn force(&self, leader: Option<u32>, survivors: &[(GroupId, ReplicaId)]) -> Force {
+        let survivors = survivors
             .iter()
-            .map(|(group, replica)| (*group, (*replica, LogPoint { index: 9, term: 2 })));
+            .map(|(group, replica)| (*group, (*replica, EntryId { index: 9, term: 2 })));
         Force {
-            heard: Epoch::default(),
+            max_seen_epoch: Epoch::default(),
             as_of: self.meta.epoch(),
             leader: leader.map(node),
-            holders: holders.collect(),
+            survivors: survivors.collect(),
             consent: Consent::ProcessGone,
         }
     }
 }
 
 #[test]
-fn a_cluster_begins_with_a_node_that_leads() {
-    let cluster = Cluster::found();
+fn bootstrap_node_is_the_leader() {
+    let cluster = Cluster::bootstrap();
     let meta = &cluster.meta;
     assert_eq!(
         (meta.mode(), meta.switch(), meta.failover()),
-        (leads(1), None, Failover::Manual)
+        (one_leader(1), None, Failover::Manual)
     );
     assert_eq!(meta.guarantee(), Guarantee::Leader);
     let group = meta.group(META).unwrap();
-    assert_eq!(group.voting(), BTreeSet::from([replica(1, 1)]));
-    assert_eq!(group.founders.voters, group.voting());
-    assert!(group.is_met_by(&group.founders));
+    assert_eq!(group.voter_replicas(), BTreeSet::from([replica(1, 1)]));
+    assert_eq!(group.initial_members.voters, group.voter_replicas());
+    assert!(group.is_satisfied_by(&group.initial_members));
 }
 
 #[test]
-fn nodes_join_once_and_under_names_of_their_own() {
-    let mut cluster = Cluster::found();
+fn join_is_idempotent_and_names_are_unique() {
+    let mut cluster = Cluster::bootstrap();
     assert_eq!(cluster.apply(join(2)), MetaOutcome::Node(node(2)));
     let known = cluster.meta.clone();
-    assert_eq!(cluster.apply(join(2)), MetaOutcome::Node(node(2)), "asked twice");
+    assert_eq!(
+        cluster.apply(join(2)),
+        MetaOutcome::Node(node(2)),
+        "joining is idempotent"
+    );
     assert_eq!(cluster.meta, known);
     let mut other = join(3);
     let MetaCommand::AddNode { name, .. } = &mut other else {
@@ -222,52 +226,61 @@ fn nodes_join_once_and_under_names_of_their_own() {
     assert_eq!(
         cluster.apply(join(3)),
         MetaOutcome::Node(node(4)),
-        "no number comes back"
+        "node ids are never reused"
     );
 }
 
 #[test]
-fn what_is_written_everybody_can_apply() {
-    let mut cluster = Cluster::of(2);
-    let can = |number, apply_version| MetaCommand::SetApplyVersion {
+fn apply_version_rises_when_all_nodes_support_it() {
+    let mut cluster = Cluster::with_nodes(2);
+    let supports = |number, apply_version| MetaCommand::SetApplyVersion {
         node: node(number),
         apply_version,
     };
-    cluster.apply(can(1, 3));
+    cluster.apply(supports(1, 3));
     assert_eq!(cluster.meta.apply_version(), 1);
-    cluster.apply(can(2, 2));
+    cluster.apply(supports(2, 2));
     assert_eq!(cluster.meta.apply_version(), 2);
-    cluster.apply(can(2, 1));
-    assert_eq!(cluster.meta.apply_version(), 2, "the gate never closes");
+    cluster.apply(supports(2, 1));
+    assert_eq!(cluster.meta.apply_version(), 2, "the apply version never falls");
     assert!(
         matches!(cluster.refused(join(3)), MetaRejection::Invalid(_)),
-        "too old"
+        "the node's apply version is too old"
     );
-    assert_eq!(cluster.refused(can(9, 1)), MetaRejection::UnknownNode(node(9)));
+    assert_eq!(
+        cluster.refused(supports(9, 1)),
+        MetaRejection::UnknownNode(node(9))
+    );
 }
 
 #[test]
 fn the_meta_group_has_one_three_or_five_voters() {
-    let mut cluster = Cluster::found();
+    let mut cluster = Cluster::bootstrap();
     let mut counts = vec![cluster.meta_voters().len()];
     for number in 2..=6 {
         cluster.apply(join(number));
         cluster.settle();
         counts.push(cluster.meta_voters().len());
         let group = cluster.meta.group(META).unwrap();
-        assert_eq!(group.replicas.len(), number as usize, "everybody has a copy");
-        assert_eq!(group.leader, node(1), "the leader leads it too");
+        assert_eq!(group.replicas.len(), number as usize, "every node has a replica");
+        assert_eq!(group.leader, node(1), "the leader also leads the meta group");
     }
     assert_eq!(counts, [1, 1, 3, 3, 5, 5]);
 }
 
 #[test]
-fn a_database_is_with_the_leader_and_everybody_follows() {
-    let mut cluster = Cluster::of(3);
+fn one_leader_database_has_one_voter_and_learners_elsewhere() {
+    let mut cluster = Cluster::with_nodes(3);
     let shard = cluster.shard();
     assert_eq!((shard.voters.clone(), shard.leader), (nodes(&[1]), node(1)));
-    assert_eq!(shard.learning(), BTreeSet::from([replica(2, 1), replica(3, 1)]));
-    assert!(shard.is_met_by(&shard.founders), "they begin with it");
+    assert_eq!(
+        shard.learner_replicas(),
+        BTreeSet::from([replica(2, 1), replica(3, 1)])
+    );
+    assert!(
+        shard.is_satisfied_by(&shard.initial_members),
+        "all replicas are initial members"
+    );
     assert!(matches!(
         cluster.refused(database("shop")),
         MetaRejection::DatabaseExists(_)
@@ -278,15 +291,15 @@ fn a_database_is_with_the_leader_and_everybody_follows() {
     );
     cluster.apply(join(4));
     assert!(cluster.shard().replicas.contains_key(&node(4)));
-    assert!(!cluster.shard().is_settled(), "it does not have it yet");
+    assert!(!cluster.shard().is_settled(), "the new node has no replica yet");
     assert!(
-        !cluster.shard().founders.contains(replica(4, 1)),
-        "it needs a snapshot"
+        !cluster.shard().initial_members.contains(replica(4, 1)),
+        "the new replica needs a snapshot"
     );
 }
 
 #[test]
-fn a_node_that_drains_holds_nothing_in_the_end_and_may_go() {
+fn drained_node_can_be_removed() {
     let mut cluster = Cluster::in_quorum(4);
     let leaving = *cluster.shard().voters.first().unwrap();
     let number = leaving.get();
@@ -302,13 +315,13 @@ fn a_node_that_drains_holds_nothing_in_the_end_and_may_go() {
             cluster.refused(remove(number, false)),
             MetaRejection::HoldsGroups { .. }
         ),
-        "others may still need what it has"
+        "other replicas may still need its data"
     );
     cluster.settle();
     let follows_meta = |cluster: &Cluster| cluster.meta.group(META).unwrap().replicas.contains_key(&leaving);
     assert!(
         follows_meta(&cluster),
-        "it hears what is decided until it has gone"
+        "a draining node follows the meta group until it is removed"
     );
     assert!(!cluster.meta.group(META).unwrap().voters.contains(&leaving));
     cluster.apply(remove(number, false));
@@ -316,15 +329,15 @@ fn a_node_that_drains_holds_nothing_in_the_end_and_may_go() {
 }
 
 #[test]
-fn a_node_that_is_kept_goes_on_with_what_it_had() {
-    let mut cluster = Cluster::of(3);
+fn undrained_node_reuses_its_retiring_replica() {
+    let mut cluster = Cluster::with_nodes(3);
     cluster.apply(drain(3, true));
     assert!(!cluster.shard().replicas.contains_key(&node(3)));
     cluster.apply(drain(3, false));
     assert_eq!(
         cluster.shard().replicas.get(&node(3)),
         Some(&replica(3, 1)),
-        "it had not left"
+        "the retiring replica is reused"
     );
     cluster.settle();
     cluster.apply(drain(3, true));
@@ -333,24 +346,24 @@ fn a_node_that_is_kept_goes_on_with_what_it_had() {
     assert_eq!(
         cluster.shard().replicas.get(&node(3)),
         Some(&replica(3, 2)),
-        "it had left"
+        "the old replica was already removed"
     );
 }
 
 #[test]
-fn quorum_and_automatic_failover_keep_the_nodes_that_they_need() {
+fn quorum_and_automatic_failover_require_three_nodes() {
     let mut cluster = Cluster::in_quorum(3);
     assert!(matches!(
         cluster.refused(drain(3, true)),
         MetaRejection::TooFewNodes { .. }
     ));
-    let mut cluster = Cluster::of(2);
+    let mut cluster = Cluster::with_nodes(2);
     let set = MetaCommand::SetFailover(automatic());
     assert!(matches!(
         cluster.refused(set.clone()),
         MetaRejection::TooFewNodes { .. }
     ));
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_nodes(3);
     cluster.apply(set);
     assert!(matches!(
         cluster.refused(drain(3, true)),
@@ -374,12 +387,12 @@ fn a_lost_node_is_replaced() {
         cluster.refused(remove(9, true)),
         MetaRejection::UnknownNode(node(9))
     );
-    let mut cluster = Cluster::of(3);
+    let mut cluster = Cluster::with_nodes(3);
     assert_eq!(cluster.refused(remove(1, true)), MetaRejection::IsLeader(node(1)));
 }
 
 #[test]
-fn a_replica_that_lost_its_log_gets_another_id() {
+fn replaced_replica_gets_a_new_id() {
     let mut cluster = Cluster::in_quorum(3);
     let replace = |generation| MetaCommand::ReplaceReplica {
         group: SHARD,
@@ -395,7 +408,7 @@ fn a_replica_that_lost_its_log_gets_another_id() {
     assert!(cluster.meta.epoch() > before && !cluster.shard().is_settled());
     assert!(
         matches!(cluster.refused(replace(1)), MetaRejection::UnknownReplica { .. }),
-        "only once"
+        "a replica is replaced only once"
     );
     let unknown = MetaCommand::ReplaceReplica {
         group: GroupId::new(9),
@@ -408,8 +421,8 @@ fn a_replica_that_lost_its_log_gets_another_id() {
 }
 
 #[test]
-fn who_may_use_the_cluster_is_known_everywhere() {
-    let mut cluster = Cluster::of(1);
+fn accounts_are_part_of_the_meta_state() {
+    let mut cluster = Cluster::with_nodes(1);
     let role: RoleName = "clerks".parse().unwrap();
     let permissions = vec!["read on collection shop/orders".parse().unwrap()];
     let (name, change) = ("ada".parse().unwrap(), UserChange::default());

@@ -1,10 +1,10 @@
-//! One leader and quorum, and the way from one to the other.
+//! Switching between one-leader and quorum mode.
 
 use super::*;
 
 #[test]
-fn quorum_needs_three_nodes_and_nothing_else_under_way() {
-    let mut cluster = Cluster::of(2);
+fn switch_to_quorum_needs_three_nodes_and_no_other_switch() {
+    let mut cluster = Cluster::with_nodes(2);
     assert_eq!(
         cluster.refused(MetaCommand::Switch { to: Mode::Quorum }),
         MetaRejection::TooFewNodes {
@@ -14,16 +14,16 @@ fn quorum_needs_three_nodes_and_nothing_else_under_way() {
         }
     );
     assert_eq!(
-        cluster.refused(MetaCommand::Switch { to: leads(1) }),
+        cluster.refused(MetaCommand::Switch { to: one_leader(1) }),
         MetaRejection::NothingToDo
     );
     cluster.apply(join(3));
     cluster.settle();
     let id = cluster.switch(Mode::Quorum);
-    for to in [Mode::Quorum, leads(2)] {
+    for to in [Mode::Quorum, one_leader(2)] {
         assert_eq!(
             cluster.refused(MetaCommand::Switch { to }),
-            MetaRejection::SwitchUnderWay(id)
+            MetaRejection::SwitchInProgress(id)
         );
     }
     assert_eq!(
@@ -35,12 +35,12 @@ fn quorum_needs_three_nodes_and_nothing_else_under_way() {
 }
 
 #[test]
-fn the_stronger_guarantee_is_published_with_the_last_group() {
-    let mut cluster = Cluster::of(3);
+fn guarantee_strengthens_when_last_group_settles() {
+    let mut cluster = Cluster::with_nodes(3);
     cluster.switch(Mode::Quorum);
     assert_eq!(
-        (cluster.meta.mode(), cluster.meta.goal()),
-        (leads(1), Mode::Quorum)
+        (cluster.meta.mode(), cluster.meta.target_mode()),
+        (one_leader(1), Mode::Quorum)
     );
     assert_eq!(cluster.shard().voters, nodes(&[1, 2, 3]));
     for group in [SHARD, META] {
@@ -52,10 +52,10 @@ fn the_stronger_guarantee_is_published_with_the_last_group() {
 }
 
 #[test]
-fn the_weaker_guarantee_is_published_with_the_entry_that_begins_to_shrink() {
+fn guarantee_weakens_when_switch_to_one_leader_begins() {
     let mut cluster = Cluster::in_quorum(3);
     assert_eq!(cluster.meta.guarantee(), Guarantee::Majority);
-    let id = cluster.switch(leads(2));
+    let id = cluster.switch(one_leader(2));
     assert_eq!(
         (cluster.meta.mode(), cluster.meta.guarantee()),
         (Mode::Quorum, Guarantee::Leader)
@@ -65,7 +65,11 @@ fn the_weaker_guarantee_is_published_with_the_entry_that_begins_to_shrink() {
         (nodes(&[2]), node(2))
     );
     cluster.apply(MetaCommand::AbortSwitch { switch: id });
-    assert_eq!(cluster.meta.guarantee(), Guarantee::Leader, "some may have begun");
+    assert_eq!(
+        cluster.meta.guarantee(),
+        Guarantee::Leader,
+        "some groups may already have shrunk"
+    );
     cluster.settle_group(META);
     assert_eq!(cluster.meta.guarantee(), Guarantee::Leader);
     cluster.settle_group(SHARD);
@@ -76,9 +80,9 @@ fn the_weaker_guarantee_is_published_with_the_entry_that_begins_to_shrink() {
 }
 
 #[test]
-fn every_group_has_to_be_seen_after_a_switch_begins_and_after_it_is_given_up() {
-    let mut cluster = Cluster::of(3);
-    // Nothing changes for the meta group: the same three vote before and after.
+fn every_group_must_settle_after_switch_and_after_abort() {
+    let mut cluster = Cluster::with_nodes(3);
+    // The meta group keeps the same three voters.
     let before = cluster.meta.clone();
     let id = cluster.switch(Mode::Quorum);
     assert!(id > before.epoch());
@@ -105,17 +109,20 @@ fn every_group_has_to_be_seen_after_a_switch_begins_and_after_it_is_given_up() {
         MetaRejection::NothingToDo
     );
     cluster.settle();
-    assert_eq!((cluster.meta.mode(), cluster.meta.switch()), (leads(1), None));
+    assert_eq!(
+        (cluster.meta.mode(), cluster.meta.switch()),
+        (one_leader(1), None)
+    );
 }
 
 #[test]
-fn giving_up_leaves_no_trace() {
+fn aborted_switch_restores_the_previous_state() {
     for (mut cluster, to) in [
-        (Cluster::of(3), Mode::Quorum),
-        (Cluster::of(5), Mode::Quorum),
-        (Cluster::of(3), leads(2)),
-        (Cluster::in_quorum(3), leads(3)),
-        (Cluster::in_quorum(5), leads(2)),
+        (Cluster::with_nodes(3), Mode::Quorum),
+        (Cluster::with_nodes(5), Mode::Quorum),
+        (Cluster::with_nodes(3), one_leader(2)),
+        (Cluster::in_quorum(3), one_leader(3)),
+        (Cluster::in_quorum(5), one_leader(2)),
     ] {
         let before = cluster.meta.clone();
         let id = cluster.switch(to);
@@ -135,52 +142,56 @@ fn giving_up_leaves_no_trace() {
 }
 
 #[test]
-fn another_node_is_promoted_in_order() {
-    let mut cluster = Cluster::of(3);
-    cluster.switch(leads(2));
+fn planned_promotion_changes_the_leader() {
+    let mut cluster = Cluster::with_nodes(3);
+    cluster.switch(one_leader(2));
     let shard = cluster.shard();
     assert_eq!((shard.voters.clone(), shard.leader), (nodes(&[2]), node(2)));
-    assert_eq!(shard.replicas.len(), 3, "the former leader follows");
+    assert_eq!(shard.replicas.len(), 3, "the old leader becomes a learner");
     assert_eq!(
         cluster.refused(drain(1, true)),
         MetaRejection::IsLeader(node(1)),
-        "it leads until then"
+        "the old leader leads until the switch completes"
     );
     assert_eq!(cluster.refused(drain(2, true)), MetaRejection::IsLeader(node(2)));
     cluster.settle();
-    assert_eq!(cluster.meta.mode(), leads(2));
+    assert_eq!(cluster.meta.mode(), one_leader(2));
     assert_eq!(cluster.meta.group(META).unwrap().leader, node(2));
     assert_eq!(
-        cluster.refused(MetaCommand::Switch { to: leads(9) }),
+        cluster.refused(MetaCommand::Switch { to: one_leader(9) }),
         MetaRejection::UnknownNode(node(9))
     );
     cluster.apply(drain(3, true));
     assert!(matches!(
-        cluster.refused(MetaCommand::Switch { to: leads(3) }),
+        cluster.refused(MetaCommand::Switch { to: one_leader(3) }),
         MetaRejection::Invalid(_)
     ));
 }
 
 #[test]
-fn a_majority_is_not_promised_while_no_group_could_lose_a_member() {
+fn majority_guarantee_requires_three_voters() {
     let mut cluster = Cluster::in_quorum(3);
     assert_eq!(cluster.meta.guarantee(), Guarantee::Majority);
     cluster.apply(remove(3, true));
-    assert_eq!(cluster.meta.guarantee(), Guarantee::Leader, "two are left");
+    assert_eq!(
+        cluster.meta.guarantee(),
+        Guarantee::Leader,
+        "only two nodes remain"
+    );
     cluster.settle();
     assert_eq!(cluster.meta.guarantee(), Guarantee::Leader);
     cluster.apply(join(4));
     assert_eq!(
         cluster.meta.guarantee(),
         Guarantee::Leader,
-        "the third has nothing yet"
+        "the third node has no data yet"
     );
     cluster.settle();
     assert_eq!(cluster.meta.guarantee(), Guarantee::Majority);
 }
 
 #[test]
-fn the_replication_factor_counts_in_quorum_mode() {
+fn replication_factor_applies_in_quorum_mode() {
     let mut cluster = Cluster::in_quorum(5);
     assert_eq!(cluster.shard().replicas.len(), 3);
     for factor in [0, 1, 2, 4, 6, 8, 9] {
@@ -204,6 +215,6 @@ fn the_replication_factor_counts_in_quorum_mode() {
     assert_eq!(
         cluster.shard().voters,
         three,
-        "the same, for nothing else is there to choose by"
+        "the original voters are chosen again"
     );
 }

@@ -8,7 +8,7 @@ use super::*;
 
 /// A quorum with one node for each letter, which is its zone.
 fn in_zones(zones: &str) -> Cluster {
-    let mut cluster = Cluster::of(zones.len() as u32);
+    let mut cluster = Cluster::with_nodes(zones.len() as u32);
     for (number, zone) in (1..).zip(zones.chars()) {
         cluster.apply(MetaCommand::SetApplyVersion {
             node: node(number),
@@ -94,13 +94,13 @@ fn a_database_starts_on_eligible_nodes_and_its_filter_forbids_one_leader_mode() 
         record.replicas.keys().copied().collect::<BTreeSet<_>>(),
         nodes(&[1, 4, 5])
     );
-    let refusal = cluster.refused(MetaCommand::Switch { to: leads(1) });
+    let refusal = cluster.refused(MetaCommand::Switch { to: one_leader(1) });
     assert!(refusal.to_string().contains("placement filter: eu"), "{refusal}");
     cluster.apply(MetaCommand::DeleteDatabase {
         name: "eu".parse().unwrap(),
     });
     assert!(cluster.meta.rebalancing().policies.is_empty());
-    cluster.switch(leads(1));
+    cluster.switch(one_leader(1));
 }
 
 #[test]
@@ -224,12 +224,12 @@ fn commands_and_state_of_version_2_keep_their_encoding() {
 fn a_switch_to_quorum_is_refused_while_a_rule_leaves_too_few_nodes() {
     let mut cluster = in_zones("aaaaa");
     cluster.apply(MetaCommand::Rebalance(only_on("shop", &[1, 2, 3])));
-    let holder = (replica(1, 1), LogPoint { index: 9, term: 1 });
+    let holder = (replica(1, 1), EntryId { index: 9, term: 1 });
     cluster.apply(MetaCommand::Force(Force {
         as_of: cluster.meta.epoch(),
-        heard: Epoch::default(),
+        max_seen_epoch: Epoch::default(),
         leader: Some(node(1)),
-        holders: BTreeMap::from([(SHARD, holder)]),
+        survivors: BTreeMap::from([(SHARD, holder)]),
         consent: Consent::ProcessGone,
     }));
     cluster.apply(remove(2, true));

@@ -1,15 +1,15 @@
-//! What changes the cluster has the bytes that it always had: logs have it, and nodes of two versions send it to each other.
+//! The encoding of meta commands must stay stable: logs store it, and nodes of different releases exchange it.
 
 use expect_test::expect_file;
 use pliantdb_fuzzing::lines;
 
 use super::*;
 
-/// One of each kind, in their order.
+/// One command of each variant, in declaration order.
 fn commands() -> Vec<MetaCommand> {
     let attributes = || BTreeMap::from([("zone".to_owned(), "a".to_owned())]);
     let epoch = Epoch::default().next();
-    let fork = LogPoint { index: 7, term: 2 };
+    let fork = EntryId { index: 7, term: 2 };
     vec![
         MetaCommand::AddNode {
             name: "node-3".to_owned(),
@@ -24,7 +24,7 @@ fn commands() -> Vec<MetaCommand> {
         drain(2, true),
         remove(2, false),
         database("shop"),
-        MetaCommand::Switch { to: leads(2) },
+        MetaCommand::Switch { to: one_leader(2) },
         MetaCommand::AbortSwitch { switch: epoch },
         MetaCommand::Settled { group: SHARD, epoch },
         MetaCommand::SetFailover(automatic()),
@@ -35,9 +35,9 @@ fn commands() -> Vec<MetaCommand> {
         },
         MetaCommand::Force(Force {
             as_of: epoch,
-            heard: epoch.next(),
+            max_seen_epoch: epoch.next(),
             leader: Some(node(2)),
-            holders: BTreeMap::from([(SHARD, (replica(2, 1), fork))]),
+            survivors: BTreeMap::from([(SHARD, (replica(2, 1), fork))]),
             consent: Consent::LeaseExpired,
         }),
         MetaCommand::ForceAnother {
@@ -45,7 +45,7 @@ fn commands() -> Vec<MetaCommand> {
             epoch,
             replica: replica(3, 1),
             fork,
-            gone: Some(node(2)),
+            lost_leader: Some(node(2)),
         },
         MetaCommand::ConfirmForce { group: SHARD, epoch },
         MetaCommand::ArmFailover { as_of: 300 },
@@ -63,13 +63,17 @@ fn commands() -> Vec<MetaCommand> {
 }
 
 #[test]
-fn every_command_has_the_bytes_that_it_always_had() {
+fn command_encoding_is_stable() {
     let encoded = commands()
         .iter()
         .map(|command| postcard::to_stdvec(command).unwrap())
         .collect::<Vec<_>>();
     for (kind, bytes) in encoded.iter().enumerate() {
-        assert_eq!(usize::from(bytes[0]), kind, "one of each kind, in their order");
+        assert_eq!(
+            usize::from(bytes[0]),
+            kind,
+            "expected one command of each variant, in declaration order"
+        );
     }
     expect_file!["recorded.txt"].assert_eq(&lines(encoded));
 }

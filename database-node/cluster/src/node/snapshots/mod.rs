@@ -1,4 +1,5 @@
-//! How a replica that is far behind gets the state: it is told of a snapshot, and fetches it chunk by chunk.
+//! Snapshot transfer. The leader offers a snapshot to a replica that is too far behind, which fetches it chunk by
+//! chunk.
 //!
 //! This is the receiver; `offers` is the sender.
 
@@ -12,12 +13,12 @@ use pliantdb_storage::group::{Chunk, Position, Staged};
 use pliantdb_storage::store::OrderedStore;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::replicas::Unmatched;
+use super::replicas::Unreconciled;
 use super::throttle::{InstallPace, chunk_size};
 use super::{Checkpoint, Event, Node};
 use crate::applier::Task;
 use crate::group::{Group, Halt};
-use crate::ids::{LogPoint, NodeId};
+use crate::ids::{EntryId, NodeId};
 use crate::log;
 use crate::meta::META;
 use crate::timing::{Instant, Now};
@@ -25,35 +26,35 @@ use crate::wire::raft::{Body, RaftMessage};
 use crate::wire::{Fetch, FetchedChunk, Message, Peer};
 use offers::Offer;
 
-/// A chunk that does not come is asked for again after this.
-const CHUNK_PATIENCE: Duration = Duration::from_millis(1_000);
-/// A snapshot of which nothing comes for so long is given up.
-const FETCH_PATIENCE: Duration = Duration::from_secs(10);
+/// A chunk request is retried after this long.
+const CHUNK_TIMEOUT: Duration = Duration::from_millis(1_000);
+/// A transfer is abandoned after this long without a chunk.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The snapshots on their way.
+/// The snapshot transfers in progress.
 #[derive(Default)]
 pub(super) struct Snapshots {
-    /// Those that are fetched.
-    fetching: BTreeMap<GroupId, Fetching>,
-    /// Those that are offered.
+    /// Incoming snapshots.
+    fetching: BTreeMap<GroupId, IncomingSnapshot>,
+    /// Outgoing snapshots.
     offers: BTreeMap<GroupId, Offer>,
-    /// Those of the meta group, as bytes.
+    /// The encoded outgoing snapshots of the meta group.
     meta: BTreeMap<u128, Vec<u8>>,
-    made: u64,
+    taken_count: u64,
 }
 
-struct Fetching {
+struct IncomingSnapshot {
     from: NodeId,
-    /// What consensus gets when all is there.
+    /// The offer, which is passed to Raft once the snapshot is complete.
     message: RaftMessage,
     snapshot: u128,
-    /// Of the meta group: what has come.
+    /// The bytes received so far; only used for the meta group.
     bytes: Vec<u8>,
     number: u32,
     after: Vec<u8>,
     /// When the last request or keepalive was sent.
-    asked: Instant,
-    heard: Instant,
+    requested_at: Instant,
+    last_contact: Instant,
     /// When a new chunk was last staged.
     advanced: Option<Instant>,
     /// Since when the next request has been waiting for the throttle.
@@ -77,8 +78,8 @@ impl Snapshots {
         self.fetching.keys().filter(|id| **id != META).count()
     }
 
-    /// Asks for nothing more of the snapshot that is fetched, if one is.
-    pub(super) fn forget_fetching(&mut self, id: GroupId) {
+    /// Stops fetching a group's snapshot.
+    pub(super) fn cancel_fetch(&mut self, id: GroupId) {
         self.fetching.remove(&id);
     }
 }
@@ -93,7 +94,7 @@ impl<L: OrderedStore> Node<L> {
     ///
     /// A stalled transfer is left out, so that the meta leader rolls its move back.
     pub(super) fn active_transfers(&self) -> Vec<(GroupId, u64)> {
-        let is_recent = |at: Instant| self.last_tick.since(at) < FETCH_PATIENCE;
+        let is_recent = |at: Instant| self.last_tick.since(at) < FETCH_TIMEOUT;
         let active = self.snapshots.fetching.iter().filter(|(id, fetching)| {
             let is_installing = self.groups.get(id).is_some_and(Group::is_installing);
             let is_advancing = fetching.queued.is_some() || fetching.advanced.is_some_and(is_recent);
@@ -102,14 +103,14 @@ impl<L: OrderedStore> Node<L> {
         active.map(|(id, fetching)| (*id, fetching.received)).collect()
     }
 
-    /// A leader's offer of a snapshot is kept back until it is fetched; any other message is given back.
+    /// Intercepts a snapshot offer, which reaches Raft only after the snapshot is fetched. Returns any other message.
     pub(super) fn take_snapshot_offer(&mut self, now: Now, message: RaftMessage) -> Option<RaftMessage> {
         let Body::Snapshot { snapshot, at, .. } = &message.body else {
             return Some(message);
         };
         let (id, snapshot) = (message.group, *snapshot);
         let group = self.groups.get(&id)?;
-        // One that brings nothing new only tells where this replica stands.
+        // An offer with nothing new goes straight to Raft, which responds with this replica's position.
         if group.is_installing() {
             return None;
         }
@@ -126,7 +127,7 @@ impl<L: OrderedStore> Node<L> {
             return None;
         }
         let staged = self
-            .found
+            .recovered
             .staged
             .remove(&id)
             .filter(|staged| staged.snapshot == snapshot);
@@ -134,15 +135,15 @@ impl<L: OrderedStore> Node<L> {
             Some(staged) => (staged.chunks, staged.next.unwrap_or_default()),
             None => (0, Vec::new()),
         };
-        let fetching = Fetching {
+        let fetching = IncomingSnapshot {
             from: message.from.node(),
             message,
             snapshot,
             bytes: Vec::new(),
             number,
             after,
-            asked: now.steady,
-            heard: now.steady,
+            requested_at: now.monotonic,
+            last_contact: now.monotonic,
             advanced: None,
             queued: None,
             requested: 0,
@@ -151,17 +152,17 @@ impl<L: OrderedStore> Node<L> {
             install_pace: None,
         };
         self.snapshots.fetching.insert(id, fetching);
-        self.ask_for_chunk(now, id);
+        self.request_chunk(now, id);
         None
     }
 
     /// Requests the next chunk, as soon as the throttle allows it.
-    fn ask_for_chunk(&mut self, now: Now, id: GroupId) {
+    fn request_chunk(&mut self, now: Now, id: GroupId) {
         if id == META || self.fetch_rate().is_none() {
             return self.send_fetch(now, id, None);
         }
         if let Some(fetching) = self.snapshots.fetching.get_mut(&id) {
-            fetching.queued.get_or_insert(now.steady);
+            fetching.queued.get_or_insert(now.monotonic);
         }
         self.send_queued_fetches(now);
     }
@@ -184,10 +185,10 @@ impl<L: OrderedStore> Node<L> {
                 continue;
             };
             let bytes = chunk_size(rate, fetching.round_trip, self.settings.limits.chunk_bytes);
-            if !self.throttle.reserve(now.steady, rate, bytes) {
+            if !self.throttle.reserve(now.monotonic, rate, bytes) {
                 break;
             }
-            (fetching.queued, fetching.requested, fetching.heard) = (None, bytes, now.steady);
+            (fetching.queued, fetching.requested, fetching.last_contact) = (None, bytes, now.monotonic);
             self.send_fetch(now, id, Some(bytes));
         }
     }
@@ -197,7 +198,7 @@ impl<L: OrderedStore> Node<L> {
         let Some(fetching) = self.snapshots.fetching.get_mut(&id) else {
             return;
         };
-        fetching.asked = now.steady;
+        fetching.requested_at = now.monotonic;
         let fetch = Fetch {
             group: id,
             to: fetching.message.to,
@@ -210,7 +211,7 @@ impl<L: OrderedStore> Node<L> {
             None => Message::Fetch(fetch),
         };
         let to = Peer::Node(fetching.from);
-        self.tell(to, message);
+        self.send_to(to, message);
     }
 
     /// Repeats a request that got no response, or sends a keepalive if none is outstanding.
@@ -230,7 +231,7 @@ impl<L: OrderedStore> Node<L> {
         self.send_fetch(now, id, bytes);
     }
 
-    pub(super) fn chunk_came(&mut self, now: Now, from: NodeId, fetched: FetchedChunk) {
+    pub(super) fn handle_chunk(&mut self, now: Now, from: NodeId, fetched: FetchedChunk) {
         let FetchedChunk {
             group: id,
             snapshot,
@@ -243,16 +244,16 @@ impl<L: OrderedStore> Node<L> {
         if fetching.from != from || fetching.snapshot != snapshot || fetching.number != number {
             return;
         }
-        // Everything is here. That it goes on asking tells the sender only that it is there.
+        // The transfer is complete. Further requests are only keepalives.
         if self.groups.get(&id).is_some_and(Group::is_installing) {
             return;
         }
         let Some(chunk) = chunk else {
-            // The sender does not have it any more, and will offer another.
-            self.give_up(id);
+            // The sender no longer has the snapshot, and will offer another.
+            self.abandon_fetch(id);
             return;
         };
-        fetching.heard = now.steady;
+        fetching.last_contact = now.monotonic;
         if id != META {
             let requested = std::mem::take(&mut fetching.requested);
             // Otherwise it is a duplicate, or the request was not throttled.
@@ -275,16 +276,16 @@ impl<L: OrderedStore> Node<L> {
         match chunk.next {
             Some(next) => {
                 (fetching.number, fetching.after) = (number + 1, next);
-                self.ask_for_chunk(now, id);
+                self.request_chunk(now, id);
             }
-            None if is_sealed(&fetching.bytes) => self.fetched(now, id),
-            // Damaged on its way: another is offered.
-            None => self.give_up(id),
+            None if has_valid_checksum(&fetching.bytes) => self.complete_fetch(now, id),
+            // Corrupted in transit. The leader will offer another snapshot.
+            None => self.abandon_fetch(id),
         }
     }
 
-    pub(super) fn chunk_staged(&mut self, now: Now, id: GroupId, staged: Option<Staged>) {
-        // A chunk that has come twice.
+    pub(super) fn handle_chunk_staged(&mut self, now: Now, id: GroupId, staged: Option<Staged>) {
+        // A duplicate chunk.
         if self.groups.get(&id).is_some_and(Group::is_installing) {
             return;
         }
@@ -294,57 +295,58 @@ impl<L: OrderedStore> Node<L> {
         match staged.filter(|staged| staged.snapshot == fetching.snapshot) {
             Some(staged) if staged.is_complete => {
                 fetching.queued = None;
-                self.fetched(now, id);
+                self.complete_fetch(now, id);
                 self.send_queued_fetches(now);
             }
-            // One that has come twice, and the next is asked for already; or one that was damaged, and is asked for again.
+            // Either a duplicate, and the next chunk is already requested, or a corrupt chunk, which the retry timer
+            // requests again.
             Some(staged) if staged.chunks == fetching.number => {}
             Some(staged) => {
-                fetching.advanced = Some(now.steady);
-                fetching.round_trip = match now.steady.since(fetching.asked) {
-                    slow if slow > CHUNK_PATIENCE / 2 => fetching.round_trip / 2,
+                fetching.advanced = Some(now.monotonic);
+                fetching.round_trip = match now.monotonic.since(fetching.requested_at) {
+                    slow if slow > CHUNK_TIMEOUT / 2 => fetching.round_trip / 2,
                     latest => (3 * fetching.round_trip + latest) / 4,
                 };
                 (fetching.number, fetching.after) = (staged.chunks, staged.next.unwrap_or_default());
-                self.ask_for_chunk(now, id);
+                self.request_chunk(now, id);
             }
-            // It could not be kept. From the beginning, when some time has passed.
+            // Staging failed. The next retry starts from the first chunk.
             None => (fetching.number, fetching.after) = (0, Vec::new()),
         }
     }
 
-    /// Everything is there: now consensus may decide whether it wants it.
-    fn fetched(&mut self, now: Now, id: GroupId) {
+    /// Passes the offer of a completely fetched snapshot to Raft, which decides whether to install it.
+    fn complete_fetch(&mut self, now: Now, id: GroupId) {
         let Some(fetching) = self.snapshots.fetching.get_mut(&id) else {
             return;
         };
         let message = fetching.message.clone();
         let timing = &self.settings.timing;
         if let Some(group) = self.groups.get_mut(&id) {
-            // It confirms nobody.
+            // The delayed offer must not count towards a lease.
             group.receive(now, timing, message, false);
-            self.touched.insert(id);
+            self.dirty.insert(id);
             if group.begin_install().is_some() {
                 return self.install(id);
             }
         }
-        self.give_up(id);
+        self.abandon_fetch(id);
     }
 
-    fn give_up(&mut self, id: GroupId) {
+    fn abandon_fetch(&mut self, id: GroupId) {
         self.snapshots.fetching.remove(&id);
         if id != META {
             self.run(Task::Discard { group: id });
         }
     }
 
-    /// Consensus has accepted the snapshot that is here.
+    /// Installs the fetched snapshot that Raft has accepted.
     pub(super) fn install(&mut self, id: GroupId) {
         if id != META {
             return self.run(Task::Install { group: id });
         }
         let bytes = self.snapshots.fetching.remove(&id).map(|fetching| fetching.bytes);
-        // The checksum behind it is left over.
+        // The decoder ignores the trailing checksum.
         let checkpoint = postcard::from_bytes::<Checkpoint>(&bytes.unwrap_or_default());
         let Some(group) = self.groups.get_mut(&META) else {
             return;
@@ -352,27 +354,27 @@ impl<L: OrderedStore> Node<L> {
         let mut checkpoint = match checkpoint {
             Ok(checkpoint) => checkpoint,
             Err(error) => {
-                let reason = format!("the snapshot of the meta group cannot be read: {error}");
+                let reason = format!("cannot decode the meta group's snapshot: {error}");
                 return group.stop(Halt::State(reason));
             }
         };
         checkpoint.config.incarnation = checkpoint.config.incarnation.max(group.incarnation());
         group.installed(checkpoint.config.clone());
-        self.work.must_sync = true;
-        let put = log::put_checkpoint(&mut self.work.batch, checkpoint.record_version(), &checkpoint);
+        self.io.must_sync = true;
+        let put = log::put_checkpoint(&mut self.io.batch, checkpoint.record_version(), &checkpoint);
         if let Err(error) = put {
             return self.log_failed(&error);
         }
-        self.note_installed(META, checkpoint.at.index);
-        // What waited may be in it.
-        self.refuse_all(META, &super::Refusal::Unknown);
+        self.record_installed(META, checkpoint.at.index);
+        // The snapshot may or may not contain the pending writes.
+        self.refuse_all(META, &super::Refusal::OutcomeUnknown);
         self.meta = Some(checkpoint);
-        self.unmatched = Unmatched::All;
-        self.touched.insert(META);
+        self.unreconciled = Unreconciled::All;
+        self.dirty.insert(META);
     }
 
-    /// The next step. One that is not wanted any more ended when its replica was destroyed.
-    pub(super) fn installing(&mut self, group: GroupId, is_written: bool) {
+    /// Runs the next installation step, unless the replica was destroyed meanwhile.
+    pub(super) fn continue_install(&mut self, group: GroupId, is_written: bool) {
         if !self.groups.get(&group).is_some_and(Group::is_installing) {
             return;
         }
@@ -393,12 +395,12 @@ impl<L: OrderedStore> Node<L> {
         }
     }
 
-    pub(super) fn installed(&mut self, id: GroupId, position: &Position) {
+    pub(super) fn handle_installed(&mut self, id: GroupId, position: &Position) {
         self.snapshots.fetching.remove(&id);
         let Some(group) = self.groups.get_mut(&id) else {
             return;
         };
-        let at = LogPoint {
+        let at = EntryId {
             index: position.index,
             term: position.term,
         };
@@ -406,60 +408,59 @@ impl<L: OrderedStore> Node<L> {
             Ok(config) => group.installed(config),
             Err(halt) => group.stop(halt),
         }
-        self.note_installed(id, position.index);
-        // What waited may be in the snapshot.
-        self.refuse_all(id, &super::Refusal::Unknown);
+        self.record_installed(id, position.index);
+        // The snapshot may or may not contain the pending writes.
+        self.refuse_all(id, &super::Refusal::OutcomeUnknown);
         self.event(Event::Installed {
             group: id,
             at,
             timestamp: position.timestamp,
         });
-        self.touched.insert(id);
+        self.dirty.insert(id);
     }
 
-    /// Asks again for what did not come, and forgets what nobody fetches.
+    /// Retries chunk requests, and expires stalled transfers and unused offers.
     pub(super) fn tick_snapshots(&mut self, now: Now) {
-        let is_late = |moment: Instant, patience| now.steady.since(moment) > patience;
+        let is_late = |at: Instant, timeout| now.monotonic.since(at) > timeout;
         self.throttle.tick(
-            now.steady,
+            now.monotonic,
             self.meta.as_ref().map(|checkpoint| checkpoint.meta.as_ref()),
         );
         let ids: Vec<GroupId> = self.snapshots.fetching.keys().copied().collect();
         for id in ids {
             let fetching = self.snapshots.fetching.get(&id);
-            let has_timed_out = fetching
-                .is_some_and(|fetching| fetching.queued.is_none() && is_late(fetching.heard, FETCH_PATIENCE));
+            let has_timed_out = fetching.is_some_and(|fetching| {
+                fetching.queued.is_none() && is_late(fetching.last_contact, FETCH_TIMEOUT)
+            });
             let pace = fetching.and_then(|fetching| fetching.install_pace.as_ref());
             if pace.is_some_and(|pace| pace.is_waiting) {
-                self.installing(id, false);
+                self.continue_install(id, false);
             }
             let is_installing = self.groups.get(&id).is_some_and(Group::is_installing);
             if !is_installing && (has_timed_out || !self.may_fetch(now, id)) {
-                self.give_up(id);
+                self.abandon_fetch(id);
             }
         }
         self.send_queued_fetches(now);
-        let asked = self.snapshots.fetching.iter();
-        let asked = asked.filter(|(_, fetching)| is_late(fetching.asked, CHUNK_PATIENCE));
-        let asked: Vec<GroupId> = asked.map(|(id, _)| *id).collect();
-        for id in asked {
+        let overdue = self.snapshots.fetching.iter();
+        let overdue = overdue.filter(|(_, fetching)| is_late(fetching.requested_at, CHUNK_TIMEOUT));
+        let overdue: Vec<GroupId> = overdue.map(|(id, _)| *id).collect();
+        for id in overdue {
             self.retry_fetch(now, id);
         }
         self.tick_offers(now);
     }
 }
 
-/// Bytes with a checksum behind them.
-fn seal(mut bytes: Vec<u8>) -> Vec<u8> {
+fn append_checksum(mut bytes: Vec<u8>) -> Vec<u8> {
     let checksum = xxh3_64(&bytes);
     bytes.extend(checksum.to_be_bytes());
     bytes
 }
 
-/// Whether bytes are as they were sealed.
-fn is_sealed(bytes: &[u8]) -> bool {
+fn has_valid_checksum(bytes: &[u8]) -> bool {
     let parts = bytes.split_last_chunk::<8>();
-    parts.is_some_and(|(sealed, checksum)| xxh3_64(sealed).to_be_bytes() == *checksum)
+    parts.is_some_and(|(payload, checksum)| xxh3_64(payload).to_be_bytes() == *checksum)
 }
 
 #[cfg(test)]
@@ -467,13 +468,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_snapshot_of_the_meta_group_that_was_damaged_on_its_way_is_noticed() {
-        let whole = seal(vec![7; 100]);
-        assert!(is_sealed(&whole));
-        for at in 0..whole.len() {
-            let mut damaged = whole.clone();
-            damaged[at] ^= 0x10;
-            assert!(!is_sealed(&damaged) && !is_sealed(&whole[..at]), "{at}");
+    fn corrupt_meta_snapshot_is_detected() {
+        let intact = append_checksum(vec![7; 100]);
+        assert!(has_valid_checksum(&intact));
+        for at in 0..intact.len() {
+            let mut corrupt = intact.clone();
+            corrupt[at] ^= 0x10;
+            assert!(
+                !has_valid_checksum(&corrupt) && !has_valid_checksum(&intact[..at]),
+                "{at}"
+            );
         }
     }
 }

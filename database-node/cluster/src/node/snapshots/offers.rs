@@ -8,35 +8,35 @@ use pliantdb_storage::group::{Chunk, Position};
 use pliantdb_storage::store::OrderedStore;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use super::{CHUNK_PATIENCE, seal};
+use super::{CHUNK_TIMEOUT, append_checksum};
 use crate::applier::Task;
-use crate::ids::{LogPoint, NodeId, ReplicaId};
+use crate::ids::{EntryId, NodeId, ReplicaId};
 use crate::meta::META;
 use crate::node::Node;
 use crate::node::throttle::MAX_CHUNK_FACTOR;
 use crate::timing::{Instant, Now};
-use crate::wire::{Fetch, FetchedChunk, Message, Peer, SentChunk};
+use crate::wire::{ChunkData, Fetch, FetchedChunk, Message, Peer};
 
-/// A snapshot is offered to new replicas for so long.
-const OFFER_LIFE: Duration = Duration::from_secs(60);
+/// An offer is withdrawn after this long without a request.
+const OFFER_TTL: Duration = Duration::from_secs(60);
 
 pub(super) struct Offer {
     snapshot: u128,
     is_taken: bool,
-    /// Up to which entry it goes.
+    /// The last index in the snapshot.
     index: u64,
     since: Instant,
-    /// When each replica asked last.
-    fetched: BTreeMap<ReplicaId, Instant>,
+    /// When each replica last requested a chunk.
+    last_request: BTreeMap<ReplicaId, Instant>,
 }
 
 impl<L: OrderedStore> Node<L> {
-    /// Takes a snapshot when consensus has asked for one that is not there.
-    pub(in crate::node) fn look_at_snapshot(&mut self, id: GroupId) {
+    /// Takes a snapshot if Raft has requested one and none is available.
+    pub(in crate::node) fn maybe_take_snapshot(&mut self, id: GroupId) {
         let Some(group) = self.groups.get(&id) else {
             return;
         };
-        if !group.log().take_wanted() || group.is_installing() {
+        if !group.log().take_snapshot_request() || group.is_installing() {
             return;
         }
         if self
@@ -47,8 +47,8 @@ impl<L: OrderedStore> Node<L> {
         {
             return;
         }
-        self.snapshots.made += 1;
-        let seed = self.settings.seed ^ self.snapshots.made;
+        self.snapshots.taken_count += 1;
+        let seed = self.settings.seed ^ self.snapshots.taken_count;
         let snapshot = xxh3_128_with_seed(&id.get().to_be_bytes(), seed);
         self.snapshots.offers.insert(
             id,
@@ -57,7 +57,7 @@ impl<L: OrderedStore> Node<L> {
                 is_taken: false,
                 index: 0,
                 since: self.last_tick,
-                fetched: BTreeMap::new(),
+                last_request: BTreeMap::new(),
             },
         );
         match id {
@@ -73,7 +73,7 @@ impl<L: OrderedStore> Node<L> {
         let Ok(bytes) = postcard::to_stdvec(checkpoint) else {
             return;
         };
-        let bytes = seal(bytes);
+        let bytes = append_checksum(bytes);
         let (at, members) = (checkpoint.at, checkpoint.config.members.clone());
         self.snapshots.meta.clear();
         self.snapshots.meta.insert(snapshot, bytes);
@@ -85,7 +85,7 @@ impl<L: OrderedStore> Node<L> {
         }
     }
 
-    pub(in crate::node) fn snapshot_taken(
+    pub(in crate::node) fn handle_snapshot_taken(
         &mut self,
         now: Now,
         id: GroupId,
@@ -100,8 +100,8 @@ impl<L: OrderedStore> Node<L> {
         else {
             return;
         };
-        (offer.is_taken, offer.index, offer.since) = (true, position.index, now.steady);
-        let at = LogPoint {
+        (offer.is_taken, offer.index, offer.since) = (true, position.index, now.monotonic);
+        let at = EntryId {
             index: position.index,
             term: position.term,
         };
@@ -110,7 +110,7 @@ impl<L: OrderedStore> Node<L> {
         }
     }
 
-    /// Offers a group's snapshot no longer, and lets go of it.
+    /// Withdraws a group's offer and releases its snapshot.
     pub(super) fn withdraw(&mut self, id: GroupId) {
         if let Some(group) = self.groups.get_mut(&id) {
             group.withdraw_snapshot();
@@ -135,11 +135,12 @@ impl<L: OrderedStore> Node<L> {
         // A target that is restarting does not fetch, but will resume.
         let awaits_snapshot = target.is_some() && matched.is_none();
         let offer = self.snapshots.offers.get(&id);
-        let offer = offer.filter(|offer| offer.is_taken && (awaits_snapshot || !offer.fetched.is_empty()));
+        let offer =
+            offer.filter(|offer| offer.is_taken && (awaits_snapshot || !offer.last_request.is_empty()));
         matched.into_iter().chain(offer.map(|offer| offer.index)).min()
     }
 
-    pub(in crate::node) fn fetch_asked(&mut self, now: Now, from: NodeId, fetch: Fetch, limit: usize) {
+    pub(in crate::node) fn handle_fetch(&mut self, now: Now, from: NodeId, fetch: Fetch, limit: usize) {
         let Fetch {
             group,
             to,
@@ -148,7 +149,7 @@ impl<L: OrderedStore> Node<L> {
             after,
         } = fetch;
         if let Some(offer) = self.snapshots.offers.get_mut(&group) {
-            offer.fetched.insert(to, now.steady);
+            offer.last_request.insert(to, now.monotonic);
         }
         if limit == 0 {
             return;
@@ -164,19 +165,19 @@ impl<L: OrderedStore> Node<L> {
                 to: from,
             });
         }
-        // Of the meta group the cursor is how many bytes have come.
+        // The meta group's cursor is a byte offset.
         let start = <[u8; 8]>::try_from(after.as_slice()).map_or(0, u64::from_be_bytes);
         let start = usize::try_from(start).unwrap_or(usize::MAX);
         let chunk = self.snapshots.meta.get(&snapshot).and_then(|bytes| {
             let end = bytes.len().min(start.saturating_add(limit));
             let next = (end < bytes.len()).then(|| (end as u64).to_be_bytes().to_vec());
             let bytes = bytes.get(start..end)?.to_vec();
-            Some(SentChunk { bytes, next })
+            Some(ChunkData { bytes, next })
         });
         self.send_chunk(group, snapshot, number, chunk, from);
     }
 
-    pub(in crate::node) fn chunk_read(
+    pub(in crate::node) fn handle_chunk_read(
         &mut self,
         group: GroupId,
         snapshot: u128,
@@ -186,10 +187,10 @@ impl<L: OrderedStore> Node<L> {
     ) {
         let offer = self.snapshots.offers.get(&group);
         if chunk.is_none() && offer.is_some_and(|offer| offer.snapshot == snapshot) {
-            // It is not there any more: another is to be taken.
+            // The snapshot no longer exists, so a new one must be taken.
             self.withdraw(group);
         }
-        let chunk = chunk.map(|chunk| SentChunk {
+        let chunk = chunk.map(|chunk| ChunkData {
             bytes: chunk.bytes,
             next: chunk.next,
         });
@@ -201,7 +202,7 @@ impl<L: OrderedStore> Node<L> {
         group: GroupId,
         snapshot: u128,
         number: u32,
-        chunk: Option<SentChunk>,
+        chunk: Option<ChunkData>,
         to: NodeId,
     ) {
         let message = FetchedChunk {
@@ -210,7 +211,7 @@ impl<L: OrderedStore> Node<L> {
             number,
             chunk,
         };
-        self.tell(Peer::Node(to), Message::Chunk(message));
+        self.send_to(Peer::Node(to), Message::Chunk(message));
     }
 
     pub(super) fn tick_offers(&mut self, now: Now) {
@@ -222,15 +223,15 @@ impl<L: OrderedStore> Node<L> {
             };
             // A replica that does not fetch the snapshot may have missed the offer, so Raft must send it again.
             for replica in group.waiting_for_snapshot() {
-                let asked = *offer.fetched.entry(replica).or_insert(now.steady);
-                if now.steady.since(asked) > 3 * CHUNK_PATIENCE {
-                    offer.fetched.remove(&replica);
+                let requested_at = *offer.last_request.entry(replica).or_insert(now.monotonic);
+                if now.monotonic.since(requested_at) > 3 * CHUNK_TIMEOUT {
+                    offer.last_request.remove(&replica);
                     group.snapshot_failed(replica);
-                    self.touched.insert(id);
+                    self.dirty.insert(id);
                 }
             }
-            let last = offer.fetched.values().copied().max().unwrap_or(offer.since);
-            if now.steady.since(last.max(offer.since)) > OFFER_LIFE {
+            let last = offer.last_request.values().copied().max().unwrap_or(offer.since);
+            if now.monotonic.since(last.max(offer.since)) > OFFER_TTL {
                 self.withdraw(id);
             }
         }

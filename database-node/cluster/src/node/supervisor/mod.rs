@@ -1,13 +1,13 @@
-//! The supervisor: while its node leads the meta group, it brings every group to where it is to be, and notes when it
-//! is there. All that must outlive it is in the meta group; what it knows besides comes back with the next reports.
+//! The supervisor runs on the meta leader. It reconciles every group towards its desired state, and records when the
+//! group has settled. All durable state is in the meta group. A new supervisor rebuilds the rest from node reports.
 //!
-//! - `forcing`: what goes on with one replica when no leader can be elected
-//! - `promoting`: another leader by plan, before the one that leads everything stops
+//! - `forced_failover`: recovers groups that cannot elect a leader
+//! - `promotion`: promotes another node before the leader of one-leader mode stops
 //! - `rebalancer`: plans and executes moves
 //! - `switch_hold`: a test hook that stops a mode switch at a phase
 
-mod forcing;
-mod promoting;
+mod forced_failover;
+mod promotion;
 mod rebalancer;
 mod switch_hold;
 
@@ -18,63 +18,64 @@ use std::time::Duration;
 use pliantdb_core::GroupId;
 use pliantdb_storage::store::OrderedStore;
 
-use super::joining::Joiners;
+use super::join::Joiners;
 use super::{Node, Refusal};
 use crate::group::config::Members;
-use crate::group::{Group, Order, Role};
-use crate::ids::{Epoch, Incarnation, LogPoint, NodeId, ReplicaId};
+use crate::group::{DesiredMembership, Group, Role};
+use crate::ids::{EntryId, Epoch, Incarnation, NodeId, ReplicaId};
 use crate::meta::{Consent, GroupRecord, META, Meta, MetaCommand, Mode};
 use crate::timing::{Instant, Now};
-use crate::wire::{Heard, Message, Peer, ReplicaReport, Report};
-use forcing::StoppedSince;
+use crate::wire::{Message, Peer, ReplicaReport, Report, ReportAck};
+use forced_failover::StoppedSince;
 pub use rebalancer::RebalanceProgress;
 use rebalancer::Rebalancer;
 pub use switch_hold::SwitchHold;
 
-/// A node that was not heard for so long is not there, as far as forcing and the meta group's voters go.
-const SILENCE: Duration = Duration::from_secs(3);
-/// Of a node that this supervisor has never heard it is told after so long: one that is there has reported by then.
-const NEVER_HEARD: Duration = Duration::from_secs(10);
+/// A node that has not reported for this long is unreachable.
+const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
+/// A node that has never reported to this supervisor appears in the overview after this long. A reachable node has
+/// reported by then.
+const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What the leader of the meta group knows of the others.
+/// The meta leader's volatile view of the cluster.
 pub(super) struct Supervisor {
     pub(super) joiners: Joiners,
     since: Instant,
-    /// Since when it has known of each member, and supervised.
+    /// When this supervisor first knew of each member.
     known: BTreeMap<NodeId, Instant>,
-    nodes: BTreeMap<NodeId, Seen>,
+    nodes: BTreeMap<NodeId, LastReport>,
     replicas: BTreeMap<(GroupId, NodeId), ReplicaReport>,
-    /// When this one last vouched for a node.
-    vouched: BTreeMap<NodeId, Instant>,
-    /// Who asked to force, and what.
-    asked: Option<(u64, Option<NodeId>, Consent)>,
-    /// The entry that is to force groups, until it is applied.
-    forcing: Option<LogPoint>,
-    /// Of a forced group: since when all other replicas that are there have stopped.
+    /// When this supervisor last granted each node a lease.
+    lease_granted_at: BTreeMap<NodeId, Instant>,
+    /// A pending forced failover request: its token, leader and consent.
+    force_request: Option<(u64, Option<NodeId>, Consent)>,
+    /// The proposed `Force` entry, until it is applied.
+    forcing: Option<EntryId>,
+    /// For each unconfirmed forced group, since when all its reachable superseded replicas have been halted.
     stopped_since: BTreeMap<GroupId, StoppedSince>,
-    /// What was proposed lately, so that it is not proposed over and over.
+    /// Recent proposals, to suppress duplicates.
     proposed: BTreeMap<Proposal, Instant>,
     rebalancer: Rebalancer,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Seen {
-    /// When the last report came.
+struct LastReport {
+    /// When the last report arrived.
     at: Instant,
-    /// When it was sent, by the sender's clock, and by which of the node's processes.
+    /// Its send time by the sender's clock, and the sending process.
     sent_at: Instant,
     process: u64,
     meta_applied: u64,
     apply_version: u16,
-    /// The report that is to be answered next, once this supervisor is confirmed.
-    unanswered: Option<Unanswered>,
+    /// The report to acknowledge next, once a quorum has confirmed this supervisor.
+    unacked: Option<UnackedReport>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Unanswered {
+struct UnackedReport {
     sent_at: Instant,
-    came_at: Instant,
-    wants_all: bool,
+    received_at: Instant,
+    needs_full_report: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,14 +84,14 @@ enum Proposal {
     Arm,
     Failover,
     Confirm(GroupId),
-    TakeOver,
+    UnsafeRecovery,
     Replace(GroupId, ReplicaId),
     Version(NodeId),
     Promote,
 }
 
-/// What was proposed and did not happen is proposed again after this.
-const PROPOSAL_PATIENCE: Duration = Duration::from_secs(2);
+/// A proposal that had no effect is repeated after this long.
+const PROPOSAL_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Supervisor {
     fn new(now: Instant) -> Self {
@@ -100,8 +101,8 @@ impl Supervisor {
             known: BTreeMap::new(),
             nodes: BTreeMap::new(),
             replicas: BTreeMap::new(),
-            vouched: BTreeMap::new(),
-            asked: None,
+            lease_granted_at: BTreeMap::new(),
+            force_request: None,
             forcing: None,
             stopped_since: BTreeMap::new(),
             proposed: BTreeMap::new(),
@@ -109,13 +110,13 @@ impl Supervisor {
         }
     }
 
-    fn is_there(&self, node: NodeId, now: Instant) -> bool {
+    fn is_reachable(&self, node: NodeId, now: Instant) -> bool {
         self.nodes
             .get(&node)
-            .is_some_and(|seen| now.since(seen.at) < SILENCE)
+            .is_some_and(|last_report| now.since(last_report.at) < UNREACHABLE_AFTER)
     }
 
-    /// What is known of a replica, unless it is of another life or another replica.
+    /// The latest report of a replica, if both its id and its incarnation match.
     fn replica(
         &self,
         group: GroupId,
@@ -126,7 +127,7 @@ impl Supervisor {
         (report.replica == replica && report.incarnation == incarnation).then_some(report)
     }
 
-    /// The replica that leads a group, as far as is known.
+    /// The report of the group's leader with the highest term.
     fn leader(&self, group: GroupId, record: &GroupRecord) -> Option<&ReplicaReport> {
         let reports = self
             .replicas
@@ -137,20 +138,23 @@ impl Supervisor {
         leaders.max_by_key(|report| report.term)
     }
 
-    /// Whether a group is as wanted: its leader says so, by order of this epoch, and every voter has applied the entry
-    /// by which it became so.
+    /// Whether a group has reached its desired state: its leader reports the desired members and epoch, and every voter
+    /// has applied that configuration.
     ///
-    /// During a switch the meta group does not wait for voters that are gone when a majority has applied it: every switch gives
-    /// it a new epoch, and none could end or be given up without them. Who has applied the entry can be elected, also by one that
-    /// has not when it is back. At other times it waits, so that nobody is removed whose address they need then.
-    fn is_as_wanted(&self, group: GroupId, record: &GroupRecord, meta: &Meta, now: Instant) -> bool {
+    /// During a switch, the meta group needs only a majority if the other voters are unreachable. Every switch gives it
+    /// a new epoch, so otherwise no switch could complete or abort while one is down. A voter that has applied the
+    /// configuration can still be elected, even by a returning voter that has not. Outside a switch it waits for all
+    /// voters, so that no node is removed whose address a returning voter needs.
+    fn has_converged(&self, group: GroupId, record: &GroupRecord, meta: &Meta, now: Instant) -> bool {
         let Some(leader) = self.leader(group, record) else {
             return false;
         };
-        let is_met = leader.config.epoch == record.epoch && record.is_met_by(&leader.config.members);
-        let may_lack = group == META && meta.switch().is_some() && now.since(self.since) >= SILENCE;
-        let is_gone = |node: NodeId| may_lack && !self.is_there(node, now);
-        let leads = record.replicas.get(&record.leader) == Some(&leader.replica) || is_gone(record.leader);
+        let is_satisfied =
+            leader.config.epoch == record.epoch && record.is_satisfied_by(&leader.config.members);
+        let may_skip_unreachable =
+            group == META && meta.switch().is_some() && now.since(self.since) >= UNREACHABLE_AFTER;
+        let is_skipped = |node: NodeId| may_skip_unreachable && !self.is_reachable(node, now);
+        let leads = record.replicas.get(&record.leader) == Some(&leader.replica) || is_skipped(record.leader);
         let has_applied = |replica: ReplicaId| {
             let report = self.replica(group, replica, record.incarnation);
             report.is_some_and(|report| {
@@ -160,27 +164,28 @@ impl Supervisor {
             })
         };
         let (applied, others): (BTreeSet<_>, BTreeSet<_>) = record
-            .voting()
+            .voter_replicas()
             .into_iter()
             .partition(|replica| has_applied(*replica));
-        let is_enough = applied.len() > others.len() && others.iter().all(|replica| is_gone(replica.node()));
-        is_met && leads && is_enough
+        let is_enough =
+            applied.len() > others.len() && others.iter().all(|replica| is_skipped(replica.node()));
+        is_satisfied && leads && is_enough
     }
 
-    /// Whether a group has no majority without a replica.
+    /// Whether a group has no quorum without `replica`.
     fn is_needed(&self, group: GroupId, replica: ReplicaId, record: &GroupRecord) -> bool {
         let reports = self
             .replicas
             .range((group, NodeId::new(0))..=(group, NodeId::new(u32::MAX)));
-        let of_life = reports
+        let current = reports
             .map(|(_, report)| report)
             .filter(|report| report.incarnation == record.incarnation);
-        let known = of_life.max_by_key(|report| (report.config.changed_at, report.term));
+        let known = current.max_by_key(|report| (report.config.changed_at, report.term));
         known.is_none_or(|report| {
-            // One whose state is gone does not know: if nobody else does either, it is as it is to be.
-            let wanted = || Members::new(record.voting(), record.learning());
+            // A replica without state reports no members. If no other replica does, assume the desired ones.
+            let desired = || Members::new(record.voter_replicas(), record.learner_replicas());
             let members = match report.config.members == Members::default() {
-                true => &wanted(),
+                true => &desired(),
                 false => &report.config.members,
             };
             let votes = members.voters.contains(&replica) || members.outgoing.contains(&replica);
@@ -188,9 +193,9 @@ impl Supervisor {
         })
     }
 
-    /// Whether to propose something now, which is noted.
+    /// Rate-limits a proposal: returns whether it may be made now, and records it if so.
     fn may_propose(&mut self, proposal: Proposal, now: Instant) -> bool {
-        let is_recent = |at: &Instant| now.since(*at) < PROPOSAL_PATIENCE;
+        let is_recent = |at: &Instant| now.since(*at) < PROPOSAL_RETRY_INTERVAL;
         if self.proposed.get(&proposal).is_some_and(is_recent) {
             return false;
         }
@@ -200,12 +205,15 @@ impl Supervisor {
 }
 
 impl<L: OrderedStore> Node<L> {
-    pub(super) fn look_at_supervisor(&mut self) {
+    pub(super) fn update_supervisor(&mut self) {
         match (self.is_supervisor(), &self.supervisor) {
             (true, None) => self.supervisor = Some(Supervisor::new(self.last_tick)),
             (false, Some(_)) => {
-                let asked = self.supervisor.take().and_then(|supervisor| supervisor.asked);
-                if let Some((token, ..)) = asked {
+                let force_request = self
+                    .supervisor
+                    .take()
+                    .and_then(|supervisor| supervisor.force_request);
+                if let Some((token, ..)) = force_request {
                     self.refuse(token, Refusal::NotLeader { leader: None });
                 }
             }
@@ -220,34 +228,35 @@ impl<L: OrderedStore> Node<L> {
         }
     }
 
-    /// Whether a node was heard lately.
-    pub(super) fn is_heard(&self, now: Now, node: NodeId) -> bool {
+    /// Whether a node has reported recently.
+    pub(super) fn is_reachable(&self, now: Now, node: NodeId) -> bool {
         let supervisor = self.supervisor.as_ref();
-        supervisor.is_some_and(|supervisor| supervisor.is_there(node, now.steady))
+        supervisor.is_some_and(|supervisor| supervisor.is_reachable(node, now.monotonic))
     }
 
-    /// Whether it supervises for so short a time that it may not have heard all who are there.
-    pub(super) fn supervises_since_lately(&self, now: Now) -> bool {
+    /// Whether the supervisor started too recently to have reports from all reachable nodes.
+    pub(super) fn is_new_supervisor(&self, now: Now) -> bool {
         let supervisor = self.supervisor.as_ref();
-        supervisor.is_some_and(|supervisor| now.steady.since(supervisor.since) < SILENCE)
+        supervisor.is_some_and(|supervisor| now.monotonic.since(supervisor.since) < UNREACHABLE_AFTER)
     }
 
-    /// What the supervisor knows of the nodes, if this node is it: for how long each was not heard, and how its replicas
-    /// were then. Of one that this node has never heard as supervisor, that is how long it has known of it, once it is certain
-    /// that it would have been heard.
+    /// For each node, the time since its last report and its replicas as of that report; `None` unless this node is the
+    /// meta leader. A node that has never reported is left out until it certainly would have, and then shows how long
+    /// it has been known.
     #[must_use]
     pub fn overview(&self) -> Option<BTreeMap<NodeId, (Duration, Vec<ReplicaReport>)>> {
         let supervisor = self.supervisor.as_ref()?;
-        let silent = |node: &NodeId| match supervisor.nodes.get(node) {
-            Some(seen) => Some(self.last_tick.since(seen.at)),
+        let since_contact = |node: &NodeId| match supervisor.nodes.get(node) {
+            Some(last_report) => Some(self.last_tick.since(last_report.at)),
             None => {
                 let known = supervisor.known.get(node)?;
-                Some(self.last_tick.since(*known)).filter(|silent| *silent >= NEVER_HEARD)
+                Some(self.last_tick.since(*known))
+                    .filter(|since_contact| *since_contact >= FIRST_REPORT_TIMEOUT)
             }
         };
         let nodes = self.meta()?.nodes().keys();
         let mut overview: BTreeMap<NodeId, (Duration, Vec<ReplicaReport>)> = nodes
-            .filter_map(|node| Some((*node, (silent(node)?, Vec::new()))))
+            .filter_map(|node| Some((*node, (since_contact(node)?, Vec::new()))))
             .collect();
         for ((_, node), replica) in &supervisor.replicas {
             if let Some((_, replicas)) = overview.get_mut(node) {
@@ -257,225 +266,237 @@ impl<L: OrderedStore> Node<L> {
         Some(overview)
     }
 
-    /// Groups were deleted.
-    pub(super) fn supervisor_forgets_deleted(&mut self) {
+    /// Drops the state of deleted groups.
+    pub(super) fn prune_deleted_groups(&mut self) {
         if let (Some(supervisor), Some(checkpoint)) = (&mut self.supervisor, &self.meta) {
-            let is_there = |group: GroupId| !checkpoint.meta.is_deleted(group);
-            supervisor.replicas.retain(|(group, _), _| is_there(*group));
-            supervisor.stopped_since.retain(|group, _| is_there(*group));
+            let exists = |group: GroupId| !checkpoint.meta.is_deleted(group);
+            supervisor.replicas.retain(|(group, _), _| exists(*group));
+            supervisor.stopped_since.retain(|group, _| exists(*group));
             supervisor.proposed.retain(|proposal, _| match proposal {
                 Proposal::Settled(group, _) | Proposal::Confirm(group) | Proposal::Replace(group, _) => {
-                    is_there(*group)
+                    exists(*group)
                 }
                 Proposal::Arm
                 | Proposal::Failover
-                | Proposal::TakeOver
+                | Proposal::UnsafeRecovery
                 | Proposal::Version(_)
                 | Proposal::Promote => true,
             });
         }
     }
 
-    /// Groups were forced: what was known of them is of another life.
-    pub(super) fn supervisor_forgets(&mut self) {
+    /// Clears the pending proposals after a forced failover, because they refer to old incarnations.
+    pub(super) fn clear_proposals(&mut self) {
         if let Some(supervisor) = &mut self.supervisor {
             supervisor.proposed.clear();
             supervisor.forcing = None;
         }
     }
 
-    pub(super) fn report_came(&mut self, now: Now, from: NodeId, report: Report) {
+    pub(super) fn handle_report(&mut self, now: Now, from: NodeId, report: Report) {
         let meta = self.meta.as_ref().map(|checkpoint| &checkpoint.meta);
         let meta = meta.filter(|meta| meta.nodes().contains_key(&from));
         let (Some(meta), Some(supervisor)) = (meta, self.supervisor.as_mut()) else {
             return;
         };
         let before = supervisor.nodes.get(&from);
-        let same_process = before.filter(|seen| seen.process == report.process);
-        if same_process.is_some_and(|seen| report.sent_at < seen.sent_at) {
+        let same_process = before.filter(|last_report| last_report.process == report.process);
+        if same_process.is_some_and(|last_report| report.sent_at < last_report.sent_at) {
             return;
         }
-        let unanswered = Unanswered {
+        let unacked = UnackedReport {
             sent_at: report.sent_at,
-            came_at: now.steady,
-            // It may have come late from the process before, and then what was known of the later one is overwritten.
-            wants_all: before.is_some() && same_process.is_none(),
+            received_at: now.monotonic,
+            // The report may be a delayed one from an earlier process, which overwrites newer state.
+            needs_full_report: before.is_some() && same_process.is_none(),
         };
-        let seen = Seen {
-            at: now.steady,
+        let last_report = LastReport {
+            at: now.monotonic,
             sent_at: report.sent_at,
             process: report.process,
             meta_applied: report.meta_applied,
             apply_version: report.apply_version,
-            // One after the other: what is always put off for a later one is never answered.
-            unanswered: same_process.and_then(|seen| seen.unanswered).or(Some(unanswered)),
+            // Keep the oldest unacknowledged report. If newer ones replaced it, none might ever be acknowledged.
+            unacked: same_process
+                .and_then(|last_report| last_report.unacked)
+                .or(Some(unacked)),
         };
-        supervisor.nodes.insert(from, seen);
-        let is_there = |report: &ReplicaReport| !meta.is_deleted(report.group);
-        for replica in report.replicas.into_iter().filter(is_there) {
+        supervisor.nodes.insert(from, last_report);
+        let exists = |report: &ReplicaReport| !meta.is_deleted(report.group);
+        for replica in report.replicas.into_iter().filter(exists) {
             supervisor.replicas.insert((replica.group, from), replica);
         }
-        self.answer_reports(now);
-        self.hurry_to_vouch(now, from);
+        self.ack_reports(now);
+        self.expedite_lease(now, from);
     }
 
-    /// Whoever is to lead alone acknowledges nothing before it is vouched for: when that was not done lately, the majority that it
-    /// takes is asked at once, and not by the next heartbeat.
-    fn hurry_to_vouch(&mut self, now: Now, node: NodeId) {
-        let goal = self.meta().map(Meta::goal);
-        let is_to_lead = matches!(goal, Some(Mode::OneLeader { leader }) if leader == node);
+    /// The leader of one-leader mode acknowledges no writes without a lease. If it has no recent one, this requests the
+    /// quorum's confirmation immediately instead of waiting for the next heartbeat.
+    fn expedite_lease(&mut self, now: Now, node: NodeId) {
+        let target_mode = self.meta().map(Meta::target_mode);
+        let is_target_leader = matches!(target_mode, Some(Mode::OneLeader { leader }) if leader == node);
         let timing = &self.settings.timing;
-        let lately = 2 * timing.report_ticks * timing.tick;
-        let vouched = self
+        let recent = 2 * timing.report_ticks * timing.tick;
+        let lease_granted_at = self
             .supervisor
             .as_ref()
-            .and_then(|supervisor| supervisor.vouched.get(&node));
-        let is_vouched = vouched.is_some_and(|at| now.steady.since(*at) < lately);
-        if let Some(group) = self.groups.get_mut(&META).filter(|_| is_to_lead && !is_vouched) {
-            group.ask_for_confirmation();
-            self.touched.insert(META);
+            .and_then(|supervisor| supervisor.lease_granted_at.get(&node));
+        let has_lease = lease_granted_at.is_some_and(|at| now.monotonic.since(*at) < recent);
+        if let Some(group) = self
+            .groups
+            .get_mut(&META)
+            .filter(|_| is_target_leader && !has_lease)
+        {
+            group.request_confirmation();
+            self.dirty.insert(META);
         }
     }
 
-    /// Answers the reports that came before a majority of the meta group last confirmed this supervisor: nobody else
-    /// can have been one by then. That takes a round of heartbeats, and rests on no clock.
-    pub(super) fn answer_reports(&mut self, now: Now) {
-        // A lease that this node grants is counted by its clock, and by those of who may come after it.
-        let counts_right = self.counts_right(now);
-        let (own, clocks) = (self.id(), &self.clocks);
+    /// Acknowledges the reports that arrived before a quorum last confirmed this meta leader, which proves that no
+    /// other meta leader existed then. This takes one round of heartbeats and does not depend on clocks.
+    pub(super) fn ack_reports(&mut self, now: Now) {
+        // The lease is timed by this node's clock, or by that of a later meta leader.
+        let is_clock_trusted = self.is_clock_trusted_by_quorum(now);
+        let (local, clocks) = (self.id(), &self.clocks);
         let (Some(group), Some(supervisor)) = (self.groups.get(&META), &mut self.supervisor) else {
             return;
         };
-        let Some(confirmed_since) = group.confirmed_since(now.steady).filter(|_| group.has_begun()) else {
+        let Some(confirmed_since) = group
+            .quorum_confirmed_at(now.monotonic)
+            .filter(|_| group.is_established_leader())
+        else {
             return;
         };
         let (term, meta_committed) = (group.term(), group.committed());
         let Some(meta) = self.meta.as_ref().map(|checkpoint| &checkpoint.meta) else {
             return;
         };
-        let mut answers = Vec::new();
-        for (node, seen) in &mut supervisor.nodes {
-            let Some(unanswered) = seen
-                .unanswered
-                .take_if(|report| report.came_at <= confirmed_since)
+        let mut acks = Vec::new();
+        for (node, last_report) in &mut supervisor.nodes {
+            let Some(unacked) = last_report
+                .unacked
+                .take_if(|report| report.received_at <= confirmed_since)
             else {
                 continue;
             };
             let is_led_by = |mode: Mode| matches!(mode, Mode::OneLeader { leader } if leader == *node);
-            let leads = is_led_by(meta.mode()) || is_led_by(meta.goal());
-            // Not any more for one that may be replaced by what is proposed.
-            let is_clock_right = own == Some(*node) || clocks.trusts(*node, now.steady);
-            let is_vouched = leads && counts_right && is_clock_right && supervisor.forcing.is_none();
-            if is_vouched {
-                supervisor.vouched.insert(*node, now.steady);
+            let leads = is_led_by(meta.mode()) || is_led_by(meta.target_mode());
+            // No lease is granted while a proposed forced failover may replace the leader.
+            let is_peer_clock_trusted = local == Some(*node) || clocks.trusts(*node, now.monotonic);
+            let has_lease =
+                leads && is_clock_trusted && is_peer_clock_trusted && supervisor.forcing.is_none();
+            if has_lease {
+                supervisor.lease_granted_at.insert(*node, now.monotonic);
             }
-            let heard = Heard {
-                sent_at: unanswered.sent_at,
+            let ack = ReportAck {
+                sent_at: unacked.sent_at,
                 term,
                 meta_committed,
-                is_vouched,
-                wants_all: unanswered.wants_all,
+                grants_lease: has_lease,
+                needs_full_report: unacked.needs_full_report,
             };
-            answers.push((*node, heard));
+            acks.push((*node, ack));
         }
-        for (to, heard) in answers {
+        for (to, ack) in acks {
             match self.id() == Some(to) {
-                true => self.report_heard(to, heard),
-                false => self.tell(Peer::Node(to), Message::Heard(heard)),
+                true => self.handle_report_ack(to, ack),
+                false => self.send_to(Peer::Node(to), Message::ReportAck(ack)),
             }
         }
     }
 
-    /// Looks after all groups.
+    /// Runs one reconcile pass over all groups.
     pub(super) fn supervise(&mut self, now: Now) {
         let checkpoint = self.meta.as_ref().filter(|_| self.supervisor.is_some());
         let Some(meta) = checkpoint.map(|checkpoint| Arc::clone(&checkpoint.meta)) else {
             return;
         };
-        // Only what the whole cluster knows by now is acted on.
-        if !self.groups.get(&META).is_some_and(Group::has_begun) {
+        // Act only once all entries of earlier terms are applied.
+        if !self.groups.get(&META).is_some_and(Group::is_established_leader) {
             return;
         }
-        let life = self.incarnation(META);
-        if meta.group(META).map(|record| record.incarnation) != life {
-            return self.take_over(now, &meta);
+        let incarnation = self.incarnation(META);
+        if meta.group(META).map(|record| record.incarnation) != incarnation {
+            return self.complete_unsafe_recovery(now, &meta);
         }
         let hold = self.active_switch_hold(&meta);
         if hold != Some(SwitchHold::BeforeReconfiguration) {
-            self.give_orders(now, &meta);
+            self.send_desired_memberships(now, &meta);
         }
         if hold.is_none() {
-            self.note_settled(now, &meta);
+            self.propose_settled(now, &meta);
         }
         self.replace_halted(now, &meta);
-        self.note_versions(now, &meta);
+        self.propose_apply_versions(now, &meta);
         self.promote_before_stop(now);
         self.arm_failover(now, &meta);
         self.fail_over(now, &meta);
-        self.force_as_asked(now, &meta);
+        self.propose_requested_force(now, &meta);
         self.confirm_forced(now, &meta);
         self.rebalance(now, &meta);
     }
 
-    fn give_orders(&mut self, now: Now, meta: &Meta) {
+    fn send_desired_memberships(&mut self, now: Now, meta: &Meta) {
         let Some(supervisor) = &self.supervisor else {
             return;
         };
-        let mut orders = Vec::new();
+        let mut requests = Vec::new();
         for (id, record) in meta.groups() {
             let leader = supervisor.leader(*id, record);
-            let is_settled = record.is_settled() && supervisor.is_as_wanted(*id, record, meta, now.steady);
+            let is_settled =
+                record.is_settled() && supervisor.has_converged(*id, record, meta, now.monotonic);
             if is_settled {
                 continue;
             }
-            let Some(leader) = leader.filter(|leader| supervisor.is_there(leader.replica.node(), now.steady))
+            let Some(leader) =
+                leader.filter(|leader| supervisor.is_reachable(leader.replica.node(), now.monotonic))
             else {
                 continue;
             };
-            // It stays alone until it is certain that it goes on.
+            // A forced replica stays the sole voter until it is confirmed.
             if record.unconfirmed().is_some() {
                 continue;
             }
-            let Some(to_lead) = record.replicas.get(&record.leader).copied() else {
+            let Some(desired_leader) = record.replicas.get(&record.leader).copied() else {
                 continue;
             };
-            let order = Order {
+            let desired = DesiredMembership {
                 epoch: record.epoch,
-                voters: record.voting(),
-                learners: record.learning(),
-                leader: to_lead,
+                voters: record.voter_replicas(),
+                learners: record.learner_replicas(),
+                leader: desired_leader,
             };
-            orders.push((leader.replica.node(), *id, record.incarnation, order));
+            requests.push((leader.replica.node(), *id, record.incarnation, desired));
         }
-        for (to, group, incarnation, order) in orders {
+        for (to, group, incarnation, desired) in requests {
             match self.id() == Some(to) {
-                true => self.order_came(group, incarnation, order),
-                false => self.tell(
+                true => self.handle_reconfigure(group, incarnation, desired),
+                false => self.send_to(
                     Peer::Node(to),
-                    Message::Order {
+                    Message::Reconfigure {
                         group,
                         incarnation,
-                        order,
+                        desired,
                     },
                 ),
             }
         }
     }
 
-    fn note_settled(&mut self, now: Now, meta: &Meta) {
+    fn propose_settled(&mut self, now: Now, meta: &Meta) {
         let Some(supervisor) = &mut self.supervisor else {
             return;
         };
-        // Each epoch has its own entry.
+        // Each epoch adds its own key, so expired ones must be pruned.
         supervisor
             .proposed
-            .retain(|_, at| now.steady.since(*at) < PROPOSAL_PATIENCE);
+            .retain(|_, at| now.monotonic.since(*at) < PROPOSAL_RETRY_INTERVAL);
         let unsettled = meta.groups().iter().filter(|(_, record)| !record.is_settled());
         let unsettled: Vec<_> = unsettled.collect();
         let mut settled = Vec::new();
         for (id, record) in unsettled {
-            if supervisor.is_as_wanted(*id, record, meta, now.steady)
-                && supervisor.may_propose(Proposal::Settled(*id, record.epoch), now.steady)
+            if supervisor.has_converged(*id, record, meta, now.monotonic)
+                && supervisor.may_propose(Proposal::Settled(*id, record.epoch), now.monotonic)
             {
                 settled.push((*id, record.epoch));
             }
@@ -495,31 +516,31 @@ impl<L: OrderedStore> Node<L> {
             let is_current = record.is_some_and(|record| {
                 record.replicas.get(node) == Some(&report.replica) && record.incarnation == report.incarnation
             });
-            // What nobody else may have is for its owner to decide about.
+            // A replica that may have the only copy of some data is left for the administrator to decide on.
             let is_needed = record.is_none_or(|record| supervisor.is_needed(*group, report.replica, record));
             if is_current && report.halted.is_some() && !is_needed {
                 halted.push((*group, report.replica));
             }
         }
         halted.retain(|(group, replica)| {
-            supervisor.may_propose(Proposal::Replace(*group, *replica), now.steady)
+            supervisor.may_propose(Proposal::Replace(*group, *replica), now.monotonic)
         });
         for (group, replica) in halted {
             self.propose_change(MetaCommand::ReplaceReplica { group, replica });
         }
     }
 
-    fn note_versions(&mut self, now: Now, meta: &Meta) {
+    fn propose_apply_versions(&mut self, now: Now, meta: &Meta) {
         let Some(supervisor) = &mut self.supervisor else {
             return;
         };
         let mut changed = Vec::new();
         for (node, record) in meta.nodes() {
-            if let Some(seen) = supervisor.nodes.get(node).copied()
-                && seen.apply_version != record.apply_version
-                && supervisor.may_propose(Proposal::Version(*node), now.steady)
+            if let Some(last_report) = supervisor.nodes.get(node).copied()
+                && last_report.apply_version != record.apply_version
+                && supervisor.may_propose(Proposal::Version(*node), now.monotonic)
             {
-                changed.push((*node, seen.apply_version));
+                changed.push((*node, last_report.apply_version));
             }
         }
         for (node, apply_version) in changed {

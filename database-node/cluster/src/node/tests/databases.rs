@@ -1,4 +1,4 @@
-//! Databases come and go.
+//! Creating and deleting databases.
 
 use super::*;
 
@@ -14,8 +14,8 @@ fn delete(cluster: &mut Cluster, number: usize) {
     cluster.change(MetaCommand::DeleteDatabase { name });
 }
 
-/// Whether a node has a replica of a group, or what a crash has left of it.
-fn has(cluster: &Cluster, host: usize, group: GroupId) -> bool {
+/// Whether a node has a replica of a group, even one without state.
+fn has_replica(cluster: &Cluster, host: usize, group: GroupId) -> bool {
     cluster
         .node(host)
         .replicas()
@@ -24,89 +24,94 @@ fn has(cluster: &Cluster, host: usize, group: GroupId) -> bool {
 }
 
 #[test]
-fn a_database_that_is_deleted_is_gone_everywhere() {
+fn deleted_database_is_removed_from_all_nodes() {
     for is_quorum in [false, true] {
-        let mut cluster = Cluster::asleep(3, 2, is_quorum);
+        let mut cluster = Cluster::quiescent(3, 2, is_quorum);
         let leader = cluster.leader(GROUP).unwrap();
         cluster.write(leader, GROUP);
         delete(&mut cluster, 0);
-        cluster.pass(10);
+        cluster.advance(10);
         for host in 0..3 {
-            assert!(!has(&cluster, host, GROUP) && has(&cluster, host, GroupId::new(2)));
+            assert!(!has_replica(&cluster, host, GROUP) && has_replica(&cluster, host, GroupId::new(2)));
             assert!(matches!(
                 cluster.read(host, Freshness::Linearizable),
-                Some(Answer::Refused(Refusal::NotLeader { leader: None }))
+                Some(NodeResponse::Refused(Refusal::NotLeader { leader: None }))
             ));
         }
-        // Another of that name has nothing of it.
+        // A new database of the same name starts empty.
         create(&mut cluster, 0);
         let group = GroupId::new(3);
         cluster.until(100, |cluster| cluster.leader(group).is_some());
-        cluster.pass(20);
+        cluster.advance(20);
         let leader = cluster.leader(group).unwrap();
         let request = Request::Get {
             collection: collection(),
             ids: vec![document()],
         };
         let freshness = Freshness::Linearizable;
-        let read = Ask::Read {
+        let read = NodeRequest::Read {
             group,
             request,
             freshness,
         };
-        let found = cluster.answer(leader, read);
+        let found = cluster.call(leader, read);
         assert!(
-            matches!(&found, Some(Answer::Read { result: Ok(Response::Documents(none)), .. }) if none.is_empty()),
+            matches!(&found, Some(NodeResponse::Read { result: Ok(Response::Documents(none)), .. }) if none.is_empty()),
             "{found:?}"
         );
-        cluster.until(200, |cluster| cluster.are_all_asleep());
+        cluster.until(200, |cluster| cluster.are_all_quiescent());
     }
 }
 
 #[test]
-fn who_was_away_deletes_it_when_it_is_back() {
-    let mut cluster = Cluster::asleep(3, 2, true);
-    let away = (0..3).find(|host| !cluster.node(*host).leads(META)).unwrap();
-    cluster.stop(away);
-    cluster.pass(QUIET);
+fn offline_node_deletes_database_after_restart() {
+    let mut cluster = Cluster::quiescent(3, 2, true);
+    let offline = (0..3).find(|host| !cluster.node(*host).leads(META)).unwrap();
+    cluster.stop(offline);
+    cluster.advance(QUIESCE_TICKS);
     delete(&mut cluster, 0);
-    cluster.start(away);
-    assert!(has(&cluster, away, GROUP));
-    cluster.until(100, |cluster| !has(cluster, away, GROUP));
-    cluster.until(200, |cluster| cluster.are_all_asleep());
-    cluster.stop(away);
-    cluster.start(away);
-    assert!(!has(&cluster, away, GROUP), "also after a start");
+    cluster.start(offline);
+    assert!(has_replica(&cluster, offline, GROUP));
+    cluster.until(100, |cluster| !has_replica(cluster, offline, GROUP));
+    cluster.until(200, |cluster| cluster.are_all_quiescent());
+    cluster.stop(offline);
+    cluster.start(offline);
+    assert!(
+        !has_replica(&cluster, offline, GROUP),
+        "the replica stays deleted after a restart"
+    );
 }
 
 #[test]
-fn a_new_database_is_led_at_once_and_by_the_node_that_stays_its_leader() {
-    let mut cluster = Cluster::asleep(3, 0, true);
-    // Each node has its turn, also the one that hears of the database before the others.
+fn desired_leader_of_new_database_is_elected_immediately() {
+    let mut cluster = Cluster::quiescent(3, 0, true);
+    // Each node leads one database, including the node that learns of it before the others.
     for number in 1..=3 {
         let group = GroupId::new(number);
         create(&mut cluster, number);
-        cluster.pass(1);
-        let leader = cluster.leader(group).expect("nobody waits for a timeout");
+        cluster.advance(1);
+        let leader = cluster
+            .leader(group)
+            .expect("the election must not wait for a timeout");
         let first = cluster.write(leader, group);
-        cluster.pass(QUIET);
+        cluster.advance(QUIESCE_TICKS);
         assert_eq!(cluster.write(leader, group).term, first.term);
     }
 }
 
 #[test]
-fn a_new_database_is_led_by_another_when_its_leader_is_away() {
-    let mut cluster = Cluster::asleep(3, 0, true);
-    let away = (0..3).find(|host| !cluster.node(*host).leads(META)).unwrap();
-    cluster.stop(away);
+fn new_database_elects_another_leader_if_desired_one_is_down() {
+    let mut cluster = Cluster::quiescent(3, 0, true);
+    let offline = (0..3).find(|host| !cluster.node(*host).leads(META)).unwrap();
+    cluster.stop(offline);
     for number in 1..=3 {
         let group = GroupId::new(number);
         create(&mut cluster, number);
-        cluster.until(QUIET, |cluster| cluster.leader(group).is_some());
+        cluster.until(QUIESCE_TICKS, |cluster| cluster.leader(group).is_some());
         cluster.write(cluster.leader(group).unwrap(), group);
     }
-    cluster.start(away);
+    cluster.start(offline);
     cluster.until(100, |cluster| {
-        (1..=3).any(|number| cluster.leader(GroupId::new(number)) == Some(away))
+        (1..=3).any(|number| cluster.leader(GroupId::new(number)) == Some(offline))
     });
 }

@@ -1,17 +1,17 @@
-//! Small clusters whose messages arrive at once.
+//! Node tests on small in-memory clusters with instant message delivery.
 
+mod batching;
+mod bootstrap;
 mod databases;
-mod force;
-mod founding;
+mod forced_failover;
+mod lease_state;
 mod outcomes;
+mod quiescence;
 mod rebalancing;
-mod sleep;
+mod shutdown;
 mod snapshots;
 mod space;
 mod staleness;
-mod standing;
-mod stepping_aside;
-mod taking;
 mod versions;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -27,23 +27,22 @@ use pliantdb_storage::store::{Durability, MemoryStore, OrderedStore};
 use super::*;
 use crate::meta::{MetaCommand, Mode};
 use crate::timing::Timing;
-use crate::{Applier, LogPoint};
+use crate::{Applier, EntryId};
 
 const TICK: Duration = Duration::from_millis(100);
-/// A group falls asleep when nothing has happened for 20 ticks; clusters here have had time for that.
-const QUIET: u32 = 40;
+/// Enough ticks for an idle group to quiesce, which takes 20.
+const QUIESCE_TICKS: u32 = 40;
 /// The first database.
 const GROUP: GroupId = GroupId::new(1);
 
-struct Machine {
+struct Host {
     log: Arc<MemoryStore>,
     state: Arc<MemoryStore>,
     apply_version: u16,
     process: Option<(Node<MemoryStore>, Applier<MemoryStore>)>,
 }
 
-impl Machine {
-    /// One that was never started.
+impl Host {
     fn new(apply_version: u16) -> Self {
         Self {
             log: Arc::default(),
@@ -54,28 +53,28 @@ impl Machine {
     }
 }
 
-/// Machines, of which the one at place 0 has node 1.
+/// The host at index 0 runs node 1.
 struct Cluster {
-    machines: Vec<Machine>,
+    hosts: Vec<Host>,
     now: Instant,
     starts: u64,
     sent: VecDeque<(usize, usize, Envelope)>,
-    /// From whom to whom nothing comes through.
-    cut: BTreeSet<(usize, usize)>,
-    /// What was delivered since this was emptied.
-    heard: Vec<Message>,
-    /// Who was sent a kind of message that not all versions understand.
-    later: BTreeSet<usize>,
-    /// The versions of the commands that were given to appliers since this was emptied.
+    /// The blocked links, as (from, to).
+    blocked_links: BTreeSet<(usize, usize)>,
+    /// The messages delivered since this was last cleared.
+    delivered: Vec<Message>,
+    /// The hosts that received a message above level 1.
+    got_newer_message: BTreeSet<usize>,
+    /// The versions of the commands applied since this was last cleared.
     versions: Vec<u16>,
-    answers: BTreeMap<u64, Answer>,
-    /// What each node has published.
-    standings: BTreeMap<(usize, GroupId), Standing>,
+    responses: BTreeMap<u64, NodeResponse>,
+    /// The lease states that each host has published.
+    lease_states: BTreeMap<(usize, GroupId), LeaseState>,
     tokens: u64,
-    /// By how much all walls are ahead, in milliseconds.
-    ahead: u64,
-    /// Where it takes long to put snapshots in place: what is yet to be done for that.
-    installing: Option<Vec<(usize, Task)>>,
+    /// The offset of all wall clocks, in milliseconds.
+    wall_offset_ms: u64,
+    /// When set, snapshot installation tasks are queued here instead of run.
+    deferred_installs: Option<Vec<(usize, Task)>>,
 }
 
 fn node(host: usize) -> NodeId {
@@ -83,40 +82,40 @@ fn node(host: usize) -> NodeId {
 }
 
 impl Cluster {
-    /// So many nodes with so many databases, where everything sleeps.
-    fn asleep(nodes: usize, databases: usize, is_quorum: bool) -> Self {
-        Self::asleep_at(pliantdb_core::APPLY_VERSION, nodes, databases, is_quorum)
+    /// A cluster in which all databases are quiescent.
+    fn quiescent(nodes: usize, databases: usize, is_quorum: bool) -> Self {
+        Self::quiescent_at(pliantdb_core::APPLY_VERSION, nodes, databases, is_quorum)
     }
 
-    /// The same, with nodes of the given apply version.
-    fn asleep_at(version: u16, nodes: usize, databases: usize, is_quorum: bool) -> Self {
+    /// Like `quiescent`, with nodes of the given apply version.
+    fn quiescent_at(version: u16, nodes: usize, databases: usize, is_quorum: bool) -> Self {
         let mut cluster = Self {
-            machines: Vec::new(),
+            hosts: Vec::new(),
             now: Instant::from_nanos(1 << 40),
             starts: 0,
             sent: VecDeque::new(),
-            cut: BTreeSet::new(),
-            heard: Vec::new(),
-            later: BTreeSet::new(),
+            blocked_links: BTreeSet::new(),
+            delivered: Vec::new(),
+            got_newer_message: BTreeSet::new(),
             versions: Vec::new(),
-            answers: BTreeMap::new(),
-            standings: BTreeMap::new(),
+            responses: BTreeMap::new(),
+            lease_states: BTreeMap::new(),
             tokens: 0,
-            ahead: 0,
-            installing: None,
+            wall_offset_ms: 0,
+            deferred_installs: None,
         };
         for host in 0..nodes {
             if host == 0 {
-                cluster.machines.push(Machine::new(version));
+                cluster.hosts.push(Host::new(version));
                 cluster.start(0);
                 let now = cluster.now();
-                cluster.node_mut(0).found(7, 0, now).unwrap();
+                cluster.node_mut(0).bootstrap(7, 0, now).unwrap();
             } else {
                 cluster.join(version);
             }
             cluster.until(100, |cluster| {
-                let is_in = |meta: &Meta| meta.nodes().len() == host + 1;
-                cluster.node(0).meta().is_some_and(is_in) && cluster.node(host).id() == Some(node(host))
+                let has_joined = |meta: &Meta| meta.nodes().len() == host + 1;
+                cluster.node(0).meta().is_some_and(has_joined) && cluster.node(host).id() == Some(node(host))
             });
             assert_eq!(cluster.node(host).cluster(), Some(7));
         }
@@ -129,15 +128,15 @@ impl Cluster {
         if is_quorum {
             cluster.switch(Mode::Quorum);
         }
-        cluster.until(200, |cluster| cluster.are_all_asleep());
-        cluster.heard.clear();
+        cluster.until(200, |cluster| cluster.are_all_quiescent());
+        cluster.delivered.clear();
         cluster
     }
 
     fn now(&self) -> Now {
         Now {
-            steady: self.now,
-            wall_ms: 1_800_000_000_000 + self.ahead + self.now.nanos() / 1_000_000,
+            monotonic: self.now,
+            wall_ms: 1_800_000_000_000 + self.wall_offset_ms + self.now.nanos() / 1_000_000,
         }
     }
 
@@ -145,23 +144,26 @@ impl Cluster {
         self.starts += 1;
         let settings = Settings {
             name: format!("machine-{host}"),
-            attributes: BTreeMap::from([(UNDERSTANDS.to_owned(), crate::wire::UNDERSTOOD.to_string())]),
-            apply_version: self.machines[host].apply_version,
+            attributes: BTreeMap::from([(
+                MESSAGE_LEVEL_ATTRIBUTE.to_owned(),
+                crate::wire::MESSAGE_LEVEL.to_string(),
+            )]),
+            apply_version: self.hosts[host].apply_version,
             seed: self.starts,
             timing: Timing::default(),
             limits: Limits::default(),
         };
         let now = self.now();
-        let machine = &mut self.machines[host];
+        let machine = &mut self.hosts[host];
         let (applier, found) = Applier::open(Arc::clone(&machine.state), settings.apply_version, ()).unwrap();
         let node = Node::open(settings, Arc::clone(&machine.log), found, now).unwrap();
         machine.process = Some((node, applier));
     }
 
-    /// Starts another machine, whose node is to join the first; gives its place.
+    /// Starts a new host that joins through the first one, and returns its index.
     fn join(&mut self, apply_version: u16) -> usize {
-        let host = self.machines.len();
-        self.machines.push(Machine::new(apply_version));
+        let host = self.hosts.len();
+        self.hosts.push(Host::new(apply_version));
         self.start(host);
         let token = u128::try_from(host).unwrap();
         self.node_mut(host).join(token, vec![Peer::Node(node(0))]);
@@ -169,54 +171,54 @@ impl Cluster {
     }
 
     fn stop(&mut self, host: usize) {
-        let machine = &mut self.machines[host];
+        let machine = &mut self.hosts[host];
         machine.process = None;
-        self.standings.retain(|(of, _), _| *of != host);
+        self.lease_states.retain(|(owner, _), _| *owner != host);
         machine.log.crash();
         machine.state.crash();
     }
 
     fn node(&self, host: usize) -> &Node<MemoryStore> {
-        &self.machines[host].process.as_ref().unwrap().0
+        &self.hosts[host].process.as_ref().unwrap().0
     }
 
     fn node_mut(&mut self, host: usize) -> &mut Node<MemoryStore> {
-        &mut self.machines[host].process.as_mut().unwrap().0
+        &mut self.hosts[host].process.as_mut().unwrap().0
     }
 
     fn up(&self) -> impl Iterator<Item = usize> + '_ {
-        (0..self.machines.len()).filter(|host| self.machines[*host].process.is_some())
+        (0..self.hosts.len()).filter(|host| self.hosts[*host].process.is_some())
     }
 
-    fn are_all_asleep(&self) -> bool {
+    fn are_all_quiescent(&self) -> bool {
         let mut nodes = self.up().map(|host| self.node(host));
-        nodes.all(|node| node.asleep() + 1 == node.groups.len())
+        nodes.all(|node| node.quiescent_count() + 1 == node.groups.len())
     }
 
-    /// The one that leads a group, if only one does.
+    /// The host that leads a group, if exactly one does.
     fn leader(&self, group: GroupId) -> Option<usize> {
         let mut leaders = self.up().filter(|host| self.node(*host).leads(group));
         leaders.next().filter(|_| leaders.next().is_none())
     }
 
-    fn is_asleep(&self, host: usize, group: GroupId) -> bool {
-        self.node(host).groups[&group].is_asleep()
+    fn is_quiescent(&self, host: usize, group: GroupId) -> bool {
+        self.node(host).groups[&group].is_quiescent()
     }
 
-    /// Gives a node something, and does all that comes of it on that machine at once.
+    /// Feeds an input to a node, and runs all resulting local work to completion.
     fn step(&mut self, host: usize, input: Input) {
         let now = self.now();
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {
-            let Machine { log, process, .. } = &mut self.machines[host];
+            let Host { log, process, .. } = &mut self.hosts[host];
             let Some((node, applier)) = process else {
                 return;
             };
             let outputs = node.step(now, input);
-            for (group, standing) in node.take_standings(now) {
-                match standing {
-                    Some(standing) => self.standings.insert((host, group), standing),
-                    None => self.standings.remove(&(host, group)),
+            for (group, lease_state) in node.take_lease_states(now) {
+                match lease_state {
+                    Some(lease_state) => self.lease_states.insert((host, group), lease_state),
+                    None => self.lease_states.remove(&(host, group)),
                 };
             }
             for output in outputs {
@@ -226,9 +228,9 @@ impl Cluster {
                         inputs.push_back(Input::Persisted(number));
                     }
                     Output::Run(task @ (Task::InstallChunk { .. } | Task::CompleteInstall { .. }))
-                        if self.installing.is_some() =>
+                        if self.deferred_installs.is_some() =>
                     {
-                        self.installing.get_or_insert_default().push((host, task));
+                        self.deferred_installs.get_or_insert_default().push((host, task));
                     }
                     Output::Run(task) => {
                         if let Task::Apply { entries, .. } = &task {
@@ -244,8 +246,8 @@ impl Cluster {
                         };
                         self.sent.push_back((host, to, envelope));
                     }
-                    Output::Reply { token, answer } => {
-                        self.answers.insert(token, answer);
+                    Output::Reply { token, response } => {
+                        self.responses.insert(token, response);
                     }
                     Output::Event(_) => {}
                 }
@@ -253,10 +255,10 @@ impl Cluster {
         }
     }
 
-    /// Does what has taken long.
-    fn install(&mut self) {
-        for (host, task) in self.installing.take().unwrap_or_default() {
-            let (_, applier) = self.machines[host].process.as_mut().unwrap();
+    /// Runs the queued installation tasks.
+    fn run_deferred_installs(&mut self) {
+        for (host, task) in self.deferred_installs.take().unwrap_or_default() {
+            let (_, applier) = self.hosts[host].process.as_mut().unwrap();
             if let Some(done) = applier.run(task) {
                 self.step(host, Input::Done(done));
             }
@@ -265,18 +267,21 @@ impl Cluster {
 
     fn deliver(&mut self) {
         while let Some((from, to, envelope)) = self.sent.pop_front() {
-            if !self.cut.contains(&(from, to)) && self.machines[to].process.is_some() {
-                if envelope.messages.iter().any(|message| message.needs() > 1) {
-                    self.later.insert(to);
+            if !self.blocked_links.contains(&(from, to)) && self.hosts[to].process.is_some() {
+                if envelope
+                    .messages
+                    .iter()
+                    .any(|message| message.required_level() > 1)
+                {
+                    self.got_newer_message.insert(to);
                 }
-                self.heard.extend(envelope.messages.clone());
+                self.delivered.extend(envelope.messages.clone());
                 self.step(to, Input::Receive(envelope));
             }
         }
     }
 
-    /// Lets so many ticks pass.
-    fn pass(&mut self, ticks: u32) {
+    fn advance(&mut self, ticks: u32) {
         for _ in 0..ticks {
             self.now = self.now.after(TICK);
             for host in self.up().collect::<Vec<_>>() {
@@ -286,44 +291,47 @@ impl Cluster {
         }
     }
 
-    /// Lets ticks pass until something is so; gives how many that were.
-    fn until(&mut self, most: u32, mut is_so: impl FnMut(&mut Self) -> bool) -> u32 {
-        for passed in 0..most {
-            if is_so(self) {
-                return passed;
+    /// Advances until `condition` holds, and returns the number of ticks that it took.
+    fn until(&mut self, max_ticks: u32, mut condition: impl FnMut(&mut Self) -> bool) -> u32 {
+        for elapsed in 0..max_ticks {
+            if condition(self) {
+                return elapsed;
             }
-            self.pass(1);
+            self.advance(1);
         }
-        panic!("not so after {most} ticks");
+        panic!("the condition does not hold after {max_ticks} ticks");
     }
 
-    fn ask(&mut self, host: usize, ask: Ask) -> u64 {
+    fn submit(&mut self, host: usize, request: NodeRequest) -> u64 {
         self.tokens += 1;
         let token = self.tokens;
-        self.step(host, Input::Ask { token, ask });
+        self.step(host, Input::Request { token, request });
         self.deliver();
         token
     }
 
-    /// What comes of a question within a second.
-    fn answer(&mut self, host: usize, ask: Ask) -> Option<Answer> {
-        let token = self.ask(host, ask);
+    /// Sends a request and waits up to a second for its response.
+    fn call(&mut self, host: usize, request: NodeRequest) -> Option<NodeResponse> {
+        let token = self.submit(host, request);
         for _ in 0..10 {
-            if self.answers.contains_key(&token) {
+            if self.responses.contains_key(&token) {
                 break;
             }
-            self.pass(1);
+            self.advance(1);
         }
-        self.answers.remove(&token)
+        self.responses.remove(&token)
     }
 
     fn change(&mut self, command: MetaCommand) {
         let leader = self.leader(META).unwrap();
-        let answer = self.answer(leader, Ask::Change(command));
-        assert!(matches!(answer, Some(Answer::Changed(Ok(_)))), "{answer:?}");
+        let response = self.call(leader, NodeRequest::Change(command));
+        assert!(
+            matches!(response, Some(NodeResponse::Changed(Ok(_)))),
+            "{response:?}"
+        );
     }
 
-    /// Begins a switch, and waits for its end.
+    /// Starts a switch and waits for it to complete.
     fn switch(&mut self, to: Mode) {
         self.change(MetaCommand::Switch { to });
         self.until(300, |cluster| {
@@ -332,11 +340,11 @@ impl Cluster {
         });
     }
 
-    fn write(&mut self, host: usize, group: GroupId) -> Mark {
+    fn write(&mut self, host: usize, group: GroupId) -> LogPosition {
         let operation = self.operation(group);
-        match self.answer(host, Ask::Write { group, operation }) {
-            Some(Answer::Written { at, result: Ok(_) }) => at,
-            answer => panic!("{answer:?}"),
+        match self.call(host, NodeRequest::Write { group, operation }) {
+            Some(NodeResponse::Written { at, result: Ok(_) }) => at,
+            response => panic!("{response:?}"),
         }
     }
 
@@ -362,14 +370,14 @@ impl Cluster {
         meta.group(group).unwrap().shard.clone().unwrap().database
     }
 
-    fn read(&mut self, host: usize, freshness: Freshness) -> Option<Answer> {
+    fn read(&mut self, host: usize, freshness: Freshness) -> Option<NodeResponse> {
         let request = Request::Get {
             collection: collection(),
             ids: vec![document()],
         };
-        self.answer(
+        self.call(
             host,
-            Ask::Read {
+            NodeRequest::Read {
                 group: GROUP,
                 request,
                 freshness,
@@ -377,10 +385,10 @@ impl Cluster {
         )
     }
 
-    /// Whether a read gives the document.
+    /// Whether a read returns the document.
     fn finds(&mut self, host: usize, freshness: Freshness) -> bool {
         match self.read(host, freshness) {
-            Some(Answer::Read {
+            Some(NodeResponse::Read {
                 result: Ok(Response::Documents(documents)),
                 ..
             }) => documents.len() == 1,
@@ -388,11 +396,11 @@ impl Cluster {
         }
     }
 
-    /// Nothing comes through between one and all others.
+    /// Partitions a host from all others.
     fn isolate(&mut self, host: usize) {
-        for other in 0..self.machines.len() {
+        for other in 0..self.hosts.len() {
             if other != host {
-                self.cut.extend([(host, other), (other, host)]);
+                self.blocked_links.extend([(host, other), (other, host)]);
             }
         }
     }

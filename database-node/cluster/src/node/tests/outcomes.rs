@@ -1,46 +1,49 @@
-//! What is said of the writes of a leader that was replaced.
+//! The outcomes reported for the pending writes of a deposed leader.
 
 use super::*;
 
 #[test]
-fn all_writes_that_cannot_be_committed_any_more_are_refused_as_not_done() {
-    let mut cluster = Cluster::asleep(3, 1, true);
+fn overwritten_writes_fail_with_not_leader() {
+    let mut cluster = Cluster::quiescent(3, 1, true);
     let (group, old) = (GROUP, cluster.leader(GROUP).unwrap());
     cluster.write(old, group);
     cluster.isolate(old);
-    // More than the next leader writes in their place.
+    // More entries than the next leader will overwrite.
     let tokens = [(); 8].map(|()| {
         let operation = cluster.operation(group);
-        cluster.ask(old, Ask::Write { group, operation })
+        cluster.submit(old, NodeRequest::Write { group, operation })
     });
-    cluster.until(QUIET, |cluster| {
+    cluster.until(QUIESCE_TICKS, |cluster| {
         cluster.leader(group).is_some_and(|new| new != old)
     });
-    cluster.cut.clear();
-    cluster.pass(100);
+    cluster.blocked_links.clear();
+    cluster.advance(100);
     for token in tokens {
-        let answer = &cluster.answers[&token];
+        let response = &cluster.responses[&token];
         assert!(
-            matches!(answer, Answer::Refused(Refusal::NotLeader { .. })),
-            "{answer:?}"
+            matches!(response, NodeResponse::Refused(Refusal::NotLeader { .. })),
+            "{response:?}"
         );
     }
 }
 
 #[test]
-fn a_write_whose_place_is_taken_by_what_is_not_committed_may_yet_be_done() {
-    let mut cluster = Cluster::asleep(3, 1, true);
+fn write_displaced_by_uncommitted_entry_has_unknown_outcome() {
+    let mut cluster = Cluster::quiescent(3, 1, true);
     let (group, leader) = (GROUP, cluster.leader(GROUP).unwrap());
     let last = cluster.write(leader, group);
-    // As it was proposed here in an earlier term, and is still in the log of another.
-    let earlier = LogPoint {
+    // Simulate a write that this node proposed in an earlier term, and that another replica may still have.
+    let earlier = EntryId {
         index: last.index + 1,
         term: last.term - 1,
     };
-    cluster.node_mut(leader).wait_for(group, earlier, u64::MAX);
+    cluster.node_mut(leader).register_write(group, earlier, u64::MAX);
     cluster.isolate(leader);
     let operation = cluster.operation(group);
-    cluster.ask(leader, Ask::Write { group, operation });
-    let answer = &cluster.answers[&u64::MAX];
-    assert!(matches!(answer, Answer::Refused(Refusal::Unknown)), "{answer:?}");
+    cluster.submit(leader, NodeRequest::Write { group, operation });
+    let response = &cluster.responses[&u64::MAX];
+    assert!(
+        matches!(response, NodeResponse::Refused(Refusal::OutcomeUnknown)),
+        "{response:?}"
+    );
 }

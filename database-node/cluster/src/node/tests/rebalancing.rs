@@ -33,7 +33,7 @@ impl Cluster {
                 .filter(|group| self.meta().groups()[group].voters.contains(&node(host)))
                 .count()
         };
-        (0..self.machines.len()).map(votes).collect()
+        (0..self.hosts.len()).map(votes).collect()
     }
 
     fn plan(&self) -> Option<&Plan> {
@@ -98,10 +98,13 @@ impl Cluster {
             };
             let operation =
                 Operation::write(self.database_of(group), WriteAction::Transact(vec![change]), None);
-            let answer = self.answer(self.leader(group).unwrap(), Ask::Write { group, operation });
+            let response = self.call(
+                self.leader(group).unwrap(),
+                NodeRequest::Write { group, operation },
+            );
             assert!(
-                matches!(answer, Some(Answer::Written { result: Ok(_), .. })),
-                "{answer:?}"
+                matches!(response, Some(NodeResponse::Written { result: Ok(_), .. })),
+                "{response:?}"
             );
         }
     }
@@ -117,9 +120,9 @@ impl Cluster {
 
     /// The snapshot bytes delivered in the next ticks.
     fn transferred_in(&mut self, ticks: u32) -> u64 {
-        self.heard.clear();
-        self.pass(ticks);
-        let chunks = self.heard.iter().filter_map(|message| match message {
+        self.delivered.clear();
+        self.advance(ticks);
+        let chunks = self.delivered.iter().filter_map(|message| match message {
             Message::Chunk(fetched) if fetched.group != META => fetched.chunk.as_ref(),
             _ => None,
         });
@@ -128,7 +131,7 @@ impl Cluster {
 
     /// Four nodes and one full database, with a plan that moves it from the first node to the last.
     fn with_one_planned_move() -> Self {
-        let mut cluster = Self::asleep(3, 1, true);
+        let mut cluster = Self::quiescent(3, 1, true);
         cluster.configure(Approval::Manual, 600);
         cluster.fill(GROUP);
         cluster.add_nodes(1);
@@ -168,14 +171,14 @@ impl Cluster {
                 collection: collection(),
                 ids: vec![document()],
             };
-            let read = Ask::Read {
+            let read = NodeRequest::Read {
                 group,
                 request,
                 freshness: Freshness::Linearizable,
             };
-            let answer = self.answer(self.leader(group).unwrap(), read);
-            let found = matches!(&answer, Some(Answer::Read { result: Ok(Response::Documents(found)), .. }) if found.len() == 1);
-            assert!(found, "{group}: {answer:?}");
+            let response = self.call(self.leader(group).unwrap(), read);
+            let found = matches!(&response, Some(NodeResponse::Read { result: Ok(Response::Documents(found)), .. }) if found.len() == 1);
+            assert!(found, "{group}: {response:?}");
         }
     }
 
@@ -188,7 +191,7 @@ impl Cluster {
 
 #[test]
 fn new_nodes_get_their_share_and_drained_nodes_return_it() {
-    let mut cluster = Cluster::asleep(3, 10, true);
+    let mut cluster = Cluster::quiescent(3, 10, true);
     cluster.write_to_all();
     cluster.add_nodes(2);
     cluster.measure(1_000, 1 << 30);
@@ -197,7 +200,7 @@ fn new_nodes_get_their_share_and_drained_nodes_return_it() {
         cluster.progress().state == PlannerState::Balanced
     });
     assert_eq!(cluster.replica_counts(), [6; 5]);
-    cluster.pass(10);
+    cluster.advance(10);
     assert!(
         cluster.up().all(|host| cluster.node(host).groups.len() == 7),
         "sources delete their replicas"
@@ -223,7 +226,7 @@ fn a_plan_waits_for_its_permit_and_copies_at_the_bandwidth() {
     assert_eq!(cluster.transferred_in(100), 0);
     cluster.permit(10, None);
     assert_eq!(cluster.transferred_in(95), 0);
-    cluster.pass(25);
+    cluster.advance(25);
     let transferred = cluster.transferred_in(60);
     assert!(
         transferred.abs_diff(6 * BANDWIDTH) < 6 * BANDWIDTH / 10,
@@ -257,7 +260,7 @@ fn the_close_rolls_a_transfer_back_and_the_next_permit_resumes_it() {
     cluster.permit(0, None);
     assert!(cluster.transferred_in(30) > 0);
     cluster.permit(0, Some(1));
-    cluster.pass(11);
+    cluster.advance(11);
     assert_eq!(cluster.transferred_in(100), 0);
     assert!(cluster.is_in_place() && !cluster.node(3).groups.contains_key(&GROUP));
     assert_eq!(cluster.plan().unwrap().steps[0].state, MoveState::Pending);
@@ -269,12 +272,12 @@ fn the_close_rolls_a_transfer_back_and_the_next_permit_resumes_it() {
 #[test]
 fn the_receiver_stops_at_the_close_without_a_meta_leader_and_with_its_clock_set_back() {
     let mut cluster = Cluster::with_one_planned_move();
-    cluster.ahead = 3_600_000;
+    cluster.wall_offset_ms = 3_600_000;
     cluster.permit(0, None);
-    cluster.pass(15);
+    cluster.advance(15);
     cluster.permit(0, Some(3));
-    cluster.pass(5);
-    cluster.ahead = 0;
+    cluster.advance(5);
+    cluster.wall_offset_ms = 0;
     // The meta group stops on every node, and the database's group continues.
     for host in 0..4 {
         cluster
@@ -296,7 +299,7 @@ fn a_cancelled_plan_stays_stopped_under_automatic_approval() {
     assert!(cluster.transferred_in(30) > 0);
     let plan = cluster.plan().unwrap().id;
     cluster.change(MetaCommand::Rebalance(RebalanceCommand::Cancel { plan }));
-    cluster.pass(5);
+    cluster.advance(5);
     assert_eq!(cluster.transferred_in(200), 0);
     assert!(cluster.is_in_place() && cluster.plan().is_some_and(|current| current.id == plan));
     cluster.permit(0, None);
@@ -311,10 +314,10 @@ fn a_move_survives_a_crash_of_any_node() {
         cluster.permit(0, None);
         assert!(cluster.transferred_in(40) > 0);
         cluster.stop(host);
-        cluster.pass(50);
+        cluster.advance(50);
         cluster.start(host);
         cluster.measure(SIZE, 1 << 30);
-        cluster.pass(20);
+        cluster.advance(20);
         assert_eq!(cluster.until_plan_ends(), PlanEnd::Completed, "host {host}");
         assert_eq!(cluster.replica_counts(), [0, 1, 1, 1]);
         cluster.assert_documents_are_readable();
@@ -337,7 +340,7 @@ fn a_move_whose_target_cannot_stage_chunks_is_rolled_back() {
     let mut cluster = Cluster::with_one_planned_move();
     cluster.permit(0, None);
     assert!(cluster.transferred_in(30) > 0);
-    cluster.machines[3].state.set_fault(Fault::NoSpace);
+    cluster.hosts[3].state.set_fault(Fault::NoSpace);
     cluster.until(800, |cluster| cluster.plan().unwrap().steps[0].failures == 1);
     assert_eq!(cluster.replica_counts(), [1, 1, 1, 0]);
 }
@@ -350,13 +353,13 @@ fn a_busy_database_needs_only_one_snapshot() {
         (limits.flush_entries, limits.tail_entries) = (2, 2);
     }
     cluster.permit(0, None);
-    cluster.heard.clear();
+    cluster.delivered.clear();
     cluster.until(300, |cluster| {
         for _ in 0..5 {
             let (operation, leader) = (cluster.operation(GROUP), cluster.leader(GROUP).unwrap_or(1));
-            cluster.ask(
+            cluster.submit(
                 leader,
-                Ask::Write {
+                NodeRequest::Write {
                     group: GROUP,
                     operation,
                 },
@@ -364,7 +367,7 @@ fn a_busy_database_needs_only_one_snapshot() {
         }
         cluster.plan().is_none()
     });
-    let snapshots = cluster.heard.iter().filter_map(|message| match message {
+    let snapshots = cluster.delivered.iter().filter_map(|message| match message {
         Message::Chunk(fetched) if fetched.group == GROUP => Some(fetched.snapshot),
         _ => None,
     });
@@ -373,12 +376,12 @@ fn a_busy_database_needs_only_one_snapshot() {
 
 #[test]
 fn replicas_of_an_unreachable_node_are_rebuilt_after_the_repair_delay_without_a_permit() {
-    let mut cluster = Cluster::asleep(3, 2, true);
+    let mut cluster = Cluster::quiescent(3, 2, true);
     cluster.configure(Approval::Manual, 20);
     cluster.write_to_all();
     cluster.add_nodes(1);
     cluster.stop(1);
-    cluster.pass(150);
+    cluster.advance(150);
     assert_eq!(cluster.replica_counts(), [2, 2, 2, 0]);
     cluster.until(300, |cluster| {
         cluster.replica_counts() == [2, 0, 2, 2] && cluster.is_in_place()
@@ -388,7 +391,7 @@ fn replicas_of_an_unreachable_node_are_rebuilt_after_the_repair_delay_without_a_
 
 #[test]
 fn the_replication_factor_changes_without_a_permit() {
-    let mut cluster = Cluster::asleep(5, 3, true);
+    let mut cluster = Cluster::quiescent(5, 3, true);
     cluster.configure(Approval::Manual, 600);
     cluster.write_to_all();
     for factor in [5, 3] {
@@ -405,16 +408,16 @@ fn the_replication_factor_changes_without_a_permit() {
 
 #[test]
 fn a_drain_that_cannot_finish_is_refused_by_database() {
-    let mut cluster = Cluster::asleep(3, 1, true);
+    let mut cluster = Cluster::quiescent(3, 1, true);
     cluster.add_nodes(1);
     let refusal = |cluster: &mut Cluster| {
-        cluster.pass(20);
+        cluster.advance(20);
         let drain = MetaCommand::SetDraining {
             node: node(0),
             is_draining: true,
         };
-        match cluster.answer(cluster.leader(META).unwrap(), Ask::Change(drain)) {
-            Some(Answer::Refused(refusal)) => refusal.to_string(),
+        match cluster.call(cluster.leader(META).unwrap(), NodeRequest::Change(drain)) {
+            Some(NodeResponse::Refused(refusal)) => refusal.to_string(),
             other => panic!("{other:?}"),
         }
     };
@@ -432,13 +435,13 @@ fn a_drain_that_cannot_finish_is_refused_by_database() {
 
 #[test]
 fn forced_recovery_works_when_no_node_holds_every_database() {
-    let mut cluster = Cluster::asleep(5, 0, true);
+    let mut cluster = Cluster::quiescent(5, 0, true);
     cluster.configure(Approval::Manual, 600);
     for name in ["a", "b", "c", "d", "e"] {
         let (name, slots) = (name.parse().unwrap(), SlotCount::default());
         cluster.change(MetaCommand::CreateDatabase { name, slots });
     }
-    cluster.pass(30);
+    cluster.advance(30);
     cluster.write_to_all();
     let groups = cluster.databases();
     let holds = |host: usize, group: &GroupId| cluster.node(host).groups.contains_key(group);
@@ -446,55 +449,55 @@ fn forced_recovery_works_when_no_node_holds_every_database() {
     let other = (1..5)
         .find(|other| groups.iter().all(|group| holds(0, group) || holds(*other, group)))
         .unwrap();
-    cluster.pass(10);
+    cluster.advance(10);
     for host in (1..5).filter(|host| *host != other) {
         cluster.stop(host);
     }
-    cluster.pass(40);
+    cluster.advance(40);
     let consent = Consent::ProcessGone;
-    for ask in [
-        Ask::ForceMeta { consent },
-        Ask::Force {
+    for request in [
+        NodeRequest::UnsafeRecover { consent },
+        NodeRequest::ForceFailover {
             leader: Some(node(0)),
             consent,
         },
     ] {
-        let token = cluster.ask(0, ask);
-        cluster.until(100, |cluster| cluster.answers.contains_key(&token));
+        let token = cluster.submit(0, request);
+        cluster.until(100, |cluster| cluster.responses.contains_key(&token));
         assert!(
-            matches!(cluster.answers[&token], Answer::Changed(Ok(_))),
+            matches!(cluster.responses[&token], NodeResponse::Changed(Ok(_))),
             "{:?}",
-            cluster.answers[&token]
+            cluster.responses[&token]
         );
-        cluster.pass(50);
+        cluster.advance(50);
     }
     cluster.until(500, |cluster| {
         groups.iter().all(|group| cluster.leader(*group) == Some(0))
     });
-    cluster.pass(20);
+    cluster.advance(20);
     cluster.assert_documents_are_readable();
 }
 
 #[test]
 fn a_held_back_cluster_writes_version_1_and_refuses_rebalancing() {
-    let mut cluster = Cluster::asleep_at(1, 3, 1, true);
+    let mut cluster = Cluster::quiescent_at(1, 3, 1, true);
     for host in 0..3 {
         cluster.stop(host);
-        cluster.machines[host].apply_version = 2;
+        cluster.hosts[host].apply_version = 2;
         cluster.start(host);
         cluster.node_mut(host).settings.limits.max_apply_version = 1;
-        cluster.pass(60);
+        cluster.advance(60);
     }
     assert_eq!(cluster.node(0).meta.as_ref().unwrap().record_version(), 1);
     let cancel = MetaCommand::Rebalance(RebalanceCommand::Cancel { plan: 1 });
-    let (leader, written) = (cluster.leader(META).unwrap(), cluster.node(0).meta_written());
-    let answer = cluster.answer(leader, Ask::Change(cancel));
+    let (leader, written) = (cluster.leader(META).unwrap(), cluster.node(0).meta_last_index());
+    let response = cluster.call(leader, NodeRequest::Change(cancel));
     assert!(
-        matches!(&answer, Some(Answer::Refused(why)) if why.to_string().contains("machine-2")),
-        "{answer:?}"
+        matches!(&response, Some(NodeResponse::Refused(refusal)) if refusal.to_string().contains("machine-2")),
+        "{response:?}"
     );
     assert_eq!(
-        cluster.node(0).meta_written(),
+        cluster.node(0).meta_last_index(),
         written,
         "older nodes would halt on the entry"
     );
@@ -503,8 +506,8 @@ fn a_held_back_cluster_writes_version_1_and_refuses_rebalancing() {
         cluster.node_mut(host).settings.limits.max_apply_version = u16::MAX;
     }
     cluster.until(50, |cluster| cluster.meta().supports_rebalancing());
-    cluster.pass(10);
-    let stored: Checkpoint = crate::log::read_checkpoint(cluster.machines[1].log.as_ref())
+    cluster.advance(10);
+    let stored: Checkpoint = crate::log::read_checkpoint(cluster.hosts[1].log.as_ref())
         .unwrap()
         .unwrap();
     assert_eq!(
@@ -551,10 +554,9 @@ fn a_node_that_a_pending_placement_fix_needs_cannot_drain() {
         node: node(3),
         is_draining: true,
     };
-    let answer = cluster.answer(cluster.leader(META).unwrap(), Ask::Change(drain));
-    let is_refused =
-        matches!(&answer, Some(Answer::Refused(why)) if why.to_string().contains("database-0 needs 3"));
-    assert!(is_refused, "{answer:?}");
+    let response = cluster.call(cluster.leader(META).unwrap(), NodeRequest::Change(drain));
+    let is_refused = matches!(&response, Some(NodeResponse::Refused(refusal)) if refusal.to_string().contains("database-0 needs 3"));
+    assert!(is_refused, "{response:?}");
 }
 
 #[test]

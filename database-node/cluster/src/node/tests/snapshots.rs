@@ -1,98 +1,101 @@
-//! Many groups give their state to one that is new.
+//! Snapshot transfers to new nodes.
 
 use super::*;
 
 #[test]
-fn a_new_node_gets_the_state_of_many_groups_at_once() {
+fn new_node_fetches_many_snapshots_concurrently() {
     const GROUPS: usize = 40;
-    let mut cluster = Cluster::asleep(1, GROUPS, false);
-    let mark = cluster.write(0, GROUP);
+    let mut cluster = Cluster::quiescent(1, GROUPS, false);
+    let position = cluster.write(0, GROUP);
     for number in 2..=GROUPS {
         cluster.write(0, GroupId::new(number as u64));
     }
     cluster.join(pliantdb_core::APPLY_VERSION);
-    // Each fetches once: nobody's snapshot gives way to another's.
-    let passed = cluster.until(100, |cluster| {
+    // Each group fetches once: no snapshot evicts that of another group.
+    let elapsed = cluster.until(100, |cluster| {
         let replicas = cluster.node(1).replicas();
         let has = |report: &&crate::wire::ReplicaReport| report.group != META && report.applied > 1;
         replicas.iter().filter(has).count() == GROUPS
     });
-    assert!(passed < 40, "{passed} ticks");
+    assert!(elapsed < 40, "{elapsed} ticks");
     assert!(
-        cluster.finds(1, Freshness::AtLeast(mark)),
-        "what was written is there"
+        cluster.finds(1, Freshness::AtLeast(position)),
+        "the new node has the write"
     );
-    cluster.until(200, |cluster| cluster.are_all_asleep());
-    // What nobody fetches any more is let go of.
-    cluster.pass(700);
-    let (_, applier) = cluster.machines[0].process.as_ref().unwrap();
+    cluster.until(200, |cluster| cluster.are_all_quiescent());
+    // Unused snapshots are released.
+    cluster.advance(700);
+    let (_, applier) = cluster.hosts[0].process.as_ref().unwrap();
     assert_eq!(applier.snapshots_held(), 0);
 }
 
 #[test]
-fn a_snapshot_that_takes_long_to_be_put_in_place_is_neither_given_up_nor_fetched_again() {
-    let mut cluster = Cluster::asleep(1, 1, false);
-    let mark = cluster.write(0, GROUP);
-    cluster.installing = Some(Vec::new());
+fn slow_installation_is_neither_abandoned_nor_repeated() {
+    let mut cluster = Cluster::quiescent(1, 1, false);
+    let position = cluster.write(0, GROUP);
+    cluster.deferred_installs = Some(Vec::new());
     cluster.join(pliantdb_core::APPLY_VERSION);
     cluster.until(100, |cluster| {
-        let installing = cluster.installing.as_ref();
+        let installing = cluster.deferred_installs.as_ref();
         installing.is_some_and(|installing| !installing.is_empty())
     });
     let replica = cluster.node(1).groups[&GROUP].replica();
-    // Longer than its last chunk is waited for, and than the snapshot is.
-    cluster.pass(150);
-    let told = cluster.node(1).replicas();
-    let told = told.iter().find(|told| told.group == GROUP).unwrap();
-    assert_eq!((told.replica, &told.halted), (replica, &None));
+    // Longer than both the chunk timeout and the fetch timeout.
+    cluster.advance(150);
+    let report = cluster.node(1).replicas();
+    let report = report.iter().find(|report| report.group == GROUP).unwrap();
+    assert_eq!((report.replica, &report.halted), (replica, &None));
     assert_eq!(
-        cluster.installing.as_ref().map(Vec::len),
+        cluster.deferred_installs.as_ref().map(Vec::len),
         Some(1),
-        "once is enough"
+        "the installation starts only once"
     );
-    cluster.install();
-    cluster.until(50, |cluster| cluster.finds(1, Freshness::AtLeast(mark)));
+    cluster.run_deferred_installs();
+    cluster.until(50, |cluster| cluster.finds(1, Freshness::AtLeast(position)));
     assert_eq!(cluster.node(1).groups[&GROUP].replica(), replica);
 }
 
 #[test]
-fn a_snapshot_that_cannot_be_put_in_place_is_asked_for_no_longer() {
-    let mut cluster = Cluster::asleep(1, 1, false);
+fn failed_installation_stops_the_fetch() {
+    let mut cluster = Cluster::quiescent(1, 1, false);
     cluster.write(0, GROUP);
-    cluster.installing = Some(Vec::new());
+    cluster.deferred_installs = Some(Vec::new());
     cluster.join(pliantdb_core::APPLY_VERSION);
     cluster.until(100, |cluster| {
-        let installing = cluster.installing.as_ref();
+        let installing = cluster.deferred_installs.as_ref();
         installing.is_some_and(|installing| !installing.is_empty())
     });
     assert!(cluster.node(1).is_fetching(GROUP));
     let (group, error) = (Some(GROUP), pliantdb_storage::StorageError::Closed);
-    cluster.step(1, Input::Done(crate::applier::Done::Failed { group, error }));
+    cluster.step(
+        1,
+        Input::Done(crate::applier::TaskResult::Failed { group, error }),
+    );
     assert!(!cluster.node(1).is_fetching(GROUP));
 }
 
 #[test]
-fn a_snapshot_that_a_start_could_not_put_in_place_is_told_of_and_another_replica_fetches_it() {
-    let mut cluster = Cluster::asleep(3, 1, false);
-    let mark = cluster.write(0, GROUP);
-    cluster.pass(10);
+fn replica_is_replaced_if_installation_fails_at_startup() {
+    let mut cluster = Cluster::quiescent(3, 1, false);
+    let position = cluster.write(0, GROUP);
+    cluster.advance(10);
     let replica = cluster.node(2).groups[&GROUP].replica();
     cluster.stop(2);
-    // As of when it fetched its first state: a log without entries.
+    // Reset the log to empty, as when the replica fetched its first snapshot.
     let record = crate::log::LogRecord {
         replica,
         incarnation: crate::ids::Incarnation::FIRST,
         term: 0,
         vote: 0,
         commit: 0,
-        truncated: LogPoint::default(),
+        truncated: EntryId::default(),
         created: crate::ids::Epoch::default(),
         forced: None,
         fork: None,
     };
     let (log, state) = (
-        Arc::clone(&cluster.machines[2].log),
-        Arc::clone(&cluster.machines[2].state),
+        Arc::clone(&cluster.hosts[2].log),
+        Arc::clone(&cluster.hosts[2].state),
     );
     let mut batch = Batch::default();
     let members = crate::group::config::Members::default();
@@ -101,25 +104,27 @@ fn a_snapshot_that_a_start_could_not_put_in_place_is_told_of_and_another_replica
     cleared
         .reset(
             &mut batch,
-            LogPoint::default(),
+            EntryId::default(),
             crate::group::config::Members::default(),
         )
         .unwrap();
     log.write(&batch, Durability::Synced).unwrap();
-    // The disk was full when the start went on with the installation.
+    // Simulate a full disk when the installation resumed at startup.
     cluster.start(2);
-    let (applier, mut found) = Applier::open(state, pliantdb_core::APPLY_VERSION, ()).unwrap();
-    found.positions.remove(&GROUP);
-    found.failed.insert(GROUP, pliantdb_storage::StorageError::Closed);
+    let (applier, mut recovered) = Applier::open(state, pliantdb_core::APPLY_VERSION, ()).unwrap();
+    recovered.positions.remove(&GROUP);
+    recovered
+        .failed
+        .insert(GROUP, pliantdb_storage::StorageError::Closed);
     let settings = cluster.node(2).settings.clone();
-    let node = Node::open(settings, log, found, cluster.now()).unwrap();
-    cluster.machines[2].process = Some((node, applier));
-    let told = cluster.node(2).replicas();
-    let told = told.iter().find(|told| told.group == GROUP).unwrap();
-    assert!(told.replica == replica && told.halted.is_some());
+    let node = Node::open(settings, log, recovered, cluster.now()).unwrap();
+    cluster.hosts[2].process = Some((node, applier));
+    let report = cluster.node(2).replicas();
+    let report = report.iter().find(|report| report.group == GROUP).unwrap();
+    assert!(report.replica == replica && report.halted.is_some());
     cluster.until(200, |cluster| {
         let replicas = cluster.node(2).replicas();
-        let is_new = |told: &crate::wire::ReplicaReport| told.group == GROUP && told.replica != replica;
-        replicas.iter().any(is_new) && cluster.finds(2, Freshness::AtLeast(mark))
+        let is_new = |report: &crate::wire::ReplicaReport| report.group == GROUP && report.replica != replica;
+        replicas.iter().any(is_new) && cluster.finds(2, Freshness::AtLeast(position))
     });
 }

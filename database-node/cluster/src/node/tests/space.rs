@@ -1,8 +1,8 @@
-//! A disk that is nearly full.
+//! Behaviour when a disk is nearly full.
 
 use super::*;
 
-fn write(text: &str) -> Ask {
+fn write(text: &str) -> NodeRequest {
     let change = DocumentChange {
         collection: collection(),
         id: document(),
@@ -15,47 +15,47 @@ fn write(text: &str) -> Ask {
     let action = WriteAction::Transact(vec![change]);
     let operation = Operation::write("database-0".parse().unwrap(), action, None);
     let group = GROUP;
-    Ask::Write { group, operation }
+    NodeRequest::Write { group, operation }
 }
 
 #[test]
-fn a_leader_that_is_short_of_room_answers_reads_and_refuses_writes() {
-    let mut cluster = Cluster::asleep(1, 1, false);
-    let written = cluster.answer(0, write("1"));
+fn leader_low_on_space_serves_reads_and_rejects_writes() {
+    let mut cluster = Cluster::quiescent(1, 1, false);
+    let written = cluster.call(0, write("1"));
     assert!(
-        matches!(written, Some(Answer::Written { result: Ok(_), .. })),
+        matches!(written, Some(NodeResponse::Written { result: Ok(_), .. })),
         "{written:?}"
     );
 
-    cluster.step(0, Input::Space(Room::Little));
+    cluster.step(0, Input::Space(FreeSpaceLevel::Low));
     assert_eq!(
-        cluster.answer(0, write("2")),
-        Some(Answer::Refused(Refusal::DiskFull))
+        cluster.call(0, write("2")),
+        Some(NodeResponse::Refused(Refusal::DiskFull))
     );
     for freshness in [Freshness::Linearizable, Freshness::Quorum] {
-        let answer = cluster.read(0, freshness);
-        let Some(Answer::Read {
+        let response = cluster.read(0, freshness);
+        let Some(NodeResponse::Read {
             result: Ok(Response::Documents(found)),
             ..
-        }) = answer
+        }) = response
         else {
-            panic!("{answer:?}");
+            panic!("{response:?}");
         };
         assert_eq!(found.first().map(|document| document.body.as_str()), Some("1"));
     }
-    // What the cluster itself has to note goes on.
+    // Meta commands still succeed.
     let (name, slots) = ("other".parse().unwrap(), SlotCount::try_from(4).unwrap());
     cluster.change(MetaCommand::CreateDatabase { name, slots });
 
-    cluster.step(0, Input::Space(Room::Enough));
-    let written = cluster.answer(0, write("3"));
+    cluster.step(0, Input::Space(FreeSpaceLevel::Sufficient));
+    let written = cluster.call(0, write("3"));
     assert!(
-        matches!(written, Some(Answer::Written { result: Ok(_), .. })),
+        matches!(written, Some(NodeResponse::Written { result: Ok(_), .. })),
         "{written:?}"
     );
 }
 
-fn delete() -> Ask {
+fn delete() -> NodeRequest {
     let change = DocumentChange {
         collection: collection(),
         id: document(),
@@ -68,48 +68,48 @@ fn delete() -> Ask {
         None,
     );
     let group = GROUP;
-    Ask::Write { group, operation }
+    NodeRequest::Write { group, operation }
 }
 
 #[test]
-fn what_frees_room_is_taken_while_there_is_a_little_and_logs_give_theirs_back() {
-    let mut cluster = Cluster::asleep(2, 1, false);
+fn low_space_allows_deletes_and_compacts_logs() {
+    let mut cluster = Cluster::quiescent(2, 1, false);
     for text in ["1", "2", "3"] {
-        let written = cluster.answer(0, write(text));
+        let written = cluster.call(0, write(text));
         assert!(
-            matches!(written, Some(Answer::Written { result: Ok(_), .. })),
+            matches!(written, Some(NodeResponse::Written { result: Ok(_), .. })),
             "{written:?}"
         );
     }
-    let kept = |cluster: &Cluster| {
-        let (node, _) = cluster.machines[0].process.as_ref().unwrap();
+    let log_len = |cluster: &Cluster| {
+        let (node, _) = cluster.hosts[0].process.as_ref().unwrap();
         node.groups[&GROUP].log().len()
     };
-    assert!(kept(&cluster) >= 3);
-    cluster.step(0, Input::Space(Room::None));
+    assert!(log_len(&cluster) >= 3);
+    cluster.step(0, Input::Space(FreeSpaceLevel::Exhausted));
     assert_eq!(
-        cluster.answer(0, delete()),
-        Some(Answer::Refused(Refusal::DiskFull))
+        cluster.call(0, delete()),
+        Some(NodeResponse::Refused(Refusal::DiskFull))
     );
-    cluster.step(0, Input::Space(Room::Little));
-    let deleted = cluster.answer(0, delete());
+    cluster.step(0, Input::Space(FreeSpaceLevel::Low));
+    let deleted = cluster.call(0, delete());
     assert!(
-        matches!(deleted, Some(Answer::Written { result: Ok(_), .. })),
+        matches!(deleted, Some(NodeResponse::Written { result: Ok(_), .. })),
         "{deleted:?}"
     );
-    // The other one has all of it, so it needs nothing of the log.
-    cluster.step(0, Input::Space(Room::Little));
-    assert_eq!(kept(&cluster), 0);
-    cluster.step(0, Input::Space(Room::Enough));
-    let written = cluster.answer(0, write("4"));
+    // The other replica is up to date, so the whole log can be compacted.
+    cluster.step(0, Input::Space(FreeSpaceLevel::Low));
+    assert_eq!(log_len(&cluster), 0);
+    cluster.step(0, Input::Space(FreeSpaceLevel::Sufficient));
+    let written = cluster.call(0, write("4"));
     assert!(
-        matches!(written, Some(Answer::Written { result: Ok(_), .. })),
+        matches!(written, Some(NodeResponse::Written { result: Ok(_), .. })),
         "{written:?}"
     );
     assert_eq!(
-        cluster.machines[1].process.as_ref().unwrap().0.groups[&GROUP].last(),
+        cluster.hosts[1].process.as_ref().unwrap().0.groups[&GROUP].last(),
         {
-            let (node, _) = cluster.machines[0].process.as_ref().unwrap();
+            let (node, _) = cluster.hosts[0].process.as_ref().unwrap();
             node.groups[&GROUP].last()
         }
     );

@@ -1,4 +1,4 @@
-//! The versions of commands: what leaders write while nodes are upgraded, and what becomes of those that are behind.
+//! Apply versions: which version leaders write during an upgrade, and what happens to older nodes.
 
 use pliantdb_core::{Command, Timestamp};
 
@@ -7,7 +7,7 @@ use crate::group::payload::Payload;
 
 fn upgrade(cluster: &mut Cluster, host: usize, apply_version: u16) {
     cluster.stop(host);
-    cluster.machines[host].apply_version = apply_version;
+    cluster.hosts[host].apply_version = apply_version;
     cluster.start(host);
     cluster.until(200, |cluster| {
         let meta = cluster
@@ -16,22 +16,22 @@ fn upgrade(cluster: &mut Cluster, host: usize, apply_version: u16) {
         meta.is_some_and(|meta| meta.nodes()[&node(host)].apply_version == apply_version)
             && cluster.leader(GROUP).is_some()
     });
-    cluster.pass(20);
+    cluster.advance(20);
 }
 
-/// Writes, and gives the version that every replica was given.
-fn written(cluster: &mut Cluster) -> u16 {
+/// Writes a command, and returns the version that every replica applied.
+fn written_version(cluster: &mut Cluster) -> u16 {
     let leader = cluster.leader(GROUP).unwrap();
     cluster.versions.clear();
     cluster.write(leader, GROUP);
-    cluster.pass(10);
+    cluster.advance(10);
     let version = cluster.versions[0];
-    let of_voters = vec![version; cluster.machines.len()];
+    let of_voters = vec![version; cluster.hosts.len()];
     assert_eq!(cluster.versions, of_voters);
     version
 }
 
-fn gate(cluster: &Cluster, host: usize) -> u16 {
+fn cluster_version(cluster: &Cluster, host: usize) -> u16 {
     cluster.node(host).meta().unwrap().apply_version()
 }
 
@@ -46,84 +46,93 @@ fn halts(cluster: &Cluster) -> Vec<(usize, GroupId, String)> {
 }
 
 #[test]
-fn leaders_write_the_next_version_when_the_last_node_can_apply_it() {
-    let mut cluster = Cluster::asleep_at(1, 3, 1, true);
-    assert_eq!(written(&mut cluster), 1);
+fn leaders_write_new_version_after_last_node_upgrades() {
+    let mut cluster = Cluster::quiescent_at(1, 3, 1, true);
+    assert_eq!(written_version(&mut cluster), 1);
     let mut leaders = BTreeSet::new();
     for host in [0, 1] {
         upgrade(&mut cluster, host, 2);
-        assert_eq!((written(&mut cluster), gate(&cluster, 0)), (1, 1));
-        leaders.insert(cluster.machines[cluster.leader(GROUP).unwrap()].apply_version);
+        assert_eq!(
+            (written_version(&mut cluster), cluster_version(&cluster, 0)),
+            (1, 1)
+        );
+        leaders.insert(cluster.hosts[cluster.leader(GROUP).unwrap()].apply_version);
     }
-    assert!(leaders.contains(&2), "one that knows more wrote what all know");
+    assert!(
+        leaders.contains(&2),
+        "an upgraded leader must have written the old version"
+    );
     upgrade(&mut cluster, 2, 3);
-    assert_eq!((written(&mut cluster), gate(&cluster, 0)), (2, 2));
+    assert_eq!(
+        (written_version(&mut cluster), cluster_version(&cluster, 0)),
+        (2, 2)
+    );
     assert_eq!(halts(&cluster), []);
-    // Entries of both versions are applied again by whoever starts anew.
+    // Restarted nodes replay entries of both versions.
     for host in 0..3 {
         upgrade(&mut cluster, host, 2);
-        assert_eq!(written(&mut cluster), 2);
+        assert_eq!(written_version(&mut cluster), 2);
     }
     assert_eq!(halts(&cluster), []);
 }
 
 #[test]
-fn a_node_that_goes_back_to_a_version_before_stops_where_later_commands_are() {
-    let mut cluster = Cluster::asleep_at(1, 3, 1, true);
+fn downgraded_node_halts_on_newer_commands() {
+    let mut cluster = Cluster::quiescent_at(1, 3, 1, true);
     for host in 0..3 {
         upgrade(&mut cluster, host, 2);
     }
-    assert_eq!(written(&mut cluster), 2);
-    let back = (0..3).find(|host| !cluster.node(*host).leads(GROUP)).unwrap();
-    cluster.stop(back);
+    assert_eq!(written_version(&mut cluster), 2);
+    let downgraded = (0..3).find(|host| !cluster.node(*host).leads(GROUP)).unwrap();
+    cluster.stop(downgraded);
     let leader = cluster.leader(GROUP).unwrap();
     cluster.write(leader, GROUP);
-    cluster.machines[back].apply_version = 1;
-    cluster.start(back);
+    cluster.hosts[downgraded].apply_version = 1;
+    cluster.start(downgraded);
     cluster.until(100, |cluster| !halts(cluster).is_empty());
-    for (host, group, why) in halts(&cluster) {
-        assert_eq!((host, group), (back, GROUP));
-        assert!(why.contains("apply version 2"), "{why}");
+    for (host, group, reason) in halts(&cluster) {
+        assert_eq!((host, group), (downgraded, GROUP));
+        assert!(reason.contains("apply version 2"), "{reason}");
     }
-    // The gate is open all the same, and the others go on.
-    cluster.pass(50);
+    // The cluster's version does not fall, and the other nodes continue.
+    cluster.advance(50);
     let leader = cluster.leader(GROUP).unwrap();
-    assert_ne!(leader, back);
+    assert_ne!(leader, downgraded);
     cluster.write(leader, GROUP);
-    assert_eq!(gate(&cluster, leader), 2);
+    assert_eq!(cluster_version(&cluster, leader), 2);
 }
 
 #[test]
-fn what_a_later_version_has_written_is_named_even_when_it_cannot_be_read() {
-    let mut cluster = Cluster::asleep_at(1, 1, 1, false);
-    let later = postcard::to_stdvec(&(7_u16, Timestamp::from_bits(u64::MAX >> 1), [200_u8; 8])).unwrap();
-    assert!(postcard::from_bytes::<Command>(&later).is_err());
+fn undecodable_newer_command_reports_its_version() {
+    let mut cluster = Cluster::quiescent_at(1, 1, 1, false);
+    let newer = postcard::to_stdvec(&(7_u16, Timestamp::from_bits(u64::MAX >> 1), [200_u8; 8])).unwrap();
+    assert!(postcard::from_bytes::<Command>(&newer).is_err());
     let group = cluster.node_mut(0).groups.get_mut(&GROUP).unwrap();
-    group.propose(&Payload::Command(later)).unwrap();
-    cluster.node_mut(0).touched.insert(GROUP);
+    group.propose(&Payload::Command(newer)).unwrap();
+    cluster.node_mut(0).dirty.insert(GROUP);
     cluster.until(50, |cluster| !halts(cluster).is_empty());
-    let (_, group, why) = halts(&cluster).remove(0);
+    let (_, group, reason) = halts(&cluster).remove(0);
     assert_eq!(group, GROUP);
     assert!(
-        why.contains("apply version 7") && why.contains("up to 1"),
-        "{why}"
+        reason.contains("apply version 7") && reason.contains("up to 1"),
+        "{reason}"
     );
 }
 
 #[test]
-fn who_cannot_apply_what_is_written_cannot_join() {
-    let mut cluster = Cluster::asleep_at(1, 1, 1, false);
+fn node_with_older_apply_version_cannot_join() {
+    let mut cluster = Cluster::quiescent_at(1, 1, 1, false);
     upgrade(&mut cluster, 0, 2);
-    assert_eq!(written(&mut cluster), 2);
+    assert_eq!(written_version(&mut cluster), 2);
     let join = |cluster: &mut Cluster, apply_version| {
         let host = cluster.join(apply_version);
-        cluster.heard.clear();
-        cluster.pass(50);
+        cluster.delivered.clear();
+        cluster.advance(50);
         host
     };
     let host = join(&mut cluster, 1);
     assert_eq!(cluster.node(host).id(), None);
-    let refused = cluster.heard.iter().find_map(|message| match message {
+    let refused = cluster.delivered.iter().find_map(|message| match message {
         Message::Joined {
             node: Err(reason), ..
         } => Some(reason.clone()),
@@ -131,26 +140,26 @@ fn who_cannot_apply_what_is_written_cannot_join() {
     });
     let refused = refused.unwrap();
     assert!(refused.contains("the cluster writes version 2"), "{refused}");
-    cluster.machines.pop();
+    cluster.hosts.pop();
     let host = join(&mut cluster, 2);
     assert_eq!(cluster.node(host).id(), Some(node(host)));
 }
 
 #[test]
-fn later_kinds_of_message_are_sent_only_to_who_understands_them() {
-    let mut cluster = Cluster::asleep_at(1, 3, 1, true);
+fn newer_messages_are_sent_only_to_nodes_that_support_them() {
+    let mut cluster = Cluster::quiescent_at(1, 3, 1, true);
     let host = cluster.leader(GROUP).unwrap();
     let old = (host + 1) % 3;
-    // As a node of an earlier version tells of itself.
+    // A node of an earlier release has no message level attribute.
     cluster.change(MetaCommand::SetAttributes {
         node: node(old),
         attributes: BTreeMap::new(),
     });
-    cluster.pass(10);
-    cluster.later.clear();
-    let within = Duration::from_secs(10);
-    let token = cluster.ask(host, Ask::StepAside { within });
-    cluster.until(60, |cluster| cluster.answers.contains_key(&token));
-    cluster.pass(10);
-    assert_eq!(cluster.later, BTreeSet::from([(host + 2) % 3]));
+    cluster.advance(10);
+    cluster.got_newer_message.clear();
+    let timeout = Duration::from_secs(10);
+    let token = cluster.submit(host, NodeRequest::TransferLeadership { timeout });
+    cluster.until(60, |cluster| cluster.responses.contains_key(&token));
+    cluster.advance(10);
+    assert_eq!(cluster.got_newer_message, BTreeSet::from([(host + 2) % 3]));
 }

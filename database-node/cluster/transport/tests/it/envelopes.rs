@@ -274,7 +274,9 @@ async fn chunks_and_entries_do_not_delay_what_is_urgent() {
         for (at, envelope) in heard.try_iter() {
             for message in envelope.messages {
                 match message {
-                    Message::Beat(beat) => latencies.push(at - sent[usize::try_from(beat.lost).unwrap()]),
+                    Message::NodeHeartbeat(beat) => {
+                        latencies.push(at - sent[usize::try_from(beat.lost_leaderships).unwrap()])
+                    }
                     Message::Chunk(_) if appends == 0 => chunks += 1,
                     Message::Chunk(_) => late_chunks += 1,
                     _ => appends += 1,

@@ -7,8 +7,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant, SystemTime};
 
 use pliantdb_cluster::wire::raft::{Body, RaftMessage, WireEntry};
-use pliantdb_cluster::wire::{Beat, Envelope, FetchedChunk, Message, Peer, SentChunk};
-use pliantdb_cluster::{Incarnation, LogPoint, NodeId, ReplicaId};
+use pliantdb_cluster::wire::{ChunkData, Envelope, FetchedChunk, Message, NodeHeartbeat, Peer};
+use pliantdb_cluster::{EntryId, Incarnation, NodeId, ReplicaId};
 use pliantdb_cluster_transport::{Authority, CertificateFiles, Credentials, Hooks, Network, Options};
 use pliantdb_conformance::ports::lasting_address;
 use pliantdb_core::GroupId;
@@ -124,9 +124,9 @@ pub fn envelope(from: u32, to: u32, messages: Vec<Message>) -> Envelope {
 
 /// A small message with a number.
 pub fn beat(number: u64) -> Message {
-    Message::Beat(Beat {
+    Message::NodeHeartbeat(NodeHeartbeat {
         process: 0,
-        lost: number,
+        lost_leaderships: number,
     })
 }
 
@@ -134,7 +134,7 @@ pub fn beat(number: u64) -> Message {
 pub fn beats(envelopes: impl IntoIterator<Item = Envelope>) -> Vec<u64> {
     let messages = envelopes.into_iter().flat_map(|envelope| envelope.messages);
     let numbers = messages.filter_map(|message| match message {
-        Message::Beat(beat) => Some(beat.lost),
+        Message::NodeHeartbeat(beat) => Some(beat.lost_leaderships),
         _ => None,
     });
     numbers.collect()
@@ -146,7 +146,7 @@ pub fn chunk(number: u32, bytes: usize) -> Message {
         group: GroupId::new(1),
         snapshot: 1,
         number,
-        chunk: Some(SentChunk {
+        chunk: Some(ChunkData {
             bytes: vec![7; bytes],
             next: None,
         }),
@@ -168,7 +168,7 @@ pub fn append(from: u32, to: u32, bytes: usize) -> Message {
         term: 1,
         stamp: None,
         body: Body::Append {
-            previous: LogPoint::default(),
+            previous: EntryId::default(),
             entries: vec![entry],
             commit: 0,
         },

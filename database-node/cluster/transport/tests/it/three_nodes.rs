@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use pliantdb_cluster::meta::{MetaCommand, MetaOutcome};
-use pliantdb_cluster::node::{Answer, Ask, Event, Freshness, Limits, Mark};
+use pliantdb_cluster::node::{Event, Freshness, Limits, LogPosition, NodeRequest, NodeResponse};
 use pliantdb_cluster::wire::{Envelope, Peer};
 use pliantdb_cluster::{META, Meta, Mode, NodeId, Settings, Timing};
 use pliantdb_cluster_driver::{Driver, Handle, Options as DriverOptions, Transport};
@@ -239,8 +239,11 @@ impl<S: OrderedStore> Cluster<S> {
         let began = Instant::now();
         loop {
             for node in &self.nodes {
-                if let Answer::Changed(result) =
-                    node.handle.ask_async(Ask::Change(command.clone())).await.unwrap()
+                if let NodeResponse::Changed(result) = node
+                    .handle
+                    .ask_async(NodeRequest::Change(command.clone()))
+                    .await
+                    .unwrap()
                 {
                     return result.unwrap();
                 }
@@ -265,16 +268,16 @@ impl<S: OrderedStore> Cluster<S> {
     }
 
     /// Sets a key by whoever leads.
-    async fn set(&self, group: GroupId, key: &str, value: &str) -> Mark {
+    async fn set(&self, group: GroupId, key: &str, value: &str) -> LogPosition {
         let began = Instant::now();
         loop {
             for node in &self.nodes {
                 match node.handle.ask_async(setting(group, key, value)).await.unwrap() {
-                    Answer::Written { at, result } => {
+                    NodeResponse::Written { at, result } => {
                         result.unwrap();
                         return at;
                     }
-                    Answer::Refused(_) => {}
+                    NodeResponse::Refused(_) => {}
                     answer => panic!("{answer:?}"),
                 }
             }
@@ -284,11 +287,11 @@ impl<S: OrderedStore> Cluster<S> {
     }
 
     /// Reads a key at each node, as of a mark.
-    async fn is_everywhere(&self, group: GroupId, key: &str, value: &str, at: Mark) {
+    async fn is_everywhere(&self, group: GroupId, key: &str, value: &str, at: LogPosition) {
         for node in &self.nodes {
             let began = Instant::now();
             loop {
-                let ask = Ask::Read {
+                let ask = NodeRequest::Read {
                     group,
                     request: Request::GetKey {
                         namespace: namespace(),
@@ -297,14 +300,14 @@ impl<S: OrderedStore> Cluster<S> {
                     freshness: Freshness::AtLeast(at),
                 };
                 match node.handle.ask_async(ask).await.unwrap() {
-                    Answer::Read {
+                    NodeResponse::Read {
                         result: Ok(Response::Value(read)),
                         ..
                     } => {
                         assert_eq!(read.unwrap(), Body::of(&value).unwrap());
                         break;
                     }
-                    Answer::Refused(_) => {}
+                    NodeResponse::Refused(_) => {}
                     answer => panic!("{answer:?}"),
                 }
                 assert!(began.elapsed() < PATIENCE);
@@ -339,7 +342,7 @@ fn namespace() -> NamespaceName {
     "test".parse().unwrap()
 }
 
-fn setting(group: GroupId, key: &str, value: &str) -> Ask {
+fn setting(group: GroupId, key: &str, value: &str) -> NodeRequest {
     let key: KeyName = key.parse().unwrap();
     let action = WriteAction::ChangeKey {
         namespace: namespace(),
@@ -351,7 +354,7 @@ fn setting(group: GroupId, key: &str, value: &str) -> Ask {
         },
     };
     let operation = Operation::write(database(), action, None);
-    Ask::Write { group, operation }
+    NodeRequest::Write { group, operation }
 }
 
 fn rocks(machines: &Machines, node: u32) -> (Arc<RocksStore>, Arc<RocksStore>) {

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use pliantdb_cluster::wire::SentChunk;
+use pliantdb_cluster::wire::ChunkData;
 use pliantdb_core::{Error, GroupId};
 use pliantdb_storage::StateStore;
 use pliantdb_storage::group::{Chunk, GroupSnapshot};
@@ -43,7 +43,7 @@ impl BackupSnapshots {
     }
 
     /// Reads the chunk after a cursor.
-    pub(super) async fn read(&self, number: u64, after: Vec<u8>) -> Result<SentChunk, Error> {
+    pub(super) async fn read(&self, number: u64, after: Vec<u8>) -> Result<ChunkData, Error> {
         let snapshot = self.open().get_mut(&number).map(|open| {
             open.last_used = Instant::now();
             Arc::clone(&open.snapshot)
@@ -52,7 +52,7 @@ impl BackupSnapshots {
             .ok_or_else(|| Error::Unavailable("the snapshot expired, or the node restarted".to_owned()))?;
         let chunk = spawn_blocking(move || snapshot.chunk(&after, CHUNK_BYTES));
         let Chunk { bytes, next } = chunk.await.map_err(|_| Error::Closed)??;
-        Ok(SentChunk { bytes, next })
+        Ok(ChunkData { bytes, next })
     }
 
     /// Releases a snapshot. Returns whether it was open.

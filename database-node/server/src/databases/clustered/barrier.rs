@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use pliantdb_cluster::node::{Answer, Ask, Freshness, Mark, Refusal};
+use pliantdb_cluster::node::{Freshness, LogPosition, NodeRequest, NodeResponse, Refusal};
 use pliantdb_cluster::{Incarnation, META};
 use pliantdb_core::{Consistency, Error, Position};
 use tokio::select;
@@ -28,7 +28,7 @@ pub(super) struct Waiting(Mutex<Rounds>);
 
 #[derive(Default)]
 struct Rounds {
-    waiting: Vec<oneshot::Sender<Result<Mark, NotDone>>>,
+    waiting: Vec<oneshot::Sender<Result<LogPosition, NotDone>>>,
     is_running: bool,
 }
 
@@ -38,7 +38,7 @@ impl Waiting {
     }
 
     /// Those who have come, or nobody: then the rounds end.
-    fn take(&self) -> Vec<oneshot::Sender<Result<Mark, NotDone>>> {
+    fn take(&self) -> Vec<oneshot::Sender<Result<LogPosition, NotDone>>> {
         let mut rounds = self.rounds();
         rounds.is_running = !rounds.waiting.is_empty();
         mem::take(&mut rounds.waiting)
@@ -73,7 +73,7 @@ impl Clustered {
                 match reached? {
                     Ok(_) => Ok(()),
                     // It may be on its way, or the group forced since.
-                    Err(refusal @ (Refusal::OtherLife { .. } | Refusal::Halted(_))) => {
+                    Err(refusal @ (Refusal::IncarnationMismatch { .. } | Refusal::Halted(_))) => {
                         Err(NotDone::Error(Error::Unavailable(refusal.to_string())))
                     }
                     Err(refusal) => Err(NotDone::Later(refusal.to_string())),
@@ -103,7 +103,7 @@ impl Clustered {
 
     /// Waits until the replica here has everything that anybody was told of before this was called; gives how far that is.
     /// [`NotDone::Elsewhere`] tells who leads when it is far behind.
-    pub(super) async fn confirm(self: &Arc<Self>, group: &Arc<Group>) -> Result<Mark, NotDone> {
+    pub(super) async fn confirm(self: &Arc<Self>, group: &Arc<Group>) -> Result<LogPosition, NotDone> {
         if let Some(mark) = self.handle.readable(group.id) {
             group.heard.note(mark);
             return Ok(mark);
@@ -112,7 +112,11 @@ impl Clustered {
     }
 
     /// The same by the word of the leader, with all others who wait for that.
-    async fn gather(self: &Arc<Self>, group: &Arc<Group>, freshness: Freshness) -> Result<Mark, NotDone> {
+    async fn gather(
+        self: &Arc<Self>,
+        group: &Arc<Group>,
+        freshness: Freshness,
+    ) -> Result<LogPosition, NotDone> {
         let (confirm, confirmed) = oneshot::channel();
         let starts = {
             let mut rounds = group.waiting_for(freshness).rounds();
@@ -149,7 +153,7 @@ impl Clustered {
     }
 
     /// [`Self::catch_up_with_leader`], which also returns the leader's read index.
-    pub(super) async fn catch_up_to_read_index(&self, group: &Group) -> Result<Mark, Error> {
+    pub(super) async fn catch_up_to_read_index(&self, group: &Group) -> Result<LogPosition, Error> {
         let mut patience = Patience::new();
         // What the leader has gets on meanwhile, and is not waited for.
         let mut mark = None;
@@ -168,7 +172,7 @@ impl Clustered {
                         return Err(Error::Unavailable(refusal.to_string()));
                     }
                     Ok(Err(refusal)) => {
-                        if let Refusal::OtherLife { .. } = refusal {
+                        if let Refusal::IncarnationMismatch { .. } = refusal {
                             mark = None;
                         }
                         NotDone::Later(refusal.to_string())
@@ -184,7 +188,7 @@ impl Clustered {
         self: &Arc<Self>,
         group: &Arc<Group>,
         freshness: Freshness,
-    ) -> Result<Mark, NotDone> {
+    ) -> Result<LogPosition, NotDone> {
         let mark = self.leaders_mark(group, freshness).await?;
         match self.catch_up_soon(group, mark).await {
             Ok(reached) => reached.map_err(|refusal| NotDone::Later(refusal.to_string())),
@@ -198,7 +202,7 @@ impl Clustered {
     }
 
     /// Has the leader answer what is read, until the replica here has this mark.
-    fn leave_to_leader(self: &Arc<Self>, group: &Arc<Group>, mark: Mark) {
+    fn leave_to_leader(self: &Arc<Self>, group: &Arc<Group>, mark: LogPosition) {
         if group.is_behind.swap(true, Ordering::Relaxed) {
             return;
         }
@@ -213,7 +217,11 @@ impl Clustered {
 
     /// Waits a moment until the replica here has a mark, and none while it is known to be behind: then
     /// [`NotDone::Elsewhere`] tells who leads.
-    async fn catch_up_soon(&self, group: &Group, mark: Mark) -> Result<Result<Mark, Refusal>, NotDone> {
+    async fn catch_up_soon(
+        &self,
+        group: &Group,
+        mark: LogPosition,
+    ) -> Result<Result<LogPosition, Refusal>, NotDone> {
         if self.handle.has(group.id, mark) {
             group.heard.note(mark);
             return Ok(Ok(mark));
@@ -234,7 +242,7 @@ impl Clustered {
 
     /// How far the group had come when this was called, by the word of its leader: for as long as nobody else can lead, or with
     /// [`Freshness::Quorum`] as a majority confirms.
-    async fn leaders_mark(&self, group: &Group, freshness: Freshness) -> Result<Mark, NotDone> {
+    async fn leaders_mark(&self, group: &Group, freshness: Freshness) -> Result<LogPosition, NotDone> {
         // Every node has a copy of the meta group, which is no database.
         let here = group.id == META || group.database().is_some();
         let leader = group.heard.leader().filter(|leader| *leader != self.node);
@@ -280,17 +288,17 @@ impl Clustered {
         &self,
         group: &Group,
         freshness: Freshness,
-    ) -> Result<Result<Mark, Refusal>, NotDone> {
-        let ask = Ask::Await {
+    ) -> Result<Result<LogPosition, Refusal>, NotDone> {
+        let ask = NodeRequest::ReadBarrier {
             group: group.id,
             freshness,
         };
         match self.handle.ask_async(ask).await {
-            Ok(Answer::Ready { at }) => {
+            Ok(NodeResponse::Ready { at }) => {
                 group.heard.note(at);
                 Ok(Ok(at))
             }
-            Ok(Answer::Refused(refusal)) => Ok(Err(refusal)),
+            Ok(NodeResponse::Refused(refusal)) => Ok(Err(refusal)),
             Ok(_) => Err(NotDone::Error(Error::unexpected_response())),
             Err(stopped) => Err(NotDone::Error(Error::Unavailable(stopped.to_string()))),
         }
@@ -298,10 +306,10 @@ impl Clustered {
 }
 
 /// The mark of a position that is of the group.
-fn mark_of(group: &Group, position: Position) -> Result<Mark, NotDone> {
+fn mark_of(group: &Group, position: Position) -> Result<LogPosition, NotDone> {
     match position.group == group.id {
-        true => Ok(Mark {
-            incarnation: Incarnation::of_numbers(position.incarnation),
+        true => Ok(LogPosition {
+            incarnation: Incarnation::from_parts(position.incarnation),
             // Nothing is waited for by it, and a client's word of it is not to be noted as heard.
             term: group.heard.term(),
             index: position.index,

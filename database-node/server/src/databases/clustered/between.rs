@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use pliantdb_cluster::NodeId;
-use pliantdb_cluster::node::Mark;
-use pliantdb_cluster::wire::SentChunk;
+use pliantdb_cluster::node::LogPosition;
+use pliantdb_cluster::wire::ChunkData;
 use pliantdb_cluster_transport::MAX_ANSWER;
 use pliantdb_core::protocol::SchemaOffer;
 use pliantdb_core::{
@@ -244,7 +244,7 @@ pub(super) enum Product {
 #[allow(clippy::large_enum_variant, reason = "nearly all are products")]
 pub(super) enum Told {
     Done(Result<Product, Error>, Option<Position>),
-    Mark(Mark),
+    Mark(LogPosition),
     Count(u64),
     Applied(u64),
     /// Another leads, as far as is known. It was not done.
@@ -259,7 +259,7 @@ pub(super) enum Told {
     SessionEnded,
     /// The number of the opened snapshot.
     BackupSnapshot(u64),
-    BackupChunk(SentChunk),
+    BackupChunk(ChunkData),
 }
 
 /// That an answer is too large for the way between nodes.
@@ -391,7 +391,7 @@ mod tests {
         let rejection = Rejection::UnknownDatabase {
             database: DatabaseName::default_database(),
         };
-        let mark = Mark {
+        let mark = LogPosition {
             incarnation: pliantdb_cluster::Incarnation::FIRST,
             term: 4,
             index: 300,
@@ -412,7 +412,7 @@ mod tests {
             Told::Done(Ok(Product::Snapshot(node, 300)), None),
             Told::Done(Err(Error::Busy), None),
             Told::BackupSnapshot(300),
-            Told::BackupChunk(SentChunk {
+            Told::BackupChunk(ChunkData {
                 bytes: vec![3, 4, 5],
                 next: Some(vec![1, 2]),
             }),

@@ -199,7 +199,7 @@ impl Clustered {
     pub(super) async fn written(&self) -> u64 {
         let handle = self.handle.clone();
         let looked =
-            tokio::task::spawn_blocking(move || handle.look(pliantdb_cluster::Node::meta_written)).await;
+            tokio::task::spawn_blocking(move || handle.look(pliantdb_cluster::Node::meta_last_index)).await;
         looked.ok().and_then(Result::ok).unwrap_or_default()
     }
 

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 
 use pliantdb_cluster::NodeId;
-use pliantdb_cluster::applier::Watch;
-use pliantdb_cluster::node::{Freshness, Mark, Refusal};
+use pliantdb_cluster::applier::StateObserver;
+use pliantdb_cluster::node::{Freshness, LogPosition, Refusal};
 use pliantdb_core::{GroupId, Position};
 use pliantdb_storage::group::GroupState;
 use pliantdb_storage::{Apis, AsyncDatabase, StateStore};
@@ -24,7 +24,7 @@ struct Latest {
     /// The node that leads it, as last heard.
     leader: Option<NodeId>,
     /// The furthest mark of an answer that was given here.
-    mark: Option<Mark>,
+    mark: Option<LogPosition>,
 }
 
 impl Heard {
@@ -41,7 +41,7 @@ impl Heard {
     }
 
     /// Notes how far the group had come.
-    pub(super) fn note(&self, at: Mark) {
+    pub(super) fn note(&self, at: LogPosition) {
         let mut latest = self.latest();
         latest.mark = further(latest.mark, Some(at));
     }
@@ -106,22 +106,22 @@ impl Group {
 
     /// A position that has whatever was answered here, when the replica here has `committed` so much: a read finds all that
     /// is applied, which may be more than it has waited for.
-    pub(super) fn position(&self, committed: Option<Mark>) -> Option<Position> {
+    pub(super) fn position(&self, committed: Option<LogPosition>) -> Option<Position> {
         further(self.heard.latest().mark, committed).map(|mark| position_of(self.id, mark))
     }
 }
 
-fn further(one: Option<Mark>, other: Option<Mark>) -> Option<Mark> {
+fn further(one: Option<LogPosition>, other: Option<LogPosition>) -> Option<LogPosition> {
     // An entry of an earlier term can be applied after a read of a later one was answered, and is behind it all the same.
     let marks = one.into_iter().chain(other);
     marks.max_by_key(|mark| (mark.incarnation, mark.index, mark.term))
 }
 
 /// A mark as clients have it.
-pub(super) fn position_of(group: GroupId, mark: Mark) -> Position {
+pub(super) fn position_of(group: GroupId, mark: LogPosition) -> Position {
     Position {
         group,
-        incarnation: mark.incarnation.numbers(),
+        incarnation: mark.incarnation.to_parts(),
         term: mark.term,
         index: mark.index,
     }
@@ -204,7 +204,7 @@ impl Groups {
 /// Gives each replica a database.
 pub(super) struct Opening(pub(super) Arc<Groups>);
 
-impl Watch<StateStore> for Opening {
+impl StateObserver<StateStore> for Opening {
     fn opened(&mut self, state: &GroupState<StateStore>) {
         if let Err(error) = self.0.open(state) {
             tracing::error!(group = %state.group(), %error, "the replica of this node cannot be used as a database");

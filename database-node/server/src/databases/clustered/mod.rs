@@ -35,7 +35,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use pliantdb_cluster::applier::Watch;
+use pliantdb_cluster::applier::StateObserver;
 use pliantdb_cluster::{META, Meta, NodeId};
 use pliantdb_cluster_driver::{Failure, Handle};
 use pliantdb_cluster_member::{Member, Services};
@@ -108,7 +108,7 @@ impl Foundation {
     }
 
     /// What hears of the node's replicas.
-    pub(crate) fn watch(&self) -> Box<dyn Watch<StateStore>> {
+    pub(crate) fn watch(&self) -> Box<dyn StateObserver<StateStore>> {
         Box::new(Opening(Arc::clone(&self.groups)))
     }
 

@@ -4,7 +4,7 @@ use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, OnceLock, Weak};
 
 use pliantdb_cluster::NodeId;
-use pliantdb_cluster::node::{Answer, Ask, Refusal};
+use pliantdb_cluster::node::{NodeRequest, NodeResponse, Refusal};
 use pliantdb_cluster_driver::{Handle, Stopped};
 use pliantdb_cluster_member::DiskRoom;
 use pliantdb_core::{Error, GroupId, Message, Operation, Outcome};
@@ -31,12 +31,12 @@ pub(super) struct Proposing {
 }
 
 impl Proposing {
-    fn ask(&self, operation: Operation) -> Ask {
+    fn ask(&self, operation: Operation) -> NodeRequest {
         let group = self.group;
-        Ask::Write { group, operation }
+        NodeRequest::Write { group, operation }
     }
 
-    fn answering(&self, done: Done) -> impl FnOnce(Result<Answer, Stopped>) + Send + 'static {
+    fn answering(&self, done: Done) -> impl FnOnce(Result<NodeResponse, Stopped>) + Send + 'static {
         let heard = Arc::clone(&self.heard);
         move |answer| done(outcome(answer, &heard))
     }
@@ -53,7 +53,9 @@ impl Proposer for Proposing {
         };
         let asked = link.handle.try_ask(self.ask(operation), self.answering(done));
         if let Err((_, done)) = asked {
-            done(Ok(Answer::Refused(Refusal::Busy("too many writes are waiting"))));
+            done(Ok(NodeResponse::Refused(Refusal::Busy(
+                "too many writes are waiting",
+            ))));
         }
         Ok(Ok(()))
     }
@@ -157,7 +159,10 @@ impl Clustered {
         heard: &Heard,
         operation: Operation,
     ) -> Result<Outcome, NotDone> {
-        let answer = self.handle.ask_async(Ask::Write { group, operation }).await;
+        let answer = self
+            .handle
+            .ask_async(NodeRequest::Write { group, operation })
+            .await;
         outcome(answer, heard).map_err(|error| match error {
             StorageError::Busy => match heard.leader() {
                 Some(leader) if leader != self.node => NotDone::Elsewhere(Some(leader)),
@@ -187,19 +192,19 @@ impl Clustered {
 }
 
 /// What came of an operation. What was certainly not carried out is [`StorageError::Busy`] when it may be later, or elsewhere.
-fn outcome(answer: Result<Answer, Stopped>, heard: &Heard) -> Result<Outcome, StorageError> {
+fn outcome(answer: Result<NodeResponse, Stopped>, heard: &Heard) -> Result<Outcome, StorageError> {
     let failed = |reason: String| StorageError::Store(StoreError::Engine(reason));
     let unknown = |reason: String| StorageError::Commit(StoreError::Engine(reason));
     match answer {
-        Ok(Answer::Written { at, result }) => {
+        Ok(NodeResponse::Written { at, result }) => {
             heard.note(at);
             Ok(result?)
         }
-        Ok(Answer::Refused(refusal)) => {
+        Ok(NodeResponse::Refused(refusal)) => {
             heard.refused(&refusal);
             Err(match refusal {
                 Refusal::NotLeader { .. } | Refusal::Busy(_) | Refusal::UnknownGroup(_) => StorageError::Busy,
-                Refusal::Unknown => unknown(refusal.to_string()),
+                Refusal::OutcomeUnknown => unknown(refusal.to_string()),
                 Refusal::DiskFull => StorageError::Store(StoreError::NoSpace(refusal.to_string())),
                 refusal => failed(refusal.to_string()),
             })

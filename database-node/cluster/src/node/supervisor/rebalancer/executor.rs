@@ -8,7 +8,7 @@ use pliantdb_core::admin::rebalance::MoveState;
 
 use super::view::View;
 use crate::meta::{GroupRecord, Move, MoveEnd, Permit, RebalanceCommand, RunningMove};
-use crate::mistakes::{Mistake, has};
+use crate::seeded_bugs::{SeededBug, has};
 
 /// A move is rolled back when its target has been unreachable this long. A restarted pod returns sooner, and resumes.
 const TARGET_TIMEOUT: Duration = Duration::from_secs(30);
@@ -39,7 +39,7 @@ impl View<'_> {
             return Activity::Finishing(running.id);
         }
         if self.transfer(change).is_some() {
-            return Activity::Transferring(running.id, self.now.steady);
+            return Activity::Transferring(running.id, self.now.monotonic);
         }
         let target = change.to.and_then(|to| self.replica(change.group, to));
         Activity::CatchingUp(running.id, target.map_or(0, |target| target.applied))
@@ -47,7 +47,7 @@ impl View<'_> {
 
     fn idle_for(self, running: &RunningMove) -> Duration {
         let activity = self.supervisor.rebalancer.activity.get(&running.change.group);
-        activity.map_or(Duration::ZERO, |(_, since)| self.now.steady.since(*since))
+        activity.map_or(Duration::ZERO, |(_, since)| self.now.monotonic.since(*since))
     }
 
     /// Promotes and ends the running moves that are ready for it.
@@ -77,7 +77,7 @@ impl View<'_> {
                     && target.applied > 0
                     && target.applied + PROMOTION_LAG >= leader.applied
             });
-        is_caught_up || has(Mistake::PromoteEmptyTarget)
+        is_caught_up || has(SeededBug::PromoteEmptyTarget)
     }
 
     fn end_of_copy(self, running: &RunningMove) -> Option<MoveEnd> {
@@ -97,7 +97,7 @@ impl View<'_> {
             let at = self.now.wall_ms.saturating_sub(ago_ms).max(running.started_ms);
             self.meta.permit().is_some_and(|permit| permit.is_open(at))
         };
-        if change.needs_permit() && !was_open(0) && !has(Mistake::TransferIgnoresClose) {
+        if change.needs_permit() && !was_open(0) && !has(SeededBug::TransferIgnoresClose) {
             let target = self.replica(change.group, to).filter(|_| self.is_reachable(to));
             let is_finishing = target.is_some_and(|target| {
                 let is_catching_up = target.applied > 0 && was_open(CATCH_UP_GRACE_MS);
@@ -107,7 +107,7 @@ impl View<'_> {
                 return Some(MoveEnd::Paused);
             }
         }
-        (self.silence(to) >= TARGET_TIMEOUT || self.idle_for(running) >= STALL_TIMEOUT)
+        (self.time_since_contact(to) >= TARGET_TIMEOUT || self.idle_for(running) >= STALL_TIMEOUT)
             .then_some(MoveEnd::Failed)
     }
 
@@ -125,12 +125,12 @@ impl View<'_> {
             } else {
                 MoveEnd::Failed
             };
-            return (self.silence(to) >= TARGET_TIMEOUT).then_some(end);
+            return (self.time_since_contact(to) >= TARGET_TIMEOUT).then_some(end);
         }
-        // The wanted voters stay recorded, so the supervisor keeps working towards them after the move has ended.
+        // The desired voters stay recorded, so the supervisor keeps working towards them after the move has ended.
         let timeout = match record.voters.iter().all(|node| self.is_reachable(*node)) {
             true => STALL_TIMEOUT,
-            false if members.is_some_and(|members| record.is_met_by(members)) => Duration::ZERO,
+            false if members.is_some_and(|members| record.is_satisfied_by(members)) => Duration::ZERO,
             false => DEGRADED_TIMEOUT,
         };
         (self.idle_for(running) >= timeout).then_some(MoveEnd::Done)
@@ -143,7 +143,7 @@ impl View<'_> {
         let mut candidates: Vec<(Move, Option<(u64, usize)>)> =
             required.iter().map(|change| (*change, None)).collect();
         let may_start =
-            |permit: &Permit| permit.allows_start(self.now.wall_ms) || has(Mistake::MoveOutsidePermit);
+            |permit: &Permit| permit.allows_start(self.now.wall_ms) || has(SeededBug::MoveOutsidePermit);
         let permit = self
             .meta
             .permit()

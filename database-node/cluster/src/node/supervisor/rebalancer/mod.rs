@@ -22,7 +22,7 @@ use pliantdb_storage::store::OrderedStore;
 pub use progress::RebalanceProgress;
 use view::View;
 
-use super::{SILENCE, Supervisor};
+use super::{Supervisor, UNREACHABLE_AFTER};
 use crate::ids::NodeId;
 use crate::meta::{Meta, MetaCommand, Move, RebalanceCommand};
 use crate::node::Node;
@@ -77,16 +77,16 @@ impl Rebalancer {
                 .activity
                 .get(group)
                 .filter(|(before, _)| *before == activity);
-            (*group, unchanged.copied().unwrap_or((activity, now.steady)))
+            (*group, unchanged.copied().unwrap_or((activity, now.monotonic)))
         });
         let activity = activity.collect();
         let this = &mut supervisor.rebalancer;
         this.activity = activity;
         if !this.activity.is_empty() {
-            this.last_move = Some(now.steady);
+            this.last_move = Some(now.monotonic);
         }
         if this.reachable.0 != reachable {
-            this.reachable = (reachable, now.steady);
+            this.reachable = (reachable, now.monotonic);
         }
     }
 
@@ -153,9 +153,9 @@ impl Rebalancer {
         applied: u64,
     ) -> Vec<RebalanceCommand> {
         Self::observe(supervisor, meta, now);
-        // A new leader has not heard from every node yet, and would take them for unreachable.
+        // A new leader has no report from every node yet, and would consider those nodes unreachable.
         let is_informed = supervisor.rebalancer.reachable.0.len() == meta.nodes().len()
-            || now.steady.since(supervisor.since) >= SILENCE;
+            || now.monotonic.since(supervisor.since) >= UNREACHABLE_AFTER;
         if !is_informed || applied < supervisor.rebalancer.proposed {
             return Vec::new();
         }
@@ -169,9 +169,9 @@ impl Rebalancer {
             return commands;
         }
         let (at, index) = supervisor.rebalancer.planned.unwrap_or((supervisor.since, 0));
-        let elapsed = now.steady.since(at);
+        let elapsed = now.monotonic.since(at);
         if index != applied || elapsed >= PLANNING_INTERVAL {
-            supervisor.rebalancer.planned = Some((now.steady, applied));
+            supervisor.rebalancer.planned = Some((now.monotonic, applied));
             Self::sample_load(supervisor, meta, elapsed);
             if let Some(proposal) = Self::plan(supervisor, meta, now) {
                 return vec![proposal];
@@ -187,7 +187,7 @@ impl Rebalancer {
 }
 
 impl<L: OrderedStore> Node<L> {
-    pub(in crate::node) fn usage_reported(&mut self, from: NodeId, mut report: UsageReport) {
+    pub(in crate::node) fn handle_usage_report(&mut self, from: NodeId, mut report: UsageReport) {
         if let Some(supervisor) = &mut self.supervisor {
             supervisor
                 .rebalancer

@@ -240,7 +240,7 @@ impl View<'_> {
         if let Some(node) = nodes.find(|node| !self.is_reachable(*node) && !self.has_failed(*node)) {
             return Some(format!("Waiting for unreachable node {}", self.node_name(node)));
         }
-        if self.now.steady.since(rebalancer.reachable.1) < STABLE_FOR {
+        if self.now.monotonic.since(rebalancer.reachable.1) < STABLE_FOR {
             return Some("Waiting for the set of nodes to be stable".to_owned());
         }
         if self.awaits_compaction() {
@@ -259,7 +259,7 @@ impl View<'_> {
     /// planner would take that disk for a smaller one.
     fn awaits_compaction(self) -> bool {
         let last_move = self.supervisor.rebalancer.last_move;
-        let is_recent = last_move.is_some_and(|at| self.now.steady.since(at) < COMPACTION_DELAY);
+        let is_recent = last_move.is_some_and(|at| self.now.monotonic.since(at) < COMPACTION_DELAY);
         let Some((plan, PlanEnd::Completed)) = self.meta.rebalancing().history.last().filter(|_| is_recent)
         else {
             return false;
@@ -286,7 +286,7 @@ impl View<'_> {
                 || record.is_some_and(|record| self.has_failed_voter(record))
                 || !self.has_space_for(&self.remeasured(step.change))
         });
-        // A cancelled plan stays, or its replacement would run without the owner's approval.
+        // A cancelled plan stays, or its replacement would run without the user's approval.
         plan.is_cancelled || !(has_drifted || is_stuck)
     }
 

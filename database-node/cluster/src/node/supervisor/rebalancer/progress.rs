@@ -13,7 +13,7 @@ use crate::meta::Move;
 /// What only the meta leader knows about rebalancing. The rest is in [`crate::meta::Rebalancing`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RebalanceProgress {
-    /// The meta log index that this goes with.
+    /// The meta log index at which this was computed.
     pub applied: u64,
     /// The leader's wall clock, by which permits open and close.
     pub now_ms: u64,

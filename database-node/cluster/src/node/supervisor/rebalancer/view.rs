@@ -29,19 +29,19 @@ impl<'a> View<'a> {
     }
 
     pub(super) fn is_reachable(self, node: NodeId) -> bool {
-        self.supervisor.is_there(node, self.now.steady)
+        self.supervisor.is_reachable(node, self.now.monotonic)
     }
 
     /// The time since a node's last report, or since this leader has known the node.
-    pub(super) fn silence(self, node: NodeId) -> Duration {
+    pub(super) fn time_since_contact(self, node: NodeId) -> Duration {
         let reported = self.supervisor.nodes.get(&node).map(|seen| seen.at);
         let since = reported.or_else(|| self.supervisor.known.get(&node).copied());
-        since.map_or(Duration::ZERO, |since| self.now.steady.since(since))
+        since.map_or(Duration::ZERO, |since| self.now.monotonic.since(since))
     }
 
     /// Whether a node has been unreachable for the repair delay.
     pub(super) fn has_failed(self, node: NodeId) -> bool {
-        self.silence(node) >= self.meta.rebalancing().limits.repair_delay
+        self.time_since_contact(node) >= self.meta.rebalancing().limits.repair_delay
     }
 
     /// The report of a group's leader, if that is reachable.

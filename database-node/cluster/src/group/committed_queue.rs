@@ -1,24 +1,21 @@
-//! Committed entries that are not handed on yet: until it is safe that they are committed, and until there is room to
-//! apply them.
+//! Buffers committed entries until their commit is durable (for membership changes) and the applier has capacity.
 
 use std::collections::VecDeque;
 
 use pliantdb_storage::store::StoreError;
 use raft::eraftpb::Entry;
 
-/// The entries, in their order.
-pub(super) struct Held {
-    /// So many bytes of them are held; of more it is only known up to where they go, for they are in the log.
+pub(super) struct CommittedQueue {
+    /// The maximum buffered bytes. Further entries are read back from the log later.
     limit: u64,
     entries: VecDeque<Entry>,
     bytes: u64,
-    /// Up to where more is committed than is held.
+    /// The last committed index beyond the buffered entries, if any.
     unread: Option<u64>,
 }
 
-impl Held {
-    /// None.
-    pub(super) fn within(limit: u64) -> Self {
+impl CommittedQueue {
+    pub(super) fn with_limit(limit: u64) -> Self {
         Self {
             limit,
             entries: VecDeque::new(),
@@ -27,32 +24,31 @@ impl Held {
         }
     }
 
-    /// None any more.
     pub(super) fn clear(&mut self) {
-        *self = Self::within(self.limit);
+        *self = Self::with_limit(self.limit);
     }
 
-    /// Takes what follows.
+    /// Appends the next committed entries.
     pub(super) fn push(&mut self, entries: Vec<Entry>) {
         let Some(last) = entries.last().map(|entry| entry.index) else {
             return;
         };
         match self.unread.is_some() || self.bytes >= self.limit {
             true => self.unread = Some(last),
-            false => self.keep(entries),
+            false => self.buffer(entries),
         }
     }
 
-    /// Reads the next ones when there are any and none is held. `read` gives some of those up to an index and of about so
-    /// many bytes, one at least.
+    /// Reloads the buffer from the log if it is empty and entries remain. `read(last, limit)` must return at least one
+    /// entry, none past `last`, and about `limit` bytes at most.
     pub(super) fn refill(
         &mut self,
         read: impl FnOnce(u64, u64) -> Result<Vec<Entry>, StoreError>,
     ) -> Result<(), StoreError> {
         if let Some(last) = self.unread.filter(|_| self.entries.is_empty()) {
-            self.keep(read(last, self.limit)?);
-            let is_all = self.entries.back().is_none_or(|entry| entry.index >= last);
-            self.unread = self.unread.filter(|_| !is_all);
+            self.buffer(read(last, self.limit)?);
+            let is_complete = self.entries.back().is_none_or(|entry| entry.index >= last);
+            self.unread = self.unread.filter(|_| !is_complete);
         }
         Ok(())
     }
@@ -63,7 +59,7 @@ impl Held {
 
     pub(super) fn pop(&mut self) -> Option<Entry> {
         let entry = self.entries.pop_front()?;
-        self.bytes -= bytes_of(&entry);
+        self.bytes -= payload_size(&entry);
         Some(entry)
     }
 
@@ -71,14 +67,13 @@ impl Held {
         self.entries.is_empty() && self.unread.is_none()
     }
 
-    fn keep(&mut self, entries: Vec<Entry>) {
-        self.bytes += entries.iter().map(bytes_of).sum::<u64>();
+    fn buffer(&mut self, entries: Vec<Entry>) {
+        self.bytes += entries.iter().map(payload_size).sum::<u64>();
         self.entries.extend(entries);
     }
 }
 
-/// How much an entry has to say.
-pub(super) fn bytes_of(entry: &Entry) -> u64 {
+pub(super) fn payload_size(entry: &Entry) -> u64 {
     (entry.data.len() + entry.context.len()) as u64
 }
 
@@ -96,8 +91,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_much_is_read_again() {
-        let mut held = Held::within(4 << 20);
+    fn entries_over_the_limit_are_reloaded_from_the_log() {
+        let mut held = CommittedQueue::with_limit(4 << 20);
         for index in 1..=10 {
             held.push(entries(index..=index));
         }

@@ -1,4 +1,4 @@
-//! How a node becomes one of a cluster: it asks until it is told who it is.
+//! Joining a cluster: a node repeats its join request until it is assigned an id.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,28 +6,27 @@ use std::time::Duration;
 use pliantdb_storage::store::OrderedStore;
 
 use super::{Event, Node};
-use crate::ids::{LogPoint, NodeId};
+use crate::ids::{EntryId, NodeId};
 use crate::log::Identity;
 use crate::meta::{META, MetaCommand, MetaOutcome, MetaRejection};
 use crate::timing::{Instant, Now};
 use crate::wire::{Join, Message, Peer};
 
-/// How often a node asks to join.
-const ASKING: Duration = Duration::from_secs(1);
+const JOIN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A node that wants to join.
-pub(super) struct Joining {
+/// The state of a node that is trying to join.
+pub(super) struct JoinState {
     token: u128,
     seeds: Vec<Peer>,
-    asked: Option<Instant>,
+    requested_at: Option<Instant>,
 }
 
-impl Joining {
+impl JoinState {
     pub(super) fn new(token: u128, seeds: Vec<Peer>) -> Self {
         Self {
             token,
             seeds,
-            asked: None,
+            requested_at: None,
         }
     }
 
@@ -36,7 +35,7 @@ impl Joining {
     }
 }
 
-/// Those whose joining is proposed, by the index of the entry.
+/// The joining nodes whose `AddNode` is proposed, by log index.
 pub(super) type Joiners = BTreeMap<u64, Peer>;
 
 impl<L: OrderedStore> Node<L> {
@@ -45,12 +44,12 @@ impl<L: OrderedStore> Node<L> {
             return;
         };
         if joining
-            .asked
-            .is_some_and(|asked| now.steady.since(asked) < ASKING)
+            .requested_at
+            .is_some_and(|requested_at| now.monotonic.since(requested_at) < JOIN_RETRY_INTERVAL)
         {
             return;
         }
-        joining.asked = Some(now.steady);
+        joining.requested_at = Some(now.monotonic);
         let (token, seeds) = (joining.token, joining.seeds.clone());
         for seed in seeds {
             let join = Join {
@@ -59,18 +58,18 @@ impl<L: OrderedStore> Node<L> {
                 attributes: self.settings.attributes.clone(),
                 apply_version: self.settings.apply_version,
             };
-            self.tell(seed, Message::Join(join));
+            self.send_to(seed, Message::Join(join));
         }
     }
 
-    /// Somebody asks to join: the leader of the meta group decides, and any other node passes it on.
-    pub(super) fn join_asked(&mut self, from: Peer, join: Join) {
+    /// Handles a join request. The meta leader decides, and any other node forwards it.
+    pub(super) fn handle_join(&mut self, from: Peer, join: Join) {
         let joiner = Peer::Joiner(join.token);
         if !self.is_supervisor() {
             let leader = self.leader(META);
-            // Once only, or two that take each other for the leader would do it for ever.
+            // Forward only once, or two nodes that consider each other the leader would loop forever.
             if let (Some(leader), Peer::Joiner(_)) = (leader, from) {
-                self.tell(Peer::Node(leader), Message::Join(join));
+                self.send_to(Peer::Node(leader), Message::Join(join));
             }
             return;
         }
@@ -81,7 +80,7 @@ impl<L: OrderedStore> Node<L> {
                 .map(|(id, _)| *id)
         });
         if let Some(node) = known {
-            return self.welcome(joiner, Ok(node));
+            return self.reply_to_join(joiner, Ok(node));
         }
         let command = MetaCommand::AddNode {
             name: join.name,
@@ -96,15 +95,15 @@ impl<L: OrderedStore> Node<L> {
         }
     }
 
-    fn welcome(&mut self, joiner: Peer, node: Result<NodeId, String>) {
+    fn reply_to_join(&mut self, joiner: Peer, node: Result<NodeId, String>) {
         let Some(cluster) = self.identity.map(|identity| identity.cluster) else {
             return;
         };
-        self.tell(joiner, Message::Joined { cluster, node });
+        self.send_to(joiner, Message::Joined { cluster, node });
     }
 
-    /// What came of a proposal may be what a joiner waits for.
-    pub(super) fn joined_by(&mut self, at: LogPoint, outcome: &Result<MetaOutcome, MetaRejection>) {
+    /// Responds to the joining node that waits for this entry, if any.
+    pub(super) fn complete_join(&mut self, at: EntryId, outcome: &Result<MetaOutcome, MetaRejection>) {
         let joiner = self
             .supervisor
             .as_mut()
@@ -113,14 +112,14 @@ impl<L: OrderedStore> Node<L> {
             return;
         };
         match outcome {
-            Ok(MetaOutcome::Node(node)) => self.welcome(joiner, Ok(*node)),
-            Err(rejection) => self.welcome(joiner, Err(rejection.to_string())),
-            // Another leader's entry took the place: the joiner asks again.
+            Ok(MetaOutcome::Node(node)) => self.reply_to_join(joiner, Ok(*node)),
+            Err(rejection) => self.reply_to_join(joiner, Err(rejection.to_string())),
+            // Another leader overwrote the entry. The joining node retries.
             Ok(_) => {}
         }
     }
 
-    pub(super) fn joined(&mut self, cluster: u128, node: Result<NodeId, String>) {
+    pub(super) fn handle_join_response(&mut self, cluster: u128, node: Result<NodeId, String>) {
         if self.identity.is_some() || self.joining.is_none() {
             return;
         }

@@ -16,8 +16,8 @@ fn epoch(number: u64) -> Epoch {
     (0..number).fold(Epoch::default(), |epoch, _| epoch.next())
 }
 
-fn order(voters: &[u32], learners: &[u32], leader: u32) -> Order {
-    Order {
+fn desired(voters: &[u32], learners: &[u32], leader: u32) -> DesiredMembership {
+    DesiredMembership {
         epoch: epoch(2),
         voters: set(voters),
         learners: set(learners),
@@ -25,14 +25,14 @@ fn order(voters: &[u32], learners: &[u32], leader: u32) -> Order {
     }
 }
 
-/// A group that does what it is told at once, and whose replicas have what they are said to have.
+/// A group that applies each step immediately.
 #[derive(Debug, Clone)]
 struct Model {
     leader: ReplicaId,
     config: GroupConfig,
     last: u64,
-    catch_up: u64,
-    /// Those that are gone, or have not caught up.
+    catch_up_index: u64,
+    /// The replicas that are down or lagging.
     behind: BTreeSet<ReplicaId>,
 }
 
@@ -47,7 +47,7 @@ impl Model {
                 changed_at: 1,
             },
             last: 1000,
-            catch_up: 1000,
+            catch_up_index: 1000,
             behind: BTreeSet::new(),
         }
     }
@@ -55,20 +55,20 @@ impl Model {
     fn joint(mut self, voters: &[u32], outgoing: &[u32]) -> Self {
         self.config.members.voters = set(voters);
         self.config.members.outgoing = set(outgoing);
-        let gone: BTreeSet<ReplicaId> = set(outgoing).difference(&set(voters)).copied().collect();
-        self.config.members.learners_next = gone;
+        let removed: BTreeSet<ReplicaId> = set(outgoing).difference(&set(voters)).copied().collect();
+        self.config.members.learners_next = removed;
         self
     }
 
-    fn next(&self, order: &Order) -> Option<Step> {
+    fn next(&self, desired: &DesiredMembership) -> Option<Step> {
         let view = View {
             replica: self.leader,
             config: &self.config,
             has_pending: false,
             last: self.last,
-            catch_up: self.catch_up,
+            catch_up_index: self.catch_up_index,
         };
-        next_step(&view, order, |replica| {
+        next_step(&view, desired, |replica| {
             let is_live = !self.behind.contains(&replica);
             self.config
                 .members
@@ -77,24 +77,23 @@ impl Model {
         })
     }
 
-    /// Who votes at the moment.
-    fn votes(&self, replica: &ReplicaId) -> bool {
+    fn is_voter(&self, replica: &ReplicaId) -> bool {
         self.config.members.voters.contains(replica) || self.config.members.outgoing.contains(replica)
     }
 
-    /// Does a step, which must be one that may be done.
-    fn take(&mut self, step: &Step, order: &Order) {
+    /// Applies a step and asserts that it is safe.
+    fn apply_step(&mut self, step: &Step, desired: &DesiredMembership) {
         let before = self.config.members.clone();
-        let is_there = |replica: ReplicaId| !self.behind.contains(&replica);
+        let is_available = |replica: ReplicaId| !self.behind.contains(&replica);
         let members = &mut self.config.members;
         match step {
-            Step::Epoch(epoch) => {
+            Step::Fence(epoch) => {
                 assert!(*epoch > self.config.epoch);
                 self.config.epoch = *epoch;
             }
-            Step::HandOver(to) => {
+            Step::TransferLeader(to) => {
                 assert!(
-                    *to != self.leader && members.voters.contains(to) && is_there(*to),
+                    *to != self.leader && members.voters.contains(to) && is_available(*to),
                     "{step:?} {self:?}"
                 );
                 self.leader = *to;
@@ -102,27 +101,30 @@ impl Model {
             Step::Change(change) => {
                 assert!(
                     change.to_raft(members).is_some(),
-                    "it fits: {change:?} {members:?}"
+                    "the change must be applicable: {change:?} {members:?}"
                 );
                 match change {
                     MembershipChange::AddLearner(replica) => {
                         members.learners.insert(*replica);
                     }
                     MembershipChange::Remove(replica) => {
-                        assert!(!members.voters.contains(replica) && !order.learners.contains(replica));
+                        assert!(!members.voters.contains(replica) && !desired.learners.contains(replica));
                         members.learners.remove(replica);
                     }
-                    MembershipChange::Enter { voters } => {
+                    MembershipChange::EnterJoint { voters } => {
                         for new in voters.difference(&members.voters) {
-                            assert!(members.learners.contains(new), "a learner before it votes: {new}");
-                            assert!(is_there(*new), "it has not caught up: {new}");
+                            assert!(
+                                members.learners.contains(new),
+                                "a new voter must be a learner first: {new}"
+                            );
+                            assert!(is_available(*new), "a new voter must have caught up: {new}");
                         }
                         members.outgoing = members.voters.clone();
                         members.voters = voters.clone();
                         members.learners = members.learners.difference(voters).copied().collect();
                         members.learners_next = members.outgoing.difference(voters).copied().collect();
                         let alive = |set: &BTreeSet<ReplicaId>| {
-                            set.iter().filter(|replica| is_there(**replica)).count()
+                            set.iter().filter(|replica| is_available(**replica)).count()
                         };
                         assert!(
                             alive(&members.voters) > members.voters.len() / 2,
@@ -130,10 +132,10 @@ impl Model {
                         );
                         assert!(
                             voters.contains(&self.leader),
-                            "who goes does not send others away: {self:?}"
+                            "a departing leader must not remove other voters: {self:?}"
                         );
                     }
-                    MembershipChange::Leave => {
+                    MembershipChange::LeaveJoint => {
                         assert!(members.voters.contains(&self.leader), "{self:?}");
                         members.outgoing.clear();
                         members.learners.append(&mut members.learners_next);
@@ -148,27 +150,30 @@ impl Model {
                 "voters change through a joint configuration only: {step:?}"
             );
         }
-        assert!(self.votes(&self.leader), "who leads votes: {step:?} {self:?}");
+        assert!(
+            self.is_voter(&self.leader),
+            "the leader must be a voter: {step:?} {self:?}"
+        );
         assert!(members.learners.is_disjoint(&members.voters));
     }
 
-    /// All steps to the end.
-    fn run(&mut self, order: &Order) -> Vec<Step> {
+    /// Applies steps until none remain.
+    fn run(&mut self, desired: &DesiredMembership) -> Vec<Step> {
         let mut steps = Vec::new();
-        while let Some(step) = self.next(order) {
-            self.take(&step, order);
+        while let Some(step) = self.next(desired) {
+            self.apply_step(&step, desired);
             steps.push(step);
-            assert!(steps.len() < 50, "it goes round: {steps:?}");
+            assert!(steps.len() < 50, "the steps do not converge: {steps:?}");
         }
         steps
     }
 }
 
 fn enter(nodes: &[u32]) -> Step {
-    Step::Change(MembershipChange::Enter { voters: set(nodes) })
+    Step::Change(MembershipChange::EnterJoint { voters: set(nodes) })
 }
 
-const LEAVE: Step = Step::Change(MembershipChange::Leave);
+const LEAVE: Step = Step::Change(MembershipChange::LeaveJoint);
 
 fn add(node: u32) -> Step {
     Step::Change(MembershipChange::AddLearner(replica(node)))
@@ -178,50 +183,54 @@ fn remove(node: u32) -> Step {
     Step::Change(MembershipChange::Remove(replica(node)))
 }
 
-fn hand_over(node: u32) -> Step {
-    Step::HandOver(replica(node))
+fn transfer_to(node: u32) -> Step {
+    Step::TransferLeader(replica(node))
 }
 
 #[test]
-fn an_order_of_a_new_epoch_is_noted_before_anything_else() {
+fn new_epoch_is_fenced_first() {
     let mut group = Model::new(&[1], &[2, 3], 1);
     group.config.epoch = epoch(1);
-    let order = order(&[1], &[2, 3], 1);
+    let desired = desired(&[1], &[2, 3], 1);
     assert_eq!(
-        group.run(&order),
-        [Step::Epoch(epoch(2))],
-        "also where nothing is to be done"
+        group.run(&desired),
+        [Step::Fence(epoch(2))],
+        "the fence is needed even without a membership change"
     );
     group.config.epoch = epoch(3);
-    assert_eq!(group.next(&order), None, "it is void");
-    let order = super::tests::order(&[2], &[4], 2);
-    assert_eq!(group.next(&order), None, "also where something would be to do");
+    assert_eq!(group.next(&desired), None, "the epoch is stale");
+    let desired = super::tests::desired(&[2], &[4], 2);
+    assert_eq!(
+        group.next(&desired),
+        None,
+        "a stale epoch is ignored even if its members differ"
+    );
 }
 
 #[test]
-fn one_leader_becomes_quorum_and_back() {
+fn switches_between_one_leader_and_quorum() {
     let mut group = Model::new(&[1], &[2, 3, 4], 1);
     assert_eq!(
-        group.run(&order(&[1, 2, 3], &[4], 2)),
-        [enter(&[1, 2, 3]), LEAVE, hand_over(2)]
+        group.run(&desired(&[1, 2, 3], &[4], 2)),
+        [enter(&[1, 2, 3]), LEAVE, transfer_to(2)]
     );
     assert_eq!(
-        group.run(&order(&[1], &[2, 3, 4], 1)),
-        [hand_over(1), enter(&[1]), LEAVE]
+        group.run(&desired(&[1], &[2, 3, 4], 1)),
+        [transfer_to(1), enter(&[1]), LEAVE]
     );
 }
 
 #[test]
-fn the_leader_moves_to_a_node_that_is_new() {
+fn leadership_moves_to_a_new_node() {
     let mut group = Model::new(&[1], &[], 1);
     assert_eq!(
-        group.run(&order(&[2], &[3], 2)),
+        group.run(&desired(&[2], &[3], 2)),
         [
             add(2),
             add(3),
             enter(&[1, 2]),
             LEAVE,
-            hand_over(2),
+            transfer_to(2),
             enter(&[2]),
             LEAVE,
             remove(1)
@@ -230,65 +239,69 @@ fn the_leader_moves_to_a_node_that_is_new() {
 }
 
 #[test]
-fn a_joint_configuration_is_left_whatever_is_wanted() {
-    for order in [order(&[1], &[2, 3], 1), order(&[7], &[], 7)] {
+fn joint_consensus_is_always_left_first() {
+    for desired in [desired(&[1], &[2, 3], 1), desired(&[7], &[], 7)] {
         let group = Model::new(&[1], &[], 1).joint(&[1, 2, 3], &[1]);
-        assert_eq!(group.next(&order), Some(LEAVE));
+        assert_eq!(group.next(&desired), Some(LEAVE));
     }
     let mut group = Model::new(&[1], &[], 2).joint(&[1], &[1, 2, 3]);
     assert_eq!(
-        group.next(&order(&[1], &[2, 3], 1)),
-        Some(hand_over(1)),
-        "who goes hands over first"
+        group.next(&desired(&[1], &[2, 3], 1)),
+        Some(transfer_to(1)),
+        "a departing leader transfers leadership first"
     );
     group.behind = set(&[1]);
     assert_eq!(
-        group.next(&order(&[1], &[2, 3], 1)),
+        group.next(&desired(&[1], &[2, 3], 1)),
         None,
-        "nobody is there to take over"
+        "no transfer target is live"
     );
 }
 
 #[test]
-fn nobody_votes_who_has_not_caught_up() {
-    let order = order(&[1, 2, 3], &[], 1);
+fn lagging_replica_is_not_promoted() {
+    let desired = desired(&[1, 2, 3], &[], 1);
     let mut group = Model::new(&[1], &[2, 3], 1);
     group.behind = set(&[3]);
-    assert_eq!(group.next(&order), None, "one is behind, and a majority is there");
+    assert_eq!(
+        group.next(&desired),
+        None,
+        "one new voter lags, although a majority is live"
+    );
     group.behind.clear();
-    assert_eq!(group.next(&order), Some(enter(&[1, 2, 3])));
-    // Voters already, of which too few are there to leave again.
-    let order = super::tests::order(&[1, 2, 3], &[4], 1);
+    assert_eq!(group.next(&desired), Some(enter(&[1, 2, 3])));
+    // All are voters already, but too few are live to leave joint consensus again.
+    let desired = super::tests::desired(&[1, 2, 3], &[4], 1);
     let mut group = Model::new(&[1, 2, 3, 4], &[], 1);
     group.behind = set(&[2, 3]);
-    assert_eq!(group.next(&order), None);
+    assert_eq!(group.next(&desired), None);
     group.behind = set(&[3]);
-    assert_eq!(group.next(&order), Some(enter(&[1, 2, 3])));
+    assert_eq!(group.next(&desired), Some(enter(&[1, 2, 3])));
 }
 
 #[test]
-fn a_change_that_is_pending_is_waited_for() {
+fn pending_change_blocks_the_next_step() {
     let group = Model::new(&[1], &[2, 3], 1);
     let view = View {
         replica: replica(1),
         config: &group.config,
         has_pending: true,
         last: 5,
-        catch_up: 5,
+        catch_up_index: 5,
     };
     assert_eq!(
-        next_step(&view, &order(&[1, 2, 3], &[], 1), |_| Some((5, true))),
+        next_step(&view, &desired(&[1, 2, 3], &[], 1), |_| Some((5, true))),
         None
     );
 }
 
 #[test]
-fn leadership_goes_to_who_is_near_the_end_only() {
-    let order = order(&[1, 2, 3], &[], 2);
+fn leadership_transfers_only_to_caught_up_voter() {
+    let desired = desired(&[1, 2, 3], &[], 2);
     let mut group = Model::new(&[1, 2, 3], &[], 1);
-    assert_eq!(group.next(&order), Some(hand_over(2)));
+    assert_eq!(group.next(&desired), Some(transfer_to(2)));
     group.behind = set(&[2]);
-    assert_eq!(group.next(&order), None);
+    assert_eq!(group.next(&desired), None);
 }
 
 fn nodes(at_least: usize) -> impl Strategy<Value = Vec<u32>> {
@@ -297,10 +310,10 @@ fn nodes(at_least: usize) -> impl Strategy<Value = Vec<u32>> {
 
 proptest! {
     #[test]
-    fn every_order_is_reached(
+    fn converges_to_any_desired_membership(
         (voters, learners, outgoing) in (nodes(1), nodes(0), nodes(0)),
         leader in any::<proptest::sample::Index>(),
-        orders in proptest::collection::vec((nodes(1), nodes(0), any::<proptest::sample::Index>(), 0_usize..20), 1..4),
+        targets in proptest::collection::vec((nodes(1), nodes(0), any::<proptest::sample::Index>(), 0_usize..20), 1..4),
     ) {
         let learners: Vec<u32> = learners.into_iter().filter(|node| !voters.contains(node)).collect();
         let mut group = Model::new(&voters, &learners, *leader.get(&voters));
@@ -308,45 +321,45 @@ proptest! {
             let learners: Vec<u32> = learners.into_iter().filter(|node| !outgoing.contains(node)).collect();
             group = Model::new(&voters, &learners, *leader.get(&voters)).joint(&voters, &outgoing);
         }
-        let count = orders.len();
-        for (number, (voters, learners, leader, steps)) in orders.into_iter().enumerate() {
+        let count = targets.len();
+        for (number, (voters, learners, leader, steps)) in targets.into_iter().enumerate() {
             let learners: Vec<u32> = learners.into_iter().filter(|node| !voters.contains(node)).collect();
-            let mut order = order(&voters, &learners, *leader.get(&voters));
-            order.epoch = epoch(3 + number as u64);
+            let mut desired = desired(&voters, &learners, *leader.get(&voters));
+            desired.epoch = epoch(3 + number as u64);
             if number + 1 < count {
-                // Another decision is made on the way.
+                // A newer decision interrupts this one.
                 for _ in 0..steps {
-                    let Some(step) = group.next(&order) else { break };
-                    group.take(&step, &order);
+                    let Some(step) = group.next(&desired) else { break };
+                    group.apply_step(&step, &desired);
                 }
                 continue;
             }
-            group.run(&order);
-            prop_assert_eq!(&group.config.members, &Members::new(order.voters.clone(), order.learners.clone()));
-            prop_assert_eq!((group.leader, group.config.epoch), (order.leader, order.epoch));
+            group.run(&desired);
+            prop_assert_eq!(&group.config.members, &Members::new(desired.voters.clone(), desired.learners.clone()));
+            prop_assert_eq!((group.leader, group.config.epoch), (desired.leader, desired.epoch));
         }
     }
 
     #[test]
-    fn who_is_missing_is_waited_for(
-        (voters, wanted, behind) in (nodes(1), nodes(1), nodes(0)),
+    fn waits_for_unavailable_replicas(
+        (voters, desired_voters, behind) in (nodes(1), nodes(1), nodes(0)),
         leader in any::<proptest::sample::Index>(),
     ) {
         let leader = *leader.get(&voters);
         let mut group = Model::new(&voters, &[], leader);
         group.behind = set(&behind);
         group.behind.remove(&replica(leader));
-        // Who leads has a majority, or does not lead for long.
+        // A leader without a quorum would soon step down.
         while !group.config.members.has_quorum(|replica| !group.behind.contains(&replica)) {
             group.behind.pop_first();
         }
-        let order = order(&wanted, &[], wanted[0]);
-        // Every step is looked at.
-        group.run(&order);
-        // When they are back it goes on.
+        let desired = desired(&desired_voters, &[], desired_voters[0]);
+        // `apply_step` checks every step.
+        group.run(&desired);
+        // Progress resumes when the replicas return.
         group.behind.clear();
-        group.run(&order);
-        prop_assert_eq!(&group.config.members, &Members::new(order.voters.clone(), BTreeSet::new()));
-        prop_assert_eq!(group.leader, order.leader);
+        group.run(&desired);
+        prop_assert_eq!(&group.config.members, &Members::new(desired.voters.clone(), BTreeSet::new()));
+        prop_assert_eq!(group.leader, desired.leader);
     }
 }

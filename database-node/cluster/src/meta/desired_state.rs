@@ -1,4 +1,4 @@
-//! Derives each group's wanted replicas from the nodes, the mode, the running switch and the running moves.
+//! Derives each group's desired replicas from the nodes, the mode, the running switch and the running moves.
 //!
 //! This runs inside apply, so all nodes must use the same rules. New rules apply only from a new apply version.
 
@@ -7,17 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use pliantdb_core::GroupId;
 
 use super::{Forced, GroupRecord, META, Meta, Mode};
-use crate::ids::{Epoch, Incarnation, LogPoint, NodeId, ReplicaId};
+use crate::ids::{EntryId, Epoch, Incarnation, NodeId, ReplicaId};
 
 impl Meta {
-    /// Brings the records of all groups to what is wanted now. The epoch counts on when any of them changes.
-    pub(super) fn retarget(&mut self) {
+    /// Recomputes the desired state of all groups. The epoch advances if any of them changes.
+    pub(super) fn recompute_desired(&mut self) {
         let groups: Vec<GroupId> = self.groups.keys().copied().collect();
-        self.retarget_these(&groups);
+        self.recompute_desired_for(&groups);
     }
 
-    /// The same, when only these can be affected.
-    pub(super) fn retarget_these(&mut self, groups: &[GroupId]) {
+    /// Like [`Meta::recompute_desired`], for the given groups only.
+    pub(super) fn recompute_desired_for(&mut self, groups: &[GroupId]) {
         let next = self.epoch.next();
         let mut load = self.load();
         let mut is_changed = false;
@@ -25,9 +25,9 @@ impl Meta {
             let Some(record) = self.groups.get(group) else {
                 continue;
             };
-            let wanted = self.wanted(*group, record, &mut load);
+            let desired = self.desired(*group, record, &mut load);
             if let Some(record) = self.groups.get_mut(group) {
-                is_changed |= record.aim(wanted, next);
+                is_changed |= record.set_desired(desired, next);
             }
         }
         if is_changed {
@@ -35,7 +35,7 @@ impl Meta {
         }
     }
 
-    /// How many groups each node votes in, the meta group aside.
+    /// The number of groups in which each active node votes, excluding the meta group.
     fn load(&self) -> BTreeMap<NodeId, usize> {
         let mut load: BTreeMap<NodeId, usize> = self.active().map(|node| (node, 0)).collect();
         let records = self.groups.iter().filter(|(group, _)| **group != META);
@@ -47,9 +47,9 @@ impl Meta {
         load
     }
 
-    fn wanted(&self, group: GroupId, record: &GroupRecord, load: &mut BTreeMap<NodeId, usize>) -> Wanted {
-        let goal = self.goal();
-        let everywhere = || self.nodes.keys().copied().collect::<BTreeSet<_>>();
+    fn desired(&self, group: GroupId, record: &GroupRecord, load: &mut BTreeMap<NodeId, usize>) -> Desired {
+        let target_mode = self.target_mode();
+        let all_nodes = || self.nodes.keys().copied().collect::<BTreeSet<_>>();
         let remaining = record
             .voters
             .iter()
@@ -57,7 +57,7 @@ impl Meta {
             .filter(|node| self.nodes.contains_key(node));
         let remaining: BTreeSet<NodeId> = remaining.collect();
         let is_kept = group != META && self.is_planner_active() && !remaining.is_empty();
-        let voters = match goal {
+        let voters = match target_mode {
             _ if is_kept => remaining,
             Mode::OneLeader { leader } if group != META => BTreeSet::from([leader]),
             Mode::OneLeader { leader } => {
@@ -71,14 +71,14 @@ impl Meta {
                 self.choose(record, usize::from(count), None, load)
             }
         };
-        // While a change to quorum is not complete everybody goes on following, so that giving up leaves no trace.
-        let keeps_all = group == META || self.mode != Mode::Quorum || goal != Mode::Quorum;
+        // Until a switch to quorum mode completes, every node keeps its replica, so that an abort leaves no trace.
+        let keeps_all = group == META || self.mode != Mode::Quorum || target_mode != Mode::Quorum;
         let mut replicas = match keeps_all {
-            true => everywhere(),
+            true => all_nodes(),
             false => voters.clone(),
         };
-        // Those that drain hold nothing, unless they are still needed. Of the meta group they keep a copy until they are
-        // removed: without it they would not hear where to bring what they still lead.
+        // Draining nodes keep only the replicas that must still vote. They also keep the meta group's replica until
+        // they are removed, because it tells them where to transfer the groups that they still lead.
         let is_active = |node: &NodeId| self.active().any(|active| active == *node);
         replicas.retain(|node| group == META || voters.contains(node) || is_active(node));
         let copying = self
@@ -87,30 +87,30 @@ impl Meta {
             .get(&group)
             .filter(|running| running.is_copying());
         replicas.extend(copying.and_then(|running| running.change.to));
-        // The only one that has what the group went on with, until others have it too.
-        let holds = |node: NodeId| self.nodes.contains_key(&node);
+        // A forced replica has the only copy of the data, so it stays until the group has settled.
+        let is_member = |node: NodeId| self.nodes.contains_key(&node);
         if let Some(forced) = record.forced.filter(|forced| record.settled < forced.epoch)
-            && holds(forced.replica.node())
+            && is_member(forced.replica.node())
         {
             replicas.insert(forced.replica.node());
         }
-        let leader = match goal {
+        let leader = match target_mode {
             Mode::OneLeader { leader } if voters.contains(&leader) => leader,
             _ if is_kept && voters.contains(&record.leader) => record.leader,
-            _ => spread(group, &voters).unwrap_or(record.leader),
+            _ => spread_leader(group, &voters).unwrap_or(record.leader),
         };
-        Wanted {
+        Desired {
             voters,
             replicas,
             leader,
         }
     }
 
-    /// Changes a group's wanted voters and leader.
+    /// Changes a group's desired voters and leader.
     pub(super) fn set_voters(&mut self, group: GroupId, voters: BTreeSet<NodeId>, leader: NodeId) {
         let next = self.epoch.next();
         let replicas = voters.clone();
-        let wanted = Wanted {
+        let desired = Desired {
             voters,
             replicas,
             leader,
@@ -118,7 +118,7 @@ impl Meta {
         if self
             .groups
             .get_mut(&group)
-            .is_some_and(|record| record.aim(wanted, next))
+            .is_some_and(|record| record.set_desired(desired, next))
         {
             self.epoch = next;
         }
@@ -129,10 +129,10 @@ impl Meta {
         &self,
         record: &GroupRecord,
         count: usize,
-        must: Option<NodeId>,
+        required: Option<NodeId>,
         load: &BTreeMap<NodeId, usize>,
     ) -> BTreeSet<NodeId> {
-        let mut chosen: BTreeSet<NodeId> = must.into_iter().collect();
+        let mut chosen: BTreeSet<NodeId> = required.into_iter().collect();
         let mut candidates: Vec<NodeId> = self.active().filter(|node| !chosen.contains(node)).collect();
         candidates.sort_by_key(|node| {
             let votes_in = load.get(node).copied().unwrap_or_default();
@@ -147,20 +147,20 @@ impl Meta {
         chosen
     }
 
-    /// Chooses `count` voters, including `must`.
+    /// Chooses `count` voters, including `required`.
     fn choose(
         &self,
         record: &GroupRecord,
         count: usize,
-        must: Option<NodeId>,
+        required: Option<NodeId>,
         load: &mut BTreeMap<NodeId, usize>,
     ) -> BTreeSet<NodeId> {
         let mut chosen = match self.supports_rebalancing() {
-            true => self.select_voters(record, count, must, load),
-            false => self.select_by_count(record, count, must, load),
+            true => self.select_voters(record, count, required, load),
+            false => self.select_by_count(record, count, required, load),
         };
         if chosen.len() < count {
-            // Too few are active: whoever votes and drains stays until another can take over.
+            // Too few nodes are active, so draining voters stay until they can be replaced.
             let staying = record.voters.iter().filter(|node| self.nodes.contains_key(node));
             let staying: Vec<NodeId> = staying.copied().filter(|node| !chosen.contains(node)).collect();
             chosen.extend(staying.into_iter().take(count - chosen.len()));
@@ -172,7 +172,7 @@ impl Meta {
     }
 }
 
-/// How many nodes vote in the meta group.
+/// The number of meta group voters for this many active nodes.
 fn meta_voters(active: usize) -> usize {
     match active {
         0..3 => 1,
@@ -181,79 +181,81 @@ fn meta_voters(active: usize) -> usize {
     }
 }
 
-/// The voter that leads: another for each group.
-fn spread(group: GroupId, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
+/// Chooses a leader among the voters, spreading leadership by group id.
+fn spread_leader(group: GroupId, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
     let count = u64::try_from(voters.len()).ok().filter(|count| *count > 0)?;
-    let place = usize::try_from(group.get() % count).ok()?;
-    voters.iter().nth(place).copied()
+    let offset = usize::try_from(group.get() % count).ok()?;
+    voters.iter().nth(offset).copied()
 }
 
-struct Wanted {
+struct Desired {
     voters: BTreeSet<NodeId>,
     replicas: BTreeSet<NodeId>,
     leader: NodeId,
 }
 
 impl GroupRecord {
-    /// Takes over what is wanted; whether that changes anything.
-    fn aim(&mut self, wanted: Wanted, epoch: Epoch) -> bool {
-        let is_same = self.voters == wanted.voters
-            && self.leader == wanted.leader
-            && self.replicas.keys().eq(wanted.replicas.iter());
+    /// Sets the desired state, and returns whether it changed.
+    fn set_desired(&mut self, desired: Desired, epoch: Epoch) -> bool {
+        let is_same = self.voters == desired.voters
+            && self.leader == desired.leader
+            && self.replicas.keys().eq(desired.replicas.iter());
         if is_same {
             return false;
         }
-        let unwanted = self
+        let undesired = self
             .replicas
             .iter()
-            .filter(|(node, _)| !wanted.replicas.contains(node));
-        let unwanted: Vec<(NodeId, ReplicaId)> = unwanted.map(|(node, replica)| (*node, *replica)).collect();
-        for (node, replica) in unwanted {
+            .filter(|(node, _)| !desired.replicas.contains(node));
+        let undesired: Vec<(NodeId, ReplicaId)> =
+            undesired.map(|(node, replica)| (*node, *replica)).collect();
+        for (node, replica) in undesired {
             self.replicas.remove(&node);
             self.retiring.insert(node, replica);
         }
-        for node in &wanted.replicas {
+        for node in &desired.replicas {
             if let Some(replica) = self.retiring.remove(node) {
                 self.replicas.insert(*node, replica);
             } else if !self.replicas.contains_key(node) {
-                self.renew(*node);
+                self.assign_new_replica(*node);
             }
         }
-        (self.voters, self.leader, self.epoch) = (wanted.voters, wanted.leader, epoch);
+        (self.voters, self.leader, self.epoch) = (desired.voters, desired.leader, epoch);
         true
     }
 
-    /// Goes on with one replica in the next life, which is of that life of the meta group; `None` for the meta group
-    /// itself, which confirms by what it decides that it goes on. Nobody else comes back as who it was.
-    pub(super) fn go_on_with(
+    /// Starts a new incarnation from `replica`, and gives all other replicas new ids. `meta` is the meta group's
+    /// incarnation, or `None` when the meta group itself is forced. That needs no confirmation, because committing this
+    /// command proves that the group works.
+    pub(super) fn force_replica(
         &mut self,
         replica: ReplicaId,
-        fork: LogPoint,
+        fork: EntryId,
         epoch: Epoch,
         meta: Option<Incarnation>,
     ) {
         let node = replica.node();
         let from = match self.unconfirmed() {
             Some(before) => {
-                // It may come back, and have more than the others.
-                self.former.insert(before.replica.node(), before.replica);
-                self.tried.insert(self.incarnation);
+                // The abandoned replica may return with a longer log than the others.
+                self.superseded.insert(before.replica.node(), before.replica);
+                self.abandoned.insert(self.incarnation);
                 before.from
             }
             None => {
-                self.former.clone_from(&self.replicas);
-                self.former.append(&mut self.retiring);
-                self.tried.clear();
+                self.superseded.clone_from(&self.replicas);
+                self.superseded.append(&mut self.retiring);
+                self.abandoned.clear();
                 self.incarnation
             }
         };
-        self.former.remove(&node);
+        self.superseded.remove(&node);
         self.retiring.clear();
         self.incarnation = self.incarnation.next(node);
         if let Some(meta) = meta {
-            self.incarnation = self.incarnation.within(meta);
+            self.incarnation = self.incarnation.under_meta(meta);
         } else {
-            self.former.clear();
+            self.superseded.clear();
         }
         self.forced = Some(Forced {
             replica,
@@ -265,12 +267,12 @@ impl GroupRecord {
         self.replicas.insert(node, replica);
         let others: Vec<NodeId> = self.replicas.keys().copied().collect();
         for other in others.into_iter().filter(|other| *other != node) {
-            self.renew(other);
+            self.assign_new_replica(other);
         }
     }
 
-    /// Gives a node a replica that it never had.
-    pub(super) fn renew(&mut self, node: NodeId) -> ReplicaId {
+    /// Assigns a replica of a new generation to a node.
+    pub(super) fn assign_new_replica(&mut self, node: NodeId) -> ReplicaId {
         let generation = self.generations.entry(node).or_default();
         *generation = generation.saturating_add(1);
         let replica = ReplicaId::new(node, *generation);

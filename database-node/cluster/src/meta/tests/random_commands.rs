@@ -1,12 +1,12 @@
-//! Any commands in any order.
+//! Checks invariants under random command sequences.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// What may be asked for, of a cluster that is not known beforehand: numbers are taken modulo what there is.
+/// A command template. Its numbers select nodes, groups and replicas modulo those that exist.
 #[derive(Debug, Clone)]
-enum Wish {
+enum Action {
     Join,
     Database,
     Drain(u8, bool),
@@ -25,25 +25,25 @@ enum Wish {
     Delete(u8),
 }
 
-fn wish() -> impl Strategy<Value = Wish> {
+fn action() -> impl Strategy<Value = Action> {
     prop_oneof![
-        3 => Just(Wish::Join),
-        2 => Just(Wish::Database),
-        2 => (any::<u8>(), any::<bool>()).prop_map(|(node, is_draining)| Wish::Drain(node, is_draining)),
-        1 => (any::<u8>(), any::<bool>()).prop_map(|(node, is_lost)| Wish::Remove(node, is_lost)),
-        3 => any::<Option<u8>>().prop_map(Wish::Switch),
-        1 => Just(Wish::Abort),
-        4 => any::<u8>().prop_map(Wish::Settle),
-        3 => Just(Wish::SettleAll),
-        1 => any::<bool>().prop_map(Wish::Failover),
-        1 => (2_u8..8).prop_map(Wish::Factor),
-        1 => any::<(u8, u8)>().prop_map(|(group, node)| Wish::Replace(group, node)),
+        3 => Just(Action::Join),
+        2 => Just(Action::Database),
+        2 => (any::<u8>(), any::<bool>()).prop_map(|(node, is_draining)| Action::Drain(node, is_draining)),
+        1 => (any::<u8>(), any::<bool>()).prop_map(|(node, is_lost)| Action::Remove(node, is_lost)),
+        3 => any::<Option<u8>>().prop_map(Action::Switch),
+        1 => Just(Action::Abort),
+        4 => any::<u8>().prop_map(Action::Settle),
+        3 => Just(Action::SettleAll),
+        1 => any::<bool>().prop_map(Action::Failover),
+        1 => (2_u8..8).prop_map(Action::Factor),
+        1 => any::<(u8, u8)>().prop_map(|(group, node)| Action::Replace(group, node)),
         1 => (any::<Option<u8>>(), proptest::collection::vec(any::<(u8, u8)>(), 0..3))
-            .prop_map(|(leader, holders)| Wish::Force(leader, holders)),
-        1 => any::<(u8, u8, bool)>().prop_map(|(group, replica, leads)| Wish::ForceAnother(group, replica, leads)),
-        1 => any::<u8>().prop_map(Wish::ConfirmForce),
-        1 => Just(Wish::Arm),
-        1 => any::<u8>().prop_map(Wish::Delete),
+            .prop_map(|(leader, survivors)| Action::Force(leader, survivors)),
+        1 => any::<(u8, u8, bool)>().prop_map(|(group, replica, leads)| Action::ForceAnother(group, replica, leads)),
+        1 => any::<u8>().prop_map(Action::ConfirmForce),
+        1 => Just(Action::Arm),
+        1 => any::<u8>().prop_map(Action::Delete),
     ]
 }
 
@@ -52,20 +52,20 @@ fn pick<T: Copy>(from: impl Iterator<Item = T>, number: u8) -> Option<T> {
     from.get(usize::from(number).checked_rem(from.len())?).copied()
 }
 
-impl Wish {
+impl Action {
     fn command(&self, meta: &Meta) -> Option<MetaCommand> {
-        let a_node = |number| pick(meta.nodes().keys().copied(), number);
-        let a_group = |number| pick(meta.groups().keys().copied(), number);
-        let a_replica = |group, number| pick(meta.group(group)?.replicas.values().copied(), number);
+        let pick_node = |number| pick(meta.nodes().keys().copied(), number);
+        let pick_group = |number| pick(meta.groups().keys().copied(), number);
+        let pick_replica = |group, number| pick(meta.group(group)?.replicas.values().copied(), number);
         Some(match self {
             Self::Join if meta.nodes().len() < 7 => join(meta.last_node + 1),
             Self::Database if meta.groups().len() < 5 => database(&format!("d{}", meta.last_group)),
-            Self::Drain(node, is_draining) => drain(a_node(*node)?.get(), *is_draining),
-            Self::Remove(node, is_lost) => remove(a_node(*node)?.get(), *is_lost),
+            Self::Drain(node, is_draining) => drain(pick_node(*node)?.get(), *is_draining),
+            Self::Remove(node, is_lost) => remove(pick_node(*node)?.get(), *is_lost),
             Self::Switch(leader) => MetaCommand::Switch {
                 to: match leader {
                     Some(leader) => Mode::OneLeader {
-                        leader: a_node(*leader)?,
+                        leader: pick_node(*leader)?,
                     },
                     None => Mode::Quorum,
                 },
@@ -74,7 +74,7 @@ impl Wish {
                 switch: meta.switch()?.id,
             },
             Self::Settle(group) => {
-                let group = a_group(*group)?;
+                let group = pick_group(*group)?;
                 let epoch = meta.group(group)?.epoch;
                 MetaCommand::Settled { group, epoch }
             }
@@ -82,46 +82,46 @@ impl Wish {
             Self::Failover(false) => MetaCommand::SetFailover(Failover::Manual),
             Self::Factor(factor) => MetaCommand::SetReplicationFactor(*factor),
             Self::Replace(group, replica) => {
-                let group = a_group(*group)?;
-                let replica = a_replica(group, *replica)?;
+                let group = pick_group(*group)?;
+                let replica = pick_replica(group, *replica)?;
                 MetaCommand::ReplaceReplica { group, replica }
             }
-            Self::Force(leader, holders) => {
-                let holders = holders.iter().filter_map(|(group, replica)| {
-                    let group = a_group(*group)?;
+            Self::Force(leader, survivors) => {
+                let survivors = survivors.iter().filter_map(|(group, replica)| {
+                    let group = pick_group(*group)?;
                     Some((
                         group,
-                        (a_replica(group, *replica)?, LogPoint { index: 5, term: 1 }),
+                        (pick_replica(group, *replica)?, EntryId { index: 5, term: 1 }),
                     ))
                 });
                 MetaCommand::Force(Force {
-                    heard: Epoch::default(),
+                    max_seen_epoch: Epoch::default(),
                     as_of: meta.epoch(),
                     leader: match leader {
-                        Some(leader) => Some(a_node(*leader)?),
+                        Some(leader) => Some(pick_node(*leader)?),
                         None => None,
                     },
-                    holders: holders.collect(),
+                    survivors: survivors.collect(),
                     consent: Consent::AcceptSplitBrain,
                 })
             }
             Self::ForceAnother(group, replica, leads) => {
-                let group = a_group(*group)?;
+                let group = pick_group(*group)?;
                 let record = meta.group(group)?;
-                let replica = pick(record.former.values().copied(), *replica)?;
+                let replica = pick(record.superseded.values().copied(), *replica)?;
                 MetaCommand::ForceAnother {
                     group,
                     epoch: record.unconfirmed()?.epoch,
                     replica,
-                    fork: LogPoint { index: 4, term: 1 },
-                    gone: match meta.mode() {
+                    fork: EntryId { index: 4, term: 1 },
+                    lost_leader: match meta.mode() {
                         Mode::OneLeader { leader } => leads.then_some(leader),
                         Mode::Quorum => None,
                     },
                 }
             }
             Self::ConfirmForce(group) => {
-                let group = a_group(*group)?;
+                let group = pick_group(*group)?;
                 let epoch = meta.group(group)?.unconfirmed()?.epoch;
                 MetaCommand::ConfirmForce { group, epoch }
             }
@@ -129,7 +129,7 @@ impl Wish {
                 as_of: meta.unarmed_since()?,
             },
             Self::Delete(group) => {
-                let group = a_group(*group)?;
+                let group = pick_group(*group)?;
                 let name = meta.group(group)?.shard.as_ref()?.database.clone();
                 MetaCommand::DeleteDatabase { name }
             }
@@ -138,10 +138,10 @@ impl Wish {
     }
 }
 
-/// All ids that were ever given to replicas of a group.
-type Given = BTreeMap<(GroupId, NodeId), BTreeSet<u32>>;
+/// All generations ever assigned, per group and node.
+type AssignedIds = BTreeMap<(GroupId, NodeId), BTreeSet<u32>>;
 
-fn look(before: &Meta, meta: &Meta, given: &mut Given) {
+fn check_invariants(before: &Meta, meta: &Meta, assigned: &mut AssignedIds) {
     assert!(meta.epoch() >= before.epoch());
     for (id, record) in meta.groups() {
         assert!(
@@ -152,37 +152,40 @@ fn look(before: &Meta, meta: &Meta, given: &mut Given) {
         for voter in &record.voters {
             assert!(
                 record.replicas.contains_key(voter),
-                "a voter is a replica: {id} {record:?}"
+                "a voter must have a replica: {id} {record:?}"
             );
             assert!(
                 meta.nodes().contains_key(voter),
-                "a voter is here: {id} {record:?}"
+                "a voter must be a member node: {id} {record:?}"
             );
         }
         assert!(
             record.voters.contains(&record.leader),
-            "who leads votes: {id} {record:?}"
+            "the leader must be a voter: {id} {record:?}"
         );
-        assert!(record.voting().is_disjoint(&record.learning()));
-        let was = before.group(*id);
-        if let Some(was) = was {
-            assert!(record.epoch >= was.epoch && record.settled >= was.settled, "{id}");
-            assert!(record.incarnation >= was.incarnation, "{id}");
-            let is_same =
-                (&record.voters, &record.replicas, record.leader) == (&was.voters, &was.replicas, was.leader);
+        assert!(record.voter_replicas().is_disjoint(&record.learner_replicas()));
+        let previous = before.group(*id);
+        if let Some(previous) = previous {
             assert!(
-                is_same || record.epoch > was.epoch,
-                "a change without an epoch: {id}"
+                record.epoch >= previous.epoch && record.settled >= previous.settled,
+                "{id}"
+            );
+            assert!(record.incarnation >= previous.incarnation, "{id}");
+            let is_same = (&record.voters, &record.replicas, record.leader)
+                == (&previous.voters, &previous.replicas, previous.leader);
+            assert!(
+                is_same || record.epoch > previous.epoch,
+                "the desired state changed without a new epoch: {id}"
             );
         }
         for (node, replica) in &record.replicas {
             assert_eq!(replica.node(), *node);
-            let had = was.is_some_and(|was| was.can_go_on_with(*replica));
-            let generations = given.entry((*id, *node)).or_default();
-            if !had {
+            let existed = previous.is_some_and(|previous| previous.can_recover_from(*replica));
+            let generations = assigned.entry((*id, *node)).or_default();
+            if !existed {
                 assert!(
                     generations.insert(replica.generation()),
-                    "{replica} of {id} was another's"
+                    "the id {replica} of {id} was reused"
                 );
             }
         }
@@ -196,8 +199,8 @@ fn look(before: &Meta, meta: &Meta, given: &mut Given) {
         Guarantee::Leader => assert!(
             meta.mode() != Mode::Quorum
                 || meta.switch().is_some()
-                // A node was lost, and not every group has grown again.
-                || meta.is_short
+                // A node was lost, and not every group has recovered.
+                || meta.is_under_replicated
                 || meta
                     .groups()
                     .values()
@@ -217,49 +220,52 @@ fn look(before: &Meta, meta: &Meta, given: &mut Given) {
     assert!(meta.apply_version() >= before.apply_version());
 }
 
-/// Whoever is affected by a command was looked at: to look at all groups changes nothing.
-fn assert_aimed(meta: &Meta) {
+/// Asserts that a full recomputation changes nothing, so the command updated every group that it affected.
+fn assert_desired_is_current(meta: &Meta) {
     let mut again = meta.clone();
-    again.retarget();
+    again.recompute_desired();
     assert_eq!(&again, meta);
 }
 
-fn run(wishes: &[Wish]) {
-    let mut cluster = Cluster::found();
-    let mut given = Given::new();
-    look(&cluster.meta.clone(), &cluster.meta, &mut given);
+fn run(actions: &[Action]) {
+    let mut cluster = Cluster::bootstrap();
+    let mut assigned = AssignedIds::new();
+    check_invariants(&cluster.meta.clone(), &cluster.meta, &mut assigned);
     let mut restored = cluster.meta.clone();
-    for wish in wishes {
+    for action in actions {
         let before = cluster.clone();
-        if let Some(command) = wish.command(&cluster.meta) {
+        if let Some(command) = action.command(&cluster.meta) {
             let outcome = cluster.try_apply(&command);
-            // Who reads its copy back from a disk comes to the same.
+            // A state restored from its encoding must behave identically.
             let bytes = postcard::to_stdvec(&restored).unwrap();
             restored = postcard::from_bytes(&bytes).unwrap();
             assert_eq!(restored.apply(&command, cluster.index), outcome);
             assert_eq!(&restored, &cluster.meta);
-            assert_aimed(&cluster.meta);
-            look(&before.meta, &cluster.meta, &mut given);
-        } else if matches!(wish, Wish::SettleAll) {
+            assert_desired_is_current(&cluster.meta);
+            check_invariants(&before.meta, &cluster.meta, &mut assigned);
+        } else if matches!(action, Action::SettleAll) {
             cluster.settle();
             restored = cluster.meta.clone();
-            assert_aimed(&restored);
-            look(&before.meta, &cluster.meta, &mut given);
-            assert!(cluster.meta.switch().is_none(), "what is under way ends");
+            assert_desired_is_current(&restored);
+            check_invariants(&before.meta, &cluster.meta, &mut assigned);
+            assert!(
+                cluster.meta.switch().is_none(),
+                "a switch must complete once all groups settle"
+            );
         }
     }
 }
 
 proptest! {
     #[test]
-    fn whatever_is_asked_for_the_records_make_sense(wishes in proptest::collection::vec(wish(), 1..60)) {
-        run(&wishes);
+    fn invariants_hold_for_any_command_sequence(actions in proptest::collection::vec(action(), 1..60)) {
+        run(&actions);
     }
 }
 
 #[test]
-fn nodes_are_lost_amid_a_switch() {
-    use Wish::{Join, Remove, Settle, Switch};
+fn nodes_are_lost_during_a_switch() {
+    use Action::{Join, Remove, Settle, Switch};
     let lost = |node| Remove(node, true);
     run(&[Join, Join, Switch(None), lost(1), Settle(0), lost(0), lost(0)]);
 }

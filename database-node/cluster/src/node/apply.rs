@@ -1,4 +1,4 @@
-//! From committed entries to answers.
+//! Dispatches committed entries to the applier, tracks apply progress, and compacts logs.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -9,154 +9,161 @@ use pliantdb_storage::group::{LogEntry, Position};
 use pliantdb_storage::machine::CommandResult;
 use pliantdb_storage::store::OrderedStore;
 
-use super::replicas::{Aside, Unmatched, encode_config};
-use super::{Answer, Checkpoint, Event, Mark, Node, Room, SwitchPhase};
+use super::replicas::{InactiveReplicas, Unreconciled, encode_config};
+use super::{Checkpoint, Event, FreeSpaceLevel, LogPosition, Node, NodeResponse, SwitchPhase};
 use crate::applier::Task;
 use crate::group::config::GroupConfig;
 use crate::group::payload::Payload;
 use crate::group::{Committed, Group, Halt};
-use crate::ids::{Epoch, Incarnation, LogPoint};
+use crate::ids::{EntryId, Epoch, Incarnation};
 use crate::log;
 use crate::meta::{Forced, META, MetaCommand};
 use crate::timing::Now;
 
-/// How far the groups have come in their logs.
+/// The apply progress of all groups.
 #[derive(Default)]
-pub(super) struct Applying {
-    pub(super) aside: Aside,
-    of: BTreeMap<GroupId, Progress>,
+pub(super) struct ApplyState {
+    pub(super) inactive: InactiveReplicas,
+    groups: BTreeMap<GroupId, Progress>,
     is_flushing: bool,
-    /// How many bytes of commands the applier was given and has not applied.
-    under_way: u64,
-    /// How many were applied since everything was flushed.
+    /// The command bytes dispatched to the applier and not yet applied.
+    in_flight: u64,
+    /// The command bytes applied since the last flush.
     unflushed: u64,
-    /// The groups that have more to apply when there is room.
+    /// The groups that are waiting for apply budget.
     waiting: BTreeSet<GroupId>,
 }
 
 #[derive(Default)]
 struct Progress {
-    /// The last entry that the applier was given.
-    handed: u64,
-    /// The bytes of what the applier was given and has not applied, each up to an entry.
-    under_way: VecDeque<(u64, u64)>,
-    /// The last that survives a crash.
+    /// The last index dispatched to the applier.
+    dispatched: u64,
+    /// The last index and the bytes of each dispatched batch that is not applied yet.
+    in_flight: VecDeque<(u64, u64)>,
+    /// The last durably applied index.
     durable: u64,
     /// The entries and command bytes applied since the replica was opened.
     applied_entries: u64,
     applied_bytes: u64,
-    /// What the next entry has to carry along.
+    /// A configuration to store with the next entry.
     next_config: Option<GroupConfig>,
-    /// As what the replica is to go on alone.
+    /// A pending forced failover of this replica.
     forcing: Option<(Incarnation, Option<Forced>)>,
-    /// The last reason to stop that was told.
+    /// The last halt that was reported.
     halt: Option<Halt>,
-    /// The term in which it was told that it leads.
-    led: u64,
+    /// The term of the last `BecameLeader` event; 0 while the replica is not the leader.
+    leader_term: u64,
 }
 
-impl Applying {
+impl ApplyState {
     pub(super) fn opened(&mut self, id: GroupId, applied: u64) {
-        let progress = self.of.entry(id).or_default();
-        (progress.handed, progress.durable) = (applied, progress.durable.max(applied));
+        let progress = self.groups.entry(id).or_default();
+        (progress.dispatched, progress.durable) = (applied, progress.durable.max(applied));
     }
 
     pub(super) fn removed(&mut self, id: GroupId) {
         self.failed(id);
-        self.of.remove(&id);
+        self.groups.remove(&id);
     }
 
-    /// How many bytes of a group's commands the applier may be given now, when it may have so many of all groups.
-    pub(super) fn room(&self, id: GroupId, of_all: u64) -> u64 {
+    /// The command bytes that a group may dispatch now, given the limit for all groups together.
+    pub(super) fn budget(&self, id: GroupId, total: u64) -> u64 {
         if id == META {
             return u64::MAX;
         }
         let is_idle = self
-            .of
+            .groups
             .get(&id)
-            .is_none_or(|progress| progress.under_way.is_empty());
-        let least = if is_idle { (of_all / LEAST_PART).max(1) } else { 0 };
-        of_all.saturating_sub(self.under_way).max(least)
+            .is_none_or(|progress| progress.in_flight.is_empty());
+        let minimum = if is_idle {
+            (total / MIN_BUDGET_DIVISOR).max(1)
+        } else {
+            0
+        };
+        total.saturating_sub(self.in_flight).max(minimum)
     }
 
-    /// Whether a group has more to apply than there is room for.
-    pub(super) fn note_waiting(&mut self, id: GroupId, waits: bool) {
+    pub(super) fn set_waiting(&mut self, id: GroupId, waits: bool) {
         match waits {
             true => self.waiting.insert(id),
             false => self.waiting.remove(&id),
         };
     }
 
-    fn given(&mut self, id: GroupId, index: u64, bytes: u64) {
-        self.of.entry(id).or_default().under_way.push_back((index, bytes));
-        self.under_way += bytes;
+    fn record_dispatched(&mut self, id: GroupId, index: u64, bytes: u64) {
+        self.groups
+            .entry(id)
+            .or_default()
+            .in_flight
+            .push_back((index, bytes));
+        self.in_flight += bytes;
     }
 
-    /// The applier has come up to an entry of a group.
-    fn done(&mut self, id: GroupId, index: u64) {
-        let Some(progress) = self.of.get_mut(&id) else {
+    /// Records that the applier has applied a group's entries up to `index`.
+    fn record_applied(&mut self, id: GroupId, index: u64) {
+        let Some(progress) = self.groups.get_mut(&id) else {
             return;
         };
-        while let Some((_, bytes)) = progress.under_way.pop_front_if(|(last, _)| *last <= index) {
-            self.under_way -= bytes;
+        while let Some((_, bytes)) = progress.in_flight.pop_front_if(|(last, _)| *last <= index) {
+            self.in_flight -= bytes;
             self.unflushed += bytes;
             progress.applied_bytes += bytes;
         }
     }
 
     pub(super) fn applied_bytes(&self, id: GroupId) -> u64 {
-        self.of.get(&id).map_or(0, |progress| progress.applied_bytes)
+        self.groups.get(&id).map_or(0, |progress| progress.applied_bytes)
     }
 
     fn average_entry_bytes(&self, id: GroupId) -> u64 {
-        let progress = self.of.get(&id);
+        let progress = self.groups.get(&id);
         progress.map_or(0, |progress| {
             progress.applied_bytes / progress.applied_entries.max(1)
         })
     }
 
-    pub(super) fn handed(&self, id: GroupId) -> u64 {
-        self.of.get(&id).map_or(0, |progress| progress.handed)
+    pub(super) fn dispatched(&self, id: GroupId) -> u64 {
+        self.groups.get(&id).map_or(0, |progress| progress.dispatched)
     }
 
     pub(super) fn set_next_config(&mut self, id: GroupId, config: GroupConfig) {
-        self.of.entry(id).or_default().next_config = Some(config);
+        self.groups.entry(id).or_default().next_config = Some(config);
     }
 
     pub(super) fn force(&mut self, id: GroupId, incarnation: Incarnation, forced: Option<Forced>) {
-        self.of.entry(id).or_default().forcing = Some((incarnation, forced));
+        self.groups.entry(id).or_default().forcing = Some((incarnation, forced));
     }
 
     pub(super) fn forcing(&self, id: GroupId) -> Option<(Incarnation, Option<Forced>)> {
-        self.of.get(&id)?.forcing
+        self.groups.get(&id)?.forcing
     }
 
     pub(super) fn is_forcing(&self, id: GroupId) -> bool {
         self.forcing(id).is_some()
     }
 
-    pub(super) fn force_no_more(&mut self, id: GroupId) {
-        if let Some(progress) = self.of.get_mut(&id) {
+    pub(super) fn cancel_force(&mut self, id: GroupId) {
+        if let Some(progress) = self.groups.get_mut(&id) {
             progress.forcing = None;
         }
     }
 
-    pub(super) fn forced(&mut self, id: GroupId) {
-        if let Some(progress) = self.of.get_mut(&id) {
+    pub(super) fn finish_force(&mut self, id: GroupId) {
+        if let Some(progress) = self.groups.get_mut(&id) {
             progress.forcing = None;
             progress.halt = None;
         }
     }
 
-    /// Whether the halt of a replica is news.
-    pub(super) fn note_halt(&mut self, id: GroupId, halt: &Halt) -> bool {
-        let progress = self.of.entry(id).or_default();
+    /// Records a halt, and returns whether it is new.
+    pub(super) fn record_halt(&mut self, id: GroupId, halt: &Halt) -> bool {
+        let progress = self.groups.entry(id).or_default();
         progress.halt.replace(halt.clone()).as_ref() != Some(halt)
     }
 
-    /// Nothing more of a group is applied.
+    /// Releases the apply budget of a group that will apply nothing more.
     pub(super) fn failed(&mut self, id: GroupId) {
-        self.done(id, u64::MAX);
+        self.record_applied(id, u64::MAX);
         self.waiting.remove(&id);
     }
 
@@ -165,36 +172,40 @@ impl Applying {
     }
 }
 
-/// A group of which nothing is being applied may always give so great a part of what all may, so that none waits for the
-/// others.
-const LEAST_PART: u64 = 256;
+/// A group with nothing in flight may always dispatch this fraction of the total budget, so that no group starves.
+const MIN_BUDGET_DIVISOR: u64 = 256;
 
 /// While a replica fetches a snapshot, the log may always grow to this many times its usual length.
-const MOST_HELD: u64 = 32;
+const MAX_LOG_GROWTH: u64 = 32;
 
 impl<L: OrderedStore> Node<L> {
-    /// Hands committed entries on to whoever applies them.
-    pub(super) fn committed(&mut self, now: Now, id: GroupId, committed: Vec<Committed>) {
+    /// Applies the meta group's committed entries, or dispatches a shard's to the applier.
+    pub(super) fn handle_committed(&mut self, now: Now, id: GroupId, committed: Vec<Committed>) {
         if id == META {
             self.apply_meta(now, committed);
             return;
         }
         let mut entries = Vec::with_capacity(committed.len());
-        let mut given = 0;
+        let mut dispatched_bytes = 0;
         for Committed { at, payload, config } in committed {
             let command = match payload {
                 None => None,
                 Some(Payload::Command(bytes)) => match postcard::from_bytes::<Command>(&bytes) {
                     Ok(command) => {
-                        given += bytes.len() as u64;
+                        dispatched_bytes += bytes.len() as u64;
                         Some(command)
                     }
-                    Err(error) => return self.stop(id, self.unreadable(&bytes, &error)),
+                    Err(error) => return self.stop(id, self.decode_failure(&bytes, &error)),
                 },
-                Some(_) => return self.stop(id, Halt::State("an entry is not one of a shard".to_owned())),
+                Some(_) => {
+                    return self.stop(
+                        id,
+                        Halt::State("a shard's log contains an entry that is not a shard command".to_owned()),
+                    );
+                }
             };
-            let progress = self.applying.of.entry(id).or_default();
-            progress.handed = at.index;
+            let progress = self.apply.groups.entry(id).or_default();
+            progress.dispatched = at.index;
             progress.applied_entries += 1;
             let config = config.or_else(|| progress.next_config.take());
             progress.next_config = None;
@@ -205,29 +216,31 @@ impl<L: OrderedStore> Node<L> {
                 config: config.as_ref().map(encode_config),
             });
         }
-        self.applying.given(id, self.applying.handed(id), given);
+        self.apply
+            .record_dispatched(id, self.apply.dispatched(id), dispatched_bytes);
         self.run(Task::Apply { group: id, entries });
     }
 
-    /// Why a command cannot be read: one of a later version may be made of what is not known here.
-    fn unreadable(&self, bytes: &[u8], error: &postcard::Error) -> Halt {
+    /// The halt reason for an undecodable command. It checks the version first, because a newer command may use unknown
+    /// variants.
+    fn decode_failure(&self, bytes: &[u8], error: &postcard::Error) -> Halt {
         let supported = self.settings.apply_version;
         Halt::State(match postcard::take_from_bytes(bytes) {
             Ok((found, _)) if found > supported => {
                 StorageError::UnknownApplyVersion { found, supported }.to_string()
             }
-            _ => format!("a command cannot be read: {error}"),
+            _ => format!("cannot decode a command: {error}"),
         })
     }
 
     fn stop(&mut self, id: GroupId, halt: Halt) {
         if let Some(group) = self.groups.get_mut(&id) {
             group.stop(halt);
-            self.touched.insert(id);
+            self.dirty.insert(id);
         }
     }
 
-    /// Applies what the meta group has committed: at once, for everything here goes by it.
+    /// Applies meta entries synchronously, because everything else on the node depends on them.
     fn apply_meta(&mut self, now: Now, committed: Vec<Committed>) {
         let version = self.meta.as_ref().map(Checkpoint::record_version);
         for Committed { at, payload, config } in committed {
@@ -235,9 +248,9 @@ impl<L: OrderedStore> Node<L> {
                 return;
             };
             checkpoint.at = at;
-            let before = checkpoint.meta.goal();
+            let before = checkpoint.meta.target_mode();
             if let Some(config) = config.or_else(|| {
-                let progress = self.applying.of.get_mut(&META)?;
+                let progress = self.apply.groups.get_mut(&META)?;
                 progress.next_config.take()
             }) {
                 checkpoint.config = config;
@@ -255,22 +268,22 @@ impl<L: OrderedStore> Node<L> {
                         }
                         _ => None,
                     };
-                    let only = outcome
+                    let single_group = outcome
                         .as_ref()
                         .ok()
-                        .and_then(|outcome| command.only_group(outcome));
-                    match only.filter(|_| before.is_none() && after.is_none()) {
-                        Some(group) => self.unmatched.add(group),
-                        None if outcome.is_ok() => self.unmatched = Unmatched::All,
+                        .and_then(|outcome| command.single_affected_group(outcome));
+                    match single_group.filter(|_| before.is_none() && after.is_none()) {
+                        Some(group) => self.unreconciled.add(group),
+                        None if outcome.is_ok() => self.unreconciled = Unreconciled::All,
                         None => {}
                     }
-                    self.tell_of_switch(before, after);
+                    self.emit_switch_event(before, after);
                     if let Some((group, incarnation)) = confirmed {
                         self.event(Event::ForceConfirmed { group, incarnation });
                     }
                     match command {
-                        MetaCommand::Force(_) if outcome.is_ok() => self.supervisor_forgets(),
-                        MetaCommand::DeleteDatabase { .. } => self.supervisor_forgets_deleted(),
+                        MetaCommand::Force(_) if outcome.is_ok() => self.clear_proposals(),
+                        MetaCommand::DeleteDatabase { .. } => self.prune_deleted_groups(),
                         _ => {}
                     }
                     Some(outcome)
@@ -278,23 +291,25 @@ impl<L: OrderedStore> Node<L> {
                 Some(_) => {
                     return self.stop(
                         META,
-                        Halt::State("an entry is not one of the meta group".to_owned()),
+                        Halt::State(
+                            "the meta group's log contains an entry that is not a meta command".to_owned(),
+                        ),
                     );
                 }
             };
             if let Some(group) = self.groups.get_mut(&META) {
                 group.set_applied(at.index);
             }
-            self.applying.of.entry(META).or_default().handed = at.index;
-            self.note_forced(at);
-            self.report_to_lead(now, before);
+            self.apply.groups.entry(META).or_default().dispatched = at.index;
+            self.clear_pending_force(at);
+            self.report_if_promoted(now, before);
             if let Some(outcome) = outcome {
-                self.answer_changed(at, outcome);
+                self.complete_meta_command(at, outcome);
             } else {
                 self.refuse_overwritten(META, at);
             }
         }
-        self.touched.insert(META);
+        self.dirty.insert(META);
         // An older release then refuses to start, instead of serving the databases of an outdated checkpoint.
         if let Some(checkpoint) = self
             .meta
@@ -307,7 +322,7 @@ impl<L: OrderedStore> Node<L> {
         }
     }
 
-    fn tell_of_switch(&mut self, before: Option<crate::meta::Switch>, after: Option<crate::meta::Switch>) {
+    fn emit_switch_event(&mut self, before: Option<crate::meta::Switch>, after: Option<crate::meta::Switch>) {
         let phase = match (before, after) {
             (None, Some(switch)) => (switch.id, SwitchPhase::Begun),
             (Some(switch), None) => (switch.id, SwitchPhase::Ended),
@@ -320,141 +335,139 @@ impl<L: OrderedStore> Node<L> {
         self.event(Event::Switch { id, phase });
     }
 
-    /// Entries of a shard are applied.
-    pub(super) fn applied(
+    pub(super) fn handle_applied(
         &mut self,
         now: Now,
         id: GroupId,
         position: &Position,
-        results: Vec<(LogPoint, CommandResult)>,
+        results: Vec<(EntryId, CommandResult)>,
     ) {
         let Some(group) = self.groups.get_mut(&id) else {
             return;
         };
         group.set_applied(position.index);
-        self.applying.done(id, position.index);
-        self.touched.extend(&self.applying.waiting);
-        self.give_clock(id, position.timestamp);
+        self.apply.record_applied(id, position.index);
+        self.dirty.extend(&self.apply.waiting);
+        self.start_timestamp_clock(id, position.timestamp);
         for (at, result) in results {
-            self.written(now, id, at, result);
+            self.complete_write(now, id, at, result);
         }
-        let position = LogPoint {
+        let position = EntryId {
             index: position.index,
             term: position.term,
         };
         self.refuse_overwritten(id, position);
-        self.touched.insert(id);
+        self.dirty.insert(id);
         self.flush_if_due(id);
     }
 
-    /// A leader that has applied everything before its term knows the latest time stamp, of its life: those of what was lost
-    /// with the life before it does not know, and must not give again.
-    fn give_clock(&mut self, id: GroupId, timestamp: Timestamp) {
+    /// Starts a leader's timestamp clock once it has applied all entries of earlier terms. The clock is tagged with the
+    /// incarnation, so that it cannot reissue the unknown timestamps of writes lost in a forced failover.
+    fn start_timestamp_clock(&mut self, id: GroupId, timestamp: Timestamp) {
         let Some(group) = self.groups.get_mut(&id) else {
             return;
         };
-        let life = group.incarnation().before();
-        if group.has_begun()
+        let incarnation_number = group.incarnation().predecessor_count();
+        if group.is_established_leader()
             && let Some(leadership) = group.leadership_mut()
             && !leadership.has_clock()
         {
-            leadership.set_clock(Clock::for_incarnation(timestamp, life));
+            leadership.set_clock(Clock::for_incarnation(timestamp, incarnation_number));
         }
     }
 
     fn flush_if_due(&mut self, id: GroupId) {
         let applied = self.groups.get(&id).map_or(0, Group::applied);
-        let durable = self.applying.of.get(&id).map_or(0, |progress| progress.durable);
+        let durable = self.apply.groups.get(&id).map_or(0, |progress| progress.durable);
         let limits = self.settings.limits;
-        let is_due =
-            applied >= durable + limits.flush_entries || self.applying.unflushed >= limits.flush_bytes;
+        let is_due = applied >= durable + limits.flush_entries || self.apply.unflushed >= limits.flush_bytes;
         if is_due {
             self.flush();
         }
     }
 
     fn flush(&mut self) {
-        if !self.applying.is_flushing {
-            self.applying.is_flushing = true;
-            self.applying.unflushed = 0;
+        if !self.apply.is_flushing {
+            self.apply.is_flushing = true;
+            self.apply.unflushed = 0;
             self.run(Task::Flush);
         }
     }
 
-    /// Takes note of how much room there is. What logs keep for replicas that are behind is given back when it is needed.
-    pub(super) fn room_is(&mut self, room: Room) {
-        self.room = room;
-        if room == Room::Enough {
+    /// Records the free space level. When space is short, logs release the entries that they retain for lagging
+    /// replicas.
+    pub(super) fn set_free_space_level(&mut self, level: FreeSpaceLevel) {
+        self.free_space_level = level;
+        if level == FreeSpaceLevel::Sufficient {
             return;
         }
-        let of = &self.applying.of;
+        let groups = &self.apply.groups;
         let is_unflushed = |(id, group): (&GroupId, &Group<L>)| {
             *id != META
-                && of
+                && groups
                     .get(id)
                     .is_some_and(|progress| group.applied() > progress.durable)
         };
         if self.groups.iter().any(is_unflushed) {
             self.flush();
         }
-        self.touched.extend(self.groups.keys());
+        self.dirty.extend(self.groups.keys());
     }
 
-    /// So much of each shard survives a crash.
-    pub(super) fn flushed(&mut self, durable: &BTreeMap<GroupId, u64>) {
-        self.applying.is_flushing = false;
+    pub(super) fn handle_flushed(&mut self, durable: &BTreeMap<GroupId, u64>) {
+        self.apply.is_flushing = false;
         for (id, index) in durable {
-            if let Some(progress) = self.applying.of.get_mut(id) {
+            if let Some(progress) = self.apply.groups.get_mut(id) {
                 progress.durable = progress.durable.max(*index);
-                self.touched.insert(*id);
+                self.dirty.insert(*id);
             }
         }
     }
 
-    /// The snapshot that was put in place survives a crash.
-    pub(super) fn note_installed(&mut self, id: GroupId, index: u64) {
-        self.applying.done(id, u64::MAX);
-        let progress = self.applying.of.entry(id).or_default();
-        (progress.handed, progress.durable) = (index, index);
+    /// Records that an installed snapshot is durable.
+    pub(super) fn record_installed(&mut self, id: GroupId, index: u64) {
+        self.apply.record_applied(id, u64::MAX);
+        let progress = self.apply.groups.entry(id).or_default();
+        (progress.dispatched, progress.durable) = (index, index);
     }
 
-    /// Drops entries that nobody needs any more.
-    pub(super) fn look_at_log(&mut self, id: GroupId) {
+    /// Compacts a group's log if it is long or disk space is short.
+    pub(super) fn compact_log(&mut self, id: GroupId) {
         let limits = self.settings.limits;
         let Some(group) = self.groups.get(&id) else {
             return;
         };
         let is_long = group.log().len() >= limits.tail_entries + limits.flush_entries;
-        let must_shrink = self.room < Room::Enough && id != META;
+        let must_shrink = self.free_space_level < FreeSpaceLevel::Sufficient && id != META;
         if group.is_installing() || !(is_long || must_shrink) {
             return;
         }
         let up_to = match id {
             META => self.meta.as_ref().map_or(0, |checkpoint| checkpoint.at.index),
-            _ => self.applying.of.get(&id).map_or(0, |progress| progress.durable),
+            _ => self.apply.groups.get(&id).map_or(0, |progress| progress.durable),
         };
         let up_to = up_to.min(group.applied());
         let by_length = up_to.saturating_sub(limits.tail_entries);
         let up_to = match (is_long, must_shrink) {
-            (false, _) => up_to.min(group.had_by_all()),
-            (true, true) => by_length.max(up_to.min(group.had_by_all())),
+            (false, _) => up_to.min(group.min_matched()),
+            (true, true) => by_length.max(up_to.min(group.min_matched())),
             (true, false) => by_length,
         };
         // Otherwise a throttled transfer of a busy group would need a new snapshot whenever it had installed one.
         let log_bytes = group
             .log()
             .len()
-            .saturating_mul(self.applying.average_entry_bytes(id));
-        let has_space = self.room == Room::Enough
+            .saturating_mul(self.apply.average_entry_bytes(id));
+        let has_space = self.free_space_level == FreeSpaceLevel::Sufficient
             && self
                 .usage
                 .usage
                 .free_bytes
                 .is_some_and(|free| log_bytes < free / 2);
-        let may_hold =
-            has_space || group.log().len() < MOST_HELD * (limits.tail_entries + limits.flush_entries);
-        let held = self.needed_by_transfers(id).filter(|_| may_hold);
-        let up_to = up_to.min(held.unwrap_or(u64::MAX));
+        let may_retain =
+            has_space || group.log().len() < MAX_LOG_GROWTH * (limits.tail_entries + limits.flush_entries);
+        let retained = self.needed_by_transfers(id).filter(|_| may_retain);
+        let up_to = up_to.min(retained.unwrap_or(u64::MAX));
         if up_to <= group.log().truncated().index {
             return;
         }
@@ -464,31 +477,31 @@ impl<L: OrderedStore> Node<L> {
     }
 
     fn truncate(&mut self, id: GroupId, up_to: u64) -> Result<(), pliantdb_storage::store::StoreError> {
-        self.work.must_sync = true;
+        self.io.must_sync = true;
         if id == META
             && let Some(checkpoint) = &self.meta
         {
-            log::put_checkpoint(&mut self.work.batch, checkpoint.record_version(), checkpoint)?;
+            log::put_checkpoint(&mut self.io.batch, checkpoint.record_version(), checkpoint)?;
         }
         match self.groups.get_mut(&id) {
-            Some(group) => group.log_mut().truncate(&mut self.work.batch, up_to),
+            Some(group) => group.log_mut().truncate(&mut self.io.batch, up_to),
             None => Ok(()),
         }
     }
 
-    pub(super) fn look_at_leadership(&mut self, id: GroupId) {
+    pub(super) fn process_leadership_change(&mut self, id: GroupId) {
         let Some(group) = self.groups.get(&id) else {
             return;
         };
-        let (incarnation, led) = (
+        let (incarnation, leader_term) = (
             group.incarnation(),
             group.leadership().map(|leadership| leadership.term()),
         );
-        let progress = self.applying.of.entry(id).or_default();
-        match led {
-            Some(term) if progress.led != term => {
-                progress.led = term;
-                self.sleeping.leadership_lost(id);
+        let progress = self.apply.groups.entry(id).or_default();
+        match leader_term {
+            Some(term) if progress.leader_term != term => {
+                progress.leader_term = term;
+                self.quiescence.leadership_lost(id);
                 self.event(Event::BecameLeader {
                     group: id,
                     incarnation,
@@ -496,28 +509,28 @@ impl<L: OrderedStore> Node<L> {
                 });
             }
             Some(_) => {}
-            None if progress.led != 0 => {
-                progress.led = 0;
-                self.sleeping.leadership_lost(id);
-                // What was proposed may be committed by the next leader, or overwritten: that is seen here.
+            None if progress.leader_term != 0 => {
+                progress.leader_term = 0;
+                self.quiescence.leadership_lost(id);
+                // Pending writes stay: this replica will see the next leader commit or overwrite them.
                 self.refuse_reads(id);
             }
             None => {}
         }
         if id == META {
-            self.look_at_supervisor();
+            self.update_supervisor();
         }
     }
 
-    pub(super) fn answer_written(&mut self, id: GroupId, token: u64, at: LogPoint, result: CommandResult) {
+    pub(super) fn reply_written(&mut self, id: GroupId, token: u64, at: EntryId, result: CommandResult) {
         let Some(incarnation) = self.incarnation(id) else {
             return;
         };
-        let at = Mark {
+        let at = LogPosition {
             incarnation,
             term: at.term,
             index: at.index,
         };
-        self.reply(token, Answer::Written { at, result });
+        self.reply(token, NodeResponse::Written { at, result });
     }
 }

@@ -1,5 +1,5 @@
-//! What is to be in a node's log before it runs for the first time, when it founds a cluster that has databases from the
-//! beginning: new ones, or those of a storage, whose directory it is.
+//! Builds the initial log of a bootstrap node whose cluster starts with databases: either empty ones, or those of the
+//! standalone storage in its directory.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,34 +10,34 @@ use pliantdb_storage::node::{BootstrapData, StandaloneContents};
 use pliantdb_storage::store::{Batch, StoreError};
 
 use super::Checkpoint;
-use super::replicas::{FOUNDATION, encode_config, founding_config, new_record};
+use super::replicas::{INITIAL_ENTRY, encode_config, initial_config, new_record};
 use crate::group::config::{GroupConfig, Members};
 use crate::ids::{Epoch, Incarnation, NodeId, ReplicaId};
 use crate::log::{self, Identity};
 use crate::meta::{META, Meta, MetaRejection, NodeRecord, NodeState};
 
-/// The node that founds a cluster.
+/// The first node of a new cluster.
 #[derive(Debug, Clone)]
-pub struct Founder {
-    /// The cluster, drawn at random.
+pub struct BootstrapNode {
+    /// The cluster id, generated at random.
     pub cluster: u128,
-    /// Drawn at random too.
+    /// The node's join token, generated at random.
     pub token: u128,
     /// Its name.
     pub name: String,
     /// Its attributes.
     pub attributes: BTreeMap<String, String>,
-    /// The newest version of commands that it can apply.
+    /// The highest command version that it can apply.
     pub apply_version: u16,
 }
 
-impl Founder {
-    /// Founds a cluster with databases that are empty: what the log has to begin with, in one batch. Their replicas are made
-    /// when the node is opened.
+impl BootstrapNode {
+    /// Returns the initial log batch of a cluster with empty databases. Their replicas are created when the node is
+    /// opened.
     ///
     /// # Errors
-    /// [`MetaRejection`] for databases that cannot be, and [`StoreError`].
-    pub fn found(
+    /// [`MetaRejection`] for an invalid database, and [`StoreError`].
+    pub fn bootstrap(
         self,
         databases: &[(DatabaseName, SlotCount)],
     ) -> Result<Result<Batch, MetaRejection>, StoreError> {
@@ -48,15 +48,15 @@ impl Founder {
                 return Ok(Err(rejection));
             }
         }
-        write(identity, meta).map(Ok)
+        initial_batch(identity, meta).map(Ok)
     }
 
-    /// Founds a cluster with what a storage leaves to it. Each database becomes a group of its number, whose log begins
-    /// behind what is there, as after a snapshot: whoever joins fetches one.
+    /// Bootstraps a cluster from a standalone storage. Each database becomes a group with the same id. Its log starts
+    /// after the existing data, as after a snapshot, so joining nodes fetch a snapshot.
     ///
     /// # Errors
     /// [`StoreError`].
-    pub fn found_with(self, heritage: &StandaloneContents) -> Result<BootstrapData, StoreError> {
+    pub fn bootstrap_from(self, heritage: &StandaloneContents) -> Result<BootstrapData, StoreError> {
         let identity = self.identity();
         let mut meta = self.meta();
         meta.inherit(heritage);
@@ -69,13 +69,13 @@ impl Founder {
             let Some(replica) = group.replicas.get(&identity.node) else {
                 continue;
             };
-            let members = Members::new(group.voting(), group.learning());
-            let config = founding_config(members, group.incarnation);
-            let record = new_record(*replica, group.incarnation, FOUNDATION, group.epoch);
+            let members = Members::new(group.voter_replicas(), group.learner_replicas());
+            let config = initial_config(members, group.incarnation);
+            let record = new_record(*replica, group.incarnation, INITIAL_ENTRY, group.epoch);
             log::put_record(&mut records, *id, &record)?;
             groups.push((*id, shard.clone(), position(&config, heritage.timestamp)));
         }
-        let mut batch = write(identity, meta)?;
+        let mut batch = initial_batch(identity, meta)?;
         batch.append(&records);
         Ok(BootstrapData { log: batch, groups })
     }
@@ -95,33 +95,33 @@ impl Founder {
             state: NodeState::Active,
             apply_version: self.apply_version,
         };
-        Meta::found(self.cluster, record)
+        Meta::bootstrap(self.cluster, record)
     }
 }
 
-/// Where the log of a group begins whose state is there.
+/// The initial log position of a group with existing data.
 fn position(config: &GroupConfig, timestamp: Timestamp) -> Position {
     Position {
-        index: FOUNDATION.index,
-        term: FOUNDATION.term,
+        index: INITIAL_ENTRY.index,
+        term: INITIAL_ENTRY.term,
         timestamp,
         config: encode_config(config),
     }
 }
 
-/// Who the node is, what it knows, and the log of its replica of the meta group.
-fn write(identity: Identity, meta: Meta) -> Result<Batch, StoreError> {
+/// Builds a batch with the node identity, the meta checkpoint and the meta group's log record.
+fn initial_batch(identity: Identity, meta: Meta) -> Result<Batch, StoreError> {
     let mut batch = Batch::default();
     log::put_identity(&mut batch, identity)?;
-    let founders = meta.group(META).map(|record| record.founders.clone());
-    let founders = founders.unwrap_or_default();
-    let replica = founders.voters.first().copied();
+    let initial_members = meta.group(META).map(|record| record.initial_members.clone());
+    let initial_members = initial_members.unwrap_or_default();
+    let replica = initial_members.voters.first().copied();
     let replica = replica.unwrap_or(ReplicaId::new(identity.node, 1));
-    let record = new_record(replica, Incarnation::FIRST, FOUNDATION, Epoch::default());
+    let record = new_record(replica, Incarnation::FIRST, INITIAL_ENTRY, Epoch::default());
     log::put_record(&mut batch, META, &record)?;
     let checkpoint = Checkpoint {
-        at: FOUNDATION,
-        config: founding_config(founders, Incarnation::FIRST),
+        at: INITIAL_ENTRY,
+        config: initial_config(initial_members, Incarnation::FIRST),
         meta: Arc::new(meta),
     };
     log::put_checkpoint(&mut batch, checkpoint.record_version(), &checkpoint)?;

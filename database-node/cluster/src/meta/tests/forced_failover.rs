@@ -1,52 +1,55 @@
-//! Groups that go on by force.
+//! Forced failover.
 
 use super::*;
 
 #[test]
-fn who_drains_is_needed_when_a_group_is_forced_there() {
-    let mut cluster = Cluster::of(3);
+fn forced_failover_to_draining_node_reactivates_it() {
+    let mut cluster = Cluster::with_nodes(3);
     cluster.apply(drain(3, true));
     assert!(!cluster.shard().replicas.contains_key(&node(3)));
     let force = cluster.force(Some(3), &[(SHARD, replica(3, 1))]);
     cluster.apply(MetaCommand::Force(force));
     assert_eq!(cluster.meta.nodes()[&node(3)].state, NodeState::Active);
     assert_eq!(
-        cluster.shard().voting(),
+        cluster.shard().voter_replicas(),
         BTreeSet::from([replica(3, 1)]),
-        "it goes on with what it had"
+        "the existing replica is reused"
     );
 }
 
 #[test]
-fn forced_groups_go_on_with_one_replica_in_another_life() {
-    let mut cluster = Cluster::of(3);
+fn forced_failover_starts_a_new_incarnation() {
+    let mut cluster = Cluster::with_nodes(3);
     let first = cluster.shard().incarnation;
     let force = cluster.force(Some(2), &[(SHARD, replica(3, 1))]);
     cluster.apply(MetaCommand::Force(force.clone()));
-    assert_eq!((cluster.meta.mode(), cluster.meta.switch()), (leads(2), None));
+    assert_eq!(
+        (cluster.meta.mode(), cluster.meta.switch()),
+        (one_leader(2), None)
+    );
     let shard = cluster.shard();
     assert_eq!(shard.incarnation, first.next(node(3)));
     let forced = shard.forced.unwrap();
     assert_eq!(
         (forced.replica, forced.fork),
-        (replica(3, 1), LogPoint { index: 9, term: 2 })
+        (replica(3, 1), EntryId { index: 9, term: 2 })
     );
     let ids = BTreeMap::from(
         [1, 2, 3].map(|number| (node(number), replica(number, if number == 3 { 1 } else { 2 }))),
     );
-    assert_eq!(shard.replicas, ids, "nobody else comes back as who it was");
+    assert_eq!(shard.replicas, ids, "all other replicas get new ids");
     assert_eq!((shard.voters.clone(), shard.leader), (nodes(&[2]), node(2)));
     assert_eq!(
         cluster.meta.group(META).unwrap().incarnation,
         Incarnation::FIRST,
-        "it was not forced"
+        "the meta group was not forced"
     );
-    // Decided on what is over.
+    // The same command is outdated now.
     assert!(matches!(
         cluster.refused(MetaCommand::Force(force)),
         MetaRejection::Outdated { .. }
     ));
-    // A promotion may be followed by another before it has ended.
+    // A second forced failover may follow before the first has finished.
     let again = cluster.force(Some(3), &[(SHARD, replica(3, 1))]);
     cluster.apply(MetaCommand::Force(again));
     assert_eq!(cluster.shard().incarnation, first.next(node(3)).next(node(3)));
@@ -54,45 +57,48 @@ fn forced_groups_go_on_with_one_replica_in_another_life() {
 }
 
 #[test]
-fn force_is_void_when_anything_was_decided_since_or_a_holder_is_none() {
-    let mut cluster = Cluster::of(3);
+fn outdated_or_invalid_forced_failover_is_rejected() {
+    let mut cluster = Cluster::with_nodes(3);
     let force = cluster.force(Some(2), &[(SHARD, replica(2, 1))]);
     cluster.switch(Mode::Quorum);
     let force = MetaCommand::Force(force);
     assert!(matches!(cluster.refused(force), MetaRejection::Outdated { .. }));
-    let stranger = cluster.force(Some(2), &[(SHARD, replica(2, 7))]);
-    let stranger = MetaCommand::Force(stranger);
+    let unknown_replica = cluster.force(Some(2), &[(SHARD, replica(2, 7))]);
+    let unknown_replica = MetaCommand::Force(unknown_replica);
     assert!(matches!(
-        cluster.refused(stranger),
+        cluster.refused(unknown_replica),
         MetaRejection::UnknownReplica { .. }
     ));
-    let nobody = cluster.force(Some(9), &[(SHARD, replica(2, 1))]);
+    let unknown_node = cluster.force(Some(9), &[(SHARD, replica(2, 1))]);
     assert_eq!(
-        cluster.refused(MetaCommand::Force(nobody)),
+        cluster.refused(MetaCommand::Force(unknown_node)),
         MetaRejection::UnknownNode(node(9))
     );
-    let nowhere = cluster.force(None, &[(GroupId::new(9), replica(2, 1))]);
+    let unknown_group = cluster.force(None, &[(GroupId::new(9), replica(2, 1))]);
     assert_eq!(
-        cluster.refused(MetaCommand::Force(nowhere)),
+        cluster.refused(MetaCommand::Force(unknown_group)),
         MetaRejection::UnknownGroup(GroupId::new(9))
     );
-    let nothing = cluster.force(Some(2), &[]);
+    let empty = cluster.force(Some(2), &[]);
     assert_eq!(
-        cluster.refused(MetaCommand::Force(nothing)),
+        cluster.refused(MetaCommand::Force(empty)),
         MetaRejection::NothingToDo
     );
-    // A fresh one ends the switch.
+    // An up-to-date command ends the switch.
     let force = cluster.force(Some(2), &[(SHARD, replica(2, 1))]);
     cluster.apply(MetaCommand::Force(force));
-    assert_eq!((cluster.meta.mode(), cluster.meta.switch()), (leads(2), None));
+    assert_eq!(
+        (cluster.meta.mode(), cluster.meta.switch()),
+        (one_leader(2), None)
+    );
     assert!(
         cluster.meta.groups().values().all(|record| !record.is_settled()),
-        "all are visited"
+        "every group must settle again"
     );
 }
 
 #[test]
-fn a_forced_group_gives_less_until_others_have_what_it_has() {
+fn guarantee_is_weaker_until_forced_group_settles() {
     let mut cluster = Cluster::in_quorum(3);
     let force = cluster.force(None, &[(SHARD, replica(2, 1))]);
     cluster.apply(MetaCommand::Force(force));
@@ -105,15 +111,15 @@ fn a_forced_group_gives_less_until_others_have_what_it_has() {
 }
 
 #[test]
-fn force_in_quorum_mode_gives_a_switch_up() {
+fn forced_failover_in_quorum_mode_aborts_the_switch() {
     let mut cluster = Cluster::in_quorum(3);
-    cluster.switch(leads(1));
+    cluster.switch(one_leader(1));
     let force = cluster.force(None, &[(SHARD, replica(1, 1))]);
     cluster.apply(MetaCommand::Force(force));
     assert_eq!(
-        (cluster.meta.goal(), cluster.meta.guarantee()),
+        (cluster.meta.target_mode(), cluster.meta.guarantee()),
         (Mode::Quorum, Guarantee::Leader),
-        "some may have shrunk to one"
+        "some groups may have shrunk to one voter"
     );
     cluster.settle();
     assert_eq!(
@@ -123,53 +129,59 @@ fn force_in_quorum_mode_gives_a_switch_up() {
 }
 
 #[test]
-fn the_holder_of_a_forced_group_stays_until_others_have_what_it_has() {
+fn survivor_is_kept_until_forced_group_settles() {
     let mut cluster = Cluster::in_quorum(4);
-    let holder = *cluster.shard().voters.last().unwrap();
-    let held = *cluster.shard().replicas.get(&holder).unwrap();
-    let force = cluster.force(None, &[(SHARD, held)]);
+    let survivor = *cluster.shard().voters.last().unwrap();
+    let survivor_replica = *cluster.shard().replicas.get(&survivor).unwrap();
+    let force = cluster.force(None, &[(SHARD, survivor_replica)]);
     cluster.apply(MetaCommand::Force(force));
-    cluster.apply(drain(holder.get(), true));
-    assert_eq!(cluster.shard().replicas.get(&holder), Some(&held));
-    assert!(!cluster.shard().voters.contains(&holder), "others are to vote");
+    cluster.apply(drain(survivor.get(), true));
+    assert_eq!(cluster.shard().replicas.get(&survivor), Some(&survivor_replica));
+    assert!(
+        !cluster.shard().voters.contains(&survivor),
+        "the draining survivor is not a desired voter"
+    );
     cluster.settle();
-    assert!(!cluster.shard().replicas.contains_key(&holder));
+    assert!(!cluster.shard().replicas.contains_key(&survivor));
 }
 
 #[test]
-fn a_leader_is_replaced_by_itself_only_when_it_knows_that_it_may_be() {
-    let mut cluster = Cluster::of(3);
+fn automatic_failover_is_armed_only_after_leader_applies_it() {
+    let mut cluster = Cluster::with_nodes(3);
     assert_eq!(
-        (cluster.meta.unarmed_since(), cluster.meta.leased()),
+        (cluster.meta.unarmed_since(), cluster.meta.leased_leader()),
         (Some(0), None)
     );
     cluster.apply(MetaCommand::SetFailover(automatic()));
     let since = cluster.index;
     assert_eq!(cluster.meta.unarmed_since(), Some(since));
-    assert_eq!(cluster.meta.leased().map(|(leader, _)| leader), Some(node(1)));
+    assert_eq!(
+        cluster.meta.leased_leader().map(|(leader, _)| leader),
+        Some(node(1))
+    );
     cluster.apply(MetaCommand::ArmFailover { as_of: since - 1 });
     assert_eq!(
         cluster.meta.unarmed_since(),
         Some(since),
-        "it knows something older"
+        "the leader applied only an older index"
     );
     cluster.apply(MetaCommand::ArmFailover { as_of: since });
     assert_eq!(cluster.meta.unarmed_since(), None);
-    // A switch, of which the leader may not know, disarms; also what happens in it.
-    cluster.switch(leads(2));
+    // A switch disarms failover, because the leader may not know of it. So does every command during the switch.
+    cluster.switch(one_leader(2));
     assert_eq!(cluster.meta.unarmed_since(), Some(cluster.index));
     let as_of = cluster.index;
     cluster.apply(MetaCommand::ArmFailover { as_of });
     assert!(
         cluster.meta.unarmed_since().is_some(),
-        "not while it is under way"
+        "failover cannot be armed during a switch"
     );
     cluster.settle();
     let ended = cluster.index;
     assert_eq!(
         cluster.meta.unarmed_since(),
         Some(ended),
-        "the new leader has to know"
+        "the new leader must apply the end of the switch"
     );
     cluster.apply(MetaCommand::ArmFailover { as_of: ended });
     assert_eq!(cluster.meta.unarmed_since(), None);
@@ -181,8 +193,8 @@ fn a_leader_is_replaced_by_itself_only_when_it_knows_that_it_may_be() {
 }
 
 #[test]
-fn a_lease_has_run_out_only_by_the_terms_that_the_leader_goes_by() {
-    let mut cluster = Cluster::of(3);
+fn lease_expiry_is_rejected_after_failover_settings_change() {
+    let mut cluster = Cluster::with_nodes(3);
     let longer = Failover::Automatic {
         delay: Duration::from_secs(600),
     };
@@ -198,7 +210,7 @@ fn a_lease_has_run_out_only_by_the_terms_that_the_leader_goes_by() {
                 .try_apply(&MetaCommand::Force(force.clone()))
                 .is_ok()
         );
-        // The leader may hear of this and not of what follows.
+        // The leader may apply this change but not the forced failover after it.
         cluster.apply(MetaCommand::SetFailover(changed));
         assert!(matches!(
             cluster.refused(MetaCommand::Force(force.clone())),

@@ -1,25 +1,25 @@
-//! Mistakes of the state machine, planted where its entries go in.
+//! Seeded state machine bugs, injected by altering entries before they are applied.
 
 use std::cell::Cell;
 
 use pliantdb_core::{Operation, Timestamp};
 use pliantdb_storage::group::LogEntry;
 
-use crate::mistakes::{Mistake, has};
+use crate::seeded_bugs::{SeededBug, has};
 
 thread_local! {
     static WALL: Cell<u64> = const { Cell::new(0) };
 }
 
-/// The entries as a mistaken state machine would take them.
-pub(crate) fn mistaken(entries: &[LogEntry], skew_ms: u64) -> Vec<LogEntry> {
+/// Returns the entries as the active seeded bug would apply them.
+pub(crate) fn alter_entries(entries: &[LogEntry], skew_ms: u64) -> Vec<LogEntry> {
     let mut entries = entries.to_vec();
     for command in entries.iter_mut().filter_map(|entry| entry.command.as_mut()) {
-        if has(Mistake::ApplyWithWallClock) {
+        if has(SeededBug::ApplyWithWallClock) {
             let bits = command.timestamp.bits() + (skew_ms << 16);
             command.timestamp = Timestamp::from_bits(bits);
         }
-        if has(Mistake::RetryAppliedTwice)
+        if has(SeededBug::RetryAppliedTwice)
             && let Operation::Once { database, write, .. } = &command.operation
         {
             command.operation = Operation::write(database.clone(), write.clone(), None);

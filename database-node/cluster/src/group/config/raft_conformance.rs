@@ -1,4 +1,4 @@
-//! Changes of members are for the library what they say.
+//! Checks `MembershipChange` against the behaviour of the `raft` crate.
 
 use proptest::prelude::*;
 use raft::RawNode;
@@ -15,18 +15,18 @@ fn set(nodes: &[u32]) -> BTreeSet<ReplicaId> {
     nodes.iter().map(|node| replica(*node)).collect()
 }
 
-/// A change of any members, as a supervisor that knows old ones might want it.
+/// An arbitrary change, such as a supervisor with an outdated view might request.
 fn change() -> impl Strategy<Value = MembershipChange> {
     let voters = proptest::sample::subsequence((1..=6).collect::<Vec<u32>>(), 0..=5);
     prop_oneof![
         2 => (1_u32..=6).prop_map(|node| MembershipChange::AddLearner(replica(node))),
         1 => (1_u32..=6).prop_map(|node| MembershipChange::Remove(replica(node))),
-        2 => voters.prop_map(|voters| MembershipChange::Enter { voters: set(&voters) }),
-        2 => Just(MembershipChange::Leave),
+        2 => voters.prop_map(|voters| MembershipChange::EnterJoint { voters: set(&voters) }),
+        2 => Just(MembershipChange::LeaveJoint),
     ]
 }
 
-/// What a change says that it does.
+/// The documented effect of a change.
 fn expected(change: &MembershipChange, members: &Members) -> Members {
     let mut members = members.clone();
     match change {
@@ -36,12 +36,12 @@ fn expected(change: &MembershipChange, members: &Members) -> Members {
         MembershipChange::Remove(replica) => {
             members.learners.remove(replica);
         }
-        MembershipChange::Enter { voters } => {
+        MembershipChange::EnterJoint { voters } => {
             members.outgoing = std::mem::replace(&mut members.voters, voters.clone());
             members.learners.retain(|replica| !voters.contains(replica));
             members.learners_next = members.outgoing.difference(voters).copied().collect();
         }
-        MembershipChange::Leave => {
+        MembershipChange::LeaveJoint => {
             members.outgoing.clear();
             members.learners.append(&mut members.learners_next);
         }
@@ -51,7 +51,7 @@ fn expected(change: &MembershipChange, members: &Members) -> Members {
 
 proptest! {
     #[test]
-    fn the_library_does_what_a_change_says(changes in proptest::collection::vec(change(), 1..40)) {
+    fn raft_applies_changes_as_documented(changes in proptest::collection::vec(change(), 1..40)) {
         let mut members = Members::new(set(&[1]), set(&[2]));
         let storage = MemStorage::new_with_conf_state(members.to_raft());
         let settings = raft::Config {
@@ -65,11 +65,11 @@ proptest! {
                 continue;
             };
             let state = node.apply_conf_change(&raft_change).unwrap();
-            let wanted = expected(&change, &members);
-            members = Members::of(&state);
-            prop_assert_eq!(&members, &wanted, "{:?}", change);
-            // A replica that is opened on these members has the same.
-            prop_assert_eq!(&Members::of(&members.to_raft()), &members);
+            let expected_members = expected(&change, &members);
+            members = Members::from_raft(&state);
+            prop_assert_eq!(&members, &expected_members, "{:?}", change);
+            // A replica that is reopened with these members gets the same configuration.
+            prop_assert_eq!(&Members::from_raft(&members.to_raft()), &members);
             let known = node.raft.prs().iter().map(|(id, _)| ReplicaId::from_raft(*id));
             prop_assert_eq!(known.collect::<BTreeSet<_>>(), members.all().collect::<BTreeSet<_>>());
         }

@@ -1,4 +1,4 @@
-//! A cluster that begins with what a storage had.
+//! Bootstrapping a cluster from a standalone storage.
 
 use pliantdb_core::{Clock, Command, Timestamp};
 use pliantdb_storage::group::{GroupState, LogEntry, Position};
@@ -7,7 +7,7 @@ use pliantdb_storage::{DatabaseEntry, DatabaseId};
 
 use super::*;
 
-/// In the future, as a storage may have it whose wall clock was once ahead.
+/// A time in the future, as in a storage whose wall clock was once ahead.
 const LAST_MS: u64 = 1_900_000_000_000;
 
 const NAME: &str = "inherited";
@@ -38,24 +38,24 @@ fn put() -> Operation {
     Operation::write(NAME.parse().unwrap(), WriteAction::Transact(vec![change]), None)
 }
 
-/// Two machines, of which the first has founded a cluster; with the state that it founds it with, or without.
-fn founded(has_state: bool) -> Cluster {
-    let mut cluster = Cluster::asleep(0, 0, false);
+/// Two hosts, of which the first has bootstrapped a cluster. `has_state` says whether the inherited data is present.
+fn bootstrapped(has_state: bool) -> Cluster {
+    let mut cluster = Cluster::quiescent(0, 0, false);
     for _ in 0..2 {
-        cluster.machines.push(Machine::new(pliantdb_core::APPLY_VERSION));
+        cluster.hosts.push(Host::new(pliantdb_core::APPLY_VERSION));
     }
-    let founder = Founder {
+    let first_node = BootstrapNode {
         cluster: 7,
         token: 0,
         name: "machine-0".to_owned(),
         attributes: BTreeMap::new(),
         apply_version: pliantdb_core::APPLY_VERSION,
     };
-    let founding = founder.found_with(&heritage()).unwrap();
-    let machine = &cluster.machines[0];
-    machine.log.write(&founding.log, Durability::Synced).unwrap();
-    let [(group, shard, position)] = founding.groups.as_slice() else {
-        panic!("one database is one group");
+    let bootstrap = first_node.bootstrap_from(&heritage()).unwrap();
+    let machine = &cluster.hosts[0];
+    machine.log.write(&bootstrap.log, Durability::Synced).unwrap();
+    let [(group, shard, position)] = bootstrap.groups.as_slice() else {
+        panic!("expected one group for one database");
     };
     assert_eq!((*group, position.timestamp), (GROUP, heritage().timestamp));
     if has_state {
@@ -79,21 +79,21 @@ fn founded(has_state: bool) -> Cluster {
 }
 
 #[test]
-fn what_a_storage_had_is_there_and_who_joins_gets_it() {
-    let mut cluster = founded(true);
+fn inherited_data_is_served_and_replicated() {
+    let mut cluster = bootstrapped(true);
     cluster.until(20, |cluster| cluster.finds(0, Freshness::Linearizable));
     cluster.start(1);
     cluster.node_mut(1).join(1, vec![Peer::Node(node(0))]);
     cluster.until(100, |cluster| cluster.node(1).id() == Some(node(1)));
     let group = GROUP;
-    let written = cluster.answer(
+    let written = cluster.call(
         0,
-        Ask::Write {
+        NodeRequest::Write {
             group,
             operation: put(),
         },
     );
-    let Some(Answer::Written {
+    let Some(NodeResponse::Written {
         at,
         result: Ok(pliantdb_core::Outcome::Transacted(outcomes)),
     }) = written
@@ -103,27 +103,30 @@ fn what_a_storage_had_is_there_and_who_joins_gets_it() {
     let [pliantdb_core::ChangeOutcome::Written { revision, .. }] = outcomes.as_slice() else {
         panic!("{outcomes:?}");
     };
-    assert!(revision.timestamp() > heritage().timestamp, "time goes on");
+    assert!(
+        revision.timestamp() > heritage().timestamp,
+        "timestamps must keep increasing"
+    );
     cluster.until(100, |cluster| cluster.finds(1, Freshness::AtLeast(at)));
-    // Numbers that databases had are not given again.
+    // The ids of earlier databases are not reused.
     let (name, slots) = ("new".parse().unwrap(), SlotCount::try_from(4).unwrap());
     cluster.change(MetaCommand::CreateDatabase { name, slots });
     assert!(cluster.node(0).meta().unwrap().group(GroupId::new(4)).is_some());
-    // And after a restart.
+    // The data survives a restart.
     cluster.stop(0);
     cluster.start(0);
     cluster.until(100, |cluster| cluster.finds(0, Freshness::Linearizable));
 }
 
-/// Nobody takes an empty state for what the storage had, and the only replica is not given up.
+/// An empty state must not stand in for the inherited data, and the only replica must not be replaced.
 #[test]
-fn a_state_that_is_lost_is_not_begun_anew() {
-    let mut cluster = founded(false);
-    cluster.pass(300);
-    let told = cluster.node(0).replicas();
-    let told = told.iter().find(|told| told.group == GROUP).unwrap();
-    assert_eq!(told.halted.as_deref(), Some("its state is gone"));
+fn lost_inherited_state_is_not_recreated_empty() {
+    let mut cluster = bootstrapped(false);
+    cluster.advance(300);
+    let report = cluster.node(0).replicas();
+    let report = report.iter().find(|report| report.group == GROUP).unwrap();
+    assert_eq!(report.halted.as_deref(), Some("its state is gone"));
     assert!(!cluster.finds(0, Freshness::Linearizable));
-    let (_, applier) = cluster.machines[0].process.as_ref().unwrap();
+    let (_, applier) = cluster.hosts[0].process.as_ref().unwrap();
     assert!(applier.snapshot(GROUP).is_none());
 }

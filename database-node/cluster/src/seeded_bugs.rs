@@ -1,45 +1,45 @@
-//! Known mistakes, to be planted one at a time, so that the simulator can show that it finds them.
+//! Deliberate bugs, injected one at a time to prove that the simulator detects them.
 //!
-//! Without the feature `mistakes` there are none, and the compiler removes every question about them.
+//! Without the `mistakes` feature, every check compiles to `false`.
 
-/// A mistake that others have made, or that a reader might.
+/// A plausible consensus bug. The simulator's command line selects one by its variant name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Mistake {
-    /// What is written counts as safe before it is synced.
+pub enum SeededBug {
+    /// A write counts as durable before it is synced.
     AcknowledgeBeforeSync,
-    /// A leader trusts its clock without allowing for drift and phase.
+    /// The leader's lease does not allow for clock drift or tick phase.
     LeaseWithoutDrift,
-    /// Voters are exchanged in one step instead of through a joint configuration.
+    /// Voters change in one step instead of through joint consensus.
     OneStepChange,
-    /// A group is forced although a change is under way that the decision does not know of.
+    /// A forced failover ignores a switch that is in progress.
     LossyFailoverDuringSwitch,
-    /// The log is truncated up to what is applied, not up to what is applied for good.
+    /// The log is truncated up to the applied index instead of the flushed index.
     TruncateUnflushed,
-    /// A voter that has lost its log comes back under its id.
+    /// A voter that lost its log rejoins under the same id.
     WipedVoterKeepsId,
-    /// A leader acknowledges although its lease has run out.
+    /// A leader acknowledges writes after its lease has expired.
     UnfencedLeader,
-    /// What is applied depends on the clock of who applies it.
+    /// The result of applying an entry depends on the local wall clock.
     ApplyWithWallClock,
-    /// A write that is asked for again is made again.
+    /// A retried write is applied twice.
     RetryAppliedTwice,
-    /// A snapshot is installed without a mark that says so.
+    /// A snapshot is installed without the marker that lets a crashed installation resume.
     SnapshotWithoutMarker,
-    /// A process that was just started votes at once.
+    /// A restarted process votes immediately.
     VoteAfterRestart,
-    /// A leader that hands over still trusts its lease.
+    /// A leader keeps using its lease after it starts a leadership transfer.
     LeaseAfterTransfer,
-    /// Nobody looks how fast the clocks of others run.
+    /// Clock drift between nodes is not checked.
     DriftUnnoticed,
-    /// Orders of a supervisor that was replaced are obeyed.
+    /// A group accepts membership requests from a deposed supervisor.
     OrdersWithoutEpoch,
     /// A replica with a diverged tail keeps it and its id after a forced promotion.
     DivergedReplicaStays,
-    /// A leader that sleeps trusts that it would have been woken if there were another.
+    /// A quiescent leader assumes that its lease is still valid.
     LeaseWhileAsleep,
-    /// A replica that was forced answers at once.
+    /// A forced replica serves requests before it is confirmed.
     AnswerUnconfirmed,
-    /// Whoever is to take over is asked at once, and elected whatever it has.
+    /// The target of a leadership transfer campaigns immediately, and wins even if its log is behind.
     HandOverUnseen,
     /// A planned move starts whenever its plan has a permit, open or not.
     MoveOutsidePermit,
@@ -51,8 +51,8 @@ pub enum Mistake {
     PromoteEmptyTarget,
 }
 
-impl Mistake {
-    /// Every one.
+impl SeededBug {
+    /// All seeded bugs.
     pub const ALL: [Self; 22] = [
         Self::AcknowledgeBeforeSync,
         Self::LeaseWithoutDrift,
@@ -80,31 +80,31 @@ impl Mistake {
 }
 
 #[cfg(feature = "mistakes")]
-mod planted {
+mod injection {
     use std::cell::Cell;
 
-    use super::Mistake;
+    use super::SeededBug;
 
     thread_local! {
-        static PLANTED: Cell<Option<Mistake>> = const { Cell::new(None) };
+        static ACTIVE: Cell<Option<SeededBug>> = const { Cell::new(None) };
     }
 
-    /// Plants a mistake in this thread, or removes it.
-    pub fn plant(mistake: Option<Mistake>) {
-        PLANTED.set(mistake);
+    /// Enables a seeded bug on the current thread; `None` disables it.
+    pub fn inject(bug: Option<SeededBug>) {
+        ACTIVE.set(bug);
     }
 
-    pub(crate) fn has(mistake: Mistake) -> bool {
-        PLANTED.get() == Some(mistake)
+    pub(crate) fn has(bug: SeededBug) -> bool {
+        ACTIVE.get() == Some(bug)
     }
 }
 
 #[cfg(feature = "mistakes")]
-pub(crate) use planted::has;
+pub(crate) use injection::has;
 #[cfg(feature = "mistakes")]
-pub use planted::plant;
+pub use injection::inject;
 
 #[cfg(not(feature = "mistakes"))]
-pub(crate) const fn has(_: Mistake) -> bool {
+pub(crate) const fn has(_: SeededBug) -> bool {
     false
 }

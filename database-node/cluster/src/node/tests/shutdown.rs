@@ -1,22 +1,22 @@
-//! A node that is about to stop hands over what it leads.
+//! Leadership transfer before a node stops.
 
 use super::*;
 use crate::meta::Failover;
 
-/// How long whoever stops a process waits.
-const WITHIN: Duration = Duration::from_secs(10);
+/// How long the caller waits before it stops the process.
+const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What came of it, within so many ticks.
-fn step_aside(cluster: &mut Cluster, host: usize, ticks: u32) -> usize {
-    step_aside_within(cluster, host, ticks, WITHIN)
+/// Waits up to `ticks` for the transfer, and returns the number of groups that the node still leads.
+fn transfer_leadership(cluster: &mut Cluster, host: usize, ticks: u32) -> usize {
+    transfer_leadership_within(cluster, host, ticks, TIMEOUT)
 }
 
-fn step_aside_within(cluster: &mut Cluster, host: usize, ticks: u32, within: Duration) -> usize {
-    let token = cluster.ask(host, Ask::StepAside { within });
-    cluster.until(ticks + 1, |cluster| cluster.answers.contains_key(&token));
-    match cluster.answers.remove(&token) {
-        Some(Answer::SteppedAside { kept }) => kept,
-        answer => panic!("{answer:?}"),
+fn transfer_leadership_within(cluster: &mut Cluster, host: usize, ticks: u32, timeout: Duration) -> usize {
+    let token = cluster.submit(host, NodeRequest::TransferLeadership { timeout });
+    cluster.until(ticks + 1, |cluster| cluster.responses.contains_key(&token));
+    match cluster.responses.remove(&token) {
+        Some(NodeResponse::LeadershipTransferred { retained }) => retained,
+        response => panic!("{response:?}"),
     }
 }
 
@@ -28,39 +28,43 @@ fn led(cluster: &Cluster, host: usize) -> Vec<GroupId> {
 }
 
 #[test]
-fn who_stops_hands_over_without_waiting_for_time_and_is_handed_nothing_meanwhile() {
-    let mut cluster = Cluster::asleep(3, 6, true);
+fn stopping_node_transfers_leadership_immediately_and_regains_none() {
+    let mut cluster = Cluster::quiescent(3, 6, true);
     let host = cluster.leader(META).unwrap();
     let before = led(&cluster, host);
     assert!(before.len() >= 3, "{before:?}");
     for group in &before[1..] {
         cluster.write(host, *group);
     }
-    assert_eq!(step_aside(&mut cluster, host, 0), 0);
-    // It takes round trips, and no tick.
+    assert_eq!(transfer_leadership(&mut cluster, host, 0), 0);
+    // The transfers need only round trips, not ticks.
     for group in (0..=6).map(GroupId::new) {
         let leader = cluster.leader(group).unwrap();
         assert_ne!(leader, host, "{group}");
     }
-    let took_over: BTreeSet<usize> = before
+    let new_leaders: BTreeSet<usize> = before
         .iter()
         .map(|group| cluster.leader(*group).unwrap())
         .collect();
-    assert_eq!(took_over.len(), 2, "not all by the same");
+    assert_eq!(
+        new_leaders.len(),
+        2,
+        "the groups are spread over both other nodes"
+    );
     let leader = cluster.leader(GROUP).unwrap();
     cluster.write(leader, GROUP);
-    // The supervisor would have it back, as soon as it may.
+    // The supervisor would otherwise move leadership back.
     for _ in 0..50 {
-        cluster.pass(1);
+        cluster.advance(1);
         assert_eq!(led(&cluster, host), []);
     }
-    // The second time there is nothing to do.
-    assert_eq!(step_aside(&mut cluster, host, 0), 0);
+    // A second request has nothing to do.
+    assert_eq!(transfer_leadership(&mut cluster, host, 0), 0);
     cluster.stop(host);
     for _ in 0..15 {
-        cluster.pass(1);
+        cluster.advance(1);
         let missing = (0..=6).find(|group| cluster.leader(GroupId::new(*group)).is_none());
-        assert_eq!(missing, None, "nobody has to be elected");
+        assert_eq!(missing, None, "no election is needed");
     }
     cluster.start(host);
     cluster.until(100, |cluster| led(cluster, host) == before);
@@ -68,28 +72,28 @@ fn who_stops_hands_over_without_waiting_for_time_and_is_handed_nothing_meanwhile
 }
 
 #[test]
-fn a_write_that_was_proposed_before_is_answered_by_who_has_proposed_it() {
-    let mut cluster = Cluster::asleep(3, 1, true);
+fn pending_write_is_acknowledged_before_transfer_completes() {
+    let mut cluster = Cluster::quiescent(3, 1, true);
     let host = cluster.leader(GROUP).unwrap();
     cluster.write(host, GROUP);
     let others = [(host + 1) % 3, (host + 2) % 3];
-    // It is not committed yet.
-    cluster.cut.extend(others.map(|other| (other, host)));
+    // Block the responses, so that the write stays uncommitted.
+    cluster.blocked_links.extend(others.map(|other| (other, host)));
     let operation = cluster.operation(GROUP);
-    let written = cluster.ask(
+    let written = cluster.submit(
         host,
-        Ask::Write {
+        NodeRequest::Write {
             group: GROUP,
             operation,
         },
     );
-    let aside = cluster.ask(host, Ask::StepAside { within: WITHIN });
-    assert!(!cluster.answers.contains_key(&aside));
-    cluster.cut.clear();
-    cluster.until(20, |cluster| cluster.answers.contains_key(&aside));
+    let transfer = cluster.submit(host, NodeRequest::TransferLeadership { timeout: TIMEOUT });
+    assert!(!cluster.responses.contains_key(&transfer));
+    cluster.blocked_links.clear();
+    cluster.until(20, |cluster| cluster.responses.contains_key(&transfer));
     assert!(matches!(
-        cluster.answers[&written],
-        Answer::Written { result: Ok(_), .. }
+        cluster.responses[&written],
+        NodeResponse::Written { result: Ok(_), .. }
     ));
     let leader = cluster.leader(GROUP).unwrap();
     assert_ne!(leader, host);
@@ -97,57 +101,61 @@ fn a_write_that_was_proposed_before_is_answered_by_who_has_proposed_it() {
 }
 
 #[test]
-fn another_is_asked_when_the_first_does_not_take_over() {
-    let mut cluster = Cluster::asleep(3, 1, true);
+fn transfer_retries_with_another_target() {
+    let mut cluster = Cluster::quiescent(3, 1, true);
     let host = cluster.leader(GROUP).unwrap();
     cluster.write(host, GROUP);
     let others = [(host + 1) % 3, (host + 2) % 3];
     let chosen = others[usize::try_from(GROUP.get()).unwrap() % 2];
-    // It is heard, and hears nothing any more.
-    cluster.cut.extend(
+    // The first target can send but not receive.
+    cluster.blocked_links.extend(
         (0..3)
             .filter(|other| *other != chosen)
             .map(|other| (other, chosen)),
     );
-    assert_eq!(step_aside(&mut cluster, host, 40), 0);
+    assert_eq!(transfer_leadership(&mut cluster, host, 40), 0);
     let leader = cluster.leader(GROUP).unwrap();
     assert!(leader != host && leader != chosen);
     cluster.write(leader, GROUP);
 }
 
 #[test]
-fn who_cannot_hand_over_stops_all_the_same() {
-    let mut cluster = Cluster::asleep(3, 2, true);
+fn shutdown_proceeds_when_transfer_is_impossible() {
+    let mut cluster = Cluster::quiescent(3, 2, true);
     let host = cluster.leader(GROUP).unwrap();
     cluster.isolate(host);
-    step_aside(&mut cluster, host, 60);
+    transfer_leadership(&mut cluster, host, 60);
     for nodes in [1, 2] {
-        let mut alone = Cluster::asleep(nodes, 2, false);
-        assert_eq!(step_aside(&mut alone, 0, 0), 3, "nobody else can lead any of it");
-        alone.write(0, GROUP);
+        let mut one_leader = Cluster::quiescent(nodes, 2, false);
+        assert_eq!(
+            transfer_leadership(&mut one_leader, 0, 0),
+            3,
+            "no other node can lead these groups"
+        );
+        one_leader.write(0, GROUP);
     }
 }
 
 #[test]
-fn with_failover_by_hand_the_leader_of_all_databases_stays_it() {
-    let mut cluster = Cluster::asleep(3, 2, false);
+fn manual_failover_keeps_the_leader_across_restart() {
+    let mut cluster = Cluster::quiescent(3, 2, false);
     let leader = cluster.leader(GROUP).unwrap();
-    assert_eq!(step_aside(&mut cluster, leader, 0), 2);
+    assert_eq!(transfer_leadership(&mut cluster, leader, 0), 2);
     let supervisor = cluster.leader(META).unwrap();
     assert_ne!(supervisor, leader);
-    cluster.pass(30);
+    cluster.advance(30);
     let mode = Mode::OneLeader { leader: node(leader) };
     assert_eq!(cluster.node(supervisor).meta().unwrap().mode(), mode);
-    // Until it is gone it answers.
+    // The leader serves writes until it stops.
     cluster.write(leader, GROUP);
     cluster.stop(leader);
-    cluster.pass(30);
+    cluster.advance(30);
     cluster.start(leader);
     cluster.until(100, |cluster| led(cluster, leader).len() == 3);
     assert!(cluster.finds(leader, Freshness::Linearizable));
 }
 
-/// Failover by itself, once it counts.
+/// Enables automatic failover and waits until it is armed.
 fn set_automatic(cluster: &mut Cluster) {
     let delay = Duration::from_secs(4);
     cluster.change(MetaCommand::SetFailover(Failover::Automatic { delay }));
@@ -158,9 +166,9 @@ fn set_automatic(cluster: &mut Cluster) {
 }
 
 #[test]
-fn with_automatic_failover_another_is_promoted_before_the_leader_stops() {
+fn automatic_failover_promotes_successor_before_leader_stops() {
     for leads_meta in [true, false] {
-        let mut cluster = Cluster::asleep(3, 2, false);
+        let mut cluster = Cluster::quiescent(3, 2, false);
         let leader = cluster.leader(GROUP).unwrap();
         cluster.write(leader, GROUP);
         set_automatic(&mut cluster);
@@ -169,32 +177,32 @@ fn with_automatic_failover_another_is_promoted_before_the_leader_stops() {
             let others =
                 |cluster: &Cluster| (0..3).find(|host| *host != leader && cluster.node(*host).leads(META));
             cluster.until(30, |cluster| others(cluster).is_some());
-            cluster.cut.clear();
+            cluster.blocked_links.clear();
         }
         assert_eq!(
-            step_aside(&mut cluster, leader, 60),
+            transfer_leadership(&mut cluster, leader, 60),
             0,
             "leads the meta group: {leads_meta}"
         );
         cluster.stop(leader);
         let next = cluster.leader(GROUP).unwrap();
         assert_ne!(next, leader);
-        assert!(cluster.finds(next, Freshness::Linearizable), "nothing is lost");
+        assert!(cluster.finds(next, Freshness::Linearizable), "no write was lost");
         cluster.write(next, GROUP);
         let mode = Mode::OneLeader { leader: node(next) };
         cluster.until(60, |cluster| cluster.node(next).meta().unwrap().mode() == mode);
-        // It comes back as one that follows.
+        // The old leader returns as a follower.
         cluster.start(leader);
-        cluster.pass(60);
+        cluster.advance(60);
         assert_eq!(led(&cluster, leader), []);
     }
 }
 
-/// The leader stays away, and another takes its place by itself.
-fn is_replaced_when_it_is_gone(cluster: &mut Cluster, leader: usize) {
+/// Stops the leader, and asserts that automatic failover replaces it.
+fn assert_fails_over(cluster: &mut Cluster, leader: usize) {
     let nodes = cluster.up().map(|host| cluster.node(host).meta().unwrap());
     let switches: Vec<_> = nodes.filter_map(Meta::switch).collect();
-    assert_eq!(switches, [], "nothing is begun that needs who is not there");
+    assert_eq!(switches, [], "no switch may depend on the stopping leader");
     cluster.stop(leader);
     cluster.until(300, |cluster| {
         let next = cluster.leader(GROUP);
@@ -202,31 +210,31 @@ fn is_replaced_when_it_is_gone(cluster: &mut Cluster, leader: usize) {
             cluster.node(next).meta().unwrap().mode() == Mode::OneLeader { leader: node(next) }
         })
     });
-    cluster.pass(60);
+    cluster.advance(60);
     let next = cluster.leader(GROUP).unwrap();
     cluster.write(next, GROUP);
 }
 
 #[test]
-fn nobody_is_promoted_in_the_place_of_a_leader_that_does_not_wait_for_it() {
-    let mut cluster = Cluster::asleep(3, 2, false);
+fn no_promotion_after_transfer_request_has_completed() {
+    let mut cluster = Cluster::quiescent(3, 2, false);
     let leader = cluster.leader(GROUP).unwrap();
     cluster.write(leader, GROUP);
-    assert_eq!(step_aside(&mut cluster, leader, 0), 2);
-    // It was told that it can be stopped, and is not yet.
+    assert_eq!(transfer_leadership(&mut cluster, leader, 0), 2);
+    // The transfer request has completed, but the process is still running.
     set_automatic(&mut cluster);
-    cluster.pass(10);
+    cluster.advance(10);
     assert_eq!(led(&cluster, leader).len(), 2);
-    is_replaced_when_it_is_gone(&mut cluster, leader);
+    assert_fails_over(&mut cluster, leader);
 }
 
 #[test]
-fn nobody_is_promoted_when_there_is_no_time_for_it() {
-    let mut cluster = Cluster::asleep(3, 2, false);
+fn no_promotion_when_timeout_is_too_short() {
+    let mut cluster = Cluster::quiescent(3, 2, false);
     let leader = cluster.leader(GROUP).unwrap();
     cluster.write(leader, GROUP);
     set_automatic(&mut cluster);
-    let within = Duration::from_secs(3);
-    assert_eq!(step_aside_within(&mut cluster, leader, 31, within), 2);
-    is_replaced_when_it_is_gone(&mut cluster, leader);
+    let timeout = Duration::from_secs(3);
+    assert_eq!(transfer_leadership_within(&mut cluster, leader, 31, timeout), 2);
+    assert_fails_over(&mut cluster, leader);
 }

@@ -1,4 +1,4 @@
-//! What a node gives for several inputs at once.
+//! Handling several inputs in one step.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -13,17 +13,17 @@ use crate::applier::Applier;
 use crate::meta::{MetaCommand, MetaOutcome};
 use crate::timing::Timing;
 
-/// A node that founded its cluster, and what a driver does.
-struct Alone {
+/// A single-node cluster with a minimal driver.
+struct SingleNode {
     node: Node<MemoryStore>,
     applier: Applier<MemoryStore>,
     log: Arc<MemoryStore>,
     nanos: u64,
-    replies: BTreeMap<u64, Answer>,
+    replies: BTreeMap<u64, NodeResponse>,
 }
 
-impl Alone {
-    fn found(limits: Limits) -> Self {
+impl SingleNode {
+    fn bootstrap(limits: Limits) -> Self {
         let (log, state) = (Arc::<MemoryStore>::default(), Arc::default());
         let settings = Settings {
             name: "alone".to_owned(),
@@ -33,9 +33,9 @@ impl Alone {
             timing: Timing::default(),
             limits,
         };
-        let (applier, found) = Applier::open(state, settings.apply_version, ()).unwrap();
-        let mut node = Node::open(settings, Arc::clone(&log), found, now(0)).unwrap();
-        node.found(7, 1, now(0)).unwrap();
+        let (applier, recovered) = Applier::open(state, settings.apply_version, ()).unwrap();
+        let mut node = Node::open(settings, Arc::clone(&log), recovered, now(0)).unwrap();
+        node.bootstrap(7, 1, now(0)).unwrap();
         Self {
             node,
             applier,
@@ -45,32 +45,35 @@ impl Alone {
         }
     }
 
-    /// Makes the first database, and gives its group.
+    /// Creates the first database and returns its group.
     fn database(&mut self) -> GroupId {
-        let outputs = self.at_once([]);
+        let outputs = self.step_batch([]);
         self.finish(outputs);
-        self.go_on(Duration::from_secs(3));
+        self.advance(Duration::from_secs(3));
         let (name, slots) = ("first".parse().unwrap(), SlotCount::try_from(4).unwrap());
-        let ask = Ask::Change(MetaCommand::CreateDatabase { name, slots });
-        let outputs = self.at_once([Input::Ask { token: 1, ask }]);
+        let node_request = NodeRequest::Change(MetaCommand::CreateDatabase { name, slots });
+        let outputs = self.step_batch([Input::Request {
+            token: 1,
+            request: node_request,
+        }]);
         self.finish(outputs);
-        let Some(Answer::Changed(Ok(MetaOutcome::Group(group)))) = self.replies.remove(&1) else {
-            panic!("no database was made: {:?}", self.replies);
+        let Some(NodeResponse::Changed(Ok(MetaOutcome::Group(group)))) = self.replies.remove(&1) else {
+            panic!("the database was not created: {:?}", self.replies);
         };
-        self.go_on(Duration::from_secs(3));
+        self.advance(Duration::from_secs(3));
         group
     }
 
-    /// Takes inputs one by one, and gives what follows from all.
-    fn at_once(&mut self, inputs: impl IntoIterator<Item = Input>) -> Vec<Output> {
+    /// Handles all inputs, and then returns their combined outputs.
+    fn step_batch(&mut self, inputs: impl IntoIterator<Item = Input>) -> Vec<Output> {
         for input in inputs {
             self.nanos += 1;
-            self.node.take(now(self.nanos), input);
+            self.node.handle_input(now(self.nanos), input);
         }
-        self.node.give(now(self.nanos))
+        self.node.take_outputs(now(self.nanos))
     }
 
-    /// Does what is to be done, until nothing is.
+    /// Executes outputs until none remain.
     fn finish(&mut self, outputs: Vec<Output>) {
         let mut outputs = VecDeque::from(outputs);
         while let Some(output) = outputs.pop_front() {
@@ -80,21 +83,21 @@ impl Alone {
                     Some(Input::Persisted(number))
                 }
                 Output::Run(task) => self.applier.run(task).map(Input::Done),
-                Output::Reply { token, answer } => {
-                    self.replies.insert(token, answer);
+                Output::Reply { token, response } => {
+                    self.replies.insert(token, response);
                     None
                 }
                 Output::Send { .. } | Output::Event(_) => None,
             };
-            outputs.extend(self.at_once(input));
+            outputs.extend(self.step_batch(input));
         }
     }
 
-    fn go_on(&mut self, duration: Duration) {
+    fn advance(&mut self, duration: Duration) {
         let tick = Timing::default().tick;
         for _ in 0..duration.as_millis() / tick.as_millis() {
             self.nanos += u64::try_from(tick.as_nanos()).unwrap();
-            let outputs = self.at_once([Input::Tick]);
+            let outputs = self.step_batch([Input::Tick]);
             self.finish(outputs);
         }
     }
@@ -102,7 +105,7 @@ impl Alone {
 
 fn now(nanos: u64) -> Now {
     Now {
-        steady: Instant::from_nanos(nanos),
+        monotonic: Instant::from_nanos(nanos),
         wall_ms: 1_000 + nanos / 1_000_000,
     }
 }
@@ -118,117 +121,120 @@ fn set(group: GroupId, token: u64) -> Input {
         },
     };
     let operation = Operation::write("first".parse().unwrap(), action, None);
-    let ask = Ask::Write { group, operation };
-    Input::Ask { token, ask }
+    let node_request = NodeRequest::Write { group, operation };
+    Input::Request {
+        token,
+        request: node_request,
+    }
 }
 
 #[test]
-fn what_comes_at_once_is_written_and_applied_together_and_in_order() {
-    let mut alone = Alone::found(Limits::default());
-    let group = alone.database();
+fn batched_inputs_are_persisted_and_applied_together_in_order() {
+    let mut single = SingleNode::bootstrap(Limits::default());
+    let group = single.database();
     let request = Request::GetKey {
         namespace: "test".parse().unwrap(),
         key: "key".parse().unwrap(),
     };
-    let read = |token, freshness| Input::Ask {
+    let read = |token, freshness| Input::Request {
         token,
-        ask: Ask::Read {
+        request: NodeRequest::Read {
             group,
             request: request.clone(),
             freshness,
         },
     };
     let writes = (10..20).map(|token| set(group, token));
-    let outputs = alone.at_once(writes.chain([read(20, Freshness::Linearizable)]));
+    let outputs = single.step_batch(writes.chain([read(20, Freshness::Linearizable)]));
     let (writes, others): (Vec<Output>, Vec<Output>) = outputs
         .into_iter()
         .partition(|output| matches!(output, Output::Persist { .. }));
     let [Output::Persist { number, batch, .. }] = writes.as_slice() else {
-        panic!("not one batch: {writes:?}");
+        panic!("expected one batch: {writes:?}");
     };
-    alone.finish(others);
+    single.finish(others);
     assert!(
-        alone.replies.keys().all(|token| *token == 20),
-        "nothing is safe yet"
+        single.replies.keys().all(|token| *token == 20),
+        "no write is durable yet"
     );
-    alone.log.write(batch, Durability::Synced).unwrap();
-    let outputs = alone.at_once([Input::Persisted(*number)]);
+    single.log.write(batch, Durability::Synced).unwrap();
+    let outputs = single.step_batch([Input::Persisted(*number)]);
     let applied = outputs.iter().filter_map(|output| match output {
         Output::Run(Task::Apply { entries, .. }) => Some(entries.len()),
         _ => None,
     });
     assert_eq!(applied.collect::<Vec<_>>(), [10]);
-    alone.finish(outputs);
+    single.finish(outputs);
     let mut index = 0;
     for token in 10..20 {
-        match alone.replies.remove(&token) {
-            Some(Answer::Written { at, result: Ok(_) }) => {
-                assert!(at.index > index, "in the order in which they came");
+        match single.replies.remove(&token) {
+            Some(NodeResponse::Written { at, result: Ok(_) }) => {
+                assert!(at.index > index, "writes must keep their arrival order");
                 index = at.index;
             }
-            answer => panic!("{answer:?}"),
+            response => panic!("{response:?}"),
         }
     }
-    // A read that came with them need not see them, and one that comes after the answers must.
+    // A read in the same batch need not see the writes, but a read after their responses must.
     assert!(matches!(
-        alone.replies.remove(&20),
-        Some(Answer::Read { result: Ok(_), .. })
+        single.replies.remove(&20),
+        Some(NodeResponse::Read { result: Ok(_), .. })
     ));
-    let outputs = alone.at_once([read(21, Freshness::Quorum)]);
-    alone.finish(outputs);
-    match alone.replies.remove(&21) {
-        Some(Answer::Read {
+    let outputs = single.step_batch([read(21, Freshness::Quorum)]);
+    single.finish(outputs);
+    match single.replies.remove(&21) {
+        Some(NodeResponse::Read {
             result: Ok(Response::Value(Some(value))),
             ..
         }) => assert_eq!(value.as_str(), "19"),
-        answer => panic!("{answer:?}"),
+        response => panic!("{response:?}"),
     }
 }
 
 #[test]
-fn what_cannot_be_applied_yet_waits_in_the_log() {
-    let mut alone = Alone::found(Limits {
+fn entries_over_the_apply_budget_wait_in_the_log() {
+    let mut single = SingleNode::bootstrap(Limits {
         apply_bytes: 1_000,
         ..Limits::default()
     });
-    let group = alone.database();
+    let group = single.database();
     let mut waiting = VecDeque::new();
-    let mut under_way = 0;
-    let mut outputs = VecDeque::from(alone.at_once((1..=500).map(|token| set(group, token))));
+    let mut in_flight = 0;
+    let mut outputs = VecDeque::from(single.step_batch((1..=500).map(|token| set(group, token))));
     loop {
         while let Some(output) = outputs.pop_front() {
             match output {
                 Output::Persist { number, batch, .. } => {
-                    alone.log.write(&batch, Durability::Synced).unwrap();
-                    outputs.extend(alone.at_once([Input::Persisted(number)]));
+                    single.log.write(&batch, Durability::Synced).unwrap();
+                    outputs.extend(single.step_batch([Input::Persisted(number)]));
                 }
                 Output::Run(Task::Apply { group, entries }) => {
-                    under_way += entries.len();
+                    in_flight += entries.len();
                     waiting.push_back(Task::Apply { group, entries });
                 }
                 Output::Run(task) => panic!("{task:?}"),
-                Output::Reply { token, answer } => {
+                Output::Reply { token, response } => {
                     assert!(
-                        matches!(answer, Answer::Written { result: Ok(_), .. }),
-                        "{answer:?}"
+                        matches!(response, NodeResponse::Written { result: Ok(_), .. }),
+                        "{response:?}"
                     );
-                    let before = alone.replies.insert(token, answer);
+                    let before = single.replies.insert(token, response);
                     assert!(
-                        before.is_none() && alone.replies.len() as u64 == token,
-                        "in order"
+                        before.is_none() && single.replies.len() as u64 == token,
+                        "responses must be in order"
                     );
                 }
                 Output::Send { .. } | Output::Event(_) => {}
             }
         }
-        // A command has some 28 bytes.
-        assert!(under_way < 60, "{under_way} entries are under way");
+        // A command is about 28 bytes.
+        assert!(in_flight < 60, "{in_flight} entries are in flight");
         let Some(Task::Apply { group, entries }) = waiting.pop_front() else {
             break;
         };
-        under_way -= entries.len();
-        let done = alone.applier.run(Task::Apply { group, entries });
-        outputs.extend(alone.at_once(done.map(Input::Done)));
+        in_flight -= entries.len();
+        let done = single.applier.run(Task::Apply { group, entries });
+        outputs.extend(single.step_batch(done.map(Input::Done)));
     }
-    assert_eq!(alone.replies.len(), 500);
+    assert_eq!(single.replies.len(), 500);
 }
