@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use pliantdb_cluster_transport::{
-    Authority, CertificateError, CertificateFiles, Credentials, JoinError, obtain,
+    Authority, CertificateError, CertificateFiles, Credentials, JoinError, obtain_certificate,
 };
 
 use crate::directory::Directory;
@@ -30,7 +30,7 @@ pub fn has_certificate(path: &Path) -> bool {
 }
 
 fn files(directory: &Directory) -> CertificateFiles {
-    CertificateFiles::within(&directory.certificates())
+    CertificateFiles::in_folder(&directory.certificates())
 }
 
 /// Opens the certificate that is there, or gets one: from the authority that is made here, or for a token, waiting until a
@@ -61,7 +61,7 @@ pub(crate) async fn certify(
     };
     if let Some(authority) = authority {
         // It is here, so the certificate may as well be new.
-        let credentials = authority.certify(files, lifetime, now)?;
+        let credentials = authority.issue_local(files, lifetime, now)?;
         let giving = Giving::new(directory, Some(authority), lifetime)?;
         return Ok(Certified {
             credentials,
@@ -99,7 +99,7 @@ async fn get(
     files: CertificateFiles,
 ) -> Result<Credentials, StartError> {
     loop {
-        match obtain(seeds, token, files.clone()).await {
+        match obtain_certificate(seeds, token, files.clone()).await {
             Ok(credentials) => return Ok(credentials),
             Err(JoinError::Unreachable(reason)) => {
                 tracing::info!(reason, "no node gives a certificate yet");
@@ -118,6 +118,6 @@ pub(crate) fn certify_here(
     let Some(authority) = giving.authority() else {
         return Ok(None);
     };
-    authority.certify(files.clone(), giving.lifetime(), SystemTime::now())?;
+    authority.issue_local(files.clone(), giving.lifetime(), SystemTime::now())?;
     Ok(Some(()))
 }

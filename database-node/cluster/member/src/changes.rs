@@ -205,7 +205,7 @@ impl Asker {
         let left = until.saturating_duration_since(Instant::now());
         let bytes = match question {
             Question::Overview | Question::DiskFull | Question::RebalanceProgress => {
-                self.network.inquire(node, encode(question), left).await?
+                self.network.request_fast(node, encode(question), left).await?
             }
             // They wait for a majority.
             _ => self.network.request(node, encode(question), left).await?,

@@ -4,7 +4,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, SystemTime};
 
-use pliantdb_cluster_transport::{Authority, CertificateError, Giver, JoinToken, JoinTokens, TokenError};
+use pliantdb_cluster_transport::{
+    Authority, CertificateError, JoinService, JoinToken, JoinTokens, TokenError,
+};
 
 use crate::directory::Directory;
 
@@ -43,16 +45,20 @@ impl Giving {
 
     /// Keeps the authority that another node has told.
     pub(crate) fn keep(&self, authority: Authority) -> Result<(), CertificateError> {
-        authority.keep(&self.folder)?;
+        authority.save(&self.folder)?;
         let mut current = self.authority.write().unwrap_or_else(PoisonError::into_inner);
         *current = Some(Arc::new(authority));
         Ok(())
     }
 
     /// What gives certificates to those who have a token; `None` without the authority.
-    pub(crate) fn giver(&self) -> Option<Giver> {
+    pub(crate) fn giver(&self) -> Option<JoinService> {
         let authority = self.authority()?;
-        Some(Giver::new(authority, Arc::clone(&self.tokens), self.lifetime))
+        Some(JoinService::new(
+            authority,
+            Arc::clone(&self.tokens),
+            self.lifetime,
+        ))
     }
 
     /// Makes a token; `None` without the authority. Not for tasks that must not wait.
@@ -60,7 +66,7 @@ impl Giving {
         let authority = self.authority()?;
         Some(
             self.tokens
-                .make(authority.fingerprint(), lifetime, SystemTime::now()),
+                .create(authority.fingerprint(), lifetime, SystemTime::now()),
         )
     }
 

@@ -294,7 +294,7 @@ impl Member {
         deadline: Duration,
     ) -> Result<Bytes, RequestError> {
         let request = crate::services::sent(question);
-        self.asker.network.inquire(node, request, deadline).await
+        self.asker.network.request_fast(node, request, deadline).await
     }
 
     /// [`Member::ask`] for what waits at the other node until something has happened.
@@ -308,20 +308,20 @@ impl Member {
         deadline: Duration,
     ) -> Result<Bytes, RequestError> {
         let request = crate::services::sent(question);
-        self.asker.network.wait(node, request, deadline).await
+        self.asker.network.long_poll(node, request, deadline).await
     }
 
     /// Makes a token with which one node can get a certificate for as long; and says at which node, which is to be asked with
     /// it. One that has the cluster's authority makes it, this node if it can.
     ///
     /// # Errors
-    /// [`TokenError::NotMade`] when no node can.
+    /// [`TokenError::NotCreated`] when no node can.
     pub async fn make_join_token(&self, lifetime: Duration) -> Result<(JoinToken, NodeId), TokenError> {
         let Some(giving) = self.giving.clone() else {
             let reason = "the nodes' certificates are not by the cluster's own authority: a node joins with one of its own";
-            return Err(TokenError::NotMade(reason.to_owned()));
+            return Err(TokenError::NotCreated(reason.to_owned()));
         };
-        let stopped = || TokenError::NotMade("the task was stopped".to_owned());
+        let stopped = || TokenError::NotCreated("the task was stopped".to_owned());
         let made = tokio::task::spawn_blocking(move || giving.make_token(lifetime)).await;
         if let Some(made) = made.map_err(|_| stopped())? {
             let own = crate::changes::look(self.handle(), pliantdb_cluster::Node::id).await;
@@ -338,7 +338,7 @@ impl Member {
             }
             other => Err(other.refusal()),
         });
-        asked.await.map_err(TokenError::NotMade)
+        asked.await.map_err(TokenError::NotCreated)
     }
 
     /// Hands over whatever this node leads, before it is stopped ([`NodeRequest::TransferLeadership`]): those who ask something of its groups

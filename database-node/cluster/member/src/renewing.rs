@@ -55,7 +55,7 @@ pub(crate) async fn ask_any<T>(
         .unwrap_or_default();
     let mut last = "this node knows of no other".to_owned();
     for node in nodes {
-        let asking = asker.network.inquire(node, encode(question), PATIENCE);
+        let asking = asker.network.request_fast(node, encode(question), PATIENCE);
         let answered: Result<_, RequestError> = asking.await;
         let reply = answered
             .map_err(|error| error.to_string())
@@ -72,7 +72,7 @@ pub(crate) async fn ask_any<T>(
 pub(crate) async fn renew(asker: Asker, credentials: Credentials, giving: Arc<Giving>) {
     let mut failed = None;
     loop {
-        let left = credentials.renewal().duration_since(SystemTime::now());
+        let left = credentials.renew_at().duration_since(SystemTime::now());
         if let Ok(left) = left
             && !left.is_zero()
         {
@@ -109,7 +109,7 @@ async fn renew_once(asker: &Asker, credentials: &Credentials, giving: &Arc<Givin
     let certified = spawn_blocking(move || certify_here(&here, &files)).await;
     if certified.map_err(text)?.map_err(text)?.is_none() {
         let key = credentials.files().key.clone();
-        let request = spawn_blocking(move || NodeKey::open_or_make(&key)?.signing_request()).await;
+        let request = spawn_blocking(move || NodeKey::open_or_create(&key)?.signing_request()).await;
         let request = request.map_err(text)?.map_err(text)?;
         let question = Question::Certify { request };
         let (certificate, authority) = ask_any(asker, &question, |_, reply| match reply {
@@ -121,13 +121,13 @@ async fn renew_once(asker: &Asker, credentials: &Credentials, giving: &Arc<Givin
         })
         .await?;
         let files = credentials.files().clone();
-        let kept = spawn_blocking(move || files.keep(&certificate, &authority)).await;
+        let kept = spawn_blocking(move || files.save(&certificate, &authority)).await;
         kept.map_err(text)?.map_err(text)?;
     }
     let reloading = credentials.clone();
     let reloaded = spawn_blocking(move || reloading.reload()).await;
     reloaded.map_err(text)?.map_err(text)?;
-    match credentials.renewal() > SystemTime::now() {
+    match credentials.renew_at() > SystemTime::now() {
         true => Ok(()),
         false => Err("what was issued is no newer".to_owned()),
     }
@@ -162,7 +162,7 @@ pub(crate) async fn keep_authority(asker: Asker, credentials: Credentials, givin
             }
         }
     }
-    asker.network.set_giver(giving.giver());
+    asker.network.set_join_service(giving.giver());
 }
 
 async fn get_authority(asker: &Asker, credentials: &Credentials, giving: &Arc<Giving>) -> Result<(), String> {

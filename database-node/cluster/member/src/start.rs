@@ -157,12 +157,12 @@ pub(crate) async fn start(opening: Opening) -> Result<Member, StartError> {
     let (driver, room, directory, identity) = driven.map_err(|error| unusable(io::Error::other(error)))??;
     let handle = driver.handle().clone();
     network.start(hooks(&handle, giving.clone(), room.clone(), services));
-    network.set_giver(giving.as_ref().and_then(|giving| giving.giver()));
+    network.set_join_service(giving.as_ref().and_then(|giving| giving.giver()));
     let network = Arc::new(network);
     let asker = Asker { handle, network };
     let wanted = watch::Sender::new(attributes);
     let mut tasks = vec![
-        tokio::spawn(credentials.clone().follow(RELOADING)),
+        tokio::spawn(credentials.clone().reload_periodically(RELOADING)),
         tokio::spawn(follow_addresses(asker.clone(), joined)),
         tokio::spawn(tell_attributes(asker.clone(), wanted.subscribe())),
         tokio::spawn(watch_room(asker.handle.clone(), room.clone())),
@@ -260,7 +260,7 @@ fn hooks(
 ) -> Hooks {
     let (receiver, answering) = (handle.clone(), handle.clone());
     Hooks::new(move |envelope, bytes| receiver.receive_sized(envelope, bytes))
-        .answering(move |from, question| {
+        .on_request(move |from, question| {
             let (handle, giving, services) = (answering.clone(), giving.clone(), services.clone());
             let room = room.clone();
             async move {
@@ -270,7 +270,7 @@ fn hooks(
                 }
             }
         })
-        .telling(|TransportEvent::TwoProcesses { node, addresses }| {
+        .on_event(|TransportEvent::DuplicateNode { node, addresses }| {
             tracing::error!(%node, ?addresses, "two processes say that they are this node: stop one of them");
         })
 }

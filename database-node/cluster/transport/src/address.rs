@@ -1,4 +1,4 @@
-//! Addresses as they are written, `host:port`, and where they are now.
+//! Resolving and connecting to `host:port` addresses.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
@@ -7,41 +7,40 @@ use tokio::task::JoinSet;
 
 use crate::socket::canonical;
 
-/// The port of nodes when none is said.
+/// The default peer port.
 pub const DEFAULT_PORT: u16 = 6482;
 
-/// The most bytes of an address: of a name as DNS has it, and a port.
+/// The maximum length of an address: a DNS name and a port.
 pub(crate) const MAX_LENGTH: usize = 255 + 6;
 
-/// How long a name may take.
-const PATIENCE: Duration = Duration::from_secs(2);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The head start of each address over the next one (RFC 8305, section 5).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
-/// Asks for the addresses behind a name, each time anew: in a cluster they change.
+/// Resolves an address. The result is never cached, because IP addresses change in a cluster.
 pub(crate) async fn resolve(address: &str) -> Result<Vec<SocketAddr>, String> {
-    let found = tokio::time::timeout(PATIENCE, tokio::net::lookup_host(address)).await;
-    let found = found.map_err(|_| format!("no name server tells in time where {address:?} is"))?;
-    let found: Vec<_> = found
-        .map_err(|error| format!("nobody knows where {address:?} is: {error}"))?
+    let resolved = tokio::time::timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host(address)).await;
+    let resolved = resolved.map_err(|_| format!("timed out resolving {address:?}"))?;
+    let resolved: Vec<_> = resolved
+        .map_err(|error| format!("cannot resolve {address:?}: {error}"))?
         .map(canonical)
         .collect();
-    match found.is_empty() {
-        true => Err(format!("{address:?} has no address")),
-        false => Ok(found),
+    match resolved.is_empty() {
+        true => Err(format!("{address:?} resolves to no IP address")),
+        false => Ok(resolved),
     }
 }
 
-/// Any address of this machine of the same family.
-pub(crate) fn any_like(address: SocketAddr) -> SocketAddr {
+/// The wildcard address of the same IP family.
+pub(crate) fn wildcard_for(address: SocketAddr) -> SocketAddr {
     match address {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
     }
 }
 
-/// Whether a socket that is bound to `from` can send there.
+/// Whether a socket bound to `from` can send to `to`.
 pub(crate) fn is_reachable(from: SocketAddr, to: SocketAddr) -> bool {
     let is_dual_stack = from.is_ipv6() && from.ip().is_unspecified();
     is_dual_stack || canonical(from).is_ipv4() == to.is_ipv4()
@@ -66,7 +65,7 @@ where
         });
         delay += ATTEMPT_DELAY;
     }
-    let mut last = Err("its name has no address that this node's socket can reach".to_owned());
+    let mut last = Err("the host has no IP address that this node's socket can reach".to_owned());
     while last.is_err()
         && let Some(result) = attempts.join_next().await
     {

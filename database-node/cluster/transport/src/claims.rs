@@ -1,4 +1,4 @@
-//! Who says to be which node, over the connections that are there: two processes must not be the same.
+//! Detects two processes that claim the same node ID on open connections.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -9,29 +9,28 @@ use pliantdb_cluster::NodeId;
 
 use crate::hooks::TransportEvent;
 use crate::shared::Shared;
-use crate::tls::IDLE;
+use crate::tls::IDLE_TIMEOUT;
 
-/// How long two may be there before it is told: the connection of a process that is gone is given up before.
-const GRACE: Duration = Duration::from_secs(IDLE.as_secs() + 1);
+/// How long a duplicate must persist before it is reported. A dead process's connection times out sooner.
+const GRACE: Duration = Duration::from_secs(IDLE_TIMEOUT.as_secs() + 1);
 
-/// Who says to be which node.
 #[derive(Debug, Default)]
 pub(crate) struct Claims(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
     last: u64,
-    by_node: HashMap<NodeId, Vec<Held>>,
+    by_node: HashMap<NodeId, Vec<ClaimRecord>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Held {
+struct ClaimRecord {
     number: u64,
     process: u64,
     address: SocketAddr,
 }
 
-/// That a connection says to be of a node, as long as it is kept.
+/// A connection's claim to a node ID, withdrawn on drop.
 pub(crate) struct Claim {
     shared: Arc<Shared>,
     node: NodeId,
@@ -39,27 +38,27 @@ pub(crate) struct Claim {
 }
 
 impl Claim {
-    /// Notes one. If another process says the same from another address, and both are there for a while, that is told.
-    pub(crate) fn note(shared: &Arc<Shared>, node: NodeId, process: u64, address: SocketAddr) -> Self {
+    /// Registers a claim. If another process at another address keeps claiming the same ID for [`GRACE`], reports both.
+    pub(crate) fn register(shared: &Arc<Shared>, node: NodeId, process: u64, address: SocketAddr) -> Self {
         let mut state = shared.claims.0.lock().unwrap_or_else(PoisonError::into_inner);
         state.last += 1;
         let number = state.last;
-        let claim = Held {
+        let claim = ClaimRecord {
             number,
             process,
             address,
         };
-        let held = state.by_node.entry(node).or_default();
-        let others = held
+        let records = state.by_node.entry(node).or_default();
+        let others = records
             .iter()
             .filter(|other| other.process != process && other.address != address);
         let other = others.copied().last();
-        held.push(claim);
+        records.push(claim);
         drop(state);
         if let Some(other) = other {
             shared
                 .runtime
-                .spawn(tell(Arc::clone(shared), node, [other, claim]));
+                .spawn(report_duplicate(Arc::clone(shared), node, [other, claim]));
         }
         Self {
             shared: Arc::clone(shared),
@@ -77,35 +76,35 @@ impl Drop for Claim {
             .0
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        if let Some(held) = state.by_node.get_mut(&self.node) {
-            held.retain(|held| held.number != self.number);
-            if held.is_empty() {
+        if let Some(records) = state.by_node.get_mut(&self.node) {
+            records.retain(|record| record.number != self.number);
+            if records.is_empty() {
                 state.by_node.remove(&self.node);
             }
         }
     }
 }
 
-async fn tell(shared: Arc<Shared>, node: NodeId, two: [Held; 2]) {
+async fn report_duplicate(shared: Arc<Shared>, node: NodeId, pair: [ClaimRecord; 2]) {
     tokio::select! {
         () = tokio::time::sleep(GRACE) => {}
         () = shared.stop.cancelled() => return,
     }
-    let are_there = {
+    let both_remain = {
         let state = shared.claims.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let held = state.by_node.get(&node);
-        held.is_some_and(|held| two.iter().all(|one| held.contains(one)))
+        let records = state.by_node.get(&node);
+        records.is_some_and(|records| pair.iter().all(|one| records.contains(one)))
     };
-    if !are_there {
+    if !both_remain {
         return;
     }
-    let addresses = two.map(|held| held.address);
+    let addresses = pair.map(|record| record.address);
     tracing::error!(
         %node,
         addresses = ?addresses,
-        "two processes say that they are the same node; stop the one that runs on a copy of the other's directory"
+        "two processes claim the same node identity; stop the one that runs on a copy of the other's data directory"
     );
     if let Some(hooks) = shared.hooks.get() {
-        (hooks.tell)(TransportEvent::TwoProcesses { node, addresses });
+        (hooks.event_handler)(TransportEvent::DuplicateNode { node, addresses });
     }
 }

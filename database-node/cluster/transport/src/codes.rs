@@ -1,28 +1,28 @@
-//! Why connections are closed; the other side shows the text beside the code.
+//! QUIC close codes. The peer logs the reason string that accompanies the code.
 
 use quinn::VarInt;
 
 /// A reason to close a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Code {
-    /// It is not needed any more.
+pub(crate) enum CloseCode {
+    /// The connection is no longer needed.
     Done = 0,
-    /// It has said what cannot be understood.
+    /// The peer sent a malformed message.
     Malformed = 1,
-    /// It has not said what it should in time.
-    Slow = 2,
-    /// It has shown no certificate.
+    /// The peer timed out.
+    Timeout = 2,
+    /// The peer presented no certificate.
     NoCertificate = 3,
-    /// It is not the one that this connection is for.
+    /// The peer is not the expected node.
     WrongPeer = 4,
-    /// It has sent in the name of another.
+    /// The peer sent an envelope with another node's identity.
     FalseSender = 5,
-    /// There are too many.
+    /// There are too many connections.
     Busy = 6,
 }
 
-impl From<Code> for VarInt {
-    fn from(code: Code) -> Self {
+impl From<CloseCode> for VarInt {
+    fn from(code: CloseCode) -> Self {
         Self::from_u32(code as u32)
     }
 }

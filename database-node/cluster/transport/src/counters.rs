@@ -1,56 +1,55 @@
-//! What was sent, received and dropped so far.
+//! Transport counters.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What a transport has done so far. Messages of many envelopes that waited go in one.
+/// Transport counters. Queued messages are merged, so one sent envelope may combine several of the node's.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Bytes of envelopes that were handed to connections.
+    /// Bytes of envelopes written to connections.
     pub bytes_sent: u64,
-    /// Envelopes that were handed to connections.
+    /// Envelopes written to connections.
     pub envelopes_sent: u64,
-    /// Messages in them.
+    /// Messages in those envelopes.
     pub messages_sent: u64,
-    /// Bytes of envelopes that came.
+    /// Bytes of envelopes received.
     pub bytes_received: u64,
-    /// Envelopes that came.
+    /// Envelopes received.
     pub envelopes_received: u64,
-    /// Messages that were dropped because too many bytes waited for their peer.
+    /// Messages dropped because the peer's queue was full.
     pub dropped_full: u64,
-    /// Messages that were dropped because nobody knows where their peer is.
+    /// Messages dropped because the peer has no known address.
     pub dropped_no_address: u64,
-    /// Messages that were dropped because there was no connection to their peer and none could be made, or it was lost.
+    /// Messages dropped because the connection to the peer failed or was lost.
     pub dropped_no_connection: u64,
-    /// Messages that were dropped because they are larger than an envelope may be.
+    /// Messages dropped because they exceed the maximum envelope size.
     pub dropped_too_large: u64,
-    /// Connections to others that were made.
-    pub connections_made: u64,
-    /// Attempts to connect that failed.
+    /// Outgoing connections established.
+    pub connections_opened: u64,
+    /// Failed connection attempts.
     pub connections_failed: u64,
-    /// Connections of others that were taken.
-    pub connections_taken: u64,
-    /// Connections of others that were refused.
+    /// Incoming connections accepted.
+    pub connections_accepted: u64,
+    /// Incoming connections refused.
     pub connections_refused: u64,
-    /// Requests that were asked of others.
-    pub requests_asked: u64,
-    /// Of those, the ones without an answer.
+    /// Requests sent.
+    pub requests_sent: u64,
+    /// Sent requests that received no response.
     pub requests_failed: u64,
-    /// Requests of others that were answered.
-    pub requests_answered: u64,
+    /// Incoming requests served.
+    pub requests_served: u64,
 }
 
-/// Why a message is dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Dropped {
+pub(crate) enum DropReason {
     Full,
     NoAddress,
     NoConnection,
     TooLarge,
 }
 
-/// [`Counters`] that others can read meanwhile.
+/// The shared, atomic form of [`Counters`].
 #[derive(Debug, Default)]
-pub(crate) struct Counting {
+pub(crate) struct AtomicCounters {
     bytes_sent: AtomicU64,
     envelopes_sent: AtomicU64,
     messages_sent: AtomicU64,
@@ -60,17 +59,17 @@ pub(crate) struct Counting {
     dropped_no_address: AtomicU64,
     dropped_no_connection: AtomicU64,
     dropped_too_large: AtomicU64,
-    connections_made: AtomicU64,
+    connections_opened: AtomicU64,
     connections_failed: AtomicU64,
-    connections_taken: AtomicU64,
+    connections_accepted: AtomicU64,
     connections_refused: AtomicU64,
-    requests_asked: AtomicU64,
+    requests_sent: AtomicU64,
     requests_failed: AtomicU64,
-    requests_answered: AtomicU64,
+    requests_served: AtomicU64,
 }
 
-impl Counting {
-    pub(crate) fn counters(&self) -> Counters {
+impl AtomicCounters {
+    pub(crate) fn load(&self) -> Counters {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         Counters {
             bytes_sent: read(&self.bytes_sent),
@@ -82,13 +81,13 @@ impl Counting {
             dropped_no_address: read(&self.dropped_no_address),
             dropped_no_connection: read(&self.dropped_no_connection),
             dropped_too_large: read(&self.dropped_too_large),
-            connections_made: read(&self.connections_made),
+            connections_opened: read(&self.connections_opened),
             connections_failed: read(&self.connections_failed),
-            connections_taken: read(&self.connections_taken),
+            connections_accepted: read(&self.connections_accepted),
             connections_refused: read(&self.connections_refused),
-            requests_asked: read(&self.requests_asked),
+            requests_sent: read(&self.requests_sent),
             requests_failed: read(&self.requests_failed),
-            requests_answered: read(&self.requests_answered),
+            requests_served: read(&self.requests_served),
         }
     }
 
@@ -103,42 +102,42 @@ impl Counting {
         add(&self.bytes_received, bytes);
     }
 
-    pub(crate) fn dropped(&self, why: Dropped, messages: usize) {
-        let counter = match why {
-            Dropped::Full => &self.dropped_full,
-            Dropped::NoAddress => &self.dropped_no_address,
-            Dropped::NoConnection => &self.dropped_no_connection,
-            Dropped::TooLarge => &self.dropped_too_large,
+    pub(crate) fn dropped(&self, reason: DropReason, messages: usize) {
+        let counter = match reason {
+            DropReason::Full => &self.dropped_full,
+            DropReason::NoAddress => &self.dropped_no_address,
+            DropReason::NoConnection => &self.dropped_no_connection,
+            DropReason::TooLarge => &self.dropped_too_large,
         };
         add(counter, messages);
     }
 
-    pub(crate) fn made(&self) {
-        add(&self.connections_made, 1);
+    pub(crate) fn connection_opened(&self) {
+        add(&self.connections_opened, 1);
     }
 
-    pub(crate) fn failed(&self) {
+    pub(crate) fn connection_failed(&self) {
         add(&self.connections_failed, 1);
     }
 
-    pub(crate) fn taken(&self) {
-        add(&self.connections_taken, 1);
+    pub(crate) fn connection_accepted(&self) {
+        add(&self.connections_accepted, 1);
     }
 
-    pub(crate) fn refused(&self) {
+    pub(crate) fn connection_refused(&self) {
         add(&self.connections_refused, 1);
     }
 
-    pub(crate) fn asked(&self, is_answered: bool) {
-        add(&self.requests_asked, 1);
-        add(&self.requests_failed, usize::from(!is_answered));
+    pub(crate) fn request_sent(&self, has_response: bool) {
+        add(&self.requests_sent, 1);
+        add(&self.requests_failed, usize::from(!has_response));
     }
 
-    pub(crate) fn answered(&self) {
-        add(&self.requests_answered, 1);
+    pub(crate) fn request_served(&self) {
+        add(&self.requests_served, 1);
     }
 }
 
-fn add(counter: &AtomicU64, more: usize) {
-    counter.fetch_add(u64::try_from(more).unwrap_or(u64::MAX), Ordering::Relaxed);
+fn add(counter: &AtomicU64, increment: usize) {
+    counter.fetch_add(u64::try_from(increment).unwrap_or(u64::MAX), Ordering::Relaxed);
 }

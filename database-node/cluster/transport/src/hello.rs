@@ -1,4 +1,4 @@
-//! The first that two nodes say to each other on a connection: who they are.
+//! The handshake in which two nodes exchange identities.
 
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::wire::Peer;
@@ -6,19 +6,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::address::MAX_LENGTH;
 
-/// The most bytes of a [`Hello`].
+/// The maximum encoded size of a [`Hello`].
 pub(crate) const MAX_HELLO: usize = 256;
-/// The most bytes of a [`Welcome`].
+/// The maximum encoded size of a [`Welcome`].
 pub(crate) const MAX_WELCOME: usize = 1 << 20;
-/// So many addresses a [`Welcome`] tells at most.
+/// The maximum number of addresses in a [`Welcome`].
 pub(crate) const MAX_ADDRESSES: usize = 2048;
 
-/// Who a node is: what it says of itself, and what its envelopes must say.
+/// The identity that a node declares. Its envelopes must match it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
-    /// The cluster; 0 when it has none yet.
+    /// The cluster ID; 0 before joining.
     pub(crate) cluster: u128,
-    /// The node.
     pub(crate) peer: Peer,
 }
 
@@ -31,28 +30,27 @@ impl Identity {
     }
 }
 
-/// What whoever has made a connection says first.
+/// The dialer's first message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hello {
-    /// Who it is.
     pub(crate) from: Identity,
-    /// Drawn when its process was started.
+    /// A random ID generated at process start.
     pub(crate) process: u64,
 }
 
-/// The answer.
+/// The response to a [`Hello`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Welcome {
-    /// Who answers, if it is part of a cluster.
+    /// The responder's identity, if it has joined a cluster.
     pub(crate) identity: Option<Identity>,
-    /// Drawn when its process was started.
+    /// A random ID generated at process start.
     pub(crate) process: u64,
-    /// To one that wants to join: where the other nodes are, for any of them may be the one to ask.
+    /// For a joining node: the addresses of the other nodes, since any of them may be the meta leader.
     pub(crate) nodes: Vec<(NodeId, String)>,
 }
 
 impl Welcome {
-    /// Those addresses that can be some.
+    /// The addresses, within the count and length limits.
     pub(crate) fn addresses(self) -> impl Iterator<Item = (NodeId, String)> {
         let nodes = self.nodes.into_iter().take(MAX_ADDRESSES);
         nodes.filter(|(_, address)| address.len() <= MAX_LENGTH)

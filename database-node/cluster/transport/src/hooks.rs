@@ -1,4 +1,4 @@
-//! What a transport tells and asks of the process in which it is.
+//! Callbacks from the transport into its process.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -9,58 +9,59 @@ use bytes::Bytes;
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::wire::Envelope;
 
-/// Something that an owner wants to know of.
+/// An event that needs an operator's attention.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TransportEvent {
-    /// Two processes that are both there say that they are the same node: one of them runs on a copy of the other's
-    /// directory. Both are believed, which can break what the cluster promises: one has to be stopped.
-    TwoProcesses {
-        /// Which node.
+    /// Two live processes claim the same node ID, because one runs on a copy of the other's data directory. The
+    /// transport accepts both, which can violate the cluster's guarantees, so the operator must stop one.
+    DuplicateNode {
+        /// The duplicated node.
         node: NodeId,
-        /// From where they have connected.
+        /// The addresses of the two processes.
         addresses: [SocketAddr; 2],
     },
 }
 
-type Receive = dyn Fn(Envelope, usize) + Send + Sync;
-type Answering = Pin<Box<dyn Future<Output = Bytes> + Send>>;
-pub(crate) type Answer = dyn Fn(NodeId, Bytes) -> Answering + Send + Sync;
-type Tell = dyn Fn(TransportEvent) + Send + Sync;
+type EnvelopeHandler = dyn Fn(Envelope, usize) + Send + Sync;
+type ResponseFuture = Pin<Box<dyn Future<Output = Bytes> + Send>>;
+pub(crate) type RequestHandler = dyn Fn(NodeId, Bytes) -> ResponseFuture + Send + Sync;
+type EventHandler = dyn Fn(TransportEvent) + Send + Sync;
 
-/// What a transport calls.
+/// The transport's callbacks.
 #[derive(Clone)]
 pub struct Hooks {
-    pub(crate) receive: Arc<Receive>,
-    pub(crate) answer: Option<Arc<Answer>>,
-    pub(crate) tell: Arc<Tell>,
+    pub(crate) receive: Arc<EnvelopeHandler>,
+    pub(crate) request_handler: Option<Arc<RequestHandler>>,
+    pub(crate) event_handler: Arc<EventHandler>,
 }
 
 impl Hooks {
-    /// `receive` takes each envelope that comes, with the number of its bytes: `pliantdb_cluster_driver::Handle::receive_sized`.
-    /// It must not wait.
+    /// `receive` is called with each incoming envelope and its size, like
+    /// `pliantdb_cluster_driver::Handle::receive_sized`. It must not block.
     pub fn new(receive: impl Fn(Envelope, usize) + Send + Sync + 'static) -> Self {
         Self {
             receive: Arc::new(receive),
-            answer: None,
-            tell: Arc::new(|_| {}),
+            request_handler: None,
+            event_handler: Arc::new(|_| {}),
         }
     }
 
-    /// `answer` answers the requests of other nodes. Its future is dropped when whoever has asked is gone or does not wait any
-    /// more.
+    /// Sets the handler for requests from other nodes. Its future is dropped if the sender disconnects or cancels.
     #[must_use]
-    pub fn answering<F: Future<Output = Bytes> + Send + 'static>(
+    pub fn on_request<F: Future<Output = Bytes> + Send + 'static>(
         mut self,
-        answer: impl Fn(NodeId, Bytes) -> F + Send + Sync + 'static,
+        request_handler: impl Fn(NodeId, Bytes) -> F + Send + Sync + 'static,
     ) -> Self {
-        self.answer = Some(Arc::new(move |from, request| Box::pin(answer(from, request))));
+        self.request_handler = Some(Arc::new(move |from, request| {
+            Box::pin(request_handler(from, request))
+        }));
         self
     }
 
-    /// `tell` hears what an owner wants to know of. It must not wait.
+    /// Sets the event handler, which must not block.
     #[must_use]
-    pub fn telling(mut self, tell: impl Fn(TransportEvent) + Send + Sync + 'static) -> Self {
-        self.tell = Arc::new(tell);
+    pub fn on_event(mut self, event_handler: impl Fn(TransportEvent) + Send + Sync + 'static) -> Self {
+        self.event_handler = Arc::new(event_handler);
         self
     }
 }

@@ -1,29 +1,28 @@
-//! Carries what the nodes of a cluster say to each other: over QUIC, with certificates on both sides.
+//! The transport between cluster nodes: QUIC with mutual TLS.
 //!
-//! A node has one connection to each node to which it has something to say, made by itself; what the other says comes over
-//! a connection that the other has made. So nobody has to agree which of two connections stays, each goes to the address
-//! that its maker was told, and what one direction does not let through is no fault of the other.
+//! Connections are one-directional: each node dials the peers that it sends to, and receives on the connections that
+//! they dial. Nodes therefore never have to agree on which of two connections to keep, each connection uses the address
+//! that its dialer knows, and a failure in one direction does not affect the other.
 //!
 //! ```text
-//!  node's thread --put--> outbox --take--> stream of control ---\
-//!                           |  \---take--> stream of logs -------\
-//!                           \------take--> stream of snapshots ---> connection ==> Handle::receive_sized
-//!  tasks ------------------------------->  stream of a request --/
+//!  node thread ---put--> outbox --take--> control stream ----\
+//!                          |  \---take--> log stream ---------\
+//!                          \------take--> snapshot stream -----> connection ==> Handle::receive_sized
+//!  tasks -------------------------------> request streams ----/
 //! ```
 //!
-//! - module `certificates`: the authority of a cluster, a node's certificate, who is taken for a node
-//! - module `joining`: tokens, and how a machine that has one gets a certificate
-//! - module `network`: what a process starts, and [`Sender`], the transport of a driver
-//! - module `hooks`: what is called when something comes
-//! - module `dialling`: the connection that this node makes to another
-//! - module `listening`: the connections that others make
-//! - modules `hello`, `framing`, `codes`: what is said first, how it is said, and why it ends
-//! - modules `outbox`, `writing`, `receiving`: envelopes on their way
-//! - module `requests`: questions beside the envelopes
-//! - module `seeds`: how a node that is to join finds others
-//! - module `claims`: whether two processes are the same node
-//! - module [`socket`]: dual-stack sockets and canonical peer addresses
-//! - modules `shared`, `remote`, `address`, `tls`, `explain`, `counters`
+//! - `certificates`: the cluster CA, node certificates and peer verification
+//! - `join`: join tokens, and exchanging one for a certificate
+//! - `network`: the entry point, and [`Sender`], the driver's transport
+//! - `hooks`: callbacks for incoming traffic
+//! - `dialer`, `listener`: outgoing and incoming connections
+//! - `hello`, `framing`, `codes`: the handshake, message framing and close codes
+//! - `outbox`, `writer`, `reader`: queueing, sending and receiving envelopes
+//! - `requests`: request/response RPC
+//! - `seeds`: peer discovery for a joining node
+//! - `claims`: detection of two processes with the same node ID
+//! - [`socket`]: dual-stack sockets and canonical peer addresses
+//! - `shared`, `remote`, `address`, `tls`, `diagnostics`, `counters`
 
 #![cfg_attr(not(test), warn(clippy::indexing_slicing, clippy::string_slice))]
 
@@ -32,23 +31,23 @@ mod certificates;
 mod claims;
 mod codes;
 mod counters;
-mod dialling;
-mod explain;
+mod diagnostics;
+mod dialer;
 mod framing;
 mod hello;
 mod hooks;
-mod joining;
-mod listening;
+mod join;
+mod listener;
 mod network;
 mod outbox;
-mod receiving;
+mod reader;
 mod remote;
 mod requests;
 mod seeds;
 mod shared;
 pub mod socket;
 mod tls;
-mod writing;
+mod writer;
 
 pub use address::DEFAULT_PORT;
 pub use certificates::{
@@ -56,6 +55,8 @@ pub use certificates::{
 };
 pub use counters::Counters;
 pub use hooks::{Hooks, TransportEvent};
-pub use joining::{Giver, JoinError, JoinToken, JoinTokens, MalformedToken, TokenError, obtain};
+pub use join::{
+    JoinError, JoinService, JoinToken, JoinTokens, MalformedToken, TokenError, obtain_certificate,
+};
 pub use network::{BindError, Network, Options, PeerStatus, Sender};
-pub use requests::{MAX_ANSWER, MAX_REQUEST, RequestError};
+pub use requests::{MAX_REQUEST, MAX_RESPONSE, RequestError};

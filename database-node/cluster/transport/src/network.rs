@@ -1,4 +1,4 @@
-//! A node's place on the network between the nodes.
+//! A node's endpoint on the peer network.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,43 +13,42 @@ use quinn::{Endpoint, EndpointConfig, TokioRuntime};
 use quinn_proto::RandomConnectionIdGenerator;
 
 use crate::certificates::{CertificateError, Credentials};
-use crate::counters::{Counters, Dropped};
+use crate::counters::{Counters, DropReason};
 use crate::hello::Identity;
 use crate::hooks::Hooks;
-use crate::joining::Giver;
+use crate::join::JoinService;
 use crate::outbox::Bounds;
 use crate::requests::{self, RequestError};
 use crate::shared::{Parts, Shared};
-use crate::{listening, seeds, socket, tls};
+use crate::{listener, seeds, socket, tls};
 
-/// The bytes of a connection's id, all of them random.
-const CONNECTION_ID: usize = 12;
-/// How long others have to hear that this node stops.
-const FAREWELL: Duration = Duration::from_secs(1);
+/// The length of a connection ID, which is fully random.
+const CONNECTION_ID_LENGTH: usize = 12;
+/// How long [`Network::close`] waits for peers to be notified.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How much a transport takes.
+/// Transport limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Options {
-    /// So many bytes of messages that replicate logs may wait for one peer; what does not fit is dropped, but for the first
-    /// that waits.
-    pub max_waiting: usize,
-    /// So many bytes of all other messages of consensus, likewise.
-    pub max_waiting_control: usize,
-    /// So many bytes of chunks of snapshots, likewise.
-    pub max_waiting_bulk: usize,
-    /// So many connections of others there may be.
+    /// The maximum queued bytes of log replication messages per peer. A message that does not fit is dropped, unless it
+    /// is the first in the queue.
+    pub max_queued_log: usize,
+    /// The same limit for all other consensus messages.
+    pub max_queued_control: usize,
+    /// The same limit for snapshot chunks.
+    pub max_queued_bulk: usize,
+    /// The maximum number of incoming connections.
     pub max_connections: usize,
-    /// So many bytes may requests of others have together that are being answered. At least twice
-    /// [`crate::MAX_REQUEST`] should fit.
+    /// The maximum total size of incoming requests in progress. Should be at least twice [`crate::MAX_REQUEST`].
     pub max_request_memory: usize,
 }
 
 impl Default for Options {
     fn default() -> Self {
         Self {
-            max_waiting: 32 << 20,
-            max_waiting_control: 4 << 20,
-            max_waiting_bulk: 4 << 20,
+            max_queued_log: 32 << 20,
+            max_queued_control: 4 << 20,
+            max_queued_bulk: 4 << 20,
             max_connections: 4096,
             max_request_memory: 160 << 20,
         }
@@ -59,22 +58,22 @@ impl Default for Options {
 impl Options {
     pub(crate) fn bounds(&self) -> Bounds {
         Bounds {
-            control: self.max_waiting_control,
-            log: self.max_waiting,
-            bulk: self.max_waiting_bulk,
+            control: self.max_queued_control,
+            log: self.max_queued_log,
+            bulk: self.max_queued_bulk,
         }
     }
 }
 
-/// Why there is no network.
+/// An error binding the network.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
     /// The socket cannot be opened.
-    #[error("nodes cannot listen on {address} (UDP): {reason}")]
+    #[error("cannot listen for peers on {address} (UDP): {reason}")]
     Socket {
-        /// Where.
+        /// The listen address.
         address: SocketAddr,
-        /// Why not.
+        /// The underlying error.
         reason: std::io::Error,
     },
     /// The certificate cannot be used.
@@ -82,33 +81,32 @@ pub enum BindError {
     Certificate(#[from] CertificateError),
 }
 
-/// How the way to another node is.
+/// The state of the outgoing connection to a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerStatus {
     /// The node.
     pub node: NodeId,
-    /// Where it is to be, as it was told.
+    /// The peer's configured address.
     pub address: String,
-    /// Over how long a round trip the connection to it goes; `None` when there is none.
+    /// The round-trip time; `None` if not connected.
     pub round_trip: Option<Duration>,
-    /// Where the connection to it goes.
+    /// The socket address of the current connection.
     pub connected_to: Option<SocketAddr>,
-    /// How often no connection could be made.
+    /// The number of failed connection attempts.
     pub failures: u64,
-    /// Why there is none; empty when there is, or none was needed.
+    /// Why there is no connection; empty if connected or never needed.
     pub reason: String,
-    /// How many bytes wait to be sent to it.
-    pub waiting: usize,
+    /// The bytes queued for the peer.
+    pub queued_bytes: usize,
 }
 
-/// A node's place on the network between the nodes, until it is closed or dropped.
+/// A node's endpoint on the peer network. Dropping it closes it.
 pub struct Network {
     shared: Arc<Shared>,
 }
 
 impl Network {
-    /// Opens the socket, which is to be called within a runtime of tokio. Nothing is taken from others before
-    /// [`Network::start`].
+    /// Binds the socket. Requires a Tokio runtime. No connections are accepted before [`Network::start`].
     ///
     /// # Errors
     /// [`BindError`].
@@ -131,15 +129,16 @@ impl Network {
         let socket = socket::bind_udp(address).map_err(failed)?;
         let local = socket.local_addr().map_err(failed)?;
         let server = tls::server(&credentials)?;
-        // The same after a restart, so that other nodes learn at once that their connections are gone (RFC 9000, section
-        // 10.3); for that, any id is answered.
+        // The reset key is stable across restarts, so that peers learn immediately that their connections are gone (RFC
+        // 9000, section 10.3). Random connection IDs let the restarted endpoint respond to any ID.
         let secret = [credentials.current().secret.as_slice(), name.as_bytes()].concat();
         let reset = hmac::Key::new(hmac::HMAC_SHA256, &secret);
         let mut config = EndpointConfig::new(Arc::new(reset));
-        config.cid_generator(|| Box::new(RandomConnectionIdGenerator::new(CONNECTION_ID)));
+        config.cid_generator(|| Box::new(RandomConnectionIdGenerator::new(CONNECTION_ID_LENGTH)));
         let endpoint = Endpoint::new(config, Some(server), socket, Arc::new(TokioRuntime)).map_err(failed)?;
         let mut process = [0; 8];
-        rand::fill(&mut process).map_err(|_| CertificateError::making("no randomness"))?;
+        rand::fill(&mut process)
+            .map_err(|_| CertificateError::generation("the random number generator failed"))?;
         let parts = Parts {
             options,
             endpoint,
@@ -153,13 +152,13 @@ impl Network {
         })
     }
 
-    /// Where it listens.
+    /// Returns the bound address.
     #[must_use]
     pub fn local_address(&self) -> SocketAddr {
         self.shared.local
     }
 
-    /// What a [`pliantdb_cluster_driver::Driver`] is opened with.
+    /// Returns the transport for a [`pliantdb_cluster_driver::Driver`].
     #[must_use]
     pub fn sender(&self) -> Sender {
         Sender {
@@ -168,17 +167,17 @@ impl Network {
         }
     }
 
-    /// Takes connections of others from now on. The second time it changes nothing.
+    /// Starts accepting connections. Later calls do nothing.
     pub fn start(&self, hooks: Hooks) {
         if self.shared.hooks.set(hooks).is_ok() {
             self.shared
                 .runtime
-                .spawn(listening::listen(Arc::clone(&self.shared)));
+                .spawn(listener::listen(Arc::clone(&self.shared)));
         }
     }
 
-    /// Says who this node is: after a start as part of a cluster, after founding one, and after joining. Other nodes take no
-    /// one for a node that has not said it.
+    /// Sets this node's identity, after a restart, a bootstrap or a join. Until then, peers do not treat it as a
+    /// member.
     pub fn set_identity(&self, cluster: u128, node: NodeId) {
         self.shared.set_identity(Identity {
             cluster,
@@ -186,14 +185,14 @@ impl Network {
         });
     }
 
-    /// The node that this one is to others, once it has said so: [`Network::set_identity`].
+    /// Returns the node ID set by [`Network::set_identity`].
     #[must_use]
     pub fn node(&self) -> Option<NodeId> {
         self.shared.identity.borrow().and_then(|identity| identity.node())
     }
 
-    /// Says where a node is, `host:port`, also when that has changed. It is looked up anew for each connection. One of more
-    /// than 261 bytes is none: then this is `false`.
+    /// Sets or updates a node's `host:port`, which is resolved for each connection. Returns `false` if the address
+    /// exceeds 261 bytes.
     pub fn set_address(&self, node: NodeId, address: &str) -> bool {
         self.shared.set_address(node, address.to_owned(), true)
     }
@@ -203,76 +202,76 @@ impl Network {
         self.shared.remove_address(node);
     }
 
-    /// Gives certificates to nodes that join, from now on or not any more.
-    pub fn set_giver(&self, giver: Option<Giver>) {
-        self.shared.set_giver(giver.map(Arc::new));
+    /// Starts or stops issuing certificates to joining nodes.
+    pub fn set_join_service(&self, service: Option<JoinService>) {
+        self.shared.set_join_service(service.map(Arc::new));
     }
 
-    /// Looks for the cluster that this node is to join, at addresses (`host:port`) of some of its nodes. `ask` is called
-    /// with the nodes that were found, whenever there are more of them, and is to call `pliantdb_cluster_driver::Handle::join`
-    /// with the same token. It ends when this node has its identity, or the network is closed.
+    /// Discovers the cluster from the `host:port` of seed nodes. Whenever more nodes are found, calls `on_peers`, which
+    /// must call `pliantdb_cluster_driver::Handle::join` with the same token. Returns once this node has an identity or
+    /// the network is closed.
     ///
-    /// Each node that answers names all others that it knows: a joiner asks all, for the leader of the meta group answers by
-    /// the connection over which it was asked itself.
-    pub async fn join(&self, token: u128, seeds: &[String], ask: impl FnMut(Vec<Peer>)) {
-        let joined = seeds::join(&self.shared, token, seeds, ask);
+    /// Each responding node lists all nodes that it knows. The joining node contacts all of them, because the meta
+    /// leader can respond only on a connection that the joining node opened to it.
+    pub async fn join(&self, token: u128, seeds: &[String], on_peers: impl FnMut(Vec<Peer>)) {
+        let joined = seeds::join(&self.shared, token, seeds, on_peers);
         self.shared.stop.run_until_cancelled(joined).await;
     }
 
-    /// Asks another node something, beside consensus, and waits for the answer for so long.
+    /// Sends a request to another node, outside consensus, and waits up to `deadline` for the response.
     ///
     /// # Errors
-    /// [`RequestError`]; after [`RequestError::Unknown`] it may have been done, and in some other cases it was not.
+    /// [`RequestError`]. After [`RequestError::Unknown`], the request may have been executed.
     pub async fn request(
         &self,
         node: NodeId,
         request: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, RequestError> {
-        requests::ask(&self.shared, node, request, deadline, |remote| &remote.places).await
+        requests::call(&self.shared, node, request, deadline, |remote| &remote.permits).await
     }
 
-    /// [`Network::request`] for what is small, soon answered, and not to wait for those that are neither: it has places of its
-    /// own.
+    /// Like [`Network::request`], for small, fast requests. They have their own permits, so they do not queue behind
+    /// large or slow ones.
     ///
     /// # Errors
-    /// As [`Network::request`].
-    pub async fn inquire(
+    /// See [`Network::request`].
+    pub async fn request_fast(
         &self,
         node: NodeId,
         request: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, RequestError> {
-        requests::ask(&self.shared, node, request, deadline, |remote| {
-            &remote.urgent_places
+        requests::call(&self.shared, node, request, deadline, |remote| {
+            &remote.fast_permits
         })
         .await
     }
 
-    /// [`Network::request`] for what waits at the other node until something has happened: nothing else waits for it, since it has
-    /// places of its own.
+    /// Like [`Network::request`], for requests that wait on the other node for an event. They have their own permits,
+    /// so they delay no other requests.
     ///
     /// # Errors
-    /// As [`Network::request`].
-    pub async fn wait(
+    /// See [`Network::request`].
+    pub async fn long_poll(
         &self,
         node: NodeId,
         request: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, RequestError> {
-        requests::ask(&self.shared, node, request, deadline, |remote| {
-            &remote.waiting_places
+        requests::call(&self.shared, node, request, deadline, |remote| {
+            &remote.long_poll_permits
         })
         .await
     }
 
-    /// What was sent, received and dropped so far.
+    /// Returns the transport counters.
     #[must_use]
     pub fn counters(&self) -> Counters {
-        self.shared.counting.counters()
+        self.shared.counters.load()
     }
 
-    /// How the ways to other nodes are.
+    /// Returns the state of the outgoing connections.
     #[must_use]
     pub fn peers(&self) -> Vec<PeerStatus> {
         let status = |remote: Arc<crate::remote::Remote>| {
@@ -287,7 +286,7 @@ impl Network {
                 connected_to: open.as_ref().map(|open| socket::canonical(open.remote_address())),
                 failures: link.failures,
                 reason: link.reason,
-                waiting: remote.outbox.bytes(),
+                queued_bytes: remote.outbox.bytes(),
             }
         };
         self.shared.remotes().into_iter().map(status).collect()
@@ -300,19 +299,19 @@ impl Network {
         self.shared.requests.wait().await;
     }
 
-    /// Closes all connections, and waits a moment for others to hear of it. The socket is closed soon after, when the tasks
-    /// have ended.
+    /// Closes all connections and waits briefly for peers to be notified. The socket closes soon afterwards, when the
+    /// background tasks end.
     pub async fn close(&self) {
-        if let Some(endpoint) = self.shared.end() {
-            // Whoever does not hear of it finds out by itself.
-            let _ = tokio::time::timeout(FAREWELL, endpoint.wait_idle()).await;
+        if let Some(endpoint) = self.shared.close() {
+            // Peers that miss the notification time out.
+            let _ = tokio::time::timeout(CLOSE_TIMEOUT, endpoint.wait_idle()).await;
         }
     }
 }
 
 impl Drop for Network {
     fn drop(&mut self) {
-        self.shared.end();
+        self.shared.close();
     }
 }
 
@@ -332,18 +331,18 @@ impl Transport for Sender {
             self.last = Some(identity);
             self.shared.set_identity(identity);
         }
-        let counting = &self.shared.counting;
+        let counters = &self.shared.counters;
         let messages = envelope.messages;
-        let unknown = match to {
+        let unroutable = match to {
             Peer::Node(node) => match self.shared.remote(node) {
-                Some(remote) => return remote.outbox.put(messages, counting),
+                Some(remote) => return remote.outbox.put(messages, counters),
                 None => messages,
             },
             Peer::Joiner(token) => match self.shared.joiner(token) {
-                Some(outbox) => return outbox.put(messages, counting),
+                Some(outbox) => return outbox.put(messages, counters),
                 None => messages,
             },
         };
-        counting.dropped(Dropped::NoAddress, unknown.len());
+        counters.dropped(DropReason::NoAddress, unroutable.len());
     }
 }

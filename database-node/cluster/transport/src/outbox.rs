@@ -1,4 +1,4 @@
-//! What waits to be sent to one peer: bounded in bytes, and never waited for.
+//! The per-peer send queue. It is bounded in bytes and drops messages instead of blocking.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -7,25 +7,25 @@ use pliantdb_cluster::wire::Message;
 use pliantdb_cluster::wire::raft::Body;
 use tokio::sync::Notify;
 
-use crate::counters::{Counting, Dropped};
+use crate::counters::{AtomicCounters, DropReason};
 
-/// About how many bytes go in one envelope, if no single message has more.
-const BATCH: usize = 256 << 10;
+/// The approximate size limit of an envelope, unless a single message is larger.
+const BATCH_BYTES: usize = 256 << 10;
 
-/// What waits behind what: each class goes by a stream of its own, and only within it the order is kept. Consensus takes
-/// that, and an order that is not kept costs time where one message builds on another: those are in one class.
+/// A traffic class. Each has its own stream, so order is kept only within a class. Consensus tolerates reordering, but
+/// it is slow for messages that depend on each other, so those share a class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Class {
-    /// What is small and tells who is there, leads and votes; and answers.
+    /// Small messages: heartbeats, votes and responses.
     Control,
-    /// What replicates logs.
+    /// Log replication.
     Log,
-    /// Of snapshots.
+    /// Snapshot transfer.
     Bulk,
 }
 
 impl Class {
-    /// All, the most urgent first.
+    /// All classes, most urgent first.
     pub(crate) const ALL: [Self; 3] = [Self::Control, Self::Log, Self::Bulk];
 
     fn of(message: &Message) -> Self {
@@ -40,7 +40,7 @@ impl Class {
     }
 }
 
-/// How many bytes may wait.
+/// The queue limit of each class, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Bounds {
     pub(crate) control: usize,
@@ -48,27 +48,26 @@ pub(crate) struct Bounds {
     pub(crate) bulk: usize,
 }
 
-/// What waits for one peer.
 pub(crate) struct Outbox {
     bounds: Bounds,
     state: Mutex<State>,
-    filled: Lanes<Notify>,
+    has_message: Lanes<Notify>,
 }
 
 #[derive(Default)]
 struct State {
-    /// While there is no way to the peer nothing is put in: when there is one again, it would be old.
+    /// Set while the peer is unreachable. Messages are then dropped, since they would be stale after reconnecting.
     is_closed: bool,
     lanes: Lanes<Lane>,
 }
 
 #[derive(Default)]
 struct Lane {
-    waiting: VecDeque<(Message, usize)>,
+    queue: VecDeque<(Message, usize)>,
     bytes: usize,
 }
 
-/// Something for each class.
+/// One value per class.
 #[derive(Default)]
 struct Lanes<T> {
     control: T,
@@ -77,7 +76,7 @@ struct Lanes<T> {
 }
 
 impl<T> Lanes<T> {
-    fn of(&self, class: Class) -> &T {
+    fn get(&self, class: Class) -> &T {
         match class {
             Class::Control => &self.control,
             Class::Log => &self.log,
@@ -85,7 +84,7 @@ impl<T> Lanes<T> {
         }
     }
 
-    fn of_mut(&mut self, class: Class) -> &mut T {
+    fn get_mut(&mut self, class: Class) -> &mut T {
         match class {
             Class::Control => &mut self.control,
             Class::Log => &mut self.log,
@@ -95,7 +94,7 @@ impl<T> Lanes<T> {
 }
 
 impl Bounds {
-    fn of(self, class: Class) -> usize {
+    fn limit(self, class: Class) -> usize {
         match class {
             Class::Control => self.control,
             Class::Log => self.log,
@@ -109,7 +108,7 @@ impl Outbox {
         Self {
             bounds,
             state: Mutex::default(),
-            filled: Lanes::default(),
+            has_message: Lanes::default(),
         }
     }
 
@@ -117,106 +116,106 @@ impl Outbox {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Puts messages in, or drops those that do not fit; the first that waits may have any size.
-    pub(crate) fn put(&self, messages: Vec<Message>, counting: &Counting) {
-        let mut filled = Lanes::default();
+    /// Queues messages, dropping those that do not fit. The first message in a queue may have any size.
+    pub(crate) fn put(&self, messages: Vec<Message>, counters: &AtomicCounters) {
+        let mut added = Lanes::default();
         let mut state = self.state();
         if state.is_closed {
             drop(state);
-            return counting.dropped(Dropped::NoConnection, messages.len());
+            return counters.dropped(DropReason::NoConnection, messages.len());
         }
         for message in messages {
-            let (class, size) = (Class::of(&message), size_of(&message));
-            let lane = state.lanes.of_mut(class);
-            let fits = lane.bytes.saturating_add(size) <= self.bounds.of(class);
-            if !fits && !lane.waiting.is_empty() {
-                counting.dropped(Dropped::Full, 1);
+            let (class, size) = (Class::of(&message), estimated_size(&message));
+            let lane = state.lanes.get_mut(class);
+            let fits = lane.bytes.saturating_add(size) <= self.bounds.limit(class);
+            if !fits && !lane.queue.is_empty() {
+                counters.dropped(DropReason::Full, 1);
                 continue;
             }
             lane.bytes += size;
-            lane.waiting.push_back((message, size));
-            *filled.of_mut(class) = true;
+            lane.queue.push_back((message, size));
+            *added.get_mut(class) = true;
         }
         drop(state);
         for class in Class::ALL {
-            if *filled.of(class) {
-                self.filled.of(class).notify_one();
+            if *added.get(class) {
+                self.has_message.get(class).notify_one();
             }
         }
     }
 
-    /// Waits until something of a class waits. One task at a time may do so for each class.
-    pub(crate) async fn filled(&self, class: Class) {
-        while self.state().lanes.of(class).waiting.is_empty() {
-            self.filled.of(class).notified().await;
+    /// Waits until the class has a queued message. At most one task may wait per class.
+    pub(crate) async fn wait_for(&self, class: Class) {
+        while self.state().lanes.get(class).queue.is_empty() {
+            self.has_message.get(class).notified().await;
         }
     }
 
-    /// Waits until anything waits; nobody else may wait at the same time.
-    pub(crate) async fn filled_with_any(&self) {
+    /// Waits until any class has a queued message. No other task may wait at the same time.
+    pub(crate) async fn wait_for_any(&self) {
         tokio::select! {
-            () = self.filled(Class::Control) => {}
-            () = self.filled(Class::Log) => {}
-            () = self.filled(Class::Bulk) => {}
+            () = self.wait_for(Class::Control) => {}
+            () = self.wait_for(Class::Log) => {}
+            () = self.wait_for(Class::Bulk) => {}
         }
     }
 
-    /// Takes what goes into the next envelope: of what follows each other one message.
+    /// Removes the messages for the next envelope, merging consecutive Raft messages where possible.
     pub(crate) fn take(&self, class: Class) -> Vec<Message> {
-        let mut taken: Vec<Message> = Vec::new();
+        let mut batch: Vec<Message> = Vec::new();
         let mut bytes = 0;
         let mut state = self.state();
-        let lane = state.lanes.of_mut(class);
-        while let Some((_, size)) = lane.waiting.front() {
-            if bytes + size > BATCH && !taken.is_empty() {
+        let lane = state.lanes.get_mut(class);
+        while let Some((_, size)) = lane.queue.front() {
+            if bytes + size > BATCH_BYTES && !batch.is_empty() {
                 break;
             }
             bytes += size;
-            if let Some((message, size)) = lane.waiting.pop_front() {
+            if let Some((message, size)) = lane.queue.pop_front() {
                 lane.bytes = lane.bytes.saturating_sub(size);
-                let message = match (taken.last_mut(), message) {
+                let message = match (batch.last_mut(), message) {
                     (Some(Message::Raft(last)), Message::Raft(next)) => {
-                        last.merge(next, BATCH as u64).map(Message::Raft)
+                        last.merge(next, BATCH_BYTES as u64).map(Message::Raft)
                     }
                     (_, message) => Some(message),
                 };
-                taken.extend(message);
+                batch.extend(message);
             }
         }
-        if lane.waiting.is_empty() {
-            // One burst must not hold its memory for ever.
-            lane.waiting.shrink_to(64);
+        if lane.queue.is_empty() {
+            // Release the memory after a burst.
+            lane.queue.shrink_to(64);
         }
-        taken
+        batch
     }
 
-    /// From now on, something can be put in.
+    /// Starts accepting messages.
     pub(crate) fn open(&self) {
         self.state().is_closed = false;
     }
 
-    /// From now on, nothing can be put in; what waits is dropped.
-    pub(crate) fn close(&self, counting: &Counting) {
+    /// Stops accepting messages and drops the queued ones.
+    pub(crate) fn close(&self, counters: &AtomicCounters) {
         let mut state = self.state();
         state.is_closed = true;
-        let waited = std::mem::take(&mut state.lanes);
+        let discarded = std::mem::take(&mut state.lanes);
         drop(state);
-        let waited = Class::ALL.map(|class| waited.of(class).waiting.len());
-        counting.dropped(Dropped::NoConnection, waited.iter().sum());
+        let discarded = Class::ALL.map(|class| discarded.get(class).queue.len());
+        counters.dropped(DropReason::NoConnection, discarded.iter().sum());
     }
 
-    /// How many bytes wait.
+    /// The queued bytes.
     pub(crate) fn bytes(&self) -> usize {
         let state = self.state();
-        Class::ALL.map(|class| state.lanes.of(class).bytes).iter().sum()
+        Class::ALL.map(|class| state.lanes.get(class).bytes).iter().sum()
     }
 }
 
-/// About how many bytes a message has, without encoding it: that is not for the node's thread.
-fn size_of(message: &Message) -> usize {
-    /// Of what has no bytes of any length in it.
+/// Estimates a message's size. Encoding it would be too slow for the node thread.
+fn estimated_size(message: &Message) -> usize {
+    /// An allowance for the fixed-size fields.
     const FIXED: usize = 256;
-    /// Of what stands in a list.
+    /// The overhead per list item.
     const ITEM: usize = 32;
     FIXED
         + match message {
@@ -276,38 +275,38 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_dropped_and_the_rest_keeps_its_order() {
-        let (outbox, counting) = (Outbox::new(BOUNDS), Counting::default());
-        outbox.put((0..5).map(beat).collect(), &counting);
-        // Chunks take no place of others.
-        outbox.put(vec![chunk(1 << 20), chunk(1)], &counting);
+    fn drops_overflow_and_keeps_order() {
+        let (outbox, counters) = (Outbox::new(BOUNDS), AtomicCounters::default());
+        outbox.put((0..5).map(beat).collect(), &counters);
+        // Chunks have their own limit.
+        outbox.put(vec![chunk(1 << 20), chunk(1)], &counters);
         assert_eq!(outbox.take(Class::Control), [beat(0), beat(1), beat(2)]);
         assert_eq!(outbox.take(Class::Bulk), [chunk(1 << 20)]);
         assert_eq!((outbox.take(Class::Control), outbox.bytes()), (Vec::new(), 0));
-        assert_eq!(counting.counters().dropped_full, 3);
+        assert_eq!(counters.load().dropped_full, 3);
     }
 
     #[test]
-    fn what_goes_together_is_bounded() {
+    fn limits_batch_size() {
         let bounds = Bounds {
             bulk: 10 << 20,
             ..BOUNDS
         };
-        let (outbox, counting) = (Outbox::new(bounds), Counting::default());
-        outbox.put((0..5).map(|_| chunk(100 << 10)).collect(), &counting);
-        let taken: Vec<_> = (0..4).map(|_| outbox.take(Class::Bulk).len()).collect();
-        assert_eq!(taken, [2, 2, 1, 0]);
+        let (outbox, counters) = (Outbox::new(bounds), AtomicCounters::default());
+        outbox.put((0..5).map(|_| chunk(100 << 10)).collect(), &counters);
+        let batch: Vec<_> = (0..4).map(|_| outbox.take(Class::Bulk).len()).collect();
+        assert_eq!(batch, [2, 2, 1, 0]);
     }
 
     #[test]
-    fn nothing_waits_for_a_peer_to_which_there_is_no_way() {
-        let (outbox, counting) = (Outbox::new(BOUNDS), Counting::default());
-        outbox.put(vec![beat(0)], &counting);
-        outbox.close(&counting);
-        outbox.put(vec![beat(1)], &counting);
+    fn closed_outbox_drops_messages() {
+        let (outbox, counters) = (Outbox::new(BOUNDS), AtomicCounters::default());
+        outbox.put(vec![beat(0)], &counters);
+        outbox.close(&counters);
+        outbox.put(vec![beat(1)], &counters);
         outbox.open();
-        outbox.put(vec![beat(2)], &counting);
+        outbox.put(vec![beat(2)], &counters);
         assert_eq!(outbox.take(Class::Control), [beat(2)]);
-        assert_eq!(counting.counters().dropped_no_connection, 2);
+        assert_eq!(counters.load().dropped_no_connection, 2);
     }
 }

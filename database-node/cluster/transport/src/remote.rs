@@ -1,4 +1,4 @@
-//! Another node: where it is, what waits for it, and the connection to it.
+//! Per-peer state: the address, the send queue and the outgoing connection.
 
 use std::sync::Arc;
 
@@ -8,35 +8,33 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::outbox::{Bounds, Outbox};
-use crate::tls::{REQUESTS_AT_ONCE, URGENT_AT_ONCE, WAITING_AT_ONCE};
+use crate::tls::{MAX_FAST_REQUESTS, MAX_LONG_POLLS, MAX_REQUESTS};
 
-/// Another node.
 pub(crate) struct Remote {
     pub(crate) node: NodeId,
     pub(crate) outbox: Outbox,
     pub(crate) link: watch::Sender<Link>,
-    /// Somebody wants a connection, though nothing waits.
-    pub(crate) wanted: Notify,
-    /// The node has connected to this one.
-    pub(crate) appeared: Notify,
-    /// How many more requests may be under way.
-    pub(crate) places: Arc<Semaphore>,
-    /// How many more that are urgent.
-    pub(crate) urgent_places: Arc<Semaphore>,
-    /// How many more that wait until something has happened.
-    pub(crate) waiting_places: Arc<Semaphore>,
+    /// Requests a connection even though the outbox is empty.
+    pub(crate) connect_requested: Notify,
+    /// Signals that the peer has connected to this node.
+    pub(crate) peer_seen: Notify,
+    /// Limits ordinary requests in flight.
+    pub(crate) permits: Arc<Semaphore>,
+    /// Limits fast requests in flight.
+    pub(crate) fast_permits: Arc<Semaphore>,
+    /// Limits long polls in flight.
+    pub(crate) long_poll_permits: Arc<Semaphore>,
     pub(crate) stop: CancellationToken,
     address: watch::Sender<String>,
 }
 
-/// How the way to a node is.
+/// The state of the outgoing connection.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Link {
-    /// The connection to it, while there is one.
     pub(crate) connection: Option<Connection>,
-    /// How often it could not be made.
+    /// The number of failed connection attempts.
     pub(crate) failures: u64,
-    /// Why it is not there.
+    /// Why there is no connection.
     pub(crate) reason: String,
 }
 
@@ -46,11 +44,11 @@ impl Remote {
             node,
             outbox: Outbox::new(bounds),
             link: watch::Sender::new(Link::default()),
-            wanted: Notify::new(),
-            appeared: Notify::new(),
-            places: Arc::new(Semaphore::new(REQUESTS_AT_ONCE as usize)),
-            urgent_places: Arc::new(Semaphore::new(URGENT_AT_ONCE as usize)),
-            waiting_places: Arc::new(Semaphore::new(WAITING_AT_ONCE as usize)),
+            connect_requested: Notify::new(),
+            peer_seen: Notify::new(),
+            permits: Arc::new(Semaphore::new(MAX_REQUESTS as usize)),
+            fast_permits: Arc::new(Semaphore::new(MAX_FAST_REQUESTS as usize)),
+            long_poll_permits: Arc::new(Semaphore::new(MAX_LONG_POLLS as usize)),
             stop,
             address: watch::Sender::new(address),
         }

@@ -1,4 +1,4 @@
-//! Questions of one node to another, beside the envelopes: each has a stream of its own, and one answer.
+//! Request/response RPC between nodes. Each request has its own stream.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,116 +10,115 @@ use quinn::{Connection, RecvStream, SendStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use crate::codes::Code;
-use crate::framing::{self, Kind};
-use crate::receiving::Fault;
+use crate::codes::CloseCode;
+use crate::framing::{self, StreamKind};
+use crate::reader::CloseReason;
 use crate::remote::Remote;
 use crate::shared::Shared;
 
-/// The most bytes of a request: the largest write that there can be, 64 MiB, and what goes with it.
+/// The maximum request size: the largest write (64 MiB) plus overhead.
 pub const MAX_REQUEST: usize = 80 << 20;
-/// The most bytes of an answer: the largest value of a key before a write and after it, 64 MiB each, and what goes with them.
-pub const MAX_ANSWER: usize = 136 << 20;
-/// So many bytes of a request need no memory that others may have taken: a stream for each is bound enough.
-const SMALL: usize = 16 << 10;
-/// How long a request may wait for memory, and take to come.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// The maximum response size: a key's value before and after a write (64 MiB each) plus overhead.
+pub const MAX_RESPONSE: usize = 136 << 20;
+/// Requests up to this size bypass the memory limit. The stream limit bounds their total.
+const SMALL_REQUEST_BYTES: usize = 16 << 10;
+/// How long an incoming request may wait for memory and take to arrive.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What an answer begins with.
-const ANSWERED: u8 = 0;
-const REFUSED: u8 = 1;
+/// The status byte that starts a response.
+const STATUS_OK: u8 = 0;
+const STATUS_REFUSED: u8 = 1;
 
-/// Why a request has no answer.
+/// Why a request received no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// It is larger than it may be. It was not done.
-    #[error("a request between nodes has {length} bytes, and {MAX_REQUEST} is the most")]
+    /// The request exceeds [`MAX_REQUEST`]. It was not executed.
+    #[error("the request to another node is {length} bytes, but the limit is {MAX_REQUEST}")]
     TooLarge {
-        /// How many bytes it has.
+        /// The request size in bytes.
         length: usize,
     },
-    /// The answer is larger than it may be. It was done.
-    #[error("the answer of node {node} has {length} bytes, and {MAX_ANSWER} is the most between nodes")]
-    AnswerTooLarge {
-        /// Which node.
+    /// The response exceeds [`MAX_RESPONSE`]. The request was executed.
+    #[error("the response from node {node} is {length} bytes, but the limit between nodes is {MAX_RESPONSE}")]
+    ResponseTooLarge {
+        /// The target node.
         node: NodeId,
-        /// How many bytes its answer has.
+        /// The response size in bytes.
         length: usize,
     },
-    /// Nobody has said where the node is. It was not done.
-    #[error("it is not known where node {0} is")]
+    /// The node has no known address. The request was not executed.
+    #[error("node {0} has no known address")]
     UnknownNode(NodeId),
-    /// There is no connection to the node. It was not done.
+    /// There is no connection to the node. The request was not executed.
     #[error("node {node} cannot be reached: {reason}")]
     Unreachable {
-        /// Which node.
+        /// The target node.
         node: NodeId,
-        /// Why not.
+        /// The connection error.
         reason: String,
     },
-    /// The deadline has passed before it was sent: too many others were under way, or there was no connection. It was not
-    /// done.
-    #[error("node {0} could not be asked in time")]
-    NotAsked(NodeId),
-    /// The node refuses it. It was not done.
-    #[error("node {node} refuses the request: {reason}")]
+    /// The deadline passed while waiting for a permit or a connection. The request was not executed.
+    #[error("timed out before the request to node {0} could be sent")]
+    NotSent(NodeId),
+    /// The node refused the request without executing it.
+    #[error("node {node} refused the request: {reason}")]
     Refused {
-        /// Which node.
+        /// The target node.
         node: NodeId,
-        /// Why.
+        /// The node's reason.
         reason: String,
     },
-    /// The deadline has passed or the connection was lost while the node had it: whether it was done is not known.
-    #[error("node {node} has not answered: {reason}; whether it has done what was asked is not known")]
+    /// The deadline passed or the connection was lost after sending. The request may have been executed.
+    #[error("node {node} did not respond: {reason}; the request may or may not have been executed")]
     Unknown {
-        /// Which node.
+        /// The target node.
         node: NodeId,
-        /// Why not.
+        /// Why no response arrived.
         reason: String,
     },
 }
 
-/// Asks a node, and waits for the answer until the deadline.
-pub(crate) async fn ask(
+/// Sends a request and waits for the response until the deadline.
+pub(crate) async fn call(
     shared: &Shared,
     node: NodeId,
     request: Bytes,
     deadline: Duration,
-    places: fn(&Remote) -> &Arc<Semaphore>,
+    permits: fn(&Remote) -> &Arc<Semaphore>,
 ) -> Result<Bytes, RequestError> {
-    let answered = ask_within(shared, node, request, deadline, places).await;
-    shared.counting.asked(answered.is_ok());
-    answered
+    let result = call_inner(shared, node, request, deadline, permits).await;
+    shared.counters.request_sent(result.is_ok());
+    result
 }
 
-async fn ask_within(
+async fn call_inner(
     shared: &Shared,
     node: NodeId,
     request: Bytes,
     deadline: Duration,
-    places: fn(&Remote) -> &Arc<Semaphore>,
+    permits: fn(&Remote) -> &Arc<Semaphore>,
 ) -> Result<Bytes, RequestError> {
     let deadline = Instant::now() + deadline;
-    let opened = open(shared, node, request.len(), deadline, places).await;
-    let (_place, send, receive) = opened?;
+    let opened = open(shared, node, request.len(), deadline, permits).await;
+    let (_permit, send, receive) = opened?;
     let unknown = |reason: String| RequestError::Unknown { node, reason };
-    // When this is dropped, so are the streams, and whoever answers hears that nobody waits.
+    // Dropping this future drops the streams, which cancels the request on the peer.
     let exchanged = tokio::time::timeout_at(deadline, exchange(send, receive, request)).await;
-    let exchanged = exchanged.unwrap_or_else(|_| Err("the deadline has passed".to_owned()));
+    let exchanged = exchanged.unwrap_or_else(|_| Err("the deadline was exceeded".to_owned()));
     match exchanged.map_err(unknown)? {
-        Answer::Given(answer) => Ok(answer),
-        Answer::Refused(reason) => Err(RequestError::Refused { node, reason }),
-        Answer::TooLarge(length) => Err(RequestError::AnswerTooLarge { node, length }),
+        Outcome::Response(response) => Ok(response),
+        Outcome::Refused(reason) => Err(RequestError::Refused { node, reason }),
+        Outcome::TooLarge(length) => Err(RequestError::ResponseTooLarge { node, length }),
     }
 }
 
-/// A place, and streams to a node.
+/// Acquires a permit and opens a stream to the node.
 async fn open(
     shared: &Shared,
     node: NodeId,
     length: usize,
     deadline: Instant,
-    places: fn(&Remote) -> &Arc<Semaphore>,
+    permits: fn(&Remote) -> &Arc<Semaphore>,
 ) -> Result<(OwnedSemaphorePermit, SendStream, RecvStream), RequestError> {
     if length > MAX_REQUEST {
         return Err(RequestError::TooLarge { length });
@@ -127,28 +126,28 @@ async fn open(
     let remote = shared.remote(node).ok_or(RequestError::UnknownNode(node))?;
     let unreachable = |reason: String| RequestError::Unreachable { node, reason };
     let opening = async {
-        let place = Arc::clone(places(&remote)).acquire_owned().await;
-        let place = place.map_err(|_| unreachable("this node stops".to_owned()))?;
+        let permit = Arc::clone(permits(&remote)).acquire_owned().await;
+        let permit = permit.map_err(|_| unreachable("this node is shutting down".to_owned()))?;
         let connection = connected(&remote).await.map_err(unreachable)?;
         let streams = connection.open_bi().await;
         let (send, receive) = streams.map_err(|error| unreachable(error.to_string()))?;
-        Ok((place, send, receive))
+        Ok((permit, send, receive))
     };
     let opened = tokio::time::timeout_at(deadline, opening).await;
-    opened.unwrap_or(Err(RequestError::NotAsked(node)))
+    opened.unwrap_or(Err(RequestError::NotSent(node)))
 }
 
-enum Answer {
-    Given(Bytes),
+enum Outcome {
+    Response(Bytes),
     Refused(String),
     TooLarge(usize),
 }
 
-/// The connection to a node. One that is not there is waited for, and its failure is what there is to tell.
+/// Returns the connection to a node, waiting for one connection attempt if necessary.
 async fn connected(remote: &Remote) -> Result<Connection, String> {
     let mut link = remote.link.subscribe();
     let failures = link.borrow().failures;
-    remote.wanted.notify_one();
+    remote.connect_requested.notify_one();
     loop {
         {
             let link = link.borrow_and_update();
@@ -161,17 +160,17 @@ async fn connected(remote: &Remote) -> Result<Connection, String> {
             }
         }
         tokio::select! {
-            changed = link.changed() => changed.map_err(|_| "this node stops".to_owned())?,
-            () = remote.stop.cancelled() => return Err("it is no node of the cluster any more, or this one stops".to_owned()),
+            changed = link.changed() => changed.map_err(|_| "this node is shutting down".to_owned())?,
+            () = remote.stop.cancelled() => return Err("the node left the cluster, or this node is shutting down".to_owned()),
         }
     }
 }
 
-async fn exchange(mut send: SendStream, mut receive: RecvStream, request: Bytes) -> Result<Answer, String> {
+async fn exchange(mut send: SendStream, mut receive: RecvStream, request: Bytes) -> Result<Outcome, String> {
     let length = prefix(&request).map_err(|error| error.to_string())?;
-    let head = Bytes::from([&[Kind::Request as u8], length.as_slice()].concat());
+    let head = Bytes::from([&[StreamKind::Request as u8], length.as_slice()].concat());
     let written = send.write_all_chunks(&mut [head, request]).await;
-    // Whoever refuses it says why, and reads no further.
+    // A peer that refuses the request stops reading, so read its reason even if the write failed.
     if written.is_ok() {
         let _ = send.finish();
     }
@@ -179,39 +178,39 @@ async fn exchange(mut send: SendStream, mut receive: RecvStream, request: Bytes)
     let read = receive.read_exact(&mut head).await;
     read.map_err(|error| error.to_string())?;
     let [status, length @ ..] = head;
-    let length = match length_of(length, MAX_ANSWER) {
+    let length = match length_of(length, MAX_RESPONSE) {
         Ok(length) => length,
-        Err(too_long) => return Ok(Answer::TooLarge(too_long.length)),
+        Err(too_long) => return Ok(Outcome::TooLarge(too_long.length)),
     };
     let bytes = framing::read_exactly(&mut receive, length).await?;
     match status {
-        ANSWERED => Ok(Answer::Given(bytes.into())),
-        _ => Ok(Answer::Refused(String::from_utf8_lossy(&bytes).into_owned())),
+        STATUS_OK => Ok(Outcome::Response(bytes.into())),
+        _ => Ok(Outcome::Refused(String::from_utf8_lossy(&bytes).into_owned())),
     }
 }
 
-/// Answers a request of another node.
-pub(crate) async fn answer(
+/// Serves one request from another node.
+pub(crate) async fn serve(
     shared: &Shared,
     from: NodeId,
     mut send: SendStream,
     mut receive: RecvStream,
-) -> Result<(), Fault> {
+) -> Result<(), CloseReason> {
     let mut head = [0; 1 + LENGTH];
-    let read = tokio::time::timeout(PATIENCE, receive.read_exact(&mut head)).await;
+    let read = tokio::time::timeout(READ_TIMEOUT, receive.read_exact(&mut head)).await;
     if !matches!(read, Ok(Ok(()))) {
         return Ok(());
     }
     let [kind, length @ ..] = head;
-    if kind != Kind::Request as u8 {
-        return Err((Code::Malformed, format!("there is no request of kind {kind}")));
+    if kind != StreamKind::Request as u8 {
+        return Err((CloseCode::Malformed, format!("unknown request kind {kind}")));
     }
     let length = match length_of(length, MAX_REQUEST) {
         Ok(length) => length,
         Err(error) => return refuse(&mut send, &error.to_string()).await,
     };
-    let Some(answer) = shared.hooks.get().and_then(|hooks| hooks.answer.clone()) else {
-        return refuse(&mut send, "it answers no such requests").await;
+    let Some(handler) = shared.hooks.get().and_then(|hooks| hooks.request_handler.clone()) else {
+        return refuse(&mut send, "it has no request handler").await;
     };
     // Counted before the check, so that a drain either waits for the request or makes it fail the check.
     let in_flight = shared.requests.token();
@@ -219,35 +218,39 @@ pub(crate) async fn answer(
         drop(in_flight);
         return refuse(&mut send, "it is shutting down").await;
     }
-    // There is memory for it before it is read. While there is none, nothing but requests waits.
-    let kib = if length > SMALL { (length >> 10) + 1 } else { 0 };
+    // Reserve memory before reading the body. Waiting for it blocks only requests, not envelopes.
+    let kib = if length > SMALL_REQUEST_BYTES {
+        (length >> 10) + 1
+    } else {
+        0
+    };
     let kib = u32::try_from(kib.min(shared.options.max_request_memory >> 10)).unwrap_or(u32::MAX);
     let reading = async {
         let memory = shared.request_memory.acquire_many(kib).await.ok()?;
         let request = framing::read_exactly(&mut receive, length).await.ok()?;
         Some((memory, request))
     };
-    // Whoever has asked has given up by then.
-    let Ok(Some((memory, request))) = tokio::time::timeout(PATIENCE, reading).await else {
+    // By this timeout the sender has given up.
+    let Ok(Some((memory, request))) = tokio::time::timeout(READ_TIMEOUT, reading).await else {
         return Ok(());
     };
-    let answered = tokio::select! {
-        answered = answer(from, request.into()) => answered,
-        // Nobody waits for it any more.
+    let response = tokio::select! {
+        response = handler(from, request.into()) => response,
+        // The sender cancelled.
         _ = send.stopped() => return Ok(()),
     };
     drop(memory);
-    shared.counting.answered();
-    give(&mut send, answered).await;
+    shared.counters.request_served();
+    respond(&mut send, response).await;
     Ok(())
 }
 
-/// Sends an answer; of one that is too large only its length, from which whoever has asked knows it.
-async fn give(send: &mut SendStream, answer: Bytes) {
-    let length = u32::try_from(answer.len()).unwrap_or(u32::MAX).to_be_bytes();
-    let head = Bytes::from([&[ANSWERED], length.as_slice()].concat());
-    let body = match answer.len() <= MAX_ANSWER {
-        true => answer,
+/// Sends a response. For an oversized one it sends only the length, from which the client detects the error.
+async fn respond(send: &mut SendStream, response: Bytes) {
+    let length = u32::try_from(response.len()).unwrap_or(u32::MAX).to_be_bytes();
+    let head = Bytes::from([&[STATUS_OK], length.as_slice()].concat());
+    let body = match response.len() <= MAX_RESPONSE {
+        true => response,
         false => Bytes::new(),
     };
     if send.write_all_chunks(&mut [head, body]).await.is_ok() {
@@ -255,12 +258,12 @@ async fn give(send: &mut SendStream, answer: Bytes) {
     }
 }
 
-async fn refuse(send: &mut SendStream, reason: &str) -> Result<(), Fault> {
+async fn refuse(send: &mut SendStream, reason: &str) -> Result<(), CloseReason> {
     let Ok(length) = prefix(reason.as_bytes()) else {
         return Ok(());
     };
-    let whole = [&[REFUSED], length.as_slice(), reason.as_bytes()].concat();
-    if send.write_all(&whole).await.is_ok() {
+    let frame = [&[STATUS_REFUSED], length.as_slice(), reason.as_bytes()].concat();
+    if send.write_all(&frame).await.is_ok() {
         finish(send).await;
     }
     Ok(())
@@ -268,6 +271,6 @@ async fn refuse(send: &mut SendStream, reason: &str) -> Result<(), Fault> {
 
 async fn finish(send: &mut SendStream) {
     let _ = send.finish();
-    // Until then it counts as under way.
+    // The request counts as in flight until the peer has received the response.
     let _ = send.stopped().await;
 }

@@ -1,4 +1,4 @@
-//! How a node that is to join finds the nodes that it is to ask.
+//! Peer discovery for a joining node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,20 +8,20 @@ use pliantdb_cluster::NodeId;
 use pliantdb_cluster::wire::Peer;
 use tokio::task::JoinSet;
 
-use crate::codes::Code;
-use crate::dialling::connect;
+use crate::codes::CloseCode;
+use crate::dialer::connect;
 use crate::hello::Identity;
 use crate::shared::Shared;
 
-/// How often the seeds are looked for.
+/// How often the seeds are probed.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// Looks for nodes at addresses and tells of those that are found, until this one has joined.
+/// Probes the seeds and reports discovered nodes to `on_peers`, until this node has joined.
 pub(crate) async fn join(
     shared: &Arc<Shared>,
     token: u128,
     seeds: &[String],
-    mut ask: impl FnMut(Vec<Peer>),
+    mut on_peers: impl FnMut(Vec<Peer>),
 ) {
     let us = Identity {
         cluster: 0,
@@ -29,29 +29,33 @@ pub(crate) async fn join(
     };
     shared.set_identity(us);
     let mut identity = shared.identity.subscribe();
-    let looking = async {
-        let (mut found, mut told) = (BTreeSet::new(), 0);
-        let mut said = BTreeMap::new();
+    let discovery = async {
+        let (mut found, mut reported) = (BTreeSet::new(), 0);
+        let mut last_errors = BTreeMap::new();
         for attempt in 0_usize.. {
-            let mut asked = JoinSet::new();
+            let mut probes = JoinSet::new();
             for seed in seeds {
-                asked.spawn(look(Arc::clone(shared), us, seed.clone(), attempt));
+                probes.spawn(probe(Arc::clone(shared), us, seed.clone(), attempt));
             }
-            // Those that are found need not wait for those that are not there.
-            while let Some(looked) = asked.join_next().await {
-                match looked {
+            // Report results as they arrive, without waiting for unreachable seeds.
+            while let Some(result) = probes.join_next().await {
+                match result {
                     Ok((_, Ok(nodes))) => found.extend(nodes),
                     Ok((seed, Err(reason))) => {
-                        if said.get(&seed) != Some(&reason) {
-                            tracing::info!(seed, reason, "no node of the cluster is found there yet");
-                            said.insert(seed, reason);
+                        if last_errors.get(&seed) != Some(&reason) {
+                            tracing::info!(
+                                seed,
+                                reason,
+                                "no cluster member found at this seed yet; retrying"
+                            );
+                            last_errors.insert(seed, reason);
                         }
                     }
-                    Err(error) => tracing::error!(%error, "a seed has broken its task"),
+                    Err(error) => tracing::error!(%error, "the task probing a seed failed"),
                 }
-                if found.len() > told {
-                    told = found.len();
-                    ask(found.iter().copied().map(Peer::Node).collect());
+                if found.len() > reported {
+                    reported = found.len();
+                    on_peers(found.iter().copied().map(Peer::Node).collect());
                 }
             }
             tokio::time::sleep(INTERVAL).await;
@@ -59,13 +63,13 @@ pub(crate) async fn join(
     };
     let is_member = |identity: &Option<Identity>| identity.is_some_and(|identity| identity.node().is_some());
     tokio::select! {
-        () = looking => {}
+        () = discovery => {}
         _ = identity.wait_for(is_member) => {}
     }
 }
 
-/// The nodes that are known at an address, or why there are none.
-async fn look(
+/// Connects to a seed and returns the nodes that it knows.
+async fn probe(
     shared: Arc<Shared>,
     us: Identity,
     seed: String,
@@ -73,20 +77,18 @@ async fn look(
 ) -> (String, Result<Vec<NodeId>, String>) {
     let welcome = match connect(&shared, us, &seed, attempt).await {
         Ok((connection, welcome)) => {
-            connection.close(Code::Done.into(), b"only the name was asked for");
+            connection.close(CloseCode::Done.into(), b"seed probe complete");
             welcome
         }
         Err(reason) => return (seed, Err(reason)),
     };
     let Some(node) = welcome.identity.and_then(|identity| identity.node()) else {
-        return (
-            seed,
-            Err("the node there is not part of a cluster yet".to_owned()),
-        );
+        return (seed, Err("the node has not joined a cluster yet".to_owned()));
     };
-    // What the cluster says itself later counts more.
+    // These addresses are hints; the cluster metadata overrides them later.
     let known = welcome.addresses().chain([(node, seed.clone())]);
-    let noted = known.filter_map(|(node, address)| shared.set_address(node, address, false).then_some(node));
-    let noted = noted.collect();
-    (seed, Ok(noted))
+    let registered =
+        known.filter_map(|(node, address)| shared.set_address(node, address, false).then_some(node));
+    let registered = registered.collect();
+    (seed, Ok(registered))
 }

@@ -1,4 +1,4 @@
-//! What all tasks of a transport know.
+//! State shared by the transport's tasks.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -15,42 +15,41 @@ use tokio_util::task::TaskTracker;
 use crate::address::MAX_LENGTH;
 use crate::certificates::Credentials;
 use crate::claims::Claims;
-use crate::codes::Code;
-use crate::counters::Counting;
-use crate::dialling;
+use crate::codes::CloseCode;
+use crate::counters::AtomicCounters;
+use crate::dialer;
 use crate::hello::{Identity, MAX_ADDRESSES};
 use crate::hooks::Hooks;
-use crate::joining::Giver;
+use crate::join::JoinService;
 use crate::network::Options;
 use crate::outbox::Outbox;
 use crate::remote::Remote;
 
-/// What all tasks of a transport know. No lock in it is held over I/O.
+/// No lock in this struct is held during I/O.
 pub(crate) struct Shared {
     pub(crate) options: Options,
     pub(crate) local: SocketAddr,
     pub(crate) credentials: Credentials,
-    /// Drawn when this was started.
+    /// A random ID generated at startup.
     pub(crate) process: u64,
-    /// As whom this node sends.
+    /// The identity that this node presents to peers.
     pub(crate) identity: watch::Sender<Option<Identity>>,
-    pub(crate) counting: Counting,
+    pub(crate) counters: AtomicCounters,
     pub(crate) claims: Claims,
     pub(crate) hooks: OnceLock<Hooks>,
-    /// Bytes that requests of others may still take, in KiB.
+    /// The remaining memory for incoming requests, in KiB.
     pub(crate) request_memory: Semaphore,
     /// Incoming requests in flight. Closed when the node drains.
     pub(crate) requests: TaskTracker,
     pub(crate) runtime: runtime::Handle,
     pub(crate) stop: CancellationToken,
-    /// Until the network is closed: the socket goes with it, though somebody may still hold this.
+    /// Taken on close, so that the socket closes even while other references to `Shared` remain.
     endpoint: Mutex<Option<Endpoint>>,
     remotes: Mutex<HashMap<NodeId, Arc<Remote>>>,
     joiners: Mutex<HashMap<u128, Arc<Outbox>>>,
-    giver: Mutex<Option<Arc<Giver>>>,
+    join_service: Mutex<Option<Arc<JoinService>>>,
 }
 
-/// What [`Shared`] is made of.
 pub(crate) struct Parts {
     pub(crate) options: Options,
     pub(crate) endpoint: Endpoint,
@@ -68,7 +67,7 @@ impl Shared {
             credentials: parts.credentials,
             process: parts.process,
             identity: watch::Sender::new(None),
-            counting: Counting::default(),
+            counters: AtomicCounters::default(),
             claims: Claims::default(),
             hooks: OnceLock::new(),
             request_memory: Semaphore::new(parts.options.max_request_memory >> 10),
@@ -78,32 +77,31 @@ impl Shared {
             endpoint: Mutex::new(Some(parts.endpoint)),
             remotes: Mutex::default(),
             joiners: Mutex::default(),
-            giver: Mutex::default(),
+            join_service: Mutex::default(),
         }
     }
 
-    /// The socket, while the network is open.
+    /// The QUIC endpoint; `None` once closed.
     pub(crate) fn endpoint(&self) -> Option<Endpoint> {
         lock(&self.endpoint).clone()
     }
 
-    /// Closes the network.
-    pub(crate) fn end(&self) -> Option<Endpoint> {
+    pub(crate) fn close(&self) -> Option<Endpoint> {
         self.stop.cancel();
         let endpoint = lock(&self.endpoint).take();
         if let Some(endpoint) = &endpoint {
-            endpoint.close(Code::Done.into(), b"the node stops");
+            endpoint.close(CloseCode::Done.into(), b"the node is shutting down");
         }
         endpoint
     }
 
-    /// From now on this node sends as `identity`. A node is never a joiner again.
+    /// Sets the identity. A member never reverts to a joiner.
     pub(crate) fn set_identity(&self, identity: Identity) {
         self.identity.send_if_modified(|current| {
-            let is_news = *current != Some(identity);
-            let is_back =
+            let is_new = *current != Some(identity);
+            let is_reversion =
                 identity.node().is_none() && current.is_some_and(|current| current.node().is_some());
-            let changes = is_news && !is_back;
+            let changes = is_new && !is_reversion;
             if changes {
                 *current = Some(identity);
             }
@@ -121,14 +119,19 @@ impl Shared {
         remotes
     }
 
-    /// Notes where a node is; one that is known is told of its new address only if this is to be believed more.
-    pub(crate) fn set_address(self: &Arc<Self>, node: NodeId, address: String, is_certain: bool) -> bool {
+    /// Records a node's address. An existing address is replaced only if `is_authoritative`.
+    pub(crate) fn set_address(
+        self: &Arc<Self>,
+        node: NodeId,
+        address: String,
+        is_authoritative: bool,
+    ) -> bool {
         if address.len() > MAX_LENGTH {
             return false;
         }
         let mut remotes = lock(&self.remotes);
         if let Some(remote) = remotes.get(&node) {
-            if is_certain {
+            if is_authoritative {
                 remote.set_address(address);
             }
             return true;
@@ -141,7 +144,7 @@ impl Shared {
         ));
         remotes.insert(node, Arc::clone(&remote));
         drop(remotes);
-        self.runtime.spawn(dialling::keep(Arc::clone(self), remote));
+        self.runtime.spawn(dialer::maintain(Arc::clone(self), remote));
         true
     }
 
@@ -152,7 +155,7 @@ impl Shared {
         }
     }
 
-    /// Where other nodes are, for one that wants to join.
+    /// The addresses of the other nodes, for a joining node.
     pub(crate) fn addresses(&self) -> Vec<(NodeId, String)> {
         let remotes = self.remotes();
         let addresses = remotes.iter().take(MAX_ADDRESSES);
@@ -163,7 +166,7 @@ impl Shared {
         lock(&self.joiners).get(&token).cloned()
     }
 
-    /// Answers to a joiner go over the connection by which it asked last.
+    /// Responses to a joining node use the connection of its latest request.
     pub(crate) fn add_joiner(&self, token: u128, outbox: &Arc<Outbox>) {
         lock(&self.joiners).insert(token, Arc::clone(outbox));
     }
@@ -175,16 +178,16 @@ impl Shared {
         }
     }
 
-    pub(crate) fn giver(&self) -> Option<Arc<Giver>> {
-        lock(&self.giver).clone()
+    pub(crate) fn join_service(&self) -> Option<Arc<JoinService>> {
+        lock(&self.join_service).clone()
     }
 
-    pub(crate) fn set_giver(&self, giver: Option<Arc<Giver>>) {
-        *lock(&self.giver) = giver;
+    pub(crate) fn set_join_service(&self, join_service: Option<Arc<JoinService>>) {
+        *lock(&self.join_service) = join_service;
     }
 
     pub(crate) fn receive(&self, envelope: Envelope, bytes: usize) {
-        self.counting.received(bytes);
+        self.counters.received(bytes);
         if let Some(hooks) = self.hooks.get() {
             (hooks.receive)(envelope, bytes);
         }

@@ -1,4 +1,4 @@
-//! How connections are secured, and what they carry.
+//! TLS and QUIC configuration.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,93 +10,94 @@ use rustls::client::ResolvesClientCert;
 use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
-use crate::certificates::trust::{ByFingerprint, NodesOnly, provider};
+use crate::certificates::trust::{NodeVerifier, PinnedCaVerifier, provider};
 use crate::certificates::{CertificateError, Credentials};
 
-/// What nodes speak.
+/// The protocol between members.
 pub(crate) const NODE_ALPN: &[u8] = b"pliantdb-node/1";
-/// What a node speaks that has no certificate yet.
+/// The protocol for a node that has no certificate yet.
 pub(crate) const JOIN_ALPN: &[u8] = b"pliantdb-join/1";
 
-/// The name that is asked for; nobody goes by it.
+/// The SNI name. It is not verified.
 pub(crate) const SERVER_NAME: &str = "pliantdb-node";
 
-/// After so long without a sign of the other side a connection is given up.
-pub(crate) const IDLE: Duration = Duration::from_secs(2);
-/// So often whoever has made a connection shows that it is there.
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often the dialer sends keep-alives.
 const KEEP_ALIVE: Duration = Duration::from_millis(500);
-/// What a round trip is taken for before it was measured: the first packets are repeated after about three of them.
-const FIRST_ROUND_TRIP: Duration = Duration::from_millis(100);
+/// The round-trip time assumed before the first measurement. Initial packets are retransmitted after about three times
+/// this.
+const INITIAL_RTT: Duration = Duration::from_millis(100);
 
-/// So many requests may be under way on a connection.
-pub(crate) const REQUESTS_AT_ONCE: u32 = 64;
-/// So many requests that are urgent may be besides.
-pub(crate) const URGENT_AT_ONCE: u32 = 32;
-/// So many requests that wait until something has happened may be besides.
-pub(crate) const WAITING_AT_ONCE: u32 = 256;
-/// Streams with questions of any kind on a connection; the first is the greeting.
-pub(crate) const ASKED_AT_ONCE: u32 = REQUESTS_AT_ONCE + URGENT_AT_ONCE + WAITING_AT_ONCE + 1;
-/// Streams with envelopes on a connection.
+/// Ordinary requests in flight per connection.
+pub(crate) const MAX_REQUESTS: u32 = 64;
+/// Additional fast requests in flight.
+pub(crate) const MAX_FAST_REQUESTS: u32 = 32;
+/// Additional long polls in flight.
+pub(crate) const MAX_LONG_POLLS: u32 = 256;
+/// Bidirectional streams per connection: all requests, plus the handshake.
+pub(crate) const REQUEST_STREAMS: u32 = MAX_REQUESTS + MAX_FAST_REQUESTS + MAX_LONG_POLLS + 1;
+/// Envelope streams per connection, one per traffic class.
 pub(crate) const ENVELOPE_STREAMS: u32 = 3;
-/// What may be on its way on one stream, in bytes.
+/// The flow control window per stream, in bytes.
 const STREAM_WINDOW: u32 = 1 << 20;
-/// What may be on its way on all streams: so much that no stream that is not read, or whose bytes are not acknowledged, ever
-/// keeps another from sending.
-const CONNECTION_WINDOW: u32 = STREAM_WINDOW * (ASKED_AT_ONCE + ENVELOPE_STREAMS + 1);
+/// The flow control window per connection. It covers all streams, so a stalled stream never blocks another.
+const CONNECTION_WINDOW: u32 = STREAM_WINDOW * (REQUEST_STREAMS + ENVELOPE_STREAMS + 1);
 
 fn transport() -> TransportConfig {
     let mut transport = TransportConfig::default();
     transport
-        // The first of them is the greeting. More are allowed when it is known who the other is.
+        // Allow only the handshake stream until the peer is identified.
         .max_concurrent_bidi_streams(VarInt::from_u32(1))
         .max_concurrent_uni_streams(VarInt::from_u32(0))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
         .receive_window(VarInt::from_u32(CONNECTION_WINDOW))
         .send_window(u64::from(CONNECTION_WINDOW))
         .datagram_receive_buffer_size(None)
-        .initial_rtt(FIRST_ROUND_TRIP)
-        .max_idle_timeout(IdleTimeout::try_from(IDLE).ok());
+        .initial_rtt(INITIAL_RTT)
+        .max_idle_timeout(IdleTimeout::try_from(IDLE_TIMEOUT).ok());
     transport
 }
 
-/// For connections that others make.
+/// The configuration for incoming connections.
 pub(crate) fn server(credentials: &Credentials) -> Result<ServerConfig, CertificateError> {
     let config = rustls::ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
-        .map_err(CertificateError::making)?;
+        .map_err(CertificateError::generation)?;
     let mut config = config
-        .with_client_cert_verifier(Arc::new(NodesOnly(credentials.clone())))
-        .with_cert_resolver(Arc::new(Shown(credentials.clone())));
+        .with_client_cert_verifier(Arc::new(NodeVerifier(credentials.clone())))
+        .with_cert_resolver(Arc::new(ServerCertResolver(credentials.clone())));
     config.alpn_protocols = vec![NODE_ALPN.to_vec(), JOIN_ALPN.to_vec()];
-    // Whoever comes back shows its certificate again: it may have expired, or the authority may be another.
+    // Disable resumption so that every connection verifies the certificate, which may have expired or changed CA.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     config.max_early_data_size = 0;
-    let tls = QuicServerConfig::try_from(config).map_err(CertificateError::making)?;
+    let tls = QuicServerConfig::try_from(config).map_err(CertificateError::generation)?;
     let mut config = ServerConfig::with_crypto(Arc::new(tls));
     config.transport_config(Arc::new(transport()));
     Ok(config)
 }
 
-/// For a connection to another node, with what the files have now.
+/// The configuration for a connection to another member, with the current certificate.
 pub(crate) fn client(credentials: &Credentials) -> Result<ClientConfig, CertificateError> {
     let config = rustls::ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
-        .map_err(CertificateError::making)?;
+        .map_err(CertificateError::generation)?;
     let mut config = config
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(NodesOnly(credentials.clone())))
-        .with_client_cert_resolver(Arc::new(Own(Arc::clone(&credentials.current().key))));
+        .with_custom_certificate_verifier(Arc::new(NodeVerifier(credentials.clone())))
+        .with_client_cert_resolver(Arc::new(ClientCertResolver(Arc::clone(
+            &credentials.current().key,
+        ))));
     config.alpn_protocols = vec![NODE_ALPN.to_vec()];
     config.resumption = rustls::client::Resumption::disabled();
     quic_client(config)
 }
 
-/// For a connection without a certificate, to a node that is known by its authority's fingerprint.
-pub(crate) fn joiner(verifier: ByFingerprint) -> Result<ClientConfig, CertificateError> {
+/// The configuration for joining: no client certificate, and the server is verified by its CA's fingerprint.
+pub(crate) fn joiner(verifier: PinnedCaVerifier) -> Result<ClientConfig, CertificateError> {
     let config = rustls::ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
-        .map_err(CertificateError::making)?;
+        .map_err(CertificateError::generation)?;
     let mut config = config
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
@@ -107,7 +108,7 @@ pub(crate) fn joiner(verifier: ByFingerprint) -> Result<ClientConfig, Certificat
 }
 
 fn quic_client(config: rustls::ClientConfig) -> Result<ClientConfig, CertificateError> {
-    let tls = QuicClientConfig::try_from(config).map_err(CertificateError::making)?;
+    let tls = QuicClientConfig::try_from(config).map_err(CertificateError::generation)?;
     let mut config = ClientConfig::new(Arc::new(tls));
     let mut transport = transport();
     transport
@@ -117,28 +118,27 @@ fn quic_client(config: rustls::ClientConfig) -> Result<ClientConfig, Certificate
     Ok(config)
 }
 
-/// What a node shows to those who connect: to one that joins also the authority, of which it knows the fingerprint.
+/// Presents the node's certificate. A joining node also gets the CA certificate, since it knows only its fingerprint.
 #[derive(Debug)]
-struct Shown(Credentials);
+struct ServerCertResolver(Credentials);
 
-impl ResolvesServerCert for Shown {
+impl ResolvesServerCert for ServerCertResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let current = self.0.current();
-        let joins = hello
+        let is_join = hello
             .alpn()
             .is_some_and(|mut protocols| protocols.any(|protocol| protocol == JOIN_ALPN));
-        Some(Arc::clone(match joins {
+        Some(Arc::clone(match is_join {
             true => &current.key_with_authority,
             false => &current.key,
         }))
     }
 }
 
-/// What a node shows to those to whom it connects.
 #[derive(Debug)]
-struct Own(Arc<CertifiedKey>);
+struct ClientCertResolver(Arc<CertifiedKey>);
 
-impl ResolvesClientCert for Own {
+impl ResolvesClientCert for ClientCertResolver {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         Some(Arc::clone(&self.0))
     }

@@ -75,7 +75,7 @@ impl Cluster {
         let expires = expires.and_then(|expires| Timestamp::try_from(expires).ok());
         let made = self.member.make_join_token(lifetime).await;
         let (token, maker) = made.map_err(|error| match error {
-            TokenError::NotMade(reason) => AdminError::Refused(reason),
+            TokenError::NotCreated(reason) => AdminError::Refused(reason),
             error => {
                 tracing::error!(%error, "no token to join with can be made");
                 AdminError::Undecided("the token cannot be kept; the server's log says why".to_owned())

@@ -1,4 +1,4 @@
-//! The authority that issues the certificates of a cluster's nodes.
+//! The certificate authority (CA) that issues node certificates.
 
 use std::fmt;
 use std::fs;
@@ -20,13 +20,12 @@ use super::error::CertificateError;
 use super::trust::NODE_URI;
 use super::{NodeKey, files, key};
 
-/// How long an authority is valid.
 const AUTHORITY_LIFETIME: Duration = Duration::from_secs(20 * 365 * 24 * 60 * 60);
 
-/// By how much the clock of whoever looks at a new certificate may be behind.
-pub(super) const BEHIND: Duration = Duration::from_secs(10 * 60);
+/// How far new certificates are backdated, to tolerate a verifier's slow clock.
+pub(super) const BACKDATE: Duration = Duration::from_secs(10 * 60);
 
-/// The SHA-256 of a certificate.
+/// The SHA-256 digest of a certificate.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Fingerprint(pub(crate) [u8; 32]);
 
@@ -54,8 +53,8 @@ impl fmt::Debug for Fingerprint {
     }
 }
 
-/// A cluster's own certificate authority, with its private key (ECDSA over P-256). Whoever has the key says who is a node
-/// of the cluster.
+/// A cluster's built-in CA, with its private key (ECDSA P-256). Holding the key is enough to admit nodes to the
+/// cluster.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     certificate: CertificateDer<'static>,
@@ -64,45 +63,45 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Makes an authority with a new key, and keeps both in a folder. A key that is there alone is one whose authority was not
-    /// finished: it has issued nothing, and is replaced.
+    /// Creates a CA with a new key and saves both in `folder`. A key without a certificate is left from an interrupted
+    /// call and has issued nothing, so it is replaced.
     ///
     /// # Errors
-    /// [`CertificateError`]; also when there is one already: what it has issued would be worth nothing any more.
+    /// [`CertificateError`], also if a CA exists: replacing it would invalidate its certificates.
     pub fn create(folder: &Path, cluster: &str, now: SystemTime) -> Result<Self, CertificateError> {
         let (certificate_file, _) = paths(folder);
         if certificate_file.exists() {
-            let reason = "it is there already; remove it if the cluster is to have another authority";
+            let reason = "it already exists; remove it to give the cluster a new CA";
             return Err(CertificateError::file("create", &certificate_file, reason));
         }
         fs::create_dir_all(folder).map_err(|error| CertificateError::file("create", folder, error))?;
-        let key_pair = KeyPair::generate().map_err(CertificateError::making)?;
-        let mut parameters = valid(now, AUTHORITY_LIFETIME)?;
-        parameters.distinguished_name = named(&format!("PliantDB cluster {cluster}"));
-        // It issues certificates of nodes, and of no other authority.
+        let key_pair = KeyPair::generate().map_err(CertificateError::generation)?;
+        let mut parameters = base_params(now, AUTHORITY_LIFETIME)?;
+        parameters.distinguished_name = common_name(&format!("PliantDB cluster {cluster}"));
+        // Path length 0: no intermediate CAs.
         parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let made = parameters
+        let certificate = parameters
             .self_signed(&key_pair)
-            .map_err(CertificateError::making)?;
+            .map_err(CertificateError::generation)?;
         let authority = Self {
-            certificate: made.der().clone(),
-            pem: made.pem(),
+            certificate: certificate.der().clone(),
+            pem: certificate.pem(),
             key_pem: Zeroizing::new(key_pair.serialize_pem()),
             issuer: Issuer::new(parameters, key_pair),
         };
-        authority.keep(folder)?;
+        authority.save(folder)?;
         Ok(authority)
     }
 
-    /// The authority whose certificate and key another node has, both in PEM. It is kept nowhere: [`Authority::keep`].
+    /// Parses a CA from its PEM certificate and key. Use [`Authority::save`] to persist it.
     ///
     /// # Errors
-    /// [`CertificateError::Making`], which does not repeat the key.
+    /// [`CertificateError::Generation`], which never includes the key.
     pub fn from_pem(certificate: &str, key: &str) -> Result<Self, CertificateError> {
         let key_pair = KeyPair::from_pem(key)
-            .map_err(|_| CertificateError::making("there is no private key in PEM in it"))?;
-        Self::assemble(certificate, key_pair).map_err(CertificateError::Making)
+            .map_err(|_| CertificateError::generation("the CA key is not a PEM private key"))?;
+        Self::assemble(certificate, key_pair).map_err(CertificateError::Generation)
     }
 
     fn assemble(pem: &str, key_pair: KeyPair) -> Result<Self, String> {
@@ -110,10 +109,10 @@ impl Authority {
             CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|error| error.to_string())?;
         let (_, parsed) = X509Certificate::from_der(&certificate).map_err(|error| error.to_string())?;
         if *parsed.public_key().subject_public_key.data != *key_pair.der_bytes() {
-            return Err("it does not belong to its key".to_owned());
+            return Err("the certificate does not match its key".to_owned());
         }
         if !parsed.is_ca() {
-            return Err("it is not the certificate of an authority".to_owned());
+            return Err("it is not a CA certificate".to_owned());
         }
         let key_pem = Zeroizing::new(key_pair.serialize_pem());
         let issuer = Issuer::from_ca_cert_der(&certificate, key_pair).map_err(|error| error.to_string())?;
@@ -125,21 +124,21 @@ impl Authority {
         })
     }
 
-    /// Keeps both in a folder, the key readable by its owner only.
+    /// Saves the certificate and key in `folder`. Only the owner can read the key.
     ///
     /// # Errors
     /// [`CertificateError::File`].
-    pub fn keep(&self, folder: &Path) -> Result<(), CertificateError> {
+    pub fn save(&self, folder: &Path) -> Result<(), CertificateError> {
         let (certificate_file, key_file) = paths(folder);
         fs::create_dir_all(folder).map_err(|error| CertificateError::file("create", folder, error))?;
-        // The certificate last: when it is there, so is the key.
+        // Write the certificate last, so that its presence implies the key's.
         files::write(&key_file, self.key_pem.as_bytes(), files::SECRET)
             .map_err(|error| CertificateError::file("write", &key_file, error))?;
         files::write(&certificate_file, self.pem.as_bytes(), files::PUBLIC)
             .map_err(|error| CertificateError::file("write", &certificate_file, error))
     }
 
-    /// The authority in a folder.
+    /// Loads the CA from `folder`.
     ///
     /// # Errors
     /// [`CertificateError`], which names the file.
@@ -153,29 +152,29 @@ impl Authority {
         Self::assemble(&pem, key::read(&key_file)?).map_err(|reason| unusable(&reason))
     }
 
-    /// Its certificate, in PEM.
+    /// Returns the CA certificate in PEM.
     #[must_use]
     pub fn certificate_pem(&self) -> &str {
         &self.pem
     }
 
-    /// Its private key, in PEM: for another node of the cluster that is to issue certificates too.
+    /// Returns the private key in PEM, for replicating the CA to another member.
     #[must_use]
     pub fn key_pem(&self) -> &str {
         &self.key_pem
     }
 
-    /// What its certificate is known by.
+    /// Returns the fingerprint of the CA certificate.
     #[must_use]
     pub fn fingerprint(&self) -> Fingerprint {
         Fingerprint::of(&self.certificate)
     }
 
-    /// Issues the certificate of a node (PEM), to whoever has shown to have the key ([`super::NodeKey::signing_request`]).
-    /// Of the request only the public key counts: what a node's certificate says is said here.
+    /// Issues a PEM node certificate for a signing request ([`super::NodeKey::signing_request`]). Uses only the
+    /// request's public key; the CA sets all other fields.
     ///
     /// # Errors
-    /// [`CertificateError::Request`] when it is none or is not signed with its key.
+    /// [`CertificateError::Request`] if the request is malformed or its signature is invalid.
     pub fn issue(
         &self,
         request: &[u8],
@@ -183,12 +182,12 @@ impl Authority {
         now: SystemTime,
     ) -> Result<String, CertificateError> {
         let request = CertificateSigningRequestDer::from(request);
-        // It looks at the signature.
+        // Parsing also verifies the signature.
         let mut request = CertificateSigningRequestParams::from_der(&request)
             .map_err(|error| CertificateError::Request(error.to_string()))?;
-        let mut parameters = valid(now, lifetime)?;
-        parameters.distinguished_name = named("PliantDB node");
-        let uri = NODE_URI.try_into().map_err(CertificateError::making)?;
+        let mut parameters = base_params(now, lifetime)?;
+        parameters.distinguished_name = common_name("PliantDB node");
+        let uri = NODE_URI.try_into().map_err(CertificateError::generation)?;
         parameters.subject_alt_names = vec![SanType::URI(uri)];
         parameters.is_ca = IsCa::ExplicitNoCa;
         parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -200,25 +199,25 @@ impl Authority {
         request.params = parameters;
         let issued = request
             .signed_by(&self.issuer)
-            .map_err(CertificateError::making)?;
+            .map_err(CertificateError::generation)?;
         Ok(issued.pem())
     }
 }
 
 impl Authority {
-    /// Issues the certificate of the node on this machine, with the key that is there or a new one, and keeps it in files.
-    /// A later certificate takes the place of one that is there.
+    /// Issues and saves a certificate for the local node, replacing any existing one. Creates the node's key if it is
+    /// missing.
     ///
     /// # Errors
     /// [`CertificateError`].
-    pub fn certify(
+    pub fn issue_local(
         &self,
         files: CertificateFiles,
         lifetime: Duration,
         now: SystemTime,
     ) -> Result<Credentials, CertificateError> {
-        let request = NodeKey::open_or_make(&files.key)?.signing_request()?;
-        files.keep(&self.issue(&request, lifetime, now)?, &self.pem)?;
+        let request = NodeKey::open_or_create(&files.key)?.signing_request()?;
+        files.save(&self.issue(&request, lifetime, now)?, &self.pem)?;
         Credentials::open(files)
     }
 }
@@ -235,27 +234,28 @@ fn paths(folder: &Path) -> (PathBuf, PathBuf) {
     (folder.join("authority.pem"), folder.join("authority-key.pem"))
 }
 
-fn named(name: &str) -> DistinguishedName {
+fn common_name(name: &str) -> DistinguishedName {
     let mut distinguished = DistinguishedName::new();
     distinguished.push(DnType::CommonName, name);
     distinguished
 }
 
-fn valid(now: SystemTime, lifetime: Duration) -> Result<CertificateParams, CertificateError> {
-    let after = now.checked_sub(BEHIND).unwrap_or(now);
-    let until = now
+fn base_params(now: SystemTime, lifetime: Duration) -> Result<CertificateParams, CertificateError> {
+    let not_before = now.checked_sub(BACKDATE).unwrap_or(now);
+    let not_after = now
         .checked_add(lifetime)
-        .ok_or_else(|| CertificateError::making("it would be valid for too long"))?;
+        .ok_or_else(|| CertificateError::generation("the certificate lifetime is too long"))?;
     let mut serial = [0; 16];
-    aws_lc_rs::rand::fill(&mut serial).map_err(|_| CertificateError::making("no randomness"))?;
-    // A serial number is positive.
+    aws_lc_rs::rand::fill(&mut serial)
+        .map_err(|_| CertificateError::generation("the random number generator failed"))?;
+    // Serial numbers must be positive.
     serial
         .iter_mut()
         .take(1)
         .for_each(|byte| *byte = *byte & 0x7f | 0x40);
     let mut parameters = CertificateParams::default();
-    parameters.not_before = after.into();
-    parameters.not_after = until.into();
+    parameters.not_before = not_before.into();
+    parameters.not_after = not_after.into();
     parameters.serial_number = Some(SerialNumber::from_slice(&serial));
     Ok(parameters)
 }

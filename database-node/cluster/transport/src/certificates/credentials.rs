@@ -1,4 +1,4 @@
-//! What a node shows and what it goes by: certificate, key and authority, from files that are read again when they change.
+//! A node's certificate, key and trusted CAs, reloaded when their files change.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -11,27 +11,27 @@ use rustls::sign::CertifiedKey;
 use x509_parser::prelude::{FromDer, X509Certificate};
 use x509_parser::time::ASN1Time;
 
-use super::authority::{BEHIND, Fingerprint};
+use super::authority::{BACKDATE, Fingerprint};
 use super::error::CertificateError;
 use super::files;
 use super::trust::{Role, Trust, provider};
 
-/// Where a node's certificate, its key and the certificate of the authority are, in PEM.
+/// The paths of a node's PEM files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateFiles {
-    /// The node's certificate, and those between it and the authority if there are any.
+    /// The node's certificate, followed by any intermediates.
     pub certificate: PathBuf,
     /// The node's private key.
     pub key: PathBuf,
-    /// The authority's certificate; several while one takes the place of another.
+    /// The CA certificate, or several during a CA rotation.
     pub authority: PathBuf,
 }
 
 impl CertificateFiles {
-    /// `certificate.pem`, `key.pem` and `authority.pem` in a folder. It must not be the folder of the authority's key, or
-    /// whoever wipes the one wipes the other.
+    /// `certificate.pem`, `key.pem` and `authority.pem` in `folder`. It must differ from the CA key's folder, so that
+    /// wiping one leaves the other.
     #[must_use]
-    pub fn within(folder: &Path) -> Self {
+    pub fn in_folder(folder: &Path) -> Self {
         Self {
             certificate: folder.join("certificate.pem"),
             key: folder.join("key.pem"),
@@ -39,12 +39,12 @@ impl CertificateFiles {
         }
     }
 
-    /// Keeps a certificate that was issued for the key which is there, and that of the authority; both in PEM.
+    /// Saves a PEM certificate issued for the existing key, and the CA certificate.
     ///
     /// # Errors
     /// [`CertificateError::File`].
-    pub fn keep(&self, certificate: &str, authority: &str) -> Result<(), CertificateError> {
-        // The certificate last: when it is there, so is everything.
+    pub fn save(&self, certificate: &str, authority: &str) -> Result<(), CertificateError> {
+        // Write the certificate last, so that its presence implies that of the other files.
         for (path, pem) in [(&self.authority, authority), (&self.certificate, certificate)] {
             files::write(path, pem.as_bytes(), files::PUBLIC)
                 .map_err(|error| CertificateError::file("write", path, error))?;
@@ -53,28 +53,27 @@ impl CertificateFiles {
     }
 }
 
-/// A node's certificate, key and authority as the files have them now. Clones share them.
+/// A node's current certificate, key and trusted CAs. Clones share them.
 #[derive(Debug, Clone)]
 pub struct Credentials {
     files: CertificateFiles,
     current: Arc<RwLock<Arc<Loaded>>>,
 }
 
-/// What was read.
+/// The parsed contents of the files.
 pub(crate) struct Loaded {
-    /// The node's.
     pub(crate) key: Arc<CertifiedKey>,
-    /// The same with the authority's certificate behind it, for those who know only its fingerprint.
+    /// `key` with the CA certificate appended, for joining nodes that know only its fingerprint.
     pub(crate) key_with_authority: Arc<CertifiedKey>,
     pub(crate) trust: Trust,
     authorities: Vec<Fingerprint>,
-    /// Bytes that only who has the key knows, and that stay as long as the key does.
+    /// A secret derived from the private key, and stable as long as the key is.
     pub(crate) secret: [u8; 32],
-    begins: SystemTime,
+    not_before: SystemTime,
     expires: SystemTime,
     fingerprint: Fingerprint,
-    /// What the files held, to see whether that changes.
-    held: [Fingerprint; 3],
+    /// Digests of the three files, to detect changes.
+    file_digests: [Fingerprint; 3],
 }
 
 impl std::fmt::Debug for Loaded {
@@ -87,10 +86,10 @@ impl std::fmt::Debug for Loaded {
 }
 
 impl Credentials {
-    /// Reads the files for the first time. They must belong together, and be such that other nodes take them now.
+    /// Loads the files. They must match each other, and the certificate must currently be valid for peers.
     ///
     /// # Errors
-    /// [`CertificateError`], which names the file and what is wrong with it.
+    /// [`CertificateError`], which names the file and the problem.
     pub fn open(files: CertificateFiles) -> Result<Self, CertificateError> {
         let loaded = load(&files)?;
         Ok(Self {
@@ -99,25 +98,24 @@ impl Credentials {
         })
     }
 
-    /// Reads the files again, and says whether they have changed. Connections that are made from now on go by what was
-    /// read; those that are there stay.
+    /// Reloads the files and returns whether they changed. Only new connections are affected.
     ///
     /// # Errors
-    /// [`CertificateError`]; what was read before then stays in use.
+    /// [`CertificateError`]. The previous credentials stay in use.
     pub fn reload(&self) -> Result<bool, CertificateError> {
         let loaded = load(&self.files)?;
         let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
-        let has_changed = current.held != loaded.held;
+        let has_changed = current.file_digests != loaded.file_digests;
         *current = Arc::new(loaded);
         Ok(has_changed)
     }
 
-    /// Reads the files again every so often, until it is dropped. While they are missing or wrong, or only some of them
-    /// were changed yet, the last good ones stay in use.
-    pub async fn follow(self, every: Duration) {
+    /// Reloads the files periodically until dropped. While they are missing, invalid or partly updated, the last valid
+    /// credentials stay in use.
+    pub async fn reload_periodically(self, interval: Duration) {
         let mut last_error = None;
         loop {
-            tokio::time::sleep(every).await;
+            tokio::time::sleep(interval).await;
             let credentials = self.clone();
             let Ok(reloaded) = tokio::task::spawn_blocking(move || credentials.reload()).await else {
                 continue;
@@ -127,12 +125,12 @@ impl Credentials {
                     last_error = None;
                     if has_changed {
                         let fingerprint = self.fingerprint();
-                        tracing::info!(%fingerprint, "the node's certificate has changed; new connections get the new one");
+                        tracing::info!(%fingerprint, "reloaded the node's certificate; new connections use it");
                     }
                 }
                 Err(error) => {
                     if last_error.as_ref() != Some(&error) {
-                        tracing::error!(%error, "the last good certificate of the node stays in use");
+                        tracing::error!(%error, "cannot reload the node's certificate; keeping the last valid one");
                     }
                     last_error = Some(error);
                 }
@@ -140,29 +138,29 @@ impl Credentials {
         }
     }
 
-    /// What the node's certificate is known by.
+    /// Returns the fingerprint of the node's certificate.
     #[must_use]
     pub fn fingerprint(&self) -> Fingerprint {
         self.current().fingerprint
     }
 
-    /// Until when the node's certificate is valid.
+    /// Returns when the node's certificate expires.
     #[must_use]
     pub fn expires(&self) -> SystemTime {
         self.current().expires
     }
 
-    /// When it is time to have another certificate: two thirds of the time for which it was issued are over.
+    /// Returns when to renew the certificate: after two thirds of its lifetime.
     #[must_use]
-    pub fn renewal(&self) -> SystemTime {
+    pub fn renew_at(&self) -> SystemTime {
         let current = self.current();
-        // From when it was made: it is valid from a while before.
-        let made = current.begins + BEHIND;
-        let lifetime = current.expires.duration_since(made).unwrap_or_default();
-        made + lifetime * 2 / 3
+        // Certificates are backdated, so add that back to get the time of issue.
+        let issued_at = current.not_before + BACKDATE;
+        let lifetime = current.expires.duration_since(issued_at).unwrap_or_default();
+        issued_at + lifetime * 2 / 3
     }
 
-    /// The certificate of the authority that the node goes by, if it is only one: what it is known by.
+    /// Returns the fingerprint of the trusted CA, if there is exactly one.
     #[must_use]
     pub fn authority(&self) -> Option<Fingerprint> {
         let current = self.current();
@@ -172,7 +170,7 @@ impl Credentials {
         }
     }
 
-    /// Where they are.
+    /// Returns the file paths.
     #[must_use]
     pub fn files(&self) -> &CertificateFiles {
         &self.files
@@ -190,42 +188,42 @@ fn load(paths: &CertificateFiles) -> Result<Loaded, CertificateError> {
     let authority_pem = read(&paths.authority)?;
     let chain = certificates(&paths.certificate, &certificate_pem)?;
     let authorities = certificates(&paths.authority, &authority_pem)?;
-    // The error of the library would not hold the key, and yet: what is read from a key file is not repeated.
+    // Discard the library's error, so that no content of a key file can leak.
     let key = PrivateKeyDer::from_pem_slice(&key_pem)
-        .map_err(|_| CertificateError::file("use", &paths.key, "there is no private key in PEM in it"))?;
+        .map_err(|_| CertificateError::file("use", &paths.key, "it contains no private key in PEM format"))?;
     let unusable =
         |reason: &dyn ToString| CertificateError::file("use", &paths.certificate, reason.to_string());
     let provider = provider();
-    // It looks whether the two belong together.
+    // This also checks that the key matches the certificate.
     let certified = CertifiedKey::from_der(chain.clone(), key, &provider).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => {
-            let reason = format!("it does not belong to the key {}", paths.key.display());
+            let reason = format!("it does not match the key {}", paths.key.display());
             unusable(&reason)
         }
         error => unusable(&error),
     })?;
     let trust =
         Trust::new(&authorities).map_err(|error| CertificateError::file("use", &paths.authority, error))?;
-    let (first, between) = chain.split_first().ok_or_else(|| unusable(&NO_CERTIFICATE))?;
-    for role in [Role::Dialler, Role::Listener] {
+    let (leaf, intermediates) = chain.split_first().ok_or_else(|| unusable(&NO_CERTIFICATE))?;
+    for role in [Role::Client, Role::Server] {
         trust
-            .check(first, between, role, UnixTime::now())
+            .check(leaf, intermediates, role, UnixTime::now())
             .map_err(|refused| unusable(&refused))?;
     }
-    let (_, parsed) = X509Certificate::from_der(first).map_err(|error| unusable(&error))?;
-    let moment = |time: ASN1Time| {
+    let (_, parsed) = X509Certificate::from_der(leaf).map_err(|error| unusable(&error))?;
+    let to_system_time = |time: ASN1Time| {
         let seconds = u64::try_from(time.timestamp()).unwrap_or_default();
         SystemTime::UNIX_EPOCH + Duration::from_secs(seconds)
     };
-    let (begins, expires) = (
-        moment(parsed.validity().not_before),
-        moment(parsed.validity().not_after),
+    let (not_before, expires) = (
+        to_system_time(parsed.validity().not_before),
+        to_system_time(parsed.validity().not_after),
     );
-    let known = authorities
+    let authority_fingerprints = authorities
         .iter()
         .map(|authority| Fingerprint::of(authority))
         .collect();
-    let (fingerprint, mut with_authority) = (Fingerprint::of(first), chain.clone());
+    let (fingerprint, mut with_authority) = (Fingerprint::of(leaf), chain.clone());
     with_authority.extend(authorities);
     let key_with_authority = CertifiedKey::new(with_authority, Arc::clone(&certified.key));
     let mut secret = [0; 32];
@@ -239,11 +237,11 @@ fn load(paths: &CertificateFiles) -> Result<Loaded, CertificateError> {
         key: Arc::new(certified),
         key_with_authority: Arc::new(key_with_authority),
         trust,
-        begins,
+        not_before,
         expires,
-        authorities: known,
+        authorities: authority_fingerprints,
         fingerprint,
-        held: [
+        file_digests: [
             Fingerprint::of(&certificate_pem),
             Fingerprint::of(&key_pem),
             Fingerprint::of(&authority_pem),
@@ -251,7 +249,7 @@ fn load(paths: &CertificateFiles) -> Result<Loaded, CertificateError> {
     })
 }
 
-const NO_CERTIFICATE: &str = "there is no certificate in PEM in it";
+const NO_CERTIFICATE: &str = "it contains no certificate in PEM format";
 
 fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
     let found: Vec<_> = CertificateDer::pem_slice_iter(pem)

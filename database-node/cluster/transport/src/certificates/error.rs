@@ -1,26 +1,26 @@
-//! Why a certificate or a key cannot be used.
+//! Certificate errors.
 
 use std::path::{Path, PathBuf};
 
-/// Why a certificate, a key or an authority cannot be used or made. It says nothing of what a key file holds.
+/// An error loading or creating a certificate, key or CA. It never includes the contents of a key file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateError {
-    /// A file cannot be read or written, or is not what it is to be.
+    /// A file cannot be read or written, or is invalid.
     #[error("cannot {action} {}: {reason}", .path.display())]
     File {
-        /// What was tried, as a verb.
+        /// The failed operation, as a verb.
         action: &'static str,
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// A signing request is refused.
-    #[error("the signing request cannot be used: {0}")]
+    /// A signing request is invalid.
+    #[error("invalid certificate signing request: {0}")]
     Request(String),
-    /// A certificate could not be made.
-    #[error("no certificate can be made: {0}")]
-    Making(String),
+    /// A certificate could not be created.
+    #[error("cannot create a certificate: {0}")]
+    Generation(String),
 }
 
 impl CertificateError {
@@ -32,7 +32,7 @@ impl CertificateError {
         }
     }
 
-    pub(crate) fn making(error: impl ToString) -> Self {
-        Self::Making(error.to_string())
+    pub(crate) fn generation(error: impl ToString) -> Self {
+        Self::Generation(error.to_string())
     }
 }

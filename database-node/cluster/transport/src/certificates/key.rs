@@ -1,4 +1,4 @@
-//! A node's key, and its request for a certificate.
+//! A node's private key and certificate signing request.
 
 use std::fmt;
 use std::fs;
@@ -9,22 +9,22 @@ use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use super::error::CertificateError;
 use super::files;
 
-/// A node's private key (ECDSA over P-256). It is made where it is used and leaves the machine in no form.
+/// A node's private key (ECDSA P-256). It is generated on the node and never leaves it.
 pub struct NodeKey(KeyPair);
 
 impl NodeKey {
-    /// The key in a file, which is made when there is none, with its folder.
+    /// Loads the key, or generates it and creates its folder if the file is missing.
     ///
     /// # Errors
-    /// [`CertificateError`], which names the file and does not repeat what is in it.
-    pub fn open_or_make(path: &Path) -> Result<Self, CertificateError> {
+    /// [`CertificateError`], which names the file but never includes its contents.
+    pub fn open_or_create(path: &Path) -> Result<Self, CertificateError> {
         if path.exists() {
             return Self::open(path);
         }
         if let Some(folder) = path.parent() {
             fs::create_dir_all(folder).map_err(|error| CertificateError::file("create", folder, error))?;
         }
-        let key = KeyPair::generate().map_err(CertificateError::making)?;
+        let key = KeyPair::generate().map_err(CertificateError::generation)?;
         write(path, &key)?;
         Ok(Self(key))
     }
@@ -33,15 +33,15 @@ impl NodeKey {
         read(path).map(Self)
     }
 
-    /// Asks for a certificate: the public key, signed with the private one (PKCS #10, DER).
+    /// Creates a certificate signing request (PKCS #10, DER).
     ///
     /// # Errors
-    /// [`CertificateError::Making`].
+    /// [`CertificateError::Generation`].
     pub fn signing_request(&self) -> Result<Vec<u8>, CertificateError> {
         let mut parameters = CertificateParams::default();
         parameters.distinguished_name = DistinguishedName::new();
         let request = parameters.serialize_request(&self.0);
-        let request = request.map_err(CertificateError::making)?;
+        let request = request.map_err(CertificateError::generation)?;
         Ok(request.der().to_vec())
     }
 }
@@ -52,13 +52,13 @@ impl fmt::Debug for NodeKey {
     }
 }
 
-/// Reads a key pair from PEM. What is read from a key file is not repeated in an error.
+/// Reads a key pair from PEM. Errors never include the file's contents.
 pub(super) fn read(path: &Path) -> Result<KeyPair, CertificateError> {
     let bytes = files::read(path).map_err(|error| CertificateError::file("read", path, error))?;
     let pem = zeroize::Zeroizing::new(bytes);
     let text = std::str::from_utf8(&pem).ok();
     let key = text.and_then(|pem| KeyPair::from_pem(pem).ok());
-    key.ok_or_else(|| CertificateError::file("use", path, "there is no private key in PEM in it"))
+    key.ok_or_else(|| CertificateError::file("use", path, "it contains no private key in PEM format"))
 }
 
 /// Writes a key pair as PEM that only its owner may read.

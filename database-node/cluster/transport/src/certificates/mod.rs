@@ -1,4 +1,4 @@
-//! Certificates: a cluster's own authority, a node's certificate, and whom a node takes for another.
+//! The built-in cluster CA, node certificates and peer verification.
 
 mod authority;
 mod credentials;

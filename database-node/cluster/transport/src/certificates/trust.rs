@@ -1,4 +1,4 @@
-//! Who is taken for a node of the cluster.
+//! Verification of peer certificates.
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,54 +20,51 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use super::authority::Fingerprint;
 use super::credentials::Credentials;
 
-/// The URI that a node's certificate has as an alternative name. A client's certificate of the same authority has it not.
+/// The URI subject alternative name that marks a node certificate, as opposed to a client certificate from the same CA.
 pub const NODE_URI: &str = "pliantdb://node";
 
-/// The cryptography of the workspace.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::aws_lc_rs::default_provider())
 }
 
-/// As what a certificate is shown.
+/// The side of a connection that presents a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// By whoever connects.
-    Dialler,
-    /// By whoever is connected to.
-    Listener,
+    Client,
+    Server,
 }
 
-/// Why a certificate is not taken, and what would be right.
+/// Why a certificate was rejected, and how to fix it.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Refused(String);
+pub(crate) struct Rejection(String);
 
-impl fmt::Display for Refused {
+impl fmt::Display for Rejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-/// As text: the TLS library shows the reason of an error like this.
-impl fmt::Debug for Refused {
+/// Same as `Display`, because rustls formats the cause of an error with `Debug`.
+impl fmt::Debug for Rejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl std::error::Error for Refused {}
+impl std::error::Error for Rejection {}
 
-impl From<Refused> for rustls::Error {
-    fn from(refused: Refused) -> Self {
+impl From<Rejection> for rustls::Error {
+    fn from(refused: Rejection) -> Self {
         let other = rustls::OtherError(Arc::new(refused));
         Self::InvalidCertificate(Fault::Other(other))
     }
 }
 
-/// The authorities of the cluster.
+/// The trusted CAs.
 #[derive(Debug)]
 pub(crate) struct Trust {
     roots: Arc<RootCertStore>,
-    diallers: Arc<dyn ClientCertVerifier>,
+    client_verifier: Arc<dyn ClientCertVerifier>,
     algorithms: WebPkiSupportedAlgorithms,
     fingerprints: String,
 }
@@ -83,33 +80,33 @@ impl Trust {
         let roots = Arc::new(roots);
         let provider = provider();
         let algorithms = provider.signature_verification_algorithms;
-        let diallers = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider);
+        let client_verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider);
         let fingerprints: Vec<_> = authorities
             .iter()
             .map(|authority| Fingerprint::of(authority).to_string())
             .collect();
         Ok(Self {
             roots,
-            diallers: diallers.build().map_err(|error| error.to_string())?,
+            client_verifier: client_verifier.build().map_err(|error| error.to_string())?,
             algorithms,
             fingerprints: fingerprints.join(" or "),
         })
     }
 
-    /// Whether a certificate is one of a node of this cluster, at this time.
+    /// Verifies that the certificate belongs to a node of this cluster and is valid at `now`.
     pub(crate) fn check(
         &self,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         role: Role,
         now: UnixTime,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), Rejection> {
         let chain = match role {
-            Role::Dialler => self
-                .diallers
+            Role::Client => self
+                .client_verifier
                 .verify_client_cert(certificate, intermediates, now)
                 .map(drop),
-            Role::Listener => ParsedCertificate::try_from(certificate).and_then(|parsed| {
+            Role::Server => ParsedCertificate::try_from(certificate).and_then(|parsed| {
                 verify_server_cert_signed_by_trust_anchor(
                     &parsed,
                     &self.roots,
@@ -119,39 +116,41 @@ impl Trust {
                 )
             }),
         };
-        chain.map_err(|error| self.explain(certificate, &error))?;
+        chain.map_err(|error| self.describe(certificate, &error))?;
         if has_node_uri(certificate) {
             return Ok(());
         }
-        Err(Refused(format!(
-            "the certificate is not a node's: a node's has the URI {NODE_URI} among its alternative names, and a \
-             client's certificate does not make a node"
+        Err(Rejection(format!(
+            "not a node certificate: it lacks the subject alternative name {NODE_URI}; client certificates \
+             cannot be used for nodes"
         )))
     }
 
-    fn explain(&self, certificate: &CertificateDer<'_>, error: &rustls::Error) -> Refused {
+    fn describe(&self, certificate: &CertificateDer<'_>, error: &rustls::Error) -> Rejection {
         let validity = X509Certificate::from_der(certificate).map(|(_, parsed)| parsed.validity().clone());
         let validity = validity.ok();
-        let when = |at: Option<x509_parser::time::ASN1Time>| at.map(|at| at.to_string()).unwrap_or_default();
+        let format_time =
+            |at: Option<x509_parser::time::ASN1Time>| at.map(|at| at.to_string()).unwrap_or_default();
         let rustls::Error::InvalidCertificate(fault) = error else {
-            return Refused(error.to_string());
+            return Rejection(error.to_string());
         };
-        Refused(match fault {
+        Rejection(match fault {
             Fault::Expired | Fault::ExpiredContext { .. } => format!(
-                "the certificate expired at {}: the node needs a new one, or the clock here is wrong",
-                when(validity.map(|validity| validity.not_after))
+                "the certificate expired at {}; renew it, or check this node's clock",
+                format_time(validity.map(|validity| validity.not_after))
             ),
             Fault::NotValidYet | Fault::NotValidYetContext { .. } => format!(
-                "the certificate is valid from {} on only: the clock of who issued it is fast, or the clock here is slow",
-                when(validity.map(|validity| validity.not_before))
+                "the certificate is not valid before {}; check the clocks of its issuer and of this node",
+                format_time(validity.map(|validity| validity.not_before))
             ),
             Fault::UnknownIssuer | Fault::BadSignature => format!(
-                "the certificate was not issued by the authority of this cluster (SHA-256 {}): the node needs one that was",
+                "the certificate was not issued by this cluster's CA (SHA-256 {}); give the node a \
+                 certificate from that CA",
                 self.fingerprints
             ),
             Fault::InvalidPurpose | Fault::InvalidPurposeContext { .. } => {
-                "the certificate may not be used so: a node's is for both sides (extended key usage serverAuth and \
-                 clientAuth)"
+                "the certificate has the wrong extended key usage; a node certificate needs both serverAuth \
+                 and clientAuth"
                     .to_owned()
             }
             other => format!("the certificate cannot be used: {other}"),
@@ -170,12 +169,12 @@ fn has_node_uri(certificate: &[u8]) -> bool {
     names.any(|name| matches!(name, GeneralName::URI(uri) if *uri == NODE_URI))
 }
 
-/// Takes nodes of the cluster, as its files name the authority now. The name by which a node was reached does not count:
-/// which node it is, it says itself.
+/// Accepts node certificates from the currently trusted CAs. It does not check host names; a peer declares its node ID
+/// in the handshake.
 #[derive(Debug)]
-pub(crate) struct NodesOnly(pub(crate) Credentials);
+pub(crate) struct NodeVerifier(pub(crate) Credentials);
 
-impl ServerCertVerifier for NodesOnly {
+impl ServerCertVerifier for NodeVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -187,7 +186,7 @@ impl ServerCertVerifier for NodesOnly {
         let current = self.0.current();
         current
             .trust
-            .check(end_entity, intermediates, Role::Listener, now)?;
+            .check(end_entity, intermediates, Role::Server, now)?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -214,13 +213,13 @@ impl ServerCertVerifier for NodesOnly {
     }
 }
 
-impl ClientCertVerifier for NodesOnly {
+impl ClientCertVerifier for NodeVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        // The authority can change, and nodes have one certificate.
+        // No hints: the CA can change, and each node has only one certificate.
         &[]
     }
 
-    /// Whoever has none may only ask to join: what each protocol wants is looked at when it is known which it is.
+    /// Joining nodes have no certificate. The listener requires one for the node protocol after ALPN negotiation.
     fn client_auth_mandatory(&self) -> bool {
         false
     }
@@ -234,7 +233,7 @@ impl ClientCertVerifier for NodesOnly {
         let current = self.0.current();
         current
             .trust
-            .check(end_entity, intermediates, Role::Dialler, now)?;
+            .check(end_entity, intermediates, Role::Client, now)?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -261,11 +260,11 @@ impl ClientCertVerifier for NodesOnly {
     }
 }
 
-/// Takes a node of the cluster whose authority has this fingerprint, and shows its authority's certificate.
+/// Accepts a node whose chain includes, and is issued by, the CA with this fingerprint.
 #[derive(Debug)]
-pub(crate) struct ByFingerprint(pub(crate) Fingerprint);
+pub(crate) struct PinnedCaVerifier(pub(crate) Fingerprint);
 
-impl ServerCertVerifier for ByFingerprint {
+impl ServerCertVerifier for PinnedCaVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -274,16 +273,17 @@ impl ServerCertVerifier for ByFingerprint {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let mut shown = intermediates.iter();
-        let Some(authority) = shown.find(|shown| Fingerprint::of(shown) == self.0) else {
-            return Err(Refused(format!(
-                "its authority is not the one of the token (SHA-256 {}): this is another cluster, or somebody in between",
+        let mut presented = intermediates.iter();
+        let Some(authority) = presented.find(|presented| Fingerprint::of(presented) == self.0) else {
+            return Err(Rejection(format!(
+                "the node's CA does not match the join token (SHA-256 {}); it belongs to another cluster, or \
+                 the connection is being intercepted",
                 self.0
             ))
             .into());
         };
-        let trust = Trust::new(std::slice::from_ref(authority)).map_err(Refused)?;
-        trust.check(end_entity, intermediates, Role::Listener, now)?;
+        let trust = Trust::new(std::slice::from_ref(authority)).map_err(Rejection)?;
+        trust.check(end_entity, intermediates, Role::Server, now)?;
         Ok(ServerCertVerified::assertion())
     }
 

@@ -1,4 +1,4 @@
-//! Who is taken for a node, and by what certificate.
+//! The CA, certificate files and peer verification.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -10,24 +10,26 @@ use pliantdb_cluster_driver::Transport;
 use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::prelude::FromDer;
 
-use crate::machines::{CLUSTER, DAY, Machines, beat, envelope, hear, id, peer, tell, until};
-use crate::plain::{Like, NODE, connect};
+use crate::raw_peer::{CertificateSpec, NODE, connect};
+use crate::testbed::{
+    CLUSTER, DAY, Testbed, beat, envelope, id, introduce, peer, start_receiving, wait_until,
+};
 
 #[test]
-fn an_authority_is_kept_and_its_key_is_nobody_elses() {
-    let machines = Machines::new();
-    let folder = machines.path().join("authority");
+fn authority_persists_with_a_private_key_file() {
+    let testbed = Testbed::new();
+    let folder = testbed.path().join("authority");
     let opened = Authority::open(&folder).unwrap();
-    assert_eq!(opened.fingerprint(), machines.authority.fingerprint());
+    assert_eq!(opened.fingerprint(), testbed.authority.fingerprint());
     let key = fs::metadata(folder.join("authority-key.pem")).unwrap();
     assert_eq!(key.permissions().mode() & 0o777, 0o600);
     assert!(!format!("{opened:?}").contains("PRIVATE"));
-    // It is not made anew over what is there.
+    // An existing CA is never overwritten.
     let again = Authority::create(&folder, "test", SystemTime::now()).unwrap_err();
     assert!(again.to_string().contains("there already"), "{again}");
-    // What one has issued that was opened is worth as much.
-    let files = CertificateFiles::within(&machines.path().join("a"));
-    let request = NodeKey::open_or_make(&files.key)
+    // A reloaded CA issues valid certificates.
+    let files = CertificateFiles::in_folder(&testbed.path().join("a"));
+    let request = NodeKey::open_or_create(&files.key)
         .unwrap()
         .signing_request()
         .unwrap();
@@ -36,7 +38,7 @@ fn an_authority_is_kept_and_its_key_is_nobody_elses() {
         opened.issue(&request, DAY, SystemTime::now()).unwrap(),
     )
     .unwrap();
-    fs::write(&files.authority, machines.authority.certificate_pem()).unwrap();
+    fs::write(&files.authority, testbed.authority.certificate_pem()).unwrap();
     let credentials = Credentials::open(files.clone()).unwrap();
     let expires = credentials.expires().duration_since(SystemTime::now()).unwrap();
     assert!(
@@ -48,32 +50,32 @@ fn an_authority_is_kept_and_its_key_is_nobody_elses() {
 }
 
 #[test]
-fn an_authority_that_was_not_finished_is_made_anew() {
-    let machines = Machines::new();
-    let folder = machines.path().join("authority");
+fn incomplete_authority_is_recreated() {
+    let testbed = Testbed::new();
+    let folder = testbed.path().join("authority");
     fs::remove_file(folder.join("authority.pem")).unwrap();
-    let made = Authority::create(&folder, "test", SystemTime::now()).unwrap();
-    assert_ne!(made.fingerprint(), machines.authority.fingerprint());
+    let recreated = Authority::create(&folder, "test", SystemTime::now()).unwrap();
+    assert_ne!(recreated.fingerprint(), testbed.authority.fingerprint());
     assert_eq!(
         Authority::open(&folder).unwrap().fingerprint(),
-        made.fingerprint()
+        recreated.fingerprint()
     );
 }
 
 #[test]
-fn an_authority_is_told_to_another_node_and_a_certificate_is_renewed_in_time() {
-    let machines = Machines::new();
-    let (certificate, key) = (machines.authority.certificate_pem(), machines.authority.key_pem());
-    let told = Authority::from_pem(certificate, key).unwrap();
-    assert_eq!(told.fingerprint(), machines.authority.fingerprint());
-    let folder = machines.path().join("told");
-    told.keep(&folder).unwrap();
+fn replicated_authority_issues_certificates_with_a_renewal_time() {
+    let testbed = Testbed::new();
+    let (certificate, key) = (testbed.authority.certificate_pem(), testbed.authority.key_pem());
+    let replicated = Authority::from_pem(certificate, key).unwrap();
+    assert_eq!(replicated.fingerprint(), testbed.authority.fingerprint());
+    let folder = testbed.path().join("told");
+    replicated.save(&folder).unwrap();
     let mode = fs::metadata(folder.join("authority-key.pem"))
         .unwrap()
         .permissions()
         .mode();
     assert_eq!(mode & 0o777, 0o600);
-    let other = Authority::create(&machines.path().join("other"), "other", SystemTime::now()).unwrap();
+    let other = Authority::create(&testbed.path().join("other"), "other", SystemTime::now()).unwrap();
     let mixed = Authority::from_pem(certificate, other.key_pem())
         .unwrap_err()
         .to_string();
@@ -83,11 +85,11 @@ fn an_authority_is_told_to_another_node_and_a_certificate_is_renewed_in_time() {
     );
     assert!(Authority::from_pem(certificate, "no key").is_err());
 
-    let files = CertificateFiles::within(&machines.path().join("renewed"));
+    let files = CertificateFiles::in_folder(&testbed.path().join("renewed"));
     let issuing = Authority::open(&folder).unwrap();
-    let credentials = issuing.certify(files, 3 * DAY, SystemTime::now()).unwrap();
-    assert_eq!(credentials.authority(), Some(told.fingerprint()));
-    let due = credentials.renewal().duration_since(SystemTime::now()).unwrap();
+    let credentials = issuing.issue_local(files, 3 * DAY, SystemTime::now()).unwrap();
+    assert_eq!(credentials.authority(), Some(replicated.fingerprint()));
+    let due = credentials.renew_at().duration_since(SystemTime::now()).unwrap();
     assert!(
         due <= 2 * DAY && due > 2 * DAY - Duration::from_secs(60),
         "{due:?}"
@@ -95,35 +97,35 @@ fn an_authority_is_told_to_another_node_and_a_certificate_is_renewed_in_time() {
 }
 
 #[test]
-fn a_request_that_was_changed_is_refused() {
-    let machines = Machines::new();
-    let key = NodeKey::open_or_make(&machines.path().join("key.pem")).unwrap();
+fn tampered_signing_request_is_rejected() {
+    let testbed = Testbed::new();
+    let key = NodeKey::open_or_create(&testbed.path().join("key.pem")).unwrap();
     let request = key.signing_request().unwrap();
-    // Behind a header of three bytes is what was signed.
+    // The signed part follows a three-byte header.
     let (_, parsed) = X509CertificationRequest::from_der(&request).unwrap();
     let signed = 3..3 + parsed.certification_request_info.raw.len();
-    for at in 0..request.len() {
+    for index in 0..request.len() {
         let mut changed = request.clone();
-        changed[at] ^= 1;
-        let issued = machines.authority.issue(&changed, DAY, SystemTime::now());
-        assert!(issued.is_err() || !signed.contains(&at), "{at}");
+        changed[index] ^= 1;
+        let issued = testbed.authority.issue(&changed, DAY, SystemTime::now());
+        assert!(issued.is_err() || !signed.contains(&index), "{index}");
         assert!(
-            machines
+            testbed
                 .authority
-                .issue(&request[..at], DAY, SystemTime::now())
+                .issue(&request[..index], DAY, SystemTime::now())
                 .is_err(),
-            "{at}"
+            "{index}"
         );
     }
 }
 
 #[test]
-fn files_that_do_not_belong_together_are_refused_by_name() {
-    let (machines, others) = (Machines::new(), Machines::new());
-    machines.credentials(1);
-    others.credentials(1);
-    let files = |of: &Machines| CertificateFiles::within(&of.path().join("node-1"));
-    let (ours, theirs) = (files(&machines), files(&others));
+fn mismatched_files_are_rejected_by_name() {
+    let (testbed, other_testbed) = (Testbed::new(), Testbed::new());
+    testbed.credentials(1);
+    other_testbed.credentials(1);
+    let files = |owner: &Testbed| CertificateFiles::in_folder(&owner.path().join("node-1"));
+    let (ours, theirs) = (files(&testbed), files(&other_testbed));
     let refused = |files: CertificateFiles| Credentials::open(files).unwrap_err().to_string();
     let error = refused(CertificateFiles {
         key: theirs.key.clone(),
@@ -143,7 +145,7 @@ fn files_that_do_not_belong_together_are_refused_by_name() {
         ..ours.clone()
     });
     assert!(error.contains("no private key"), "{error}");
-    // A secret in the wrong place is not shown.
+    // The contents of a key file never appear in an error.
     fs::write(&ours.key, "s3cret").unwrap();
     assert!(!refused(ours.clone()).contains("s3cret"));
     fs::write(&ours.authority, "").unwrap();
@@ -156,60 +158,69 @@ fn files_that_do_not_belong_together_are_refused_by_name() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_connects_with_a_wrong_certificate_is_refused() {
-    let (machines, others) = (Machines::new(), Machines::new());
-    let network = machines.network(1);
-    let heard = hear(&network);
+async fn invalid_client_certificate_is_rejected() {
+    let (testbed, other_testbed) = (Testbed::new(), Testbed::new());
+    let network = testbed.network(1);
+    let received = start_receiving(&network);
     let wrong = [
-        Some(others.show(&Like::default())),
-        Some(machines.show(&Like::expired())),
-        Some(machines.show(&Like::of_tomorrow())),
-        Some(machines.show(&Like::of_a_client())),
-        Some(machines.show(&Like {
+        Some(other_testbed.issue_custom(&CertificateSpec::default())),
+        Some(testbed.issue_custom(&CertificateSpec::expired())),
+        Some(testbed.issue_custom(&CertificateSpec::not_yet_valid())),
+        Some(testbed.issue_custom(&CertificateSpec::for_client())),
+        Some(testbed.issue_custom(&CertificateSpec {
             uri: None,
-            ..Like::default()
+            ..CertificateSpec::default()
         })),
-        Some(machines.show(&Like {
-            is_for_both: false,
-            ..Like::default()
+        Some(testbed.issue_custom(&CertificateSpec {
+            has_client_auth: false,
+            ..CertificateSpec::default()
         })),
         None,
     ];
-    for (number, shown) in wrong.iter().enumerate() {
-        // That it is refused it hears after it has shown what it has.
-        if let Ok(connection) = connect(shown.as_ref(), NODE, network.local_address()).await {
-            assert!(connection.greet(CLUSTER, peer(2), 1).await.is_none(), "{number}");
+    for (number, certificate) in wrong.iter().enumerate() {
+        // The client's handshake may complete before the server rejects its certificate.
+        if let Ok(connection) = connect(certificate.as_ref(), NODE, network.local_address()).await {
+            assert!(
+                connection.handshake(CLUSTER, peer(2), 1).await.is_none(),
+                "{number}"
+            );
         }
         let refused = u64::try_from(number).unwrap() + 1;
-        until("refused", || network.counters().connections_refused == refused).await;
+        wait_until("refused", || network.counters().connections_refused == refused).await;
     }
-    assert_eq!(network.counters().connections_taken, 0);
-    // A right one is taken.
-    let right = machines.show(&Like::default());
-    let connection = connect(Some(&right), NODE, network.local_address())
+    assert_eq!(network.counters().connections_accepted, 0);
+    // A valid certificate is accepted.
+    let valid = testbed.issue_custom(&CertificateSpec::default());
+    let connection = connect(Some(&valid), NODE, network.local_address())
         .await
         .unwrap();
-    assert!(connection.greet(CLUSTER, peer(2), 1).await.is_some());
-    assert_eq!(network.counters().connections_taken, 1);
-    assert!(heard.try_recv().is_err());
+    assert!(connection.handshake(CLUSTER, peer(2), 1).await.is_some());
+    assert_eq!(network.counters().connections_accepted, 1);
+    assert!(received.try_recv().is_err());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_is_connected_to_with_a_wrong_certificate_is_refused() {
-    let (machines, others) = (Machines::new(), Machines::new());
-    let network = machines.network(1);
+async fn invalid_server_certificate_is_rejected() {
+    let (testbed, other_testbed) = (Testbed::new(), Testbed::new());
+    let network = testbed.network(1);
     let wrong = [
         (
-            others.show(&Like::default()),
+            other_testbed.issue_custom(&CertificateSpec::default()),
             "was not issued by the authority of this cluster",
         ),
-        (machines.show(&Like::expired()), "expired at"),
-        (machines.show(&Like::of_tomorrow()), "is valid from"),
-        (machines.show(&Like::of_a_client()), "is not a node's"),
+        (testbed.issue_custom(&CertificateSpec::expired()), "expired at"),
+        (
+            testbed.issue_custom(&CertificateSpec::not_yet_valid()),
+            "is valid from",
+        ),
+        (
+            testbed.issue_custom(&CertificateSpec::for_client()),
+            "is not a node's",
+        ),
     ];
     let mut sender = network.sender();
-    for (node, (shown, reason)) in (2..).zip(&wrong) {
-        let endpoint = shown.listen();
+    for (node, (certificate, reason)) in (2..).zip(&wrong) {
+        let endpoint = certificate.listen();
         assert!(network.set_address(id(node), &endpoint.local_addr().unwrap().to_string()));
         let accepting = tokio::spawn(async move {
             while let Some(incoming) = endpoint.accept().await {
@@ -224,33 +235,33 @@ async fn who_is_connected_to_with_a_wrong_certificate_is_refused() {
                 .find(|status| status.node == id(node))
                 .unwrap()
         };
-        until(reason, || status().failures > 0).await;
+        wait_until(reason, || status().failures > 0).await;
         assert!(status().reason.contains(reason), "{:?}", status());
         assert_eq!(status().connected_to, None);
         accepting.abort();
     }
     assert_eq!(network.counters().envelopes_sent, 0);
-    assert_eq!(network.counters().connections_made, 0);
+    assert_eq!(network.counters().connections_opened, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn files_that_change_count_for_new_connections() {
-    let machines = Machines::new();
-    let credentials = machines.credentials(1);
-    let (one, two) = (machines.network(1), machines.network(2));
-    let heard = hear(&two);
-    tell(&one, 2, &two);
+async fn reloaded_files_apply_to_new_connections() {
+    let testbed = Testbed::new();
+    let credentials = testbed.credentials(1);
+    let (one, two) = (testbed.network(1), testbed.network(2));
+    let received = start_receiving(&two);
+    introduce(&one, 2, &two);
     let mut sender = one.sender();
     let mut send = |number| sender.send(peer(2), envelope(1, 2, vec![beat(number)]));
     send(1);
-    until("the first", || heard.try_recv().is_ok()).await;
+    wait_until("the first envelope arrives", || received.try_recv().is_ok()).await;
 
-    // Nothing has changed; then half of it has, which is not taken; then all has.
+    // Reload with no change, with a partial update (rejected), and with a complete update.
     assert_eq!(credentials.reload(), Ok(false));
     let before = credentials.fingerprint();
-    let files = CertificateFiles::within(&machines.path().join("node-1"));
-    let fresh = CertificateFiles::within(&machines.path().join("fresh"));
-    machines.issue(&fresh);
+    let files = CertificateFiles::in_folder(&testbed.path().join("node-1"));
+    let fresh = CertificateFiles::in_folder(&testbed.path().join("fresh"));
+    testbed.issue(&fresh);
     fs::copy(&fresh.certificate, &files.certificate).unwrap();
     assert!(credentials.reload().is_err());
     assert_eq!(credentials.fingerprint(), before);
@@ -258,37 +269,37 @@ async fn files_that_change_count_for_new_connections() {
     assert_eq!(credentials.reload(), Ok(true));
     assert_ne!(credentials.fingerprint(), before);
 
-    // The other side goes by another authority from now on, and this side still by the old one.
-    let others = Machines::new();
-    let theirs = CertificateFiles::within(&machines.path().join("node-2"));
-    let trusting = machines.credentials(2);
+    // Node 2 switches to another CA, while node 1 keeps the old one.
+    let other_testbed = Testbed::new();
+    let theirs = CertificateFiles::in_folder(&testbed.path().join("node-2"));
+    let reloadable = testbed.credentials(2);
     for path in [&theirs.authority, &theirs.certificate] {
         fs::remove_file(path).unwrap();
     }
-    others.issue(&theirs);
+    other_testbed.issue(&theirs);
     drop(two);
     let two = pliantdb_cluster_transport::Network::bind(
-        crate::machines::any(),
-        trusting.clone(),
+        crate::testbed::any_port(),
+        reloadable.clone(),
         pliantdb_cluster_transport::Options::default(),
     );
     let two = two.unwrap();
     two.set_identity(CLUSTER, id(2));
-    let heard = hear(&two);
-    assert_eq!(trusting.reload(), Ok(true));
-    tell(&one, 2, &two);
-    until("refused", || {
+    let received = start_receiving(&two);
+    assert_eq!(reloadable.reload(), Ok(true));
+    introduce(&one, 2, &two);
+    wait_until("refused", || {
         send(2);
         one.peers()[0].reason.contains("was not issued by the authority")
     })
     .await;
-    assert!(heard.try_recv().is_err());
-    // Until it has the old one again.
-    machines.issue(&theirs);
-    assert_eq!(trusting.reload(), Ok(true));
-    until("taken again", || {
+    assert!(received.try_recv().is_err());
+    // Switching back restores the connection.
+    testbed.issue(&theirs);
+    assert_eq!(reloadable.reload(), Ok(true));
+    wait_until("the connection is accepted again", || {
         send(3);
-        heard.try_recv().is_ok()
+        received.try_recv().is_ok()
     })
     .await;
 }

@@ -1,13 +1,13 @@
-//! Nodes that speak over sockets of this machine.
+//! Transport tests over loopback sockets.
 
 #![allow(clippy::panic, clippy::unwrap_used, reason = "tests")]
 
 mod certificates;
 mod envelopes;
-mod joining;
-mod machines;
-mod plain;
+mod join;
+mod raw_peer;
 mod relay;
 mod requests;
 mod sockets;
+mod testbed;
 mod three_nodes;

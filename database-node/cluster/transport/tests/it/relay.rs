@@ -1,4 +1,4 @@
-//! A network path between two sockets that is as bad as a test wants it.
+//! A UDP relay that simulates limited bandwidth and partitions.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -11,12 +11,12 @@ use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::machines::any;
+use crate::testbed::any_port;
 
-/// So many packets wait at most in each direction, as in a router.
+/// The queue length per direction, in packets, as in a router.
 const QUEUE: usize = 128;
 
-/// Passes packets on to an address, and what comes back to who sent last from the other side.
+/// Forwards packets to a target, and its responses back to each sender.
 pub struct Relay {
     pub address: SocketAddr,
     is_cut: Arc<AtomicBool>,
@@ -24,9 +24,9 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// To an address, with at most so many bytes per second in each direction.
+    /// Relays to `to`, at up to `bytes_per_second` in each direction.
     pub async fn new(to: SocketAddr, bytes_per_second: u64) -> Self {
-        let front = Arc::new(UdpSocket::bind(any()).await.unwrap());
+        let front = Arc::new(UdpSocket::bind(any_port()).await.unwrap());
         let address = front.local_addr().unwrap();
         let is_cut = Arc::new(AtomicBool::new(false));
         let task = tokio::spawn(relay(front, to, bytes_per_second, Arc::clone(&is_cut)));
@@ -37,7 +37,7 @@ impl Relay {
         }
     }
 
-    /// Lets nothing through any more, or all again.
+    /// Starts or ends a partition.
     pub fn cut(&self, is_cut: bool) {
         self.is_cut.store(is_cut, Ordering::Relaxed);
     }
@@ -50,7 +50,7 @@ impl Drop for Relay {
 }
 
 async fn relay(front: Arc<UdpSocket>, to: SocketAddr, bytes_per_second: u64, is_cut: Arc<AtomicBool>) {
-    let mut ways: HashMap<SocketAddr, mpsc::Sender<Vec<u8>>> = HashMap::new();
+    let mut paths: HashMap<SocketAddr, mpsc::Sender<Vec<u8>>> = HashMap::new();
     let mut buffer = vec![0; 65_536];
     loop {
         let Ok((length, from)) = front.recv_from(&mut buffer).await else {
@@ -60,16 +60,16 @@ async fn relay(front: Arc<UdpSocket>, to: SocketAddr, bytes_per_second: u64, is_
         if is_cut.load(Ordering::Relaxed) {
             continue;
         }
-        let way = match ways.entry(from) {
-            Entry::Occupied(way) => way.into_mut(),
-            Entry::Vacant(way) => way.insert(open(&front, from, to, bytes_per_second, &is_cut).await),
+        let path = match paths.entry(from) {
+            Entry::Occupied(path) => path.into_mut(),
+            Entry::Vacant(path) => path.insert(open(&front, from, to, bytes_per_second, &is_cut).await),
         };
-        // What finds no room in the queue is lost.
-        let _ = way.try_send(packet);
+        // A full queue drops the packet.
+        let _ = path.try_send(packet);
     }
 }
 
-/// A way there for what comes from an address, and one back.
+/// Opens the forward and return paths for one sender.
 async fn open(
     front: &Arc<UdpSocket>,
     from: SocketAddr,
@@ -77,34 +77,34 @@ async fn open(
     bytes_per_second: u64,
     is_cut: &Arc<AtomicBool>,
 ) -> mpsc::Sender<Vec<u8>> {
-    let back = Arc::new(UdpSocket::bind(any()).await.unwrap());
+    let back = Arc::new(UdpSocket::bind(any_port()).await.unwrap());
     back.connect(to).await.unwrap();
-    let there = paced(Arc::clone(&back), None, bytes_per_second);
-    let here = paced(Arc::clone(front), Some(from), bytes_per_second);
+    let outbound = paced(Arc::clone(&back), None, bytes_per_second);
+    let inbound = paced(Arc::clone(front), Some(from), bytes_per_second);
     let is_cut = Arc::clone(is_cut);
     tokio::spawn(async move {
         let mut buffer = vec![0; 65_536];
         while let Ok(length) = back.recv(&mut buffer).await {
             if !is_cut.load(Ordering::Relaxed) {
-                let _ = here.try_send(buffer[..length].to_vec());
+                let _ = inbound.try_send(buffer[..length].to_vec());
             }
         }
     });
-    there
+    outbound
 }
 
-/// A queue whose packets leave at a pace.
+/// A rate-limited packet queue.
 fn paced(socket: Arc<UdpSocket>, to: Option<SocketAddr>, bytes_per_second: u64) -> mpsc::Sender<Vec<u8>> {
     let (sender, mut packets) = mpsc::channel::<Vec<u8>>(QUEUE);
     tokio::spawn(async move {
         let mut free_at = Instant::now();
         while let Some(packet) = packets.recv().await {
-            // A timer has milliseconds: so much may go early.
+            // Timers have millisecond resolution, so packets may leave slightly early.
             if free_at > Instant::now() + Duration::from_millis(2) {
                 tokio::time::sleep_until(free_at).await;
             }
-            let takes = Duration::from_nanos(packet.len() as u64 * 1_000_000_000 / bytes_per_second);
-            free_at = free_at.max(Instant::now()) + takes;
+            let transmit_time = Duration::from_nanos(packet.len() as u64 * 1_000_000_000 / bytes_per_second);
+            free_at = free_at.max(Instant::now()) + transmit_time;
             let _ = match to {
                 Some(to) => socket.send_to(&packet, to).await,
                 None => socket.send(&packet).await,

@@ -7,21 +7,21 @@ use bytes::Bytes;
 use pliantdb_cluster_transport::{Hooks, Network, Options, socket};
 use tokio::net::UdpSocket;
 
-use crate::machines::{CLUSTER, Machines, any, id};
+use crate::testbed::{CLUSTER, Testbed, any_port, id};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[tokio::test]
 async fn a_dual_stack_node_dials_both_families() {
-    let machines = Machines::new();
+    let testbed = Testbed::new();
     let start = |node: u32, address: SocketAddr| {
-        let network = Network::bind(address, machines.credentials(node), Options::default()).unwrap();
+        let network = Network::bind(address, testbed.credentials(node), Options::default()).unwrap();
         network.set_identity(CLUSTER, id(node));
-        network.start(Hooks::new(|_, _| {}).answering(|_, request: Bytes| async { request }));
+        network.start(Hooks::new(|_, _| {}).on_request(|_, request: Bytes| async { request }));
         network
     };
     let dual = start(1, socket::dual_stack((Ipv4Addr::UNSPECIFIED, 0).into()));
-    for (node, address) in [(2, any()), (3, (Ipv6Addr::LOCALHOST, 0).into())] {
+    for (node, address) in [(2, any_port()), (3, (Ipv6Addr::LOCALHOST, 0).into())] {
         if address.is_ipv6() && socket::bind_udp(address).is_err() {
             continue;
         }
@@ -38,10 +38,10 @@ async fn a_dual_stack_node_dials_both_families() {
 
 #[tokio::test]
 async fn nodes_that_share_a_certificate_have_different_reset_tokens() {
-    let credentials = Machines::new().credentials(1);
+    let credentials = Testbed::new().credentials(1);
     let token = async |name: &str| {
-        let network = Network::bind_named(name, any(), credentials.clone(), Options::default()).unwrap();
-        let client = UdpSocket::bind(any()).await.unwrap();
+        let network = Network::bind_named(name, any_port(), credentials.clone(), Options::default()).unwrap();
+        let client = UdpSocket::bind(any_port()).await.unwrap();
         // A short-header packet of an unknown connection. The response ends with the token.
         client
             .send_to(&[0x40; 100], network.local_address())

@@ -1,4 +1,4 @@
-//! Nodes as a server is to start them: a store, a driver and a network each.
+//! Complete nodes, wired as in a server: stores, a driver and a network.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -20,36 +20,34 @@ use pliantdb_storage::memory::MemoryPlan;
 use pliantdb_storage::store::{MemoryStore, OrderedStore, RocksStore};
 use tokio::task::{JoinHandle, spawn_blocking};
 
-use crate::machines::{CLUSTER, Machines, any, network_at};
+use crate::testbed::{CLUSTER, Testbed, any_port, network_at};
 
-/// How long anything is waited for.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// The attribute of a node that says where it is.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// The node attribute that holds its address.
 const ADDRESS: &str = "address";
 
-/// Sends over the network that a node has at the time.
-type Through = Arc<Mutex<Option<Sender>>>;
+/// The node's current sender, which is replaced when its network is reopened.
+type SenderSlot = Arc<Mutex<Option<Sender>>>;
 
 struct Running<S: OrderedStore> {
     driver: Option<Driver<S>>,
     handle: Handle<S>,
     network: Option<Arc<Network>>,
-    through: Through,
+    sender_slot: SenderSlot,
     address: SocketAddr,
     events: Arc<Mutex<Vec<Event>>>,
-    following: JoinHandle<()>,
+    address_sync: JoinHandle<()>,
 }
 
 impl<S: OrderedStore> Running<S> {
-    /// Starts a node on its stores, at an address.
     async fn start(
-        machines: &Machines,
+        testbed: &Testbed,
         node: u32,
         stores: (Arc<S>, Arc<S>),
         address: SocketAddr,
         limits: Limits,
     ) -> Self {
-        let network = network_at(address, &machines.credentials(node)).await;
+        let network = network_at(address, &testbed.credentials(node)).await;
         let address = network.local_address();
         let settings = Settings {
             name: format!("node-{node}"),
@@ -60,10 +58,10 @@ impl<S: OrderedStore> Running<S> {
             limits,
         };
         let events: Arc<Mutex<Vec<Event>>> = Arc::default();
-        let (telling, through) = (Arc::clone(&events), Through::default());
-        let sending = Arc::clone(&through);
+        let (recorded, sender_slot) = (Arc::clone(&events), SenderSlot::default());
+        let slot = Arc::clone(&sender_slot);
         let send = move |to: Peer, envelope: Envelope| {
-            if let Some(sender) = sending.lock().unwrap().as_mut() {
+            if let Some(sender) = slot.lock().unwrap().as_mut() {
                 sender.send(to, envelope);
             }
         };
@@ -75,7 +73,7 @@ impl<S: OrderedStore> Running<S> {
             send,
             (),
             move |event| {
-                telling.lock().unwrap().push(event);
+                recorded.lock().unwrap().push(event);
             },
         );
         let driver = driver.unwrap();
@@ -84,40 +82,40 @@ impl<S: OrderedStore> Running<S> {
             driver: Some(driver),
             handle,
             network: None,
-            through,
+            sender_slot,
             address,
             events,
-            following: tokio::spawn(async {}),
+            address_sync: tokio::spawn(async {}),
         };
         running.open(network);
         running
     }
 
-    /// Uses a network from now on.
+    /// Attaches a network.
     fn open(&mut self, network: Network) {
         let network = Arc::new(network);
-        *self.through.lock().unwrap() = Some(network.sender());
+        *self.sender_slot.lock().unwrap() = Some(network.sender());
         let receiver = self.handle.clone();
         network.start(Hooks::new(move |envelope, bytes| {
             receiver.receive_sized(envelope, bytes);
         }));
-        self.following.abort();
-        self.following = tokio::spawn(follow(self.handle.clone(), Arc::clone(&network)));
+        self.address_sync.abort();
+        self.address_sync = tokio::spawn(sync_addresses(self.handle.clone(), Arc::clone(&network)));
         self.network = Some(network);
     }
 
-    /// Closes its network, so that nobody hears of it any more.
+    /// Closes the network, which disconnects the node.
     async fn close(&mut self) {
-        *self.through.lock().unwrap() = None;
-        self.following.abort();
-        let _ = (&mut self.following).await;
+        *self.sender_slot.lock().unwrap() = None;
+        self.address_sync.abort();
+        let _ = (&mut self.address_sync).await;
         if let Some(network) = self.network.take() {
             Arc::into_inner(network).unwrap().close().await;
         }
     }
 
-    async fn reopen(&mut self, machines: &Machines, node: u32) {
-        let network = network_at(self.address, &machines.credentials(node)).await;
+    async fn reopen(&mut self, testbed: &Testbed, node: u32) {
+        let network = network_at(self.address, &testbed.credentials(node)).await;
         self.open(network);
     }
 
@@ -131,7 +129,7 @@ impl<S: OrderedStore> Running<S> {
         self.network.as_ref().unwrap()
     }
 
-    async fn found(&self) {
+    async fn bootstrap(&self) {
         let handle = self.handle.clone();
         spawn_blocking(move || handle.found(CLUSTER, 1).unwrap().unwrap())
             .await
@@ -139,7 +137,7 @@ impl<S: OrderedStore> Running<S> {
         self.network().set_identity(CLUSTER, NodeId::FIRST);
     }
 
-    /// Joins by way of the nodes at some addresses.
+    /// Joins through the given seeds.
     fn join(&self, token: u128, seeds: Vec<String>) {
         let (network, handle) = (Arc::clone(self.network.as_ref().unwrap()), self.handle.clone());
         tokio::spawn(async move {
@@ -149,15 +147,15 @@ impl<S: OrderedStore> Running<S> {
         });
     }
 
-    async fn look<T: Send + 'static>(
+    async fn inspect<T: Send + 'static>(
         &self,
-        look: impl FnOnce(&pliantdb_cluster::Node<S>) -> T + Send + 'static,
+        read: impl FnOnce(&pliantdb_cluster::Node<S>) -> T + Send + 'static,
     ) -> T {
         let handle = self.handle.clone();
-        spawn_blocking(move || handle.look(look).unwrap()).await.unwrap()
+        spawn_blocking(move || handle.look(read).unwrap()).await.unwrap()
     }
 
-    /// How often its replicas have come to lead since these events were counted.
+    /// How often the node's replicas have become leader since it started.
     fn elections(&self) -> usize {
         let events = self.events.lock().unwrap();
         events
@@ -167,24 +165,24 @@ impl<S: OrderedStore> Running<S> {
     }
 }
 
-/// Tells a network who the node is and where others are, as the node knows it.
-async fn follow<S: OrderedStore>(handle: Handle<S>, network: Arc<Network>) {
+/// Keeps the network's identity and peer addresses in sync with the node's metadata.
+async fn sync_addresses<S: OrderedStore>(handle: Handle<S>, network: Arc<Network>) {
     loop {
-        let looking = handle.clone();
-        let looked = spawn_blocking(move || {
-            looking.look(|node| {
+        let handle_clone = handle.clone();
+        let result = spawn_blocking(move || {
+            handle_clone.look(|node| {
                 let nodes = node.meta().into_iter().flat_map(|meta| meta.nodes());
-                let places =
+                let addresses =
                     nodes.filter_map(|(id, record)| Some((*id, record.attributes.get(ADDRESS)?.clone())));
-                (node.id().zip(node.cluster()), places.collect::<Vec<_>>())
+                (node.id().zip(node.cluster()), addresses.collect::<Vec<_>>())
             })
         });
-        let Ok(Ok((identity, places))) = looked.await else {
+        let Ok(Ok((identity, addresses))) = result.await else {
             return;
         };
         if let Some((node, cluster)) = identity {
             network.set_identity(cluster, node);
-            for (other, address) in places.into_iter().filter(|(other, _)| *other != node) {
+            for (other, address) in addresses.into_iter().filter(|(other, _)| *other != node) {
                 network.set_address(other, &address);
             }
         }
@@ -198,45 +196,45 @@ fn rand_seed() -> u64 {
 }
 
 struct Cluster<S: OrderedStore> {
-    machines: Machines,
+    testbed: Testbed,
     nodes: Vec<Running<S>>,
 }
 
 impl<S: OrderedStore> Cluster<S> {
-    /// Three nodes, of which the last knows only the second.
-    async fn form(stores: impl Fn(&Machines, u32) -> (Arc<S>, Arc<S>), limits: Limits) -> Self {
-        let machines = Machines::new();
+    /// Starts three nodes. Each uses only the previous one as its seed.
+    async fn start(stores: impl Fn(&Testbed, u32) -> (Arc<S>, Arc<S>), limits: Limits) -> Self {
+        let testbed = Testbed::new();
         let mut nodes: Vec<Running<S>> = Vec::new();
         for number in 1..=3_u32 {
-            let stores = stores(&machines, number);
-            let node = Running::start(&machines, number, stores, any(), limits).await;
+            let stores = stores(&testbed, number);
+            let node = Running::start(&testbed, number, stores, any_port(), limits).await;
             match nodes.last() {
-                None => node.found().await,
+                None => node.bootstrap().await,
                 Some(last) => node.join(u128::from(number), vec![last.address.to_string()]),
             }
             nodes.push(node);
         }
-        let cluster = Self { machines, nodes };
+        let cluster = Self { testbed, nodes };
         cluster
-            .until_all(|meta| {
+            .wait_for_meta(|meta| {
                 meta.nodes().len() == 3 && meta.groups().values().all(|group| group.is_settled())
             })
             .await;
         cluster
     }
 
-    async fn until_all(&self, is_so: fn(&Meta) -> bool) {
+    async fn wait_for_meta(&self, condition: fn(&Meta) -> bool) {
         for node in &self.nodes {
-            let began = Instant::now();
-            while !node.look(move |node| node.meta().is_some_and(is_so)).await {
-                assert!(began.elapsed() < PATIENCE, "it did not become so");
+            let started = Instant::now();
+            while !node.inspect(move |node| node.meta().is_some_and(condition)).await {
+                assert!(started.elapsed() < TIMEOUT, "timed out waiting for the metadata");
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         }
     }
 
     async fn change(&self, command: MetaCommand) -> MetaOutcome {
-        let began = Instant::now();
+        let started = Instant::now();
         loop {
             for node in &self.nodes {
                 if let NodeResponse::Changed(result) = node
@@ -248,7 +246,7 @@ impl<S: OrderedStore> Cluster<S> {
                     return result.unwrap();
                 }
             }
-            assert!(began.elapsed() < PATIENCE);
+            assert!(started.elapsed() < TIMEOUT);
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -261,37 +259,42 @@ impl<S: OrderedStore> Cluster<S> {
         }
     }
 
-    async fn be_a_quorum(&self) {
+    async fn switch_to_quorum(&self) {
         self.change(MetaCommand::Switch { to: Mode::Quorum }).await;
-        self.until_all(|meta| meta.mode() == Mode::Quorum && meta.switch().is_none())
+        self.wait_for_meta(|meta| meta.mode() == Mode::Quorum && meta.switch().is_none())
             .await;
     }
 
-    /// Sets a key by whoever leads.
+    /// Sets a key through the leader.
     async fn set(&self, group: GroupId, key: &str, value: &str) -> LogPosition {
-        let began = Instant::now();
+        let started = Instant::now();
         loop {
             for node in &self.nodes {
-                match node.handle.ask_async(setting(group, key, value)).await.unwrap() {
+                match node
+                    .handle
+                    .ask_async(set_request(group, key, value))
+                    .await
+                    .unwrap()
+                {
                     NodeResponse::Written { at, result } => {
                         result.unwrap();
                         return at;
                     }
                     NodeResponse::Refused(_) => {}
-                    answer => panic!("{answer:?}"),
+                    response => panic!("{response:?}"),
                 }
             }
-            assert!(began.elapsed() < PATIENCE);
+            assert!(started.elapsed() < TIMEOUT);
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 
-    /// Reads a key at each node, as of a mark.
-    async fn is_everywhere(&self, group: GroupId, key: &str, value: &str, at: LogPosition) {
+    /// Asserts that every node returns the value when reading at `at` or later.
+    async fn assert_replicated(&self, group: GroupId, key: &str, value: &str, at: LogPosition) {
         for node in &self.nodes {
-            let began = Instant::now();
+            let started = Instant::now();
             loop {
-                let ask = NodeRequest::Read {
+                let read_request = NodeRequest::Read {
                     group,
                     request: Request::GetKey {
                         namespace: namespace(),
@@ -299,7 +302,7 @@ impl<S: OrderedStore> Cluster<S> {
                     },
                     freshness: Freshness::AtLeast(at),
                 };
-                match node.handle.ask_async(ask).await.unwrap() {
+                match node.handle.ask_async(read_request).await.unwrap() {
                     NodeResponse::Read {
                         result: Ok(Response::Value(read)),
                         ..
@@ -308,27 +311,27 @@ impl<S: OrderedStore> Cluster<S> {
                         break;
                     }
                     NodeResponse::Refused(_) => {}
-                    answer => panic!("{answer:?}"),
+                    response => panic!("{response:?}"),
                 }
-                assert!(began.elapsed() < PATIENCE);
+                assert!(started.elapsed() < TIMEOUT);
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         }
     }
 
     async fn leader(&self, group: GroupId) -> usize {
-        let began = Instant::now();
+        let started = Instant::now();
         loop {
             let mut leaders = BTreeSet::new();
             for (number, node) in self.nodes.iter().enumerate() {
-                if node.look(move |node| node.leads(group)).await {
+                if node.inspect(move |node| node.leads(group)).await {
                     leaders.insert(number);
                 }
             }
             if leaders.len() == 1 {
                 return *leaders.first().unwrap();
             }
-            assert!(began.elapsed() < PATIENCE);
+            assert!(started.elapsed() < TIMEOUT);
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -342,7 +345,7 @@ fn namespace() -> NamespaceName {
     "test".parse().unwrap()
 }
 
-fn setting(group: GroupId, key: &str, value: &str) -> NodeRequest {
+fn set_request(group: GroupId, key: &str, value: &str) -> NodeRequest {
     let key: KeyName = key.parse().unwrap();
     let action = WriteAction::ChangeKey {
         namespace: namespace(),
@@ -357,9 +360,9 @@ fn setting(group: GroupId, key: &str, value: &str) -> NodeRequest {
     NodeRequest::Write { group, operation }
 }
 
-fn rocks(machines: &Machines, node: u32) -> (Arc<RocksStore>, Arc<RocksStore>) {
+fn rocks(testbed: &Testbed, node: u32) -> (Arc<RocksStore>, Arc<RocksStore>) {
     let folder = |name: &str| -> PathBuf {
-        let folder = machines.path().join(format!("data-{node}")).join(name);
+        let folder = testbed.path().join(format!("data-{node}")).join(name);
         std::fs::create_dir_all(&folder).unwrap();
         folder
     };
@@ -370,24 +373,24 @@ fn rocks(machines: &Machines, node: u32) -> (Arc<RocksStore>, Arc<RocksStore>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_nodes_go_on_when_a_connection_is_lost_and_made_again() {
-    let mut cluster = Cluster::form(rocks, Limits::default()).await;
+async fn cluster_survives_a_disconnect_and_reconnect() {
+    let mut cluster = Cluster::start(rocks, Limits::default()).await;
     let group = cluster.database().await;
     let at = cluster.set(group, "before", "1").await;
-    cluster.is_everywhere(group, "before", "1", at).await;
-    cluster.be_a_quorum().await;
+    cluster.assert_replicated(group, "before", "1", at).await;
+    cluster.switch_to_quorum().await;
 
-    // A follower is not reached for a while; then the leader.
+    // Disconnect a follower for a while, then the leader.
     let leader = cluster.leader(group).await;
-    for gone in [(leader + 1) % 3, leader] {
-        cluster.nodes[gone].close().await;
+    for victim in [(leader + 1) % 3, leader] {
+        cluster.nodes[victim].close().await;
         let without = cluster.set(group, "without", "2").await;
-        let node = u32::try_from(gone).unwrap() + 1;
-        cluster.nodes[gone].reopen(&cluster.machines, node).await;
-        cluster.is_everywhere(group, "without", "2", without).await;
+        let node = u32::try_from(victim).unwrap() + 1;
+        cluster.nodes[victim].reopen(&cluster.testbed, node).await;
+        cluster.assert_replicated(group, "without", "2", without).await;
     }
     let last = cluster.set(group, "last", "3").await;
-    cluster.is_everywhere(group, "last", "3", last).await;
+    cluster.assert_replicated(group, "last", "3", last).await;
     for node in &cluster.nodes {
         let peers = node.network().peers();
         assert_eq!(peers.len(), 2, "{peers:?}");
@@ -402,16 +405,16 @@ async fn a_snapshot_streams_while_heartbeats_keep_their_pace() {
         ..Limits::default()
     };
     let memory: Vec<(Arc<MemoryStore>, Arc<MemoryStore>)> = (0..3).map(|_| Default::default()).collect();
-    let stores = |_: &Machines, node: u32| memory[node as usize - 1].clone();
-    let mut cluster = Cluster::form(stores, limits).await;
+    let stores = |_: &Testbed, node: u32| memory[node as usize - 1].clone();
+    let mut cluster = Cluster::start(stores, limits).await;
     let group = cluster.database().await;
-    cluster.be_a_quorum().await;
-    // One that follows both groups.
-    let (leader, of_meta) = (cluster.leader(group).await, cluster.leader(META).await);
-    let gone = (0..3).find(|node| ![leader, of_meta].contains(node)).unwrap();
-    let node = u32::try_from(gone).unwrap() + 1;
+    cluster.switch_to_quorum().await;
+    // Pick a node that leads neither group.
+    let (leader, meta_leader) = (cluster.leader(group).await, cluster.leader(META).await);
+    let victim = (0..3).find(|node| ![leader, meta_leader].contains(node)).unwrap();
+    let node = u32::try_from(victim).unwrap() + 1;
     let (address, stopped) = {
-        let stopped = cluster.nodes.remove(gone);
+        let stopped = cluster.nodes.remove(victim);
         (stopped.address, stopped)
     };
     stopped.stop().await;
@@ -420,22 +423,23 @@ async fn a_snapshot_streams_while_heartbeats_keep_their_pace() {
         cluster.set(group, &format!("{number}"), &value).await;
     }
     let before: Vec<_> = cluster.nodes.iter().map(Running::elections).collect();
-    let began = Instant::now();
-    let back = Running::start(&cluster.machines, node, memory[gone].clone(), address, limits).await;
-    cluster.nodes.insert(gone, back);
+    let started = Instant::now();
+    let back = Running::start(&cluster.testbed, node, memory[victim].clone(), address, limits).await;
+    cluster.nodes.insert(victim, back);
     let last = cluster.set(group, "last", "3").await;
-    cluster.is_everywhere(group, "last", "3", last).await;
-    cluster.is_everywhere(group, "77", &value, last).await;
-    let took = began.elapsed();
-    let back = &cluster.nodes[gone];
+    cluster.assert_replicated(group, "last", "3", last).await;
+    cluster.assert_replicated(group, "77", &value, last).await;
+    let took = started.elapsed();
+    let back = &cluster.nodes[victim];
     let events = back.events.lock().unwrap().clone();
-    let is_installed = |event: &Event| matches!(event, Event::Installed { group: of, .. } if *of == group);
+    let is_installed =
+        |event: &Event| matches!(event, Event::Installed { group: installed, .. } if *installed == group);
     assert!(events.iter().any(is_installed), "{events:?}");
     let received = back.network().counters().bytes_received;
     assert!(received > 16 << 20, "{received}");
-    // Nobody has missed a leader.
+    // The snapshot caused no election.
     assert_eq!(back.elections(), 0);
-    let others = (0..3).filter(|node| *node != gone);
+    let others = (0..3).filter(|node| *node != victim);
     let after: Vec<_> = others.map(|node| cluster.nodes[node].elections()).collect();
     assert_eq!(after, before);
     println!("{} MiB in {took:?}", received >> 20);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::node::LogPosition;
 use pliantdb_cluster::wire::ChunkData;
-use pliantdb_cluster_transport::MAX_ANSWER;
+use pliantdb_cluster_transport::MAX_RESPONSE;
 use pliantdb_core::protocol::SchemaOffer;
 use pliantdb_core::{
     CollectionName, Consistency, Error, GroupId, Message, Operation, Outcome, Position, Rejection, Request,
@@ -266,7 +266,7 @@ pub(super) enum Told {
 pub(super) fn answer_too_large(length: usize) -> Error {
     Error::AnswerTooLarge {
         length: length as u64,
-        limit: MAX_ANSWER as u64,
+        limit: MAX_RESPONSE as u64,
     }
 }
 

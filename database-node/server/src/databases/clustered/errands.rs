@@ -469,7 +469,7 @@ impl Clustered {
                 Err(match error {
                     RequestError::Unknown { .. } => NotDone::Unknown(error.to_string()),
                     RequestError::TooLarge { .. } => NotDone::Error(Error::invalid(error)),
-                    RequestError::AnswerTooLarge { length, .. } => NotDone::Error(answer_too_large(length)),
+                    RequestError::ResponseTooLarge { length, .. } => NotDone::Error(answer_too_large(length)),
                     error => NotDone::Later(error.to_string()),
                 })
             }

@@ -169,7 +169,7 @@ impl Borrowed {
             Ok(Told::Later(reason)) => Err(gone(&reason)),
             Ok(_) => Err(Error::unexpected_response()),
             Err(error @ RequestError::TooLarge { .. }) => Err(Error::invalid(error)),
-            Err(RequestError::AnswerTooLarge { length, .. }) => Err(answer_too_large(length)),
+            Err(RequestError::ResponseTooLarge { length, .. }) => Err(answer_too_large(length)),
             Err(error) => Err(gone(&error.to_string())),
         }
     }

@@ -55,9 +55,11 @@ fn says_why_it_cannot_join() {
 
 /// A certificate by somebody else than the cluster, as arguments.
 pub(super) fn certified(authority: &Authority, folder: &Path) -> Vec<String> {
-    let files = CertificateFiles::within(folder);
+    let files = CertificateFiles::in_folder(folder);
     let day = Duration::from_secs(24 * 60 * 60);
-    authority.certify(files.clone(), day, SystemTime::now()).unwrap();
+    authority
+        .issue_local(files.clone(), day, SystemTime::now())
+        .unwrap();
     let arguments = [
         ("--nodes-certificate-file", files.certificate),
         ("--nodes-key-file", files.key),

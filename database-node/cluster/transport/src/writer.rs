@@ -1,25 +1,25 @@
-//! Envelopes onto a stream.
+//! Writes envelopes to a stream.
 
 use bytes::Bytes;
 use pliantdb_cluster::wire::{Envelope, Peer};
 use pliantdb_core::protocol::prefix;
 use quinn::{Connection, SendStream};
 
-use crate::counters::{Counting, Dropped};
-use crate::framing::{Kind, MAX_ENVELOPE};
+use crate::counters::{AtomicCounters, DropReason};
+use crate::framing::{MAX_ENVELOPE, StreamKind};
 use crate::hello::Identity;
 use crate::outbox::{Class, Outbox};
 
-/// Writes to a stream of its own what waits of a class, for as long as it can; then why it cannot.
+/// Sends one class of queued messages on a dedicated stream until it fails, and returns the reason.
 pub(crate) async fn write(
     connection: &Connection,
     outbox: &Outbox,
     class: Class,
     from: Identity,
     to: Peer,
-    counting: &Counting,
+    counters: &AtomicCounters,
 ) -> String {
-    match write_all(connection, outbox, class, from, to, counting).await {
+    match write_all(connection, outbox, class, from, to, counters).await {
         Ok(never) => match never {},
         Err(reason) => reason,
     }
@@ -31,10 +31,10 @@ async fn write_all(
     class: Class,
     from: Identity,
     to: Peer,
-    counting: &Counting,
+    counters: &AtomicCounters,
 ) -> Result<std::convert::Infallible, String> {
     let mut stream = connection.open_uni().await.map_err(|error| error.to_string())?;
-    // In each packet the streams of a higher priority come first; requests and answers have 0.
+    // Higher priorities are sent first. Request streams have priority 0.
     let priority = match class {
         Class::Control => 2,
         Class::Log => 1,
@@ -42,11 +42,11 @@ async fn write_all(
     };
     stream.set_priority(priority).map_err(|error| error.to_string())?;
     stream
-        .write_all(&[Kind::Envelopes as u8])
+        .write_all(&[StreamKind::Envelopes as u8])
         .await
         .map_err(|error| error.to_string())?;
     loop {
-        outbox.filled(class).await;
+        outbox.wait_for(class).await;
         let messages = outbox.take(class);
         let count = messages.len();
         let envelope = Envelope {
@@ -58,18 +58,18 @@ async fn write_all(
         let bytes = envelope.encode().map_err(|error| error.to_string())?;
         drop(envelope);
         if bytes.len() > MAX_ENVELOPE {
-            counting.dropped(Dropped::TooLarge, count);
+            counters.dropped(DropReason::TooLarge, count);
             tracing::error!(
                 bytes = bytes.len(),
-                most = MAX_ENVELOPE,
+                limit = MAX_ENVELOPE,
                 ?to,
-                "a message to another node is too large to be sent; the group that it is of does not go on"
+                "dropped an oversized message to a peer; its group cannot make progress"
             );
             continue;
         }
         let length = bytes.len();
         send(&mut stream, bytes).await?;
-        counting.sent(count, length);
+        counters.sent(count, length);
     }
 }
 

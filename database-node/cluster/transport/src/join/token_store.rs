@@ -1,4 +1,4 @@
-//! The tokens that were given out: what they hash to, until when they are good, and whether they were used.
+//! The store of issued join tokens: their hashes, expiry times and use.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,154 +10,150 @@ use serde::{Deserialize, Serialize};
 use super::token::JoinToken;
 use crate::certificates::{CertificateError, Fingerprint, files};
 
-/// So many tokens are kept at most.
 const MAX_TOKENS: usize = 1000;
-/// How long a token that is not good any more is remembered, to say so.
-const REMEMBERED: Duration = Duration::from_secs(24 * 60 * 60);
-/// The longest that a token may be good.
+/// How long an expired token is retained, so that the error can say that it expired.
+const RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 const MAX_LIFETIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
-/// The version of the file.
+/// The version of the file format.
 const VERSION: u32 = 1;
 
-/// Why a token is not taken, or cannot be made.
+/// An error redeeming or creating a join token.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// Nobody gave it out here, or that was long ago.
+    /// This node did not issue the token, or it expired long ago.
     #[error(
-        "the token is not known here; it may be of another node or too old: have a new one made, and ask the node that made it"
+        "the token is not known to this node; it is too old or was created on another node. Create a new \
+         token and join through the node that created it"
     )]
     Unknown,
-    /// Its time is over.
-    #[error("the token has expired; have a new one made")]
+    /// The token has expired.
+    #[error("the token has expired; create a new one")]
     Expired,
     /// Another node has joined with it.
-    #[error("the token was used already, by a node with another key; have a new one made for each node")]
+    #[error("the token was already used by a node with another key; create a new token for each node")]
     Used,
-    /// It cannot be made.
+    /// The token could not be created.
     #[error("{0}")]
-    NotMade(String),
+    NotCreated(String),
     /// The file cannot be read or written.
     #[error("cannot {action} {}: {reason}", .path.display())]
     File {
-        /// What was tried, as a verb.
+        /// The failed operation, as a verb.
         action: &'static str,
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         reason: String,
     },
 }
 
-/// The tokens that a node with the authority's key has made, kept in a file as hashes. What was used stays used after a
-/// restart. One process at a time may have the file open.
+/// The join tokens that this node has issued, stored in a file as hashes. A used token stays used across restarts. Only
+/// one process may have the file open.
 #[derive(Debug)]
 pub struct JoinTokens {
     path: PathBuf,
-    made: Mutex<Vec<Made>>,
+    records: Mutex<Vec<TokenRecord>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Made {
-    /// Of the secret, in hexadecimal digits. The secret has 32 random bytes, so nobody finds it by trying.
+struct TokenRecord {
+    /// The hash of the secret, in hexadecimal. The secret is 32 random bytes, so a fast hash is safe.
     sha256: String,
     /// Seconds since the Unix epoch.
     expires: u64,
-    /// The hash of the public key that was certified for it: whoever has that key may ask again, for the answer may have
-    /// been lost.
+    /// The hash of the public key that redeemed the token. The same key may retry, in case the response was lost.
     used_by: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Kept {
+struct TokenFile {
     version: u32,
-    tokens: Vec<Made>,
+    tokens: Vec<TokenRecord>,
 }
 
 impl JoinTokens {
-    /// Those in a file, which is made with the first.
+    /// Opens the store. The file is created with the first token.
     ///
     /// # Errors
     /// [`TokenError::File`].
     pub fn open(path: &Path) -> Result<Self, TokenError> {
         let failed = |action, reason: &dyn ToString| file_error(action, path, reason);
-        let made = match files::read(path) {
+        let records = match files::read(path) {
             Ok(bytes) => {
-                let kept: Kept = serde_json::from_slice(&bytes).map_err(|error| failed("use", &error))?;
-                if kept.version != VERSION {
+                let file: TokenFile =
+                    serde_json::from_slice(&bytes).map_err(|error| failed("use", &error))?;
+                if file.version != VERSION {
                     let reason = format!(
-                        "it has version {}, and this version knows {VERSION}",
-                        kept.version
+                        "unsupported file version {}; this build supports {VERSION}",
+                        file.version
                     );
                     return Err(failed("use", &reason));
                 }
-                kept.tokens
+                file.tokens
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             Err(error) => return Err(failed("read", &error)),
         };
         Ok(Self {
             path: path.to_owned(),
-            made: Mutex::new(made),
+            records: Mutex::new(records),
         })
     }
 
-    /// Makes a token of an authority ([`crate::Authority::fingerprint`]) that is good for so long. It is on the disk when
-    /// this returns: not for tasks that must not wait.
+    /// Creates a token for a CA ([`crate::Authority::fingerprint`]) that is valid for `lifetime`. Blocks until it is
+    /// durable.
     ///
     /// # Errors
-    /// [`TokenError::NotMade`] and [`TokenError::File`].
-    pub fn make(
+    /// [`TokenError::NotCreated`] or [`TokenError::File`].
+    pub fn create(
         &self,
         authority: Fingerprint,
         lifetime: Duration,
         now: SystemTime,
     ) -> Result<JoinToken, TokenError> {
         if lifetime.is_zero() || lifetime > MAX_LIFETIME {
-            return Err(TokenError::NotMade(format!(
-                "a token cannot be good for {lifetime:?}; choose up to {MAX_LIFETIME:?}"
+            return Err(TokenError::NotCreated(format!(
+                "invalid token lifetime {lifetime:?}; it must be positive and at most {MAX_LIFETIME:?}"
             )));
         }
-        let not_made = |error: CertificateError| TokenError::NotMade(error.to_string());
-        let token = JoinToken::draw(authority).map_err(not_made)?;
-        let made = Made {
+        let not_created = |error: CertificateError| TokenError::NotCreated(error.to_string());
+        let token = JoinToken::generate(authority).map_err(not_created)?;
+        let record = TokenRecord {
             sha256: Fingerprint::of(&token.secret).to_string(),
             expires: seconds(now).saturating_add(lifetime.as_secs().max(1)),
             used_by: None,
         };
-        self.change(now, |all| {
+        self.update(now, |all| {
             if all.len() >= MAX_TOKENS {
-                return Err(TokenError::NotMade(format!(
-                    "there are {MAX_TOKENS} tokens already; wait until some have expired"
+                return Err(TokenError::NotCreated(format!(
+                    "the limit of {MAX_TOKENS} join tokens is reached; tokens are removed one day after they expire"
                 )));
             }
-            all.push(made);
+            all.push(record);
             Ok(())
         })?;
         Ok(token)
     }
 
-    /// Takes a token for a public key, of which `key` is a hash, and notes that on the disk before it returns. The same
-    /// key may come again while the token has not expired.
-    ///
-    /// # Errors
-    /// [`TokenError`].
+    /// Durably marks a token as used by the public key whose hash is `key`. The same key may redeem it again until it
+    /// expires.
     pub(crate) fn redeem(&self, secret: &[u8], key: Fingerprint, now: SystemTime) -> Result<(), TokenError> {
         let (sha256, key) = (Fingerprint::of(secret).to_string(), key.to_string());
         {
-            let all = self.made.lock().unwrap_or_else(PoisonError::into_inner);
-            // What need not be written is not.
+            let all = self.records.lock().unwrap_or_else(PoisonError::into_inner);
+            // Avoid a disk write for an invalid or repeated request.
             let found = all
                 .iter()
-                .find(|made| made.sha256 == sha256)
+                .find(|record| record.sha256 == sha256)
                 .ok_or(TokenError::Unknown)?;
             if found.is_used_by(&key, now)? {
                 return Ok(());
             }
         }
-        self.change(now, |all| {
+        self.update(now, |all| {
             let mut all = all.iter_mut();
             let found = all
-                .find(|made| made.sha256 == sha256)
+                .find(|record| record.sha256 == sha256)
                 .ok_or(TokenError::Unknown)?;
             if !found.is_used_by(&key, now)? {
                 found.used_by = Some(key);
@@ -166,31 +162,31 @@ impl JoinTokens {
         })
     }
 
-    /// Changes them on the disk, and then here.
-    fn change(
+    /// Applies a change on disk first, then in memory.
+    fn update(
         &self,
         now: SystemTime,
-        change: impl FnOnce(&mut Vec<Made>) -> Result<(), TokenError>,
+        change: impl FnOnce(&mut Vec<TokenRecord>) -> Result<(), TokenError>,
     ) -> Result<(), TokenError> {
-        let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut changed = made.clone();
-        let forgotten = seconds(now).saturating_sub(REMEMBERED.as_secs());
-        changed.retain(|made| made.expires > forgotten);
+        let mut records = self.records.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut changed = records.clone();
+        let cutoff = seconds(now).saturating_sub(RETENTION.as_secs());
+        changed.retain(|record| record.expires > cutoff);
         change(&mut changed)?;
-        let kept = Kept {
+        let file = TokenFile {
             version: VERSION,
             tokens: changed,
         };
         let failed = |reason: &dyn ToString| file_error("write", &self.path, reason);
-        let bytes = serde_json::to_vec(&kept).map_err(|error| failed(&error))?;
+        let bytes = serde_json::to_vec(&file).map_err(|error| failed(&error))?;
         files::write(&self.path, &bytes, files::SECRET).map_err(|error| failed(&error))?;
-        *made = kept.tokens;
+        *records = file.tokens;
         Ok(())
     }
 }
 
-impl Made {
-    /// Whether this key has used it already; it may when it is not an error.
+impl TokenRecord {
+    /// Whether this key has already redeemed the token. Fails if the key may not redeem it.
     fn is_used_by(&self, key: &str, now: SystemTime) -> Result<bool, TokenError> {
         if seconds(now) >= self.expires {
             return Err(TokenError::Expired);
@@ -233,20 +229,20 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_good_once_and_until_it_expires_also_after_a_restart() {
+    fn token_is_single_use_and_expires_across_restarts() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("tokens.json");
         let tokens = JoinTokens::open(&path).unwrap();
         let authority = key("authority");
-        let used = tokens.make(authority, HOUR, now()).unwrap();
-        let unused = tokens.make(authority, HOUR, now()).unwrap();
+        let used = tokens.create(authority, HOUR, now()).unwrap();
+        let unused = tokens.create(authority, HOUR, now()).unwrap();
         assert_eq!(tokens.redeem(&used.secret, key("a"), now()), Ok(()));
         for tokens in [tokens, JoinTokens::open(&path).unwrap()] {
             assert_eq!(
                 tokens.redeem(&used.secret, key("b"), now()),
                 Err(TokenError::Used)
             );
-            // Its answer may have been lost.
+            // The same key may retry, in case the response was lost.
             assert_eq!(tokens.redeem(&used.secret, key("a"), now() + HOUR / 2), Ok(()));
             assert_eq!(
                 tokens.redeem(&used.secret, key("a"), now() + HOUR),
@@ -261,7 +257,7 @@ mod tests {
         let tokens = JoinTokens::open(&path).unwrap();
         assert_eq!(tokens.redeem(&unused.secret, key("b"), now()), Ok(()));
 
-        // Hashes only, and nobody else reads them.
+        // The file holds only hashes, and only its owner can read it.
         let text = fs::read_to_string(&path).unwrap();
         for token in [&used, &unused] {
             let revealed = token.reveal();
@@ -270,9 +266,9 @@ mod tests {
         }
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
 
-        // Those of long ago are forgotten.
+        // Tokens are purged after the retention period.
         tokens
-            .make(authority, HOUR, now() + REMEMBERED + 2 * HOUR)
+            .create(authority, HOUR, now() + RETENTION + 2 * HOUR)
             .unwrap();
         assert_eq!(
             tokens.redeem(&used.secret, key("a"), now()),
@@ -281,13 +277,13 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn rejects_invalid_lifetimes_and_corrupt_files() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("tokens.json");
         let tokens = JoinTokens::open(&path).unwrap();
         for lifetime in [Duration::ZERO, 2 * MAX_LIFETIME] {
-            let refused = tokens.make(key("authority"), lifetime, now());
-            assert!(matches!(refused, Err(TokenError::NotMade(_))), "{refused:?}");
+            let refused = tokens.create(key("authority"), lifetime, now());
+            assert!(matches!(refused, Err(TokenError::NotCreated(_))), "{refused:?}");
         }
         for text in ["", "{}", "[1]", r#"{"version":2,"tokens":[]}"#] {
             fs::write(&path, text).unwrap();

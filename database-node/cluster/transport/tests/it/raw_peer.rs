@@ -1,4 +1,4 @@
-//! The other end of a connection without this crate: it can say anything.
+//! A raw QUIC peer that does not use this crate, so it can send anything.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -12,55 +12,55 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use rustls::{DigitallySignedStruct, SignatureScheme};
 
-use crate::machines::{DAY, Machines, any};
+use crate::testbed::{DAY, Testbed, any_port};
 
 pub const NODE: &[u8] = b"pliantdb-node/1";
 pub const JOIN: &[u8] = b"pliantdb-join/1";
 
-/// A certificate as a test wants it.
-pub struct Shown {
+/// A certificate and key for a raw peer.
+pub struct TestCertificate {
     chain: Vec<CertificateDer<'static>>,
     key: Vec<u8>,
 }
 
-/// What a certificate is like.
-pub struct Like {
+/// The properties of a test certificate.
+pub struct CertificateSpec {
     pub uri: Option<&'static str>,
-    pub is_for_both: bool,
-    pub from: SystemTime,
-    pub until: SystemTime,
+    pub has_client_auth: bool,
+    pub not_before: SystemTime,
+    pub not_after: SystemTime,
 }
 
-impl Default for Like {
-    /// That of a node.
+impl Default for CertificateSpec {
+    /// A valid node certificate.
     fn default() -> Self {
         Self {
             uri: Some("pliantdb://node"),
-            is_for_both: true,
-            from: SystemTime::now() - DAY,
-            until: SystemTime::now() + DAY,
+            has_client_auth: true,
+            not_before: SystemTime::now() - DAY,
+            not_after: SystemTime::now() + DAY,
         }
     }
 }
 
-impl Like {
+impl CertificateSpec {
     pub fn expired() -> Self {
         Self {
-            from: SystemTime::now() - 3 * DAY,
-            until: SystemTime::now() - DAY,
+            not_before: SystemTime::now() - 3 * DAY,
+            not_after: SystemTime::now() - DAY,
             ..Self::default()
         }
     }
 
-    pub fn of_tomorrow() -> Self {
+    pub fn not_yet_valid() -> Self {
         Self {
-            from: SystemTime::now() + DAY,
-            until: SystemTime::now() + 2 * DAY,
+            not_before: SystemTime::now() + DAY,
+            not_after: SystemTime::now() + 2 * DAY,
             ..Self::default()
         }
     }
 
-    pub fn of_a_client() -> Self {
+    pub fn for_client() -> Self {
         Self {
             uri: Some("pliantdb://client"),
             ..Self::default()
@@ -68,38 +68,38 @@ impl Like {
     }
 }
 
-impl Machines {
-    /// A certificate of this authority.
-    pub fn show(&self, like: &Like) -> Shown {
+impl Testbed {
+    /// Issues a certificate from this testbed's CA.
+    pub fn issue_custom(&self, spec: &CertificateSpec) -> TestCertificate {
         let folder = self.path().join("authority");
         let read = |name| std::fs::read_to_string(folder.join(name)).unwrap();
         let key = KeyPair::from_pem(&read("authority-key.pem")).unwrap();
         let issuer = Issuer::from_ca_cert_pem(&read("authority.pem"), key).unwrap();
         let mut parameters = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
-        let uri = like.uri.map(|uri| SanType::URI(uri.try_into().unwrap()));
+        let uri = spec.uri.map(|uri| SanType::URI(uri.try_into().unwrap()));
         parameters.subject_alt_names.extend(uri);
         parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-        if like.is_for_both {
+        if spec.has_client_auth {
             parameters
                 .extended_key_usages
                 .push(ExtendedKeyUsagePurpose::ClientAuth);
         }
-        (parameters.not_before, parameters.not_after) = (like.from.into(), like.until.into());
+        (parameters.not_before, parameters.not_after) = (spec.not_before.into(), spec.not_after.into());
         let key = KeyPair::generate().unwrap();
         let certificate = parameters.signed_by(&key, &issuer).unwrap();
-        Shown {
+        TestCertificate {
             chain: vec![certificate.der().clone()],
             key: key.serialize_der(),
         }
     }
 }
 
-impl Shown {
+impl TestCertificate {
     fn key(&self) -> PrivateKeyDer<'static> {
         PrivatePkcs8KeyDer::from(self.key.clone()).into()
     }
 
-    /// An endpoint that others can connect to, where they are greeted as node 2.
+    /// Starts a server endpoint that presents this certificate.
     pub fn listen(&self) -> Endpoint {
         let config = rustls::ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])
@@ -110,54 +110,53 @@ impl Shown {
             .unwrap();
         config.alpn_protocols = vec![NODE.to_vec(), JOIN.to_vec()];
         let config = QuicServerConfig::try_from(config).unwrap();
-        Endpoint::server(ServerConfig::with_crypto(Arc::new(config)), any()).unwrap()
+        Endpoint::server(ServerConfig::with_crypto(Arc::new(config)), any_port()).unwrap()
     }
 }
 
-/// Connects without a look at who is there.
+/// Connects without verifying the server.
 pub async fn connect(
-    shown: Option<&Shown>,
+    certificate: Option<&TestCertificate>,
     protocol: &[u8],
     to: std::net::SocketAddr,
-) -> Result<Plain, ConnectionError> {
+) -> Result<RawConnection, ConnectionError> {
     let config = rustls::ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Anybody));
-    let mut config = match shown {
-        Some(shown) => config
-            .with_client_auth_cert(shown.chain.clone(), shown.key())
+        .with_custom_certificate_verifier(Arc::new(NoVerifier));
+    let mut config = match certificate {
+        Some(certificate) => config
+            .with_client_auth_cert(certificate.chain.clone(), certificate.key())
             .unwrap(),
         None => config.with_no_client_auth(),
     };
     config.alpn_protocols = vec![protocol.to_vec()];
     let config = ClientConfig::new(Arc::new(QuicClientConfig::try_from(config).unwrap()));
-    let endpoint = Endpoint::client(any()).unwrap();
+    let endpoint = Endpoint::client(any_port()).unwrap();
     let connection = endpoint.connect_with(config, to, "anybody").unwrap().await?;
-    Ok(Plain {
+    Ok(RawConnection {
         _endpoint: endpoint,
         connection,
     })
 }
 
-/// A connection.
-pub struct Plain {
+pub struct RawConnection {
     _endpoint: Endpoint,
     pub connection: Connection,
 }
 
-impl Plain {
-    /// Says who it is, and waits for the answer.
-    pub async fn greet(&self, cluster: u128, peer: Peer, process: u64) -> Option<Vec<u8>> {
+impl RawConnection {
+    /// Sends a `Hello` and waits for the `Welcome`.
+    pub async fn handshake(&self, cluster: u128, peer: Peer, process: u64) -> Option<Vec<u8>> {
         let hello = postcard::to_extend(&(cluster, peer, process), vec![1]).unwrap();
-        let (_, mut receive) = self.say(&hello).await?;
+        let (_, mut receive) = self.send_first(&hello).await?;
         let welcome = receive.read_to_end(1 << 20).await.ok()?;
         (!welcome.is_empty()).then_some(welcome)
     }
 
-    /// Says something first.
-    pub async fn say(&self, first: &[u8]) -> Option<(SendStream, RecvStream)> {
+    /// Sends `first` as the handshake message.
+    pub async fn send_first(&self, first: &[u8]) -> Option<(SendStream, RecvStream)> {
         let (mut send, receive) = self.connection.open_bi().await.ok()?;
         let mut bytes = Vec::new();
         framed(first, &mut bytes).unwrap();
@@ -166,7 +165,7 @@ impl Plain {
         Some((send, receive))
     }
 
-    /// Waits until it is closed, and says why.
+    /// Waits for the connection to close, and returns the code and reason.
     pub async fn closed(&self) -> (u64, String) {
         match self.connection.closed().await {
             ConnectionError::ApplicationClosed(close) => (
@@ -183,9 +182,9 @@ fn provider() -> Arc<rustls::crypto::CryptoProvider> {
 }
 
 #[derive(Debug)]
-struct Anybody;
+struct NoVerifier;
 
-impl ServerCertVerifier for Anybody {
+impl ServerCertVerifier for NoVerifier {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

@@ -1,4 +1,4 @@
-//! The text that is handed to a node that is to join.
+//! Join tokens and their string form.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,42 +9,41 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use crate::certificates::{CertificateError, Fingerprint};
 
-/// What a token's text begins with.
 const PREFIX: &str = "pliant-join-v1.";
-/// The bytes of a fingerprint, and of a secret.
-const HALF: usize = 32;
+/// The length in bytes of both the fingerprint and the secret.
+const PART_LENGTH: usize = 32;
 
-/// What a node needs to get its certificate: the fingerprint of the cluster's authority, so that it knows whom to trust,
-/// and a secret, so that it is trusted. It is good once.
+/// A single-use credential for obtaining a node certificate. It holds the CA's fingerprint, which authenticates the
+/// cluster, and a secret, which authenticates the joining node.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
     pub(crate) authority: Fingerprint,
-    pub(crate) secret: [u8; HALF],
+    pub(crate) secret: [u8; PART_LENGTH],
 }
 
-/// A text that is not a token. It is not repeated: most of it may be one.
+/// The string is not a join token. The error omits the input, which may contain most of a secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this is not a token to join with: one begins with {PREFIX:?}, followed by {} letters, digits, - and _; it is to be \
-     copied whole",
-    (2 * HALF * 4).div_ceil(3)
+    "malformed join token: expected {PREFIX:?} followed by {} letters, digits, - and _; copy the whole token",
+    (2 * PART_LENGTH * 4).div_ceil(3)
 )]
 pub struct MalformedToken;
 
 impl JoinToken {
-    pub(crate) fn draw(authority: Fingerprint) -> Result<Self, CertificateError> {
-        let mut secret = [0; HALF];
-        rand::fill(&mut secret).map_err(|_| CertificateError::making("no randomness"))?;
+    pub(crate) fn generate(authority: Fingerprint) -> Result<Self, CertificateError> {
+        let mut secret = [0; PART_LENGTH];
+        rand::fill(&mut secret)
+            .map_err(|_| CertificateError::generation("the random number generator failed"))?;
         Ok(Self { authority, secret })
     }
 
-    /// Of whom its bearer takes a certificate.
+    /// Returns the fingerprint of the cluster CA.
     #[must_use]
     pub fn authority(&self) -> Fingerprint {
         self.authority
     }
 
-    /// Its text: a secret.
+    /// Returns the token as a string, including its secret.
     #[must_use]
     pub fn reveal(&self) -> String {
         let bytes = [self.authority.0, self.secret].concat();
@@ -58,7 +57,7 @@ impl FromStr for JoinToken {
     fn from_str(text: &str) -> Result<Self, MalformedToken> {
         let text = text.trim().strip_prefix(PREFIX).ok_or(MalformedToken)?;
         let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| MalformedToken)?;
-        let (authority, secret) = bytes.split_first_chunk::<HALF>().ok_or(MalformedToken)?;
+        let (authority, secret) = bytes.split_first_chunk::<PART_LENGTH>().ok_or(MalformedToken)?;
         Ok(Self {
             authority: Fingerprint(*authority),
             secret: secret.try_into().map_err(|_| MalformedToken)?,
@@ -66,7 +65,7 @@ impl FromStr for JoinToken {
     }
 }
 
-/// Without the secret.
+/// Omits the secret.
 impl fmt::Debug for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("JoinToken")
@@ -82,18 +81,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_what_its_text_says_and_shows_no_secret_otherwise() {
-        let token = JoinToken::draw(Fingerprint::of(b"authority")).unwrap();
+    fn round_trips_and_debug_hides_the_secret() {
+        let token = JoinToken::generate(Fingerprint::of(b"authority")).unwrap();
         let text = token.reveal();
         assert_eq!(format!(" {text}\n").parse(), Ok(token.clone()));
         let secret = text.strip_prefix(PREFIX).unwrap();
         assert!(!format!("{token:?}").contains(&secret[43..]));
-        assert_ne!(JoinToken::draw(token.authority).unwrap(), token);
+        assert_ne!(JoinToken::generate(token.authority).unwrap(), token);
     }
 
     #[test]
-    fn what_is_not_whole_is_no_token() {
-        let text = JoinToken::draw(Fingerprint::of(b"authority")).unwrap().reveal();
+    fn rejects_truncated_or_extended_tokens() {
+        let text = JoinToken::generate(Fingerprint::of(b"authority"))
+            .unwrap()
+            .reveal();
         for end in 0..text.len() {
             assert_eq!(text[..end].parse::<JoinToken>(), Err(MalformedToken));
         }
@@ -102,7 +103,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_a_token_or_is_not(text in ".*", rest in "[A-Za-z0-9_-]{80,90}") {
+        fn parsing_never_panics(text in ".*", rest in "[A-Za-z0-9_-]{80,90}") {
             let _ = text.parse::<JoinToken>();
             let _ = format!("{PREFIX}{rest}").parse::<JoinToken>();
         }

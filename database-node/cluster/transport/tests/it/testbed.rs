@@ -1,4 +1,4 @@
-//! What tests start: an authority, nodes' certificates, networks.
+//! Test fixtures: a CA, node certificates, networks and messages.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -14,19 +14,18 @@ use pliantdb_conformance::ports::lasting_address;
 use pliantdb_core::GroupId;
 use tempfile::TempDir;
 
-/// The cluster of all tests.
+/// The cluster ID in all tests.
 pub const CLUSTER: u128 = 7;
 pub const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// How long anything is waited for.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// An authority, and a folder for what it issues.
-pub struct Machines {
+/// A CA, and a temporary directory for its certificates.
+pub struct Testbed {
     pub folder: TempDir,
     pub authority: Arc<Authority>,
 }
 
-impl Machines {
+impl Testbed {
     pub fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let authority =
@@ -41,22 +40,22 @@ impl Machines {
         self.folder.path()
     }
 
-    /// A certificate of a node.
+    /// Loads or issues a node's certificate.
     pub fn credentials(&self, node: u32) -> Credentials {
-        let files = CertificateFiles::within(&self.path().join(format!("node-{node}")));
+        let files = CertificateFiles::in_folder(&self.path().join(format!("node-{node}")));
         match files.certificate.exists() {
             true => Credentials::open(files).unwrap(),
             false => self.issue(&files),
         }
     }
 
-    /// Issues a certificate into files, with the key that is there or a new one.
+    /// Issues a certificate into `files`, reusing an existing key.
     pub fn issue(&self, files: &CertificateFiles) -> Credentials {
-        let certified = self.authority.certify(files.clone(), DAY, SystemTime::now());
+        let certified = self.authority.issue_local(files.clone(), DAY, SystemTime::now());
         certified.unwrap()
     }
 
-    /// The network of a node on any port.
+    /// Binds a node's network on a free port.
     pub fn network(&self, node: u32) -> Network {
         self.network_with(node, Options::default())
     }
@@ -68,8 +67,8 @@ impl Machines {
     }
 }
 
-/// Any port.
-pub fn any() -> SocketAddr {
+/// A loopback address with an ephemeral port.
+pub fn any_port() -> SocketAddr {
     (Ipv4Addr::LOCALHOST, 0).into()
 }
 
@@ -81,20 +80,20 @@ pub fn peer(node: u32) -> Peer {
     Peer::Node(id(node))
 }
 
-/// The network of a node at an address where another was just closed.
+/// Binds a network at an address that another has just released, retrying until it is free.
 pub async fn network_at(address: SocketAddr, credentials: &Credentials) -> Network {
-    let began = Instant::now();
+    let start = Instant::now();
     loop {
         match Network::bind(address, credentials.clone(), Options::default()) {
             Ok(network) => return network,
-            Err(error) => assert!(began.elapsed() < PATIENCE, "{error}"),
+            Err(error) => assert!(start.elapsed() < TIMEOUT, "{error}"),
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 
-/// Starts a network whose envelopes come out of what this returns.
-pub fn hear(network: &Network) -> Receiver<(Instant, Envelope)> {
+/// Starts a network and returns a channel of the envelopes that it receives.
+pub fn start_receiving(network: &Network) -> Receiver<(Instant, Envelope)> {
     let (sender, receiver) = channel();
     network.start(Hooks::new(receive(sender)));
     receiver
@@ -103,13 +102,13 @@ pub fn hear(network: &Network) -> Receiver<(Instant, Envelope)> {
 pub fn receive(sender: Sender<(Instant, Envelope)>) -> impl Fn(Envelope, usize) + Send + Sync + 'static {
     let sender = std::sync::Mutex::new(sender);
     move |envelope, _| {
-        // Fails only when the test is over.
+        // Fails only after the test has ended.
         let _ = sender.lock().unwrap().send((Instant::now(), envelope));
     }
 }
 
-/// Tells one where the other is.
-pub fn tell(network: &Network, node: u32, other: &Network) {
+/// Gives `network` the address of `other`.
+pub fn introduce(network: &Network, node: u32, other: &Network) {
     assert!(network.set_address(id(node), &other.local_address().to_string()));
 }
 
@@ -122,7 +121,7 @@ pub fn envelope(from: u32, to: u32, messages: Vec<Message>) -> Envelope {
     }
 }
 
-/// A small message with a number.
+/// A numbered heartbeat.
 pub fn beat(number: u64) -> Message {
     Message::NodeHeartbeat(NodeHeartbeat {
         process: 0,
@@ -130,7 +129,7 @@ pub fn beat(number: u64) -> Message {
     })
 }
 
-/// The numbers of those in envelopes.
+/// The numbers of the heartbeats in `envelopes`.
 pub fn beats(envelopes: impl IntoIterator<Item = Envelope>) -> Vec<u64> {
     let messages = envelopes.into_iter().flat_map(|envelope| envelope.messages);
     let numbers = messages.filter_map(|message| match message {
@@ -140,7 +139,7 @@ pub fn beats(envelopes: impl IntoIterator<Item = Envelope>) -> Vec<u64> {
     numbers.collect()
 }
 
-/// A large one.
+/// A snapshot chunk.
 pub fn chunk(number: u32, bytes: usize) -> Message {
     Message::Chunk(FetchedChunk {
         group: GroupId::new(1),
@@ -153,7 +152,7 @@ pub fn chunk(number: u32, bytes: usize) -> Message {
     })
 }
 
-/// What replicates a log, of so many bytes.
+/// A Raft append with a payload of `bytes`.
 pub fn append(from: u32, to: u32, bytes: usize) -> Message {
     let entry = WireEntry {
         term: 1,
@@ -175,11 +174,10 @@ pub fn append(from: u32, to: u32, bytes: usize) -> Message {
     })
 }
 
-/// Waits until something is so.
-pub async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !is_so() {
-        assert!(began.elapsed() < PATIENCE, "it did not become so: {what}");
+pub async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+    let start = Instant::now();
+    while !condition() {
+        assert!(start.elapsed() < TIMEOUT, "timed out waiting until {what}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

@@ -1,0 +1,294 @@
+//! Outgoing connections, with reconnection and backoff.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use aws_lc_rs::rand;
+use pliantdb_cluster::NodeId;
+use pliantdb_cluster::wire::Peer;
+use quinn::{Connection, VarInt};
+use tokio::sync::watch;
+
+use crate::codes::CloseCode;
+use crate::diagnostics::{describe_error, failure_reason};
+use crate::hello::{Hello, Identity, MAX_WELCOME, Welcome};
+use crate::outbox::Class;
+use crate::reader::{self, CloseReason};
+use crate::remote::Remote;
+use crate::shared::Shared;
+use crate::{address, framing, tls, writer};
+
+/// Timeout for connecting, including the handshake.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+/// A connection that lasts this long resets the backoff.
+const STABLE_AFTER: Duration = Duration::from_secs(2);
+
+/// Maintains the connection to a node: connects on demand, and backs off after a failure.
+pub(crate) async fn maintain(shared: Arc<Shared>, remote: Arc<Remote>) {
+    let dialer = Dialer {
+        identity: shared.identity.subscribe(),
+        address: remote.address_changes(),
+        failures: 0,
+        attempts: 0,
+        last_reason: String::new(),
+        shared: Arc::clone(&shared),
+        remote: Arc::clone(&remote),
+    };
+    remote.stop.run_until_cancelled(dialer.run()).await;
+    remote.outbox.close(&shared.counters);
+    if let Some(connection) = remote
+        .link
+        .send_replace(crate::remote::Link::default())
+        .connection
+    {
+        connection.close(
+            CloseCode::Done.into(),
+            b"the peer was removed, or this node is shutting down",
+        );
+    }
+}
+
+struct Dialer {
+    shared: Arc<Shared>,
+    remote: Arc<Remote>,
+    identity: watch::Receiver<Option<Identity>>,
+    address: watch::Receiver<String>,
+    /// Consecutive failures, which determine the backoff.
+    failures: u32,
+    attempts: usize,
+    last_reason: String,
+}
+
+struct Connected {
+    connection: Connection,
+    us: Identity,
+    them: Identity,
+}
+
+impl Dialer {
+    async fn run(mut self) {
+        loop {
+            self.remote.outbox.open();
+            tokio::select! {
+                () = self.remote.outbox.wait_for_any() => {}
+                () = self.remote.connect_requested.notified() => {}
+            }
+            let us = *self.identity.borrow_and_update();
+            let address = self.address.borrow_and_update().clone();
+            let connected = match us {
+                Some(us) => self.connect(us, &address).await,
+                None => Err("this node has not joined a cluster yet".to_owned()),
+            };
+            match connected {
+                Ok(connected) => self.drive(connected, &address).await,
+                Err(reason) => self.record_failure(&address, reason),
+            }
+            self.remote.outbox.close(&self.shared.counters);
+            tokio::select! {
+                () = tokio::time::sleep(backoff(self.failures)) => {}
+                // Skip the backoff if the peer has connected to us, or if our identity or its address has changed.
+                () = self.remote.peer_seen.notified() => self.failures = 0,
+                Ok(()) = self.identity.changed() => self.failures = 0,
+                Ok(()) = self.address.changed() => self.failures = 0,
+            }
+        }
+    }
+
+    async fn connect(&mut self, us: Identity, address: &str) -> Result<Connected, String> {
+        self.attempts = self.attempts.wrapping_add(1);
+        let connected = connect(&self.shared, us, address, self.attempts).await;
+        let (connection, welcome) = connected?;
+        let node = self.remote.node;
+        match verify_peer(node, us, &welcome) {
+            Ok(them) => Ok(Connected { connection, us, them }),
+            Err(reason) => {
+                connection.close(CloseCode::WrongPeer.into(), reason.as_bytes());
+                Err(reason)
+            }
+        }
+    }
+
+    /// Sends on a connection until it closes, or our identity or the peer's address changes.
+    async fn drive(&mut self, connected: Connected, address: &str) {
+        let Connected { connection, us, them } = connected;
+        let node = self.remote.node;
+        let since = Instant::now();
+        self.shared.counters.connection_opened();
+        tracing::debug!(%node, address, "connected to peer");
+        self.remote.link.send_modify(|link| {
+            link.connection = Some(connection.clone());
+            link.reason.clear();
+        });
+        let to = Peer::Node(node);
+        let (outbox, counters) = (&self.remote.outbox, &self.shared.counters);
+        let (code, reason) = tokio::select! {
+            reason = writer::write(&connection, outbox, Class::Control, us, to, counters) => (CloseCode::Done, reason),
+            reason = writer::write(&connection, outbox, Class::Log, us, to, counters) => (CloseCode::Done, reason),
+            reason = writer::write(&connection, outbox, Class::Bulk, us, to, counters) => (CloseCode::Done, reason),
+            fault = receive_as_joiner(&self.shared, &connection, us, them) => fault,
+            error = connection.closed() => (CloseCode::Done, describe_error(&error)),
+            Ok(()) = self.identity.changed() => (CloseCode::Done, "this node's identity changed".to_owned()),
+            Ok(()) = self.address.changed() => (CloseCode::Done, "the peer's address changed".to_owned()),
+        };
+        let reason = failure_reason(&connection, reason);
+        connection.close(code.into(), reason.as_bytes());
+        tracing::debug!(%node, address, reason, "outgoing peer connection closed");
+        self.failures = match since.elapsed() >= STABLE_AFTER {
+            true => 0,
+            false => self.failures.saturating_add(1),
+        };
+        self.last_reason.clear();
+        self.remote.link.send_modify(|link| {
+            link.connection = None;
+            link.reason = reason;
+        });
+    }
+
+    fn record_failure(&mut self, address: &str, reason: String) {
+        self.failures = self.failures.saturating_add(1);
+        self.shared.counters.connection_failed();
+        if self.last_reason != reason {
+            let node = self.remote.node;
+            tracing::warn!(%node, address, reason, "cannot connect to peer; retrying");
+            self.last_reason.clone_from(&reason);
+        }
+        self.remote.link.send_modify(|link| {
+            link.failures += 1;
+            link.reason = reason;
+        });
+    }
+}
+
+/// Exponential backoff with jitter, so that nodes do not reconnect in lockstep.
+fn backoff(failures: u32) -> Duration {
+    let longest = INITIAL_BACKOFF
+        .saturating_mul(1 << failures.min(10).saturating_sub(1))
+        .min(MAX_BACKOFF);
+    let mut random = [0];
+    // If this fails, there is merely no jitter.
+    let _ = rand::fill(&mut random);
+    longest / 2 + longest / 2 * u32::from(random[0]) / 256
+}
+
+/// Reads from an outgoing connection. Only a joining node receives envelopes on one.
+async fn receive_as_joiner(
+    shared: &Shared,
+    connection: &Connection,
+    us: Identity,
+    them: Identity,
+) -> CloseReason {
+    if us.node().is_some() {
+        return std::future::pending().await;
+    }
+    connection.set_max_concurrent_uni_streams(VarInt::from_u32(1));
+    loop {
+        let stream = match connection.accept_uni().await {
+            Ok(stream) => stream,
+            Err(error) => return (CloseCode::Done, describe_error(&error)),
+        };
+        if let Err(fault) = reader::read(shared, stream, them).await {
+            return fault;
+        }
+    }
+}
+
+/// Checks that the peer is the expected node, and returns its identity.
+fn verify_peer(node: NodeId, us: Identity, welcome: &Welcome) -> Result<Identity, String> {
+    let Some(them) = welcome.identity else {
+        return Err(format!(
+            "expected node {node} at this address, but found a node that has not joined a cluster"
+        ));
+    };
+    if them.peer != Peer::Node(node) {
+        return Err(format!(
+            "found {:?} at this address instead of node {node}, whose address has changed",
+            them.peer
+        ));
+    }
+    if us.node().is_some() && us.cluster != them.cluster {
+        return Err(format!(
+            "the node at this address belongs to cluster {:x}, but this node belongs to cluster {:x}",
+            them.cluster, us.cluster
+        ));
+    }
+    Ok(them)
+}
+
+/// Connects to `host:port` and performs the handshake. Each `attempt` prefers another of the host's IP addresses.
+pub(crate) async fn connect(
+    shared: &Shared,
+    us: Identity,
+    address: &str,
+    attempt: usize,
+) -> Result<(Connection, Welcome), String> {
+    let connecting = async {
+        let mut resolved = address::resolve(address).await?;
+        resolved.retain(|resolved| address::is_reachable(shared.local, *resolved));
+        let first = attempt % resolved.len().max(1);
+        resolved.rotate_left(first);
+        // Build the configuration for each connection, to pick up a renewed certificate.
+        let config = tls::client(&shared.credentials).map_err(|error| error.to_string())?;
+        let endpoint = shared
+            .endpoint()
+            .ok_or_else(|| "this node is shutting down".to_owned())?;
+        let connecting = address::connect_any(resolved, move |to| {
+            let (endpoint, config) = (endpoint.clone(), config.clone());
+            async move {
+                let connecting = endpoint.connect_with(config, to, tls::SERVER_NAME);
+                let connection = connecting.map_err(|error| error.to_string())?.await;
+                connection.map_err(|error| describe_error(&error))
+            }
+        });
+        let connection = connecting.await?;
+        match handshake(shared, us, &connection).await {
+            Ok(welcome) => Ok((connection, welcome)),
+            Err(reason) => Err(failure_reason(&connection, reason)),
+        }
+    };
+    let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
+    connected.unwrap_or_else(|_| Err("the connection attempt timed out".to_owned()))
+}
+
+async fn handshake(shared: &Shared, us: Identity, connection: &Connection) -> Result<Welcome, String> {
+    let (mut send, mut receive) = connection.open_bi().await.map_err(|error| error.to_string())?;
+    let hello = Hello {
+        from: us,
+        process: shared.process,
+    };
+    framing::write_one(&mut send, &hello).await?;
+    let welcome: Welcome = framing::read_one(&mut receive, MAX_WELCOME).await?;
+    if welcome.process == shared.process {
+        let reason = "the address refers to this node itself".to_owned();
+        connection.close(CloseCode::WrongPeer.into(), reason.as_bytes());
+        return Err(reason);
+    }
+    Ok(welcome)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backoff_doubles_to_the_maximum_with_jitter() {
+        for failures in 0..100 {
+            let longest = match failures {
+                0 | 1 => INITIAL_BACKOFF,
+                2 => 2 * INITIAL_BACKOFF,
+                3 => 4 * INITIAL_BACKOFF,
+                4 => 8 * INITIAL_BACKOFF,
+                5 => 16 * INITIAL_BACKOFF,
+                _ => MAX_BACKOFF,
+            };
+            let backoff = backoff(failures);
+            assert!(
+                backoff >= longest / 2 && backoff <= longest,
+                "{failures}: {backoff:?}"
+            );
+        }
+        let backoffs: std::collections::BTreeSet<_> = (0..100).map(|_| backoff(50)).collect();
+        assert!(backoffs.len() > 10);
+    }
+}
