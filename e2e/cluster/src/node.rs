@@ -133,12 +133,12 @@ fn obey(handle: &Handle<RocksStore>, index: usize, order: Order) -> Result<Repor
         ..Report::default()
     };
     match order {
-        Order::Found => handle.found(1, 0)??,
+        Order::Found => handle.bootstrap(1, 0)??,
         Order::Join => handle.join(index as u128, vec![Peer::Node(NodeId::new(1))])?,
         Order::Look => {}
         Order::Create(count) => report.is_done = create(handle, count)?,
         Order::Switch => {
-            let answer = handle.ask(NodeRequest::Change(MetaCommand::Switch { to: Mode::Quorum }))?;
+            let answer = handle.request(NodeRequest::Change(MetaCommand::Switch { to: Mode::Quorum }))?;
             report.is_done = matches!(answer, NodeResponse::Changed(Ok(_)));
         }
         Order::Write {
@@ -157,7 +157,7 @@ fn create(handle: &Handle<RocksStore>, count: usize) -> Result<bool, Failure> {
     let slots = SlotCount::try_from(4)?;
     let asks = (0..count).map(|number| {
         let name = database(number)?;
-        Ok(handle.ask_async(NodeRequest::Change(MetaCommand::CreateDatabase { name, slots })))
+        Ok(handle.request_async(NodeRequest::Change(MetaCommand::CreateDatabase { name, slots })))
     });
     let asks: Vec<_> = asks.collect::<Result<_, Failure>>()?;
     for answer in futures::executor::block_on(futures::future::join_all(asks)) {
@@ -172,7 +172,7 @@ fn create(handle: &Handle<RocksStore>, count: usize) -> Result<bool, Failure> {
 
 /// The shards that this node leads, by the number of their database.
 fn led(handle: &Handle<RocksStore>) -> Result<BTreeMap<usize, GroupId>, Failure> {
-    let led = handle.look(|node| {
+    let led = handle.inspect(|node| {
         let meta = node.meta().into_iter();
         let groups = meta.flat_map(|meta| meta.groups());
         let led = groups.filter_map(|(group, record)| {
@@ -192,7 +192,7 @@ fn write(
     writers: usize,
     time: Duration,
 ) -> Result<Vec<u32>, Failure> {
-    let groups = handle.look(|node| node.meta().map_or(0, |meta| meta.groups().len() - 1))?;
+    let groups = handle.inspect(|node| node.meta().map_or(0, |meta| meta.groups().len() - 1))?;
     let setting = Setting::new()?;
     let end = Instant::now() + time;
     std::thread::scope(|scope| {
@@ -213,7 +213,7 @@ fn write(
                             return Ok::<_, Failure>(latencies);
                         }
                         key += 1;
-                        let answer = handle.ask(setting.ask(group, &database, key % 10_000)?)?;
+                        let answer = handle.request(setting.ask(group, &database, key % 10_000)?)?;
                         if is_written(&answer)? {
                             let micros = start.elapsed().as_micros();
                             latencies.push(u32::try_from(micros).unwrap_or(u32::MAX));
@@ -234,7 +234,7 @@ fn write(
 }
 
 fn measure(handle: &Handle<RocksStore>, report: &mut Report) -> Result<(), Failure> {
-    let (nodes, groups, settled, is_quorum, leads) = handle.look(|node| {
+    let (nodes, groups, settled, is_quorum, leads) = handle.inspect(|node| {
         let Some(meta) = node.meta() else {
             return (0, 0, 0, false, 0);
         };
@@ -253,7 +253,7 @@ fn measure(handle: &Handle<RocksStore>, report: &mut Report) -> Result<(), Failu
     (report.is_quorum, report.leads) = (is_quorum, leads);
     let process = Process::this();
     (report.cpu, report.resident) = (process.cpu()?, process.resident()?);
-    let (log, turns) = (handle.log_counters(), handle.turn_counters());
+    let (log, turns) = (handle.log_counters(), handle.event_loop_counters());
     (report.syncs, report.batches) = (log.syncs, log.batches);
     (report.sent, report.steps) = (turns.sent, turns.steps);
     Ok(())

@@ -65,7 +65,7 @@ impl Cluster {
             cluster.handles.get(index).map(|place| place.set(handle.clone()));
             cluster.drivers.push(driver);
             match index {
-                0 => handle.found(1, 0)??,
+                0 => handle.bootstrap(1, 0)??,
                 _ => handle.join(index as u128, vec![Peer::Node(NodeId::new(1))])?,
             }
             cluster.wait(move |node| node.meta().is_some_and(|meta| meta.nodes().len() == index + 1))?;
@@ -98,7 +98,7 @@ impl Cluster {
     ) -> Result<(), Failure> {
         let began = Instant::now();
         for driver in &self.drivers {
-            while !driver.handle().look(is_so.clone())? {
+            while !driver.handle().inspect(is_so.clone())? {
                 if began.elapsed() > PATIENCE {
                     return Err("the cluster did not come to where it was to be".into());
                 }
@@ -112,7 +112,7 @@ impl Cluster {
         let began = Instant::now();
         while began.elapsed() < PATIENCE {
             for driver in &self.drivers {
-                match driver.handle().ask(NodeRequest::Change(command.clone()))? {
+                match driver.handle().request(NodeRequest::Change(command.clone()))? {
                     NodeResponse::Changed(Ok(_)) => return Ok(()),
                     NodeResponse::Changed(Err(rejection)) => return Err(rejection.into()),
                     _ => {}
@@ -127,7 +127,7 @@ impl Cluster {
     fn led(&self) -> Result<BTreeMap<usize, Vec<(GroupId, DatabaseName)>>, Failure> {
         let mut led = BTreeMap::new();
         for (index, driver) in self.drivers.iter().enumerate() {
-            let here: Vec<(GroupId, DatabaseName)> = driver.handle().look(|node| {
+            let here: Vec<(GroupId, DatabaseName)> = driver.handle().inspect(|node| {
                 let meta = node.meta().into_iter();
                 let groups = meta.flat_map(|meta| meta.groups());
                 let led = groups.filter_map(|(group, record)| {
@@ -190,7 +190,7 @@ pub fn run() -> Result<(), Failure> {
     for driver in &cluster.drivers {
         eprintln!(
             "throughput: {:?} {:?}",
-            driver.handle().turn_counters(),
+            driver.handle().event_loop_counters(),
             driver.handle().log_counters()
         );
     }
@@ -223,7 +223,7 @@ fn write(
         number += 1;
         let (group, database) = groups.get(number % groups.len()).ok_or("no group")?;
         let ask = setting.ask(*group, database, (number / groups.len()) as u64 % 1000)?;
-        Ok::<_, Failure>(handle.ask_async(ask))
+        Ok::<_, Failure>(handle.request_async(ask))
     };
     block_on(async {
         let mut under_way = FuturesUnordered::new();

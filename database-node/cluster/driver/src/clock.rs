@@ -1,31 +1,31 @@
-//! The clocks of this machine, as the core wants them.
+//! The system clocks, in the form that the core expects.
 
 use std::time::{Duration, Instant, SystemTime};
 
 use pliantdb_cluster::Now;
 
-/// A steady clock and that of the wall.
+/// A monotonic clock and the wall clock.
 ///
-/// The steady one is the system's monotonic clock. On Linux it stands still while the machine is suspended: a machine that
-/// sleeps while it leads can answer a read by a lease that is over when it wakes. Servers are not to be suspended.
+/// On Linux the monotonic clock stops during suspend, so a leader that resumes could serve a read under an expired
+/// lease. Hosts must not be suspended.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Clock {
-    beginning: Instant,
+    origin: Instant,
 }
 
 impl Clock {
     pub(crate) fn start() -> Self {
         Self {
-            beginning: Instant::now(),
+            origin: Instant::now(),
         }
     }
 
     pub(crate) fn now(self) -> Now {
-        let steady = nanos(self.beginning.elapsed());
-        // Before 1970 time stamps are made of those before them.
+        let monotonic = nanos(self.origin.elapsed());
+        // A wall clock before 1970 reads as 0; the core then derives timestamps from earlier ones.
         let wall = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         Now {
-            monotonic: pliantdb_cluster::Instant::from_nanos(steady),
+            monotonic: pliantdb_cluster::Instant::from_nanos(monotonic),
             wall_ms: u64::try_from(wall.unwrap_or_default().as_millis()).unwrap_or(u64::MAX),
         }
     }

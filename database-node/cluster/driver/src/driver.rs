@@ -1,4 +1,4 @@
-//! A node that runs, and its end.
+//! Starting and stopping a node.
 
 use std::io;
 use std::sync::mpsc::channel;
@@ -12,49 +12,49 @@ use pliantdb_storage::store::OrderedStore;
 use tokio::sync::{Semaphore, watch};
 
 use crate::clock::Clock;
+use crate::event_loop::{EventLoop, PendingRequests};
 use crate::failure::{Failure, OpenError, Stopped};
-use crate::handle::{Handle, Known};
+use crate::handle::{Handle, MetaView};
 use crate::inbox::Inbox;
-use crate::standings::Standings;
+use crate::lease_states::LeaseStates;
 use crate::transport::Transport;
-use crate::turns::{Askers, Turns};
 use crate::{log_writer, tasks};
 
-/// How much may wait for a node.
+/// Queue limits of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Options {
-    /// So many questions may be without an answer at once; whoever asks one more waits.
-    pub max_asks: usize,
-    /// So many envelopes may wait for the node's thread; one more is dropped.
+    /// Maximum number of requests in flight. Further callers wait.
+    pub max_requests: usize,
+    /// Maximum number of envelopes queued for the node thread. Further envelopes are dropped.
     pub max_envelopes: usize,
-    /// So many bytes those of them may have together whose size is told ([`Handle::receive_sized`]); what does not fit is
-    /// dropped, but for the first that waits.
+    /// Maximum total size of queued envelopes whose size is known ([`Handle::receive_sized`]). An envelope that does
+    /// not fit is dropped, unless it is the first in the queue.
     pub max_envelope_bytes: usize,
 }
 
 impl Default for Options {
     fn default() -> Self {
         Self {
-            max_asks: 16_384,
+            max_requests: 16_384,
             max_envelopes: 1024,
             max_envelope_bytes: 64 << 20,
         }
     }
 }
 
-/// A node that runs in this process until it is stopped or dropped, which are the same.
+/// A running node. Dropping it stops it.
 ///
-/// How much memory waits is bounded: what is asked and received by [`Options`], what is to be written by what the core has
-/// under way at most. What is committed and to be applied is not: it waits for the state's store.
+/// [`Options`] bounds the queued requests and envelopes, and the core's in-flight limits bound the pending log writes.
+/// The queue of committed entries waiting for the state store is unbounded.
 pub struct Driver<L: OrderedStore> {
     handle: Handle<L>,
     threads: Vec<(&'static str, JoinHandle<()>)>,
 }
 
 impl<L: OrderedStore> Driver<L> {
-    /// Starts a node on its two stores: `log` is written with a sync wherever the core wants one, `state` is flushed when
-    /// it says so. `watch` hears which states of shards there are: of those that are found before this returns, on this
-    /// thread, later on the applier's. `on_event` hears what the node tells of, on the node's thread. Neither may wait.
+    /// Starts a node on its two stores. The core decides when `log` is synced and `state` is flushed. `watch` is
+    /// notified of shard states: of existing ones on this thread before the call returns, of later ones on the applier
+    /// thread. `on_event` runs on the node thread. Neither callback may block.
     ///
     /// # Errors
     /// [`OpenError`].
@@ -72,92 +72,95 @@ impl<L: OrderedStore> Driver<L> {
         let tick = settings.timing.tick;
         let (applier, found) = Applier::open(state, settings.apply_version, watch)?;
         let node = Node::open(settings, Arc::clone(&log), found, now)?;
-        let (know, known) = watch::channel(Known {
+        let (meta_sender, meta_receiver) = watch::channel(MetaView {
             meta: node.shared_meta(),
             applied: node.meta_applied(),
         });
         let handle = Handle {
-            known,
+            meta_view: meta_receiver,
             inbox: Arc::new(Inbox::new(options.max_envelopes, options.max_envelope_bytes)),
-            places: Arc::new(Semaphore::new(options.max_asks.min(Semaphore::MAX_PERMITS))),
-            turns: Arc::default(),
+            permits: Arc::new(Semaphore::new(options.max_requests.min(Semaphore::MAX_PERMITS))),
+            event_loop: Arc::default(),
             log: Arc::default(),
-            standings: Arc::default(),
+            lease_states: Arc::default(),
             clock,
         };
         let mut driver = Self {
             handle: handle.clone(),
             threads: Vec::new(),
         };
-        let (writes, to_write) = channel();
-        let (task, to_do) = channel();
-        let counting = Arc::clone(&handle.log);
-        driver.start("log", move |inbox| {
-            log_writer::run(&log, &to_write, inbox, &counting);
+        let (writes, write_queue) = channel();
+        let (task, task_queue) = channel();
+        let counters = Arc::clone(&handle.log);
+        driver.spawn_thread("log", move |inbox| {
+            log_writer::run(&log, &write_queue, inbox, &counters);
         })?;
-        driver.start("applier", move |inbox| tasks::run(applier, &to_do, inbox))?;
-        let turns = Turns {
+        driver.spawn_thread("applier", move |inbox| tasks::run(applier, &task_queue, inbox))?;
+        let event_loop = EventLoop {
             node,
             clock,
             tick,
-            ticked: now.monotonic,
+            last_tick: now.monotonic,
             inbox: Arc::clone(&handle.inbox),
             writes,
             tasks: task,
             transport,
             on_event: Box::new(on_event),
-            counting: Arc::clone(&handle.turns),
-            askers: Askers::default(),
-            founder: None,
+            counters: Arc::clone(&handle.event_loop),
+            pending: PendingRequests::default(),
+            pending_bootstrap: None,
             written: 0,
             persisted: 0,
-            standings: Arc::clone(&handle.standings),
-            known: know,
+            lease_states: Arc::clone(&handle.lease_states),
+            meta_view: meta_sender,
         };
-        driver.start("core", move |_| turns.run())?;
+        driver.spawn_thread("core", move |_| event_loop.run())?;
         Ok(driver)
     }
 
-    /// What can be asked of it.
+    /// Returns the handle for sending requests.
     #[must_use]
     pub fn handle(&self) -> &Handle<L> {
         &self.handle
     }
 
-    /// Stops the node and waits for its threads. What is in the log's queue is written before; whoever still waits for an
-    /// answer is told that none will come.
+    /// Stops the node and joins its threads. Queued log writes complete first. Pending requests fail with [`Stopped`].
     ///
     /// # Errors
-    /// [`Failure`], when it had stopped by itself before.
+    /// The [`Failure`], if the node had already failed.
     pub fn stop(mut self) -> Result<(), Failure> {
-        self.end();
+        self.shut_down();
         match self.handle.failure() {
             Some(failure) => Err(failure),
             None => Ok(()),
         }
     }
 
-    fn end(&mut self) {
-        self.handle.inbox.end(Stopped::ByOwner);
-        self.handle.places.close();
+    fn shut_down(&mut self) {
+        self.handle.inbox.close(Stopped::ByOwner);
+        self.handle.permits.close();
         for (name, thread) in self.threads.drain(..).rev() {
-            // Whoever drops it in a callback is one of them, and does not wait for itself.
+            // A callback may drop the driver on one of these threads, which must not join itself.
             if thread.thread().id() != thread::current().id() && thread.join().is_err() {
                 self.handle.inbox.fail(Failure::Panicked(name));
             }
         }
     }
 
-    fn start(&mut self, name: &'static str, run: impl FnOnce(&Inbox<L>) + Send + 'static) -> io::Result<()> {
-        let ending = Ending {
+    fn spawn_thread(
+        &mut self,
+        name: &'static str,
+        run: impl FnOnce(&Inbox<L>) + Send + 'static,
+    ) -> io::Result<()> {
+        let guard = ExitGuard {
             name,
             inbox: Arc::clone(&self.handle.inbox),
-            places: Arc::downgrade(&self.handle.places),
-            standings: Arc::clone(&self.handle.standings),
+            permits: Arc::downgrade(&self.handle.permits),
+            lease_states: Arc::clone(&self.handle.lease_states),
         };
         let thread = thread::Builder::new()
             .name(format!("node-{name}"))
-            .spawn(move || run(&ending.inbox))?;
+            .spawn(move || run(&guard.inbox))?;
         self.threads.push((name, thread));
         Ok(())
     }
@@ -165,31 +168,31 @@ impl<L: OrderedStore> Driver<L> {
 
 impl<L: OrderedStore> Drop for Driver<L> {
     fn drop(&mut self) {
-        self.end();
+        self.shut_down();
     }
 }
 
-/// Sees to it that a thread that ends before it should does not leave others waiting.
-struct Ending<L: OrderedStore> {
+/// Fails the node and wakes all waiters if a thread exits early.
+struct ExitGuard<L: OrderedStore> {
     name: &'static str,
     inbox: Arc<Inbox<L>>,
-    places: Weak<Semaphore>,
-    standings: Arc<Standings>,
+    permits: Weak<Semaphore>,
+    lease_states: Arc<LeaseStates>,
 }
 
-impl<L: OrderedStore> Drop for Ending<L> {
+impl<L: OrderedStore> Drop for ExitGuard<L> {
     fn drop(&mut self) {
         if thread::panicking() {
             self.inbox.fail(Failure::Panicked(self.name));
         }
-        if self.inbox.ended().is_some() {
-            self.standings.withdraw();
+        if self.inbox.stop_reason().is_some() {
+            self.lease_states.clear();
         }
-        // Whoever waits for a place to ask is told too.
-        if self.inbox.ended().is_some()
-            && let Some(places) = self.places.upgrade()
+        // Also wake callers that are waiting for a permit.
+        if self.inbox.stop_reason().is_some()
+            && let Some(permits) = self.permits.upgrade()
         {
-            places.close();
+            permits.close();
         }
     }
 }

@@ -1,46 +1,47 @@
-//! Why a node does not run any more.
+//! Errors that stop a node or prevent it from starting.
 
 use pliantdb_storage::StorageError;
 use pliantdb_storage::store::StoreError;
 
-/// Why a node could not go on. Only a new start tells what its stores have.
+/// A fatal node error. The contents of the stores are unknown until the node restarts.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum Failure {
-    /// A batch of the log could not be written or synced. After that a later success would mean nothing.
-    #[error("the log of the node cannot be written: {0}")]
+    /// A log batch could not be written or synced. A later successful write would not prove durability.
+    #[error("cannot write the node's log: {0}")]
     Log(StoreError),
-    /// The core could not use its log.
-    #[error("the log of the node cannot be used: {0}")]
+    /// The core could not access its log.
+    #[error("cannot access the node's log: {0}")]
     Core(String),
-    /// The state of the shards could not be written.
-    #[error("the state of the node's shards cannot be written: {0}")]
+    /// The shard state could not be written.
+    #[error("cannot write the node's shard state: {0}")]
     State(StorageError),
-    /// A mistake of this program.
-    #[error("the thread of the node's {0} has panicked")]
+    /// The named thread panicked, which is a bug.
+    #[error("the node's {0} thread panicked")]
     Panicked(&'static str),
 }
 
-/// Why an answer will not come. What was asked may have been done, or may yet be: by other nodes, or after the next start.
+/// The node stopped before responding. The request may have been executed, or may still be by other nodes or after a
+/// restart.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum Stopped {
-    /// Its owner has stopped it.
+    /// The owner stopped the node.
     #[error("the node was stopped")]
     ByOwner,
-    /// It could not go on.
+    /// The node failed.
     #[error("the node has stopped: {0}")]
     Failed(#[from] Failure),
 }
 
-/// Why a node could not be started.
+/// An error starting a node.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Its log cannot be read.
-    #[error("the log of the node cannot be read: {0}")]
+    /// The log could not be read.
+    #[error("cannot read the node's log: {0}")]
     Log(#[from] StoreError),
-    /// The state of its shards cannot be read.
-    #[error("the state of the node's shards cannot be read: {0}")]
+    /// The shard state could not be read.
+    #[error("cannot read the node's shard state: {0}")]
     State(#[from] StorageError),
-    /// The system gave no thread.
-    #[error("no thread can be started: {0}")]
+    /// A thread could not be spawned.
+    #[error("cannot spawn a thread: {0}")]
     Thread(#[from] std::io::Error),
 }

@@ -1,4 +1,4 @@
-//! What can be asked of a node that runs.
+//! The request API of a running node.
 
 use std::future::Future;
 use std::pin::pin;
@@ -17,30 +17,30 @@ use pliantdb_storage::store::OrderedStore;
 use tokio::sync::{Semaphore, TryAcquireError, oneshot, watch};
 
 use crate::clock::Clock;
+use crate::event_loop::{self, EventLoopCounters};
 use crate::failure::{Failure, Stopped};
-use crate::inbox::{Answering, Asker, Inbox, Incoming, Waiter};
+use crate::inbox::{Inbox, Incoming, Requester, ResponseCallback, Waiter};
+use crate::lease_states::LeaseStates;
 use crate::log_writer::{self, LogCounters};
-use crate::standings::Standings;
-use crate::turns::{self, TurnCounters};
 
-/// What a node knows of its cluster.
+/// A node's view of the cluster metadata.
 #[derive(Debug, Clone, Default)]
-pub struct Known {
-    /// It; `None` until it knows something.
+pub struct MetaView {
+    /// The metadata; `None` until the node has received any.
     pub meta: Option<Arc<Meta>>,
-    /// Up to which entry of the meta group's log that is applied.
+    /// The applied index of the meta group's log.
     pub applied: u64,
 }
 
-/// A node that runs in this process. Clones are handles of the same; none of them keeps it running.
+/// A cloneable handle to a running node. It does not keep the node running.
 pub struct Handle<L: OrderedStore> {
     pub(crate) inbox: Arc<Inbox<L>>,
-    /// How many more may ask.
-    pub(crate) places: Arc<Semaphore>,
-    pub(crate) turns: Arc<turns::Counting>,
-    pub(crate) log: Arc<log_writer::Counting>,
-    pub(crate) known: watch::Receiver<Known>,
-    pub(crate) standings: Arc<Standings>,
+    /// Limits the requests in flight.
+    pub(crate) permits: Arc<Semaphore>,
+    pub(crate) event_loop: Arc<event_loop::AtomicCounters>,
+    pub(crate) log: Arc<log_writer::AtomicCounters>,
+    pub(crate) meta_view: watch::Receiver<MetaView>,
+    pub(crate) lease_states: Arc<LeaseStates>,
     pub(crate) clock: Clock,
 }
 
@@ -48,121 +48,125 @@ impl<L: OrderedStore> Clone for Handle<L> {
     fn clone(&self) -> Self {
         Self {
             inbox: Arc::clone(&self.inbox),
-            places: Arc::clone(&self.places),
-            turns: Arc::clone(&self.turns),
+            permits: Arc::clone(&self.permits),
+            event_loop: Arc::clone(&self.event_loop),
             log: Arc::clone(&self.log),
-            known: self.known.clone(),
-            standings: Arc::clone(&self.standings),
+            meta_view: self.meta_view.clone(),
+            lease_states: Arc::clone(&self.lease_states),
             clock: self.clock,
         }
     }
 }
 
 impl<L: OrderedStore> Handle<L> {
-    /// Asks the node something, and waits for the answer: at first for a place, when [`crate::Options::max_asks`] wait
-    /// already. On a thread that may wait; tasks use [`Handle::ask_async`].
+    /// Sends a request to the node and blocks until it responds. If [`crate::Options::max_requests`] are in flight, it
+    /// first waits for a permit. Async code uses [`Handle::request_async`].
     ///
     /// # Errors
-    /// [`Stopped`], when no answer will come.
-    pub fn ask(&self, ask: NodeRequest) -> Result<NodeResponse, Stopped> {
-        wait_for(self.ask_async(ask))
+    /// [`Stopped`] if the node stops before responding.
+    pub fn request(&self, request: NodeRequest) -> Result<NodeResponse, Stopped> {
+        block_on(self.request_async(request))
     }
 
-    /// [`Handle::ask`] for tasks, of any runtime. What was asked goes on when the future is dropped after its first poll.
+    /// The async version of [`Handle::request`], for any runtime. Dropping the future does not cancel a submitted
+    /// request.
     ///
     /// # Errors
-    /// As [`Handle::ask`].
-    pub async fn ask_async(&self, ask: NodeRequest) -> Result<NodeResponse, Stopped> {
-        let place = Arc::clone(&self.places).acquire_owned().await;
-        let (answer, answered) = oneshot::channel();
-        let place = place.map_err(|_| self.stopped())?;
-        let asker = Asker::new(Waiter::Task(answer), place);
-        self.inbox.put(Incoming::Ask(ask, asker))?;
-        answered.await.map_err(|_| self.stopped())
+    /// See [`Handle::request`].
+    pub async fn request_async(&self, request: NodeRequest) -> Result<NodeResponse, Stopped> {
+        let permit = Arc::clone(&self.permits).acquire_owned().await;
+        let (sender, receiver) = oneshot::channel();
+        let permit = permit.map_err(|_| self.stopped())?;
+        let requester = Requester::new(Waiter::Task(sender), permit);
+        self.inbox.put(Incoming::Request(request, requester))?;
+        receiver.await.map_err(|_| self.stopped())
     }
 
-    /// The mark of everything that anybody was told of by now in a group which this node leads beyond doubt, if all of it is
-    /// applied here: what is read of the replica here from now on is as if there were one copy. `None` when only the node can
-    /// tell ([`NodeRequest::Await`]).
+    /// Returns [`Handle::read_index`] if this node has also applied the log up to it, so that a local read is
+    /// linearizable. On `None`, send [`NodeRequest::Await`] to the node instead.
     #[must_use]
-    pub fn readable(&self, group: GroupId) -> Option<LogPosition> {
+    pub fn applied_read_index(&self, group: GroupId) -> Option<LogPosition> {
         let now = self.clock.now().monotonic;
-        self.standings
-            .read(group, |standing| standing.applied_read_index(now))
+        self.lease_states
+            .read(group, |lease| lease.applied_read_index(now))
     }
 
-    /// The same, whether it is applied here or not.
+    /// Returns a read index that covers every response given so far, if this node leads the group under a valid lease.
     #[must_use]
-    pub fn told(&self, group: GroupId) -> Option<LogPosition> {
+    pub fn read_index(&self, group: GroupId) -> Option<LogPosition> {
         let now = self.clock.now().monotonic;
-        self.standings.read(group, |standing| standing.read_index(now))
+        self.lease_states.read(group, |lease| lease.read_index(now))
     }
 
-    /// A mark that has everything which was read so far of the replica of a group that is here; `None` when that answers nobody.
+    /// Returns a log position that covers everything read so far from the local replica; `None` if it serves no reads.
     #[must_use]
     pub fn committed(&self, group: GroupId) -> Option<LogPosition> {
-        self.standings.of(group).map(|standing| standing.committed())
+        self.lease_states.get(group).map(|lease| lease.committed())
     }
 
-    /// Whether the replica of a group that is here is known to have a mark.
+    /// Whether the local replica is known to have reached a log position.
     #[must_use]
-    pub fn has(&self, group: GroupId, mark: LogPosition) -> bool {
-        self.standings
-            .of(group)
-            .is_some_and(|standing| standing.has_applied(mark))
+    pub fn has_position(&self, group: GroupId, position: LogPosition) -> bool {
+        self.lease_states
+            .get(group)
+            .is_some_and(|lease| lease.has_applied(position))
     }
 
-    /// Asks the node something without waiting; `done` is called exactly once: with the answer, on the node's thread, where it
-    /// must not wait, or when no answer will come, by whoever finds that out.
+    /// Sends a request without blocking. `done` is called exactly once: with the response on the node thread, where it
+    /// must not block, or with [`Stopped`] on whichever thread detects that the node has stopped.
     ///
     /// # Errors
-    /// What was asked and `done`, which was not called, when [`crate::Options::max_asks`] wait already.
-    #[expect(clippy::result_large_err, reason = "given back as it came, and rarely")]
-    pub fn try_ask<F>(&self, ask: NodeRequest, done: F) -> Result<(), (NodeRequest, F)>
+    /// Returns the request and the uncalled `done` if [`crate::Options::max_requests`] are in flight.
+    #[expect(
+        clippy::result_large_err,
+        reason = "returns the request unchanged, and rarely"
+    )]
+    pub fn try_request<F>(&self, request: NodeRequest, done: F) -> Result<(), (NodeRequest, F)>
     where
         F: FnOnce(Result<NodeResponse, Stopped>) + Send + 'static,
     {
-        let place = match Arc::clone(&self.places).try_acquire_owned() {
-            Ok(place) => place,
-            Err(TryAcquireError::NoPermits) => return Err((ask, done)),
+        let permit = match Arc::clone(&self.permits).try_acquire_owned() {
+            Ok(permit) => permit,
+            Err(TryAcquireError::NoPermits) => return Err((request, done)),
             Err(TryAcquireError::Closed) => {
                 done(Err(self.stopped()));
                 return Ok(());
             }
         };
         let inbox = Arc::clone(&self.inbox);
-        let answering = Answering::new(move |answer| done(answer.ok_or_else(|| why_stopped(&inbox))));
-        let asker = Asker::new(Waiter::Call(answering), place);
-        // Whoever waits with what is dropped is told.
-        let _ = self.inbox.put(Incoming::Ask(ask, asker));
+        let callback =
+            ResponseCallback::new(move |response| done(response.ok_or_else(|| stop_reason(&inbox))));
+        let requester = Requester::new(Waiter::Call(callback), permit);
+        // On failure the requester is dropped, which calls `done`.
+        let _ = self.inbox.put(Incoming::Request(request, requester));
         Ok(())
     }
 
-    /// Gives the node an envelope that another has sent to it. It is dropped when [`crate::Options::max_envelopes`] wait
-    /// already, or the node has ended.
+    /// Delivers an envelope from another node. Drops it if [`crate::Options::max_envelopes`] are queued or the node has
+    /// stopped.
     pub fn receive(&self, envelope: Envelope) {
         self.inbox.receive(envelope, 0);
     }
 
-    /// [`Handle::receive`] of an envelope that had so many bytes on its way. It is dropped too when
-    /// [`crate::Options::max_envelope_bytes`] wait already.
+    /// Like [`Handle::receive`], for an envelope whose encoded size is known. Also drops it if it would exceed
+    /// [`crate::Options::max_envelope_bytes`].
     pub fn receive_sized(&self, envelope: Envelope, bytes: usize) {
         self.inbox.receive(envelope, bytes);
     }
 
-    /// Founds a cluster of this node alone, and waits until that is on the disk. `cluster` and `token` are drawn at random
-    /// by the caller.
+    /// Bootstraps a single-node cluster and waits until that is durable. The caller picks `cluster` and `token` at
+    /// random.
     ///
     /// # Errors
-    /// [`Stopped`], and within it what [`Node::found`] says.
-    pub fn found(&self, cluster: u128, token: u128) -> Result<Result<(), BootstrapError>, Stopped> {
-        let (done, founded) = oneshot::channel();
-        self.inbox.put(Incoming::Found { cluster, token, done })?;
-        wait_for(founded).map_err(|_| self.stopped())
+    /// [`Stopped`], or the inner error of [`Node::bootstrap`].
+    pub fn bootstrap(&self, cluster: u128, token: u128) -> Result<Result<(), BootstrapError>, Stopped> {
+        let (done, receiver) = oneshot::channel();
+        self.inbox.put(Incoming::Bootstrap { cluster, token, done })?;
+        block_on(receiver).map_err(|_| self.stopped())
     }
 
-    /// Asks nodes of a cluster to be one of them, until one answers: [`Node::join`]. That it has joined is an event. A node
-    /// that was started again before it had joined is to ask with the same token.
+    /// Contacts the seeds until one admits the node ([`Node::join`]); an event reports success. A node that restarts
+    /// before it has joined must use the same token.
     ///
     /// # Errors
     /// [`Stopped`].
@@ -171,12 +175,12 @@ impl<L: OrderedStore> Handle<L> {
             .put(Incoming::Call(Box::new(move |node| node.join(token, seeds))))
     }
 
-    /// Tells the node how much room there is on its disks; as long as it is not enough, now and then.
+    /// Reports the free disk space to the node. Repeat the call periodically while space is short.
     ///
     /// # Errors
     /// [`Stopped`].
-    pub fn set_room(&self, room: FreeSpaceLevel) -> Result<(), Stopped> {
-        self.inbox.put(Incoming::Space(room))
+    pub fn set_disk_space(&self, space: FreeSpaceLevel) -> Result<(), Stopped> {
+        self.inbox.put(Incoming::Space(space))
     }
 
     /// Passes new measurements to the node.
@@ -194,7 +198,7 @@ impl<L: OrderedStore> Handle<L> {
     /// [`Stopped`].
     pub fn rebalance_progress(&self) -> Result<Option<RebalanceProgress>, Stopped> {
         let clock = self.clock;
-        self.look(move |node| node.rebalance_progress(clock.now()))
+        self.inspect(move |node| node.rebalance_progress(clock.now()))
     }
 
     /// For tests: see [`Node::hold_switches`].
@@ -206,76 +210,74 @@ impl<L: OrderedStore> Handle<L> {
             .put(Incoming::Call(Box::new(move |node| node.hold_switches(hold))))
     }
 
-    /// Looks at the node, on its thread: that is to be quick.
+    /// Runs a closure on the node thread. The closure must be quick.
     ///
     /// # Errors
     /// [`Stopped`].
-    pub fn look<T: Send + 'static>(
+    pub fn inspect<T: Send + 'static>(
         &self,
-        look: impl FnOnce(&Node<L>) -> T + Send + 'static,
+        read: impl FnOnce(&Node<L>) -> T + Send + 'static,
     ) -> Result<T, Stopped> {
-        let (done, seen) = oneshot::channel();
+        let (done, receiver) = oneshot::channel();
         let call = move |node: &mut Node<L>| {
-            // Fails only when nobody waits any more.
-            let _ = done.send(look(node));
+            // Fails only if the caller has stopped waiting.
+            let _ = done.send(read(node));
         };
         self.inbox.put(Incoming::Call(Box::new(call)))?;
-        wait_for(seen).map_err(|_| self.stopped())
+        block_on(receiver).map_err(|_| self.stopped())
     }
 
-    /// What the node knows of its cluster, and when that changes.
+    /// Subscribes to the node's view of the cluster metadata.
     #[must_use]
-    pub fn known(&self) -> watch::Receiver<Known> {
-        self.known.clone()
+    pub fn meta_view(&self) -> watch::Receiver<MetaView> {
+        self.meta_view.clone()
     }
 
-    /// Why the node could not go on, when it could not.
+    /// Returns the fatal error, if the node has failed.
     #[must_use]
     pub fn failure(&self) -> Option<Failure> {
-        match self.inbox.ended() {
+        match self.inbox.stop_reason() {
             Some(Stopped::Failed(failure)) => Some(failure),
             Some(Stopped::ByOwner) | None => None,
         }
     }
 
-    /// What was written to the log so far.
+    /// Returns the log writer's counters.
     #[must_use]
     pub fn log_counters(&self) -> LogCounters {
-        self.log.counters()
+        self.log.load()
     }
 
-    /// What the node's thread has done so far.
+    /// Returns the node thread's counters.
     #[must_use]
-    pub fn turn_counters(&self) -> TurnCounters {
-        self.turns.counters(self.inbox.dropped())
+    pub fn event_loop_counters(&self) -> EventLoopCounters {
+        self.event_loop.load(self.inbox.dropped())
     }
 
-    /// Why no answer will come.
     fn stopped(&self) -> Stopped {
-        why_stopped(&self.inbox)
+        stop_reason(&self.inbox)
     }
 }
 
-fn why_stopped<L: OrderedStore>(inbox: &Inbox<L>) -> Stopped {
-    inbox.ended().unwrap_or_else(|| match thread::panicking() {
-        // The thread of the node, which is about to say so.
+fn stop_reason<L: OrderedStore>(inbox: &Inbox<L>) -> Stopped {
+    inbox.stop_reason().unwrap_or_else(|| match thread::panicking() {
+        // This is the node thread, unwinding before it has recorded the failure.
         true => Stopped::Failed(Failure::Panicked("core")),
         false => Stopped::ByOwner,
     })
 }
 
-/// Wakes a thread that waits for a future.
-struct Waiting(Thread);
+struct ThreadWaker(Thread);
 
-impl Wake for Waiting {
+impl Wake for ThreadWaker {
     fn wake(self: Arc<Self>) {
         self.0.unpark();
     }
 }
 
-/// Waits for a future, in which nothing needs a runtime.
-fn wait_for<F: Future>(future: F) -> F::Output {
-    let waker = Waker::from(Arc::new(Waiting(thread::current())));
+/// Blocks on a future that needs no runtime.
+fn block_on<F: Future>(future: F) -> F::Output {
+    let waker = Waker::from(Arc::new(ThreadWaker(thread::current())));
     let mut context = Context::from_waker(&waker);
     let mut future = pin!(future);
     loop {

@@ -1,4 +1,4 @@
-//! What waits for the node, in the order in which it came.
+//! The node thread's FIFO input queue.
 
 use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,17 +13,16 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::failure::{Failure, Stopped};
 
-/// Does something with the node on its thread.
+/// A closure to run on the node thread.
 pub(crate) type Call<L> = Box<dyn FnOnce(&mut Node<L>) + Send>;
 
-/// Something for the node.
 pub(crate) enum Incoming<L: pliantdb_storage::store::OrderedStore> {
-    Ask(node::NodeRequest, Asker),
+    Request(node::NodeRequest, Requester),
     Receive(Envelope),
     Persisted(u64),
     Done(TaskResult),
     Space(FreeSpaceLevel),
-    Found {
+    Bootstrap {
         cluster: u128,
         token: u128,
         done: oneshot::Sender<Result<(), BootstrapError>>,
@@ -31,116 +30,112 @@ pub(crate) enum Incoming<L: pliantdb_storage::store::OrderedStore> {
     Call(Call<L>),
 }
 
-/// Who waits for an answer, and the place that this takes.
-pub(crate) struct Asker {
+/// The recipient of a response, with the permit that its request holds.
+pub(crate) struct Requester {
     waiter: Waiter,
-    place: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 }
 
-/// Who is told the answer.
 pub(crate) enum Waiter {
-    /// A task or a thread, which hears of the end when this is dropped.
+    /// A task or thread. Dropping the sender signals that the node has stopped.
     Task(oneshot::Sender<NodeResponse>),
-    /// Whoever is to be called.
-    Call(Answering),
+    Call(ResponseCallback),
 }
 
-/// Calls somebody once, at the latest when it is dropped: with `None` then, for no answer will come.
-pub(crate) struct Answering(Option<Box<dyn FnOnce(Option<NodeResponse>) + Send>>);
+/// A callback that runs exactly once. If dropped before the response, it runs with `None`.
+pub(crate) struct ResponseCallback(Option<Box<dyn FnOnce(Option<NodeResponse>) + Send>>);
 
-impl Asker {
-    pub(crate) fn new(waiter: Waiter, place: OwnedSemaphorePermit) -> Self {
-        Self { waiter, place }
+impl Requester {
+    pub(crate) fn new(waiter: Waiter, permit: OwnedSemaphorePermit) -> Self {
+        Self { waiter, permit }
     }
 
-    pub(crate) fn answer(self, answer: NodeResponse) {
-        let Self { waiter, place } = self;
-        // Before others are told, so that those who ask again at once find a place.
-        drop(place);
+    pub(crate) fn respond(self, response: NodeResponse) {
+        let Self { waiter, permit } = self;
+        // Release the permit first, so that a caller that sends its next request at once finds one.
+        drop(permit);
         match waiter {
-            Waiter::Task(waiting) => {
-                // Fails only when nobody waits any more.
-                let _ = waiting.send(answer);
+            Waiter::Task(sender) => {
+                // Fails only if the caller has stopped waiting.
+                let _ = sender.send(response);
             }
-            Waiter::Call(mut answering) => answering.call(Some(answer)),
+            Waiter::Call(mut callback) => callback.call(Some(response)),
         }
     }
 }
 
-impl Answering {
+impl ResponseCallback {
     pub(crate) fn new(call: impl FnOnce(Option<NodeResponse>) + Send + 'static) -> Self {
         Self(Some(Box::new(call)))
     }
 
-    fn call(&mut self, answer: Option<NodeResponse>) {
+    fn call(&mut self, response: Option<NodeResponse>) {
         if let Some(call) = self.0.take()
-            // If it panics, that is its own affair: others wait for this thread.
-            && catch_unwind(AssertUnwindSafe(|| call(answer))).is_err()
+            // A panicking callback must not take down the node thread.
+            && catch_unwind(AssertUnwindSafe(|| call(response))).is_err()
         {
-            tracing::error!("a callback panicked on the thread of the node");
+            tracing::error!("a callback panicked on the node thread");
         }
     }
 }
 
-impl Drop for Answering {
+impl Drop for ResponseCallback {
     fn drop(&mut self) {
         self.call(None);
     }
 }
 
-/// The node's thread takes all that waits at once, so that it costs others little.
+/// The node thread drains the whole queue at once, which keeps lock contention low.
 pub(crate) struct Inbox<L: pliantdb_storage::store::OrderedStore> {
     state: Mutex<State<L>>,
-    is_filled: Condvar,
+    has_input: Condvar,
     max_envelopes: usize,
     max_envelope_bytes: usize,
 }
 
 struct State<L: pliantdb_storage::store::OrderedStore> {
-    waiting: Vec<Incoming<L>>,
+    queue: Vec<Incoming<L>>,
     envelopes: usize,
-    /// Of all envelopes that wait.
     envelope_bytes: usize,
-    /// Of the envelopes that found no room.
+    /// Envelopes dropped because the queue was full.
     dropped: u64,
-    /// How many of what waits are no writes.
+    /// Queued inputs other than writes.
     urgent: usize,
-    /// For what the node's thread has to be woken.
-    awaits: Awaits,
-    ended: Option<Stopped>,
+    wake_on: WakeOn,
+    stop_reason: Option<Stopped>,
 }
 
-/// What the node's thread waits for.
+/// Which inputs wake the node thread.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum Awaits {
-    /// It does something.
+enum WakeOn {
+    /// The thread is running.
     #[default]
     Nothing,
-    /// For anything but another write.
+    /// Any input except a write.
     Urgent,
     Anything,
 }
 
 impl<L: pliantdb_storage::store::OrderedStore> Incoming<L> {
     fn is_write(&self) -> bool {
-        matches!(self, Self::Ask(node::NodeRequest::Write { .. }, _))
+        matches!(self, Self::Request(node::NodeRequest::Write { .. }, _))
     }
 }
 
 impl<L: pliantdb_storage::store::OrderedStore> Inbox<L> {
     pub(crate) fn new(max_envelopes: usize, max_envelope_bytes: usize) -> Self {
         let state = State {
-            waiting: Vec::new(),
+            queue: Vec::new(),
             envelopes: 0,
             envelope_bytes: 0,
             dropped: 0,
             urgent: 0,
-            awaits: Awaits::Nothing,
-            ended: None,
+            wake_on: WakeOn::Nothing,
+            stop_reason: None,
         };
         Self {
             state: Mutex::new(state),
-            is_filled: Condvar::new(),
+            has_input: Condvar::new(),
             max_envelopes,
             max_envelope_bytes,
         }
@@ -150,22 +145,22 @@ impl<L: pliantdb_storage::store::OrderedStore> Inbox<L> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Puts something in; when the node has ended, it is dropped.
+    /// Queues an input, or drops it if the node has stopped.
     pub(crate) fn put(&self, incoming: Incoming<L>) -> Result<(), Stopped> {
         let mut state = self.state();
-        if let Some(ended) = &state.ended {
-            let ended = ended.clone();
+        if let Some(stop_reason) = &state.stop_reason {
+            let stop_reason = stop_reason.clone();
             drop(state);
-            return Err(ended);
+            return Err(stop_reason);
         }
         let is_urgent = !incoming.is_write();
-        state.waiting.push(incoming);
+        state.queue.push(incoming);
         self.wake(state, is_urgent);
         Ok(())
     }
 
-    /// Puts an envelope of so many bytes in, or drops it when too many wait, or too large ones. The first that waits may
-    /// have any size.
+    /// Queues an envelope, or drops it if the count or byte limit is reached. The first queued envelope may have any
+    /// size.
     pub(crate) fn receive(&self, envelope: Envelope, bytes: usize) {
         let mut state = self.state();
         let fits = state.envelope_bytes.saturating_add(bytes) <= self.max_envelope_bytes;
@@ -173,80 +168,84 @@ impl<L: pliantdb_storage::store::OrderedStore> Inbox<L> {
             state.dropped += 1;
             return;
         }
-        if state.ended.is_none() {
+        if state.stop_reason.is_none() {
             state.envelopes += 1;
             state.envelope_bytes += bytes;
-            state.waiting.push(Incoming::Receive(envelope));
+            state.queue.push(Incoming::Receive(envelope));
             self.wake(state, true);
         }
     }
 
     fn wake(&self, mut state: MutexGuard<'_, State<L>>, is_urgent: bool) {
         state.urgent += usize::from(is_urgent);
-        let is_awaited = match state.awaits {
-            Awaits::Nothing => false,
-            Awaits::Urgent => is_urgent,
-            Awaits::Anything => true,
+        let must_wake = match state.wake_on {
+            WakeOn::Nothing => false,
+            WakeOn::Urgent => is_urgent,
+            WakeOn::Anything => true,
         };
-        if is_awaited {
-            state.awaits = Awaits::Nothing;
+        if must_wake {
+            state.wake_on = WakeOn::Nothing;
         }
         drop(state);
-        if is_awaited {
-            self.is_filled.notify_one();
+        if must_wake {
+            self.has_input.notify_one();
         }
     }
 
-    /// Takes all that waits into an empty buffer. Waits for something for at most so long; and when there are only writes, for
-    /// anything else or more of them for at most `gather` more.
+    /// Moves all queued inputs into the empty buffer `into`, waiting up to `wait` for the first. If only writes are
+    /// queued, waits up to `batch_delay` longer for more writes, or until another kind of input arrives.
     pub(crate) fn take(
         &self,
         into: &mut Vec<Incoming<L>>,
         wait: Duration,
-        gather: Duration,
+        batch_delay: Duration,
     ) -> Result<(), Stopped> {
         let mut state = self.state();
-        if state.waiting.is_empty() && state.ended.is_none() && !wait.is_zero() {
-            state.awaits = Awaits::Anything;
-            let waited = self.is_filled.wait_timeout(state, wait);
+        if state.queue.is_empty() && state.stop_reason.is_none() && !wait.is_zero() {
+            state.wake_on = WakeOn::Anything;
+            let waited = self.has_input.wait_timeout(state, wait);
             state = waited.unwrap_or_else(PoisonError::into_inner).0;
         }
-        if !gather.is_zero() && !state.waiting.is_empty() && state.urgent == 0 && state.ended.is_none() {
-            state.awaits = Awaits::Urgent;
-            let waited = self.is_filled.wait_timeout(state, gather);
+        if !batch_delay.is_zero()
+            && !state.queue.is_empty()
+            && state.urgent == 0
+            && state.stop_reason.is_none()
+        {
+            state.wake_on = WakeOn::Urgent;
+            let waited = self.has_input.wait_timeout(state, batch_delay);
             state = waited.unwrap_or_else(PoisonError::into_inner).0;
         }
-        state.awaits = Awaits::Nothing;
-        if let Some(ended) = &state.ended {
-            return Err(ended.clone());
+        state.wake_on = WakeOn::Nothing;
+        if let Some(stop_reason) = &state.stop_reason {
+            return Err(stop_reason.clone());
         }
-        mem::swap(&mut state.waiting, into);
+        mem::swap(&mut state.queue, into);
         (state.envelopes, state.envelope_bytes, state.urgent) = (0, 0, 0);
         Ok(())
     }
 
-    /// Ends the node: nothing is taken any more, and nothing that is put in is done. The first reason counts.
-    pub(crate) fn end(&self, reason: Stopped) {
+    /// Stops the node and discards queued and future inputs. The first reason wins.
+    pub(crate) fn close(&self, reason: Stopped) {
         let mut state = self.state();
-        state.ended.get_or_insert(reason);
-        // Those who wait for answers are told when this is dropped.
-        let waiting = mem::take(&mut state.waiting);
+        state.stop_reason.get_or_insert(reason);
+        // Dropping the queued requests notifies their callers, so do it outside the lock.
+        let queue = mem::take(&mut state.queue);
         self.wake(state, true);
-        drop(waiting);
+        drop(queue);
     }
 
-    /// Why the node has ended, or is about to.
-    pub(crate) fn ended(&self) -> Option<Stopped> {
-        self.state().ended.clone()
+    /// Why the node has stopped or is stopping.
+    pub(crate) fn stop_reason(&self) -> Option<Stopped> {
+        self.state().stop_reason.clone()
     }
 
-    /// How many envelopes found no room.
+    /// The number of envelopes dropped because the queue was full.
     pub(crate) fn dropped(&self) -> u64 {
         self.state().dropped
     }
 
     pub(crate) fn fail(&self, failure: Failure) {
-        self.end(Stopped::Failed(failure));
+        self.close(Stopped::Failed(failure));
     }
 }
 
@@ -273,28 +272,28 @@ mod tests {
     }
 
     #[test]
-    fn what_is_put_in_comes_out_in_order_and_at_once() {
+    fn delivers_inputs_in_order_without_delay() {
         let inbox = Arc::new(Inbox::<MemoryStore>::new(2, 100));
-        let putting = Arc::clone(&inbox);
+        let producer = Arc::clone(&inbox);
         let thread = thread::spawn(move || {
             for number in 0..1000 {
-                putting.put(Incoming::Persisted(number)).unwrap();
+                producer.put(Incoming::Persisted(number)).unwrap();
             }
         });
         let (mut all, mut incoming) = (Vec::new(), Vec::new());
-        let began = Instant::now();
+        let start = Instant::now();
         while all.len() < 1000 {
             inbox
                 .take(&mut incoming, Duration::from_secs(60), Duration::ZERO)
                 .unwrap();
             all.extend(incoming.drain(..).map(|incoming| match incoming {
                 Incoming::Persisted(number) => number,
-                _ => panic!("something else"),
+                _ => panic!("unexpected input"),
             }));
         }
         thread.join().unwrap();
-        assert!(all.into_iter().eq(0..1000) && began.elapsed() < Duration::from_secs(60));
-        // Nothing comes.
+        assert!(all.into_iter().eq(0..1000) && start.elapsed() < Duration::from_secs(60));
+        // An empty queue times out.
         inbox
             .take(&mut incoming, Duration::from_millis(10), Duration::ZERO)
             .unwrap();
@@ -302,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn envelopes_that_find_no_room_are_dropped_and_counted() {
+    fn drops_and_counts_envelopes_when_full() {
         let inbox = Inbox::<MemoryStore>::new(2, 100);
         let mut incoming = Vec::new();
         for _ in 0..5 {
@@ -317,45 +316,45 @@ mod tests {
     }
 
     #[test]
-    fn envelopes_are_bounded_in_bytes_but_for_the_first() {
+    fn limits_envelope_bytes_except_for_the_first() {
         let inbox = Inbox::<MemoryStore>::new(10, 100);
         let mut incoming = Vec::new();
-        let taken = [500, 1, 500].map(|bytes| {
+        let dropped = [500, 1, 500].map(|bytes| {
             inbox.receive(envelope(), bytes);
             inbox.dropped()
         });
-        assert_eq!(taken, [0, 1, 2]);
+        assert_eq!(dropped, [0, 1, 2]);
         inbox.take(&mut incoming, Duration::ZERO, Duration::ZERO).unwrap();
         incoming.clear();
-        let taken = [60, 60, 40].map(|bytes| {
+        let dropped = [60, 60, 40].map(|bytes| {
             inbox.receive(envelope(), bytes);
             inbox.dropped()
         });
-        assert_eq!(taken, [2, 3, 3]);
+        assert_eq!(dropped, [2, 3, 3]);
         inbox.take(&mut incoming, Duration::ZERO, Duration::ZERO).unwrap();
         assert_eq!(incoming.len(), 2);
     }
 
     #[test]
-    fn the_first_reason_to_end_counts_and_wakes() {
+    fn close_wakes_the_consumer_and_keeps_the_first_reason() {
         let inbox = Arc::new(Inbox::<MemoryStore>::new(2, 100));
         let failure = Failure::Core("broken".to_owned());
-        let waiting = Arc::clone(&inbox);
+        let consumer = Arc::clone(&inbox);
         let thread =
-            thread::spawn(move || waiting.take(&mut Vec::new(), Duration::from_secs(600), Duration::ZERO));
+            thread::spawn(move || consumer.take(&mut Vec::new(), Duration::from_secs(600), Duration::ZERO));
         thread::sleep(Duration::from_millis(20));
         inbox.fail(failure.clone());
-        inbox.end(Stopped::ByOwner);
+        inbox.close(Stopped::ByOwner);
         assert_eq!(thread.join().unwrap(), Err(Stopped::Failed(failure.clone())));
         assert_eq!(
             inbox.put(Incoming::Persisted(1)),
             Err(Stopped::Failed(failure.clone()))
         );
-        assert_eq!(inbox.ended(), Some(Stopped::Failed(failure)));
+        assert_eq!(inbox.stop_reason(), Some(Stopped::Failed(failure)));
     }
 
     fn write() -> Incoming<MemoryStore> {
-        let ask = node::NodeRequest::Write {
+        let request = node::NodeRequest::Write {
             group: pliantdb_core::GroupId::new(1),
             operation: pliantdb_core::Operation::write(
                 "first".parse().unwrap(),
@@ -363,28 +362,31 @@ mod tests {
                 None,
             ),
         };
-        let places = Arc::new(tokio::sync::Semaphore::new(1));
-        let place = places.try_acquire_owned().unwrap();
-        Incoming::Ask(ask, Asker::new(Waiter::Call(Answering::new(|_| {})), place))
+        let permits = Arc::new(tokio::sync::Semaphore::new(1));
+        let permit = permits.try_acquire_owned().unwrap();
+        Incoming::Request(
+            request,
+            Requester::new(Waiter::Call(ResponseCallback::new(|_| {})), permit),
+        )
     }
 
     #[test]
-    fn writes_wait_for_others_and_for_nothing_else() {
+    fn batches_writes_until_another_input_arrives() {
         let inbox = Arc::new(Inbox::<MemoryStore>::new(2, 100));
         inbox.put(write()).unwrap();
-        let putting = Arc::clone(&inbox);
+        let producer = Arc::clone(&inbox);
         let thread = thread::spawn(move || {
             thread::sleep(Duration::from_millis(50));
-            putting.put(write()).unwrap();
+            producer.put(write()).unwrap();
             thread::sleep(Duration::from_millis(50));
-            putting.put(Incoming::Persisted(1)).unwrap();
+            producer.put(Incoming::Persisted(1)).unwrap();
         });
         let mut incoming = Vec::new();
-        let (wait, gather) = (Duration::from_secs(60), Duration::from_secs(60));
-        inbox.take(&mut incoming, wait, gather).unwrap();
+        let (wait, batch_delay) = (Duration::from_secs(60), Duration::from_secs(60));
+        inbox.take(&mut incoming, wait, batch_delay).unwrap();
         assert_eq!(incoming.len(), 3);
         thread.join().unwrap();
-        // No longer than that.
+        // The batch delay is an upper bound.
         incoming.clear();
         inbox.put(write()).unwrap();
         inbox

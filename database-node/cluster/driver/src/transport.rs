@@ -1,12 +1,11 @@
-//! How envelopes leave.
+//! The outgoing message transport.
 
 use pliantdb_cluster::wire::{Envelope, Peer};
 
-/// Sends envelopes to other nodes. What they send comes in by [`crate::Handle::receive`].
+/// Sends envelopes to other nodes. Incoming envelopes go to [`crate::Handle::receive`].
 pub trait Transport: Send + 'static {
-    /// Sends an envelope, or drops it: when the way is congested, or nobody knows where `to` is. Consensus sends anew
-    /// what matters. It is called on the node's thread, and must not wait. Envelopes to one peer should come in the order
-    /// in which they were sent; where they do not, nothing breaks, and it costs time.
+    /// Sends an envelope, or drops it if the link is congested or `to` has no known address; consensus retransmits as
+    /// needed. Runs on the node thread and must not block. Reordering envelopes to one peer is safe but slow.
     fn send(&mut self, to: Peer, envelope: Envelope);
 }
 

@@ -73,7 +73,7 @@ impl Asker {
 
     /// Asks this node alone.
     pub(crate) async fn force_alone(&self, consent: Consent) -> Result<MetaOutcome, ChangeError> {
-        let asking = self.handle.ask_async(NodeRequest::UnsafeRecover { consent });
+        let asking = self.handle.request_async(NodeRequest::UnsafeRecover { consent });
         let Ok(answered) = timeout(PATIENCE, asking).await else {
             return Err(ChangeError::Unknown);
         };
@@ -225,7 +225,7 @@ pub(crate) async fn answer_bytes(
 ) -> Bytes {
     let reply = match decode::<Question>(&bytes) {
         Ok(question @ (Question::Certify { .. } | Question::MakeToken { .. } | Question::Authority)) => {
-            let meta = handle.known().borrow().meta.clone();
+            let meta = handle.meta_view().borrow().meta.clone();
             give(giving, meta, from, question).await
         }
         Ok(Question::DiskFull) => Reply::DiskFull(room.is_full()),
@@ -299,11 +299,11 @@ async fn answer(handle: &Handle<StateStore>, question: Question) -> Result<Reply
     }
     match question.ask() {
         Some(ask) => handle
-            .ask_async(ask)
+            .request_async(ask)
             .await
             .map(|answer| match Reply::from(answer) {
                 // Whoever is answered finds what it was answered.
-                Reply::Done(outcome) => Reply::Changed(outcome, handle.known().borrow().applied),
+                Reply::Done(outcome) => Reply::Changed(outcome, handle.meta_view().borrow().applied),
                 reply => reply,
             }),
         None => {
@@ -329,7 +329,7 @@ pub(crate) async fn look<T: Send + 'static>(
     look: impl FnOnce(&pliantdb_cluster::Node<StateStore>) -> T + Send + 'static,
 ) -> Result<T, Stopped> {
     let looking = handle.clone();
-    let looked = tokio::task::spawn_blocking(move || looking.look(look)).await;
+    let looked = tokio::task::spawn_blocking(move || looking.inspect(look)).await;
     looked.unwrap_or(Err(Stopped::ByOwner))
 }
 

@@ -18,7 +18,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Keeps the network in step with what the node knows, until the node stops. `joined` tells that it has become one of a
 /// cluster: it hears nothing of that before others know it for who it is.
 pub(crate) async fn follow_addresses(asker: Asker, joined: Arc<Notify>) {
-    let mut known = asker.handle.known();
+    let mut known = asker.handle.meta_view();
     let mut placed = BTreeSet::new();
     loop {
         let identity = look(&asker.handle, |node| node.id().zip(node.cluster())).await;
@@ -64,7 +64,7 @@ fn place(asker: &Asker, meta: &Meta, own: Option<NodeId>, before: &BTreeSet<Node
 /// Tells the cluster of the attributes of this node when they are others than it knows, as after a move, until the node
 /// stops.
 pub(crate) async fn tell_attributes(asker: Asker, mut wanted: watch::Receiver<BTreeMap<String, String>>) {
-    let mut known = asker.handle.known();
+    let mut known = asker.handle.meta_view();
     loop {
         known.mark_unchanged();
         let attributes = wanted.borrow_and_update().clone();

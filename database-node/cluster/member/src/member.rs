@@ -146,7 +146,7 @@ impl Member {
         self.asker.change(command).await
     }
 
-    /// The same; and how much of the meta group's log has to be applied to know of the change ([`Handle::known`]), 0 when the
+    /// The same; and how much of the meta group's log has to be applied to know of the change ([`Handle::meta_view`]), 0 when the
     /// node that has decided it does not say.
     ///
     /// # Errors
@@ -238,7 +238,7 @@ impl Member {
     /// What the node knows of its cluster; `None` until it is part of one.
     #[must_use]
     pub fn meta(&self) -> Option<Arc<Meta>> {
-        self.handle().known().borrow().meta.clone()
+        self.handle().meta_view().borrow().meta.clone()
     }
 
     /// How the cluster is, as this node and the one that leads the meta group know it.
@@ -352,7 +352,7 @@ impl Member {
         self.steps_aside.store(true, Ordering::Relaxed);
         match self
             .handle()
-            .ask_async(NodeRequest::TransferLeadership { timeout: within })
+            .request_async(NodeRequest::TransferLeadership { timeout: within })
             .await
         {
             Ok(NodeResponse::LeadershipTransferred { retained: kept }) => Ok(kept),

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use pliantdb_cluster::Meta;
-use pliantdb_cluster_driver::Known;
+use pliantdb_cluster_driver::MetaView;
 use tokio::sync::watch;
 
 /// Runs until the node stops.
-pub(crate) async fn log_moves(mut known: watch::Receiver<Known>) {
+pub(crate) async fn log_moves(mut known: watch::Receiver<MetaView>) {
     let mut before: Option<Arc<Meta>> = None;
     while known.changed().await.is_ok() {
         let after = known.borrow_and_update().meta.clone();

@@ -49,7 +49,7 @@ pub(crate) async fn ask_any<T>(
     question: &Question,
     mut take: impl FnMut(NodeId, Reply) -> Result<T, String>,
 ) -> Result<T, String> {
-    let meta = asker.handle.known().borrow().meta.clone();
+    let meta = asker.handle.meta_view().borrow().meta.clone();
     let nodes = meta
         .map(|meta| others(&meta, asker.network.node()))
         .unwrap_or_default();
@@ -135,7 +135,7 @@ async fn renew_once(asker: &Asker, credentials: &Credentials, giving: &Arc<Givin
 
 /// Gets the authority from another node when this one is to have it.
 pub(crate) async fn keep_authority(asker: Asker, credentials: Credentials, giving: Arc<Giving>) {
-    let mut known = asker.handle.known();
+    let mut known = asker.handle.meta_view();
     let mut said = None;
     while giving.authority().is_none() {
         let meta = known.borrow_and_update().meta.clone();

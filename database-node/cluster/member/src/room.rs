@@ -116,7 +116,7 @@ pub(crate) async fn watch_room(handle: Handle<StateStore>, room: DiskRoom) {
             _ => {}
         }
         // Also when it is as before: the node gives room back as what it has written becomes safe.
-        if (now != before || now != FreeSpaceLevel::Sufficient) && handle.set_room(now).is_err() {
+        if (now != before || now != FreeSpaceLevel::Sufficient) && handle.set_disk_space(now).is_err() {
             return;
         }
         before = now;

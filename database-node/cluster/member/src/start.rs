@@ -166,7 +166,7 @@ pub(crate) async fn start(opening: Opening) -> Result<Member, StartError> {
         tokio::spawn(follow_addresses(asker.clone(), joined)),
         tokio::spawn(tell_attributes(asker.clone(), wanted.subscribe())),
         tokio::spawn(watch_room(asker.handle.clone(), room.clone())),
-        tokio::spawn(log_moves(asker.handle.known())),
+        tokio::spawn(log_moves(asker.handle.meta_view())),
         tokio::spawn(measure_usage(
             asker.handle.clone(),
             room.clone(),

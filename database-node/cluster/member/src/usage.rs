@@ -116,7 +116,7 @@ pub(crate) async fn measure_usage(handle: Handle<StateStore>, room: DiskRoom, st
     let mut gauges = Gauges::new();
     loop {
         let deadline = Instant::now() + INTERVAL;
-        let meta: Option<Arc<Meta>> = handle.known().borrow().meta.clone();
+        let meta: Option<Arc<Meta>> = handle.meta_view().borrow().meta.clone();
         let mut led = BTreeMap::new();
         if meta.as_ref().is_some_and(|meta| meta.is_planner_active()) {
             led = look(&handle, pliantdb_cluster::Node::led_groups)

@@ -147,7 +147,7 @@ async fn is_available(member: &Member, node: NodeId) -> bool {
 async fn core_says(member: &Member, check: impl FnOnce(&Node<StateStore>) -> bool + Send + 'static) -> bool {
     let handle = member.handle().clone();
     matches!(
-        tokio::task::spawn_blocking(move || handle.look(check)).await,
+        tokio::task::spawn_blocking(move || handle.inspect(check)).await,
         Ok(Ok(true))
     )
 }
@@ -211,7 +211,7 @@ async fn abort(member: &Member, to: Mode) {
 
 /// Waits until this node has applied the meta log up to `index` and no switch is open.
 async fn wait_for_switch(member: &Member, index: u64) {
-    let mut known = member.handle().known();
+    let mut known = member.handle().meta_view();
     // Fails only if the node has stopped.
     let _ = known
         .wait_for(|known| {

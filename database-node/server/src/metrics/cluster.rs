@@ -55,7 +55,7 @@ struct Looked {
 
 fn look(cluster: &Cluster) -> Option<Looked> {
     let handle = cluster.member().handle();
-    let looked = handle.look(|node| {
+    let looked = handle.inspect(|node| {
         let seen = node.overview();
         Some(Looked {
             meta: node.shared_meta()?,
@@ -133,7 +133,7 @@ fn counters(cluster: &Cluster, encoder: &mut DescriptorEncoder<'_>) -> Result<()
     let help = "Messages to other nodes that were dropped: too many waited, or there was no way";
     counter("cluster_messages_dropped", help, None, dropped.iter().sum())?;
     let help = "Envelopes of other nodes that came while too many waited, and were dropped";
-    let dropped = cluster.member().handle().turn_counters().dropped;
+    let dropped = cluster.member().handle().event_loop_counters().dropped;
     counter("cluster_envelopes_dropped", help, None, dropped)?;
     let help = "Connections to other nodes that could not be made";
     counter(

@@ -243,7 +243,7 @@ fn a_failed_sync_stops_the_node() {
     applier.store.inner.set_fault(Fault::NoSpace);
     applier.release.send(()).unwrap();
     applier.thread.join().unwrap();
-    let ended = applier.inbox.ended();
+    let ended = applier.inbox.stop_reason();
     assert!(
         matches!(ended, Some(Stopped::Failed(Failure::State(_)))),
         "{ended:?}"
@@ -257,7 +257,7 @@ fn a_panicking_sync_stops_the_node() {
     drop(applier.release);
     applier.thread.join().unwrap();
     let failure = Failure::Panicked("flusher");
-    assert_eq!(applier.inbox.ended(), Some(Stopped::Failed(failure)));
+    assert_eq!(applier.inbox.stop_reason(), Some(Stopped::Failed(failure)));
 }
 
 fn scheduler(now: Instant) -> (Scheduler<GatedStore>, Arc<GatedStore>) {

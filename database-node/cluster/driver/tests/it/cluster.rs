@@ -1,4 +1,4 @@
-//! Nodes, and the network between them.
+//! An in-process test cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -17,26 +17,24 @@ use pliantdb_core::{
 use pliantdb_storage::memory::MemoryPlan;
 use pliantdb_storage::store::{MemoryStore, OrderedStore, RocksStore};
 
-/// How long anything is waited for.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Where the nodes have their stores.
+/// Provides the nodes' stores.
 pub trait Disks: Sync {
     type Store: OrderedStore;
 
-    /// Opens the log and the state of a node, as they are after the last time.
+    /// Opens a node's log and state stores, with what survived its last run.
     fn open(&mut self, node: usize) -> Stores<Self::Store>;
 }
 
-/// A log and a state.
+/// The log store and the state store.
 type Stores<S> = (Arc<S>, Arc<S>);
 
-/// In memory: what was not synced is lost when a node stops.
+/// In-memory stores, which lose unsynced writes on restart.
 #[derive(Default)]
 pub struct Memory(BTreeMap<usize, Stores<MemoryStore>>);
 
 impl Memory {
-    /// The stores of a node as they are.
     pub fn stores(&self, node: usize) -> Stores<MemoryStore> {
         self.0[&node].clone()
     }
@@ -53,7 +51,7 @@ impl Disks for Memory {
     }
 }
 
-/// In a directory.
+/// RocksDB stores under a directory.
 pub struct Rocks(pub PathBuf);
 
 impl Disks for Rocks {
@@ -81,19 +79,19 @@ impl Disks for Rocks {
     }
 }
 
-/// Who is where.
+/// Routes envelopes to nodes.
 struct Network<S: OrderedStore> {
-    places: Mutex<BTreeMap<Peer, usize>>,
+    routes: Mutex<BTreeMap<Peer, usize>>,
     handles: Mutex<BTreeMap<usize, Handle<S>>>,
 }
 
 impl<S: OrderedStore> Network<S> {
     fn send(&self, to: Peer, envelope: &Envelope) {
-        let Some(place) = self.places.lock().unwrap().get(&to).copied() else {
+        let Some(index) = self.routes.lock().unwrap().get(&to).copied() else {
             return;
         };
-        let handle = self.handles.lock().unwrap().get(&place).cloned();
-        // As bytes, as on a network.
+        let handle = self.handles.lock().unwrap().get(&index).cloned();
+        // Round-trip through the wire format.
         let bytes = envelope.encode().unwrap();
         if let Some(handle) = handle {
             handle.receive(Envelope::decode(&bytes).unwrap());
@@ -101,7 +99,6 @@ impl<S: OrderedStore> Network<S> {
     }
 }
 
-/// Some nodes.
 pub struct Cluster<D: Disks> {
     pub disks: D,
     network: Arc<Network<D::Store>>,
@@ -112,7 +109,7 @@ pub struct Cluster<D: Disks> {
 impl<D: Disks> Cluster<D> {
     pub fn new(disks: D) -> Self {
         let network = Network {
-            places: Mutex::default(),
+            routes: Mutex::default(),
             handles: Mutex::default(),
         };
         Self {
@@ -133,11 +130,11 @@ impl<D: Disks> Cluster<D> {
             timing: Timing::default(),
             limits: Limits::default(),
         };
-        let (network, told) = (Arc::clone(&self.network), Arc::clone(&self.network));
+        let (network, event_network) = (Arc::clone(&self.network), Arc::clone(&self.network));
         let send = move |to: Peer, envelope: Envelope| network.send(to, &envelope);
         let on_event = move |event| {
             if let Event::Joined(id) = event {
-                told.places.lock().unwrap().insert(Peer::Node(id), node);
+                event_network.routes.lock().unwrap().insert(Peer::Node(id), node);
             }
         };
         let driver = Driver::open(settings, self.options, log, state, send, (), on_event).unwrap();
@@ -146,30 +143,29 @@ impl<D: Disks> Cluster<D> {
         self.drivers.insert(node, driver);
     }
 
-    /// Starts nodes from 0, which make one cluster.
-    pub fn form(&mut self, nodes: usize) {
+    /// Starts nodes `0..nodes` and joins them into one cluster.
+    pub fn bootstrap(&mut self, nodes: usize) {
         self.start(0);
-        self.handle(0).found(7, 0).unwrap().unwrap();
+        self.handle(0).bootstrap(7, 0).unwrap().unwrap();
         for node in 1..nodes {
             self.start(node);
             let token = node as u128;
-            let mut places = self.network.places.lock().unwrap();
-            let seeds = places
+            let mut routes = self.network.routes.lock().unwrap();
+            let seeds = routes
                 .keys()
                 .filter(|peer| matches!(peer, Peer::Node(_)))
                 .copied()
                 .collect();
-            places.insert(Peer::Joiner(token), node);
-            drop(places);
+            routes.insert(Peer::Joiner(token), node);
+            drop(routes);
             self.handle(node).join(token, seeds).unwrap();
         }
-        let is_whole = move |meta: &Meta| {
+        let is_complete = move |meta: &Meta| {
             meta.nodes().len() == nodes && meta.groups().values().all(|group| group.is_settled())
         };
-        self.wait_for_meta(nodes, is_whole);
+        self.wait_for_meta(nodes, is_complete);
     }
 
-    /// Stops a node.
     pub fn stop(&mut self, node: usize) -> Result<(), Failure> {
         self.network.handles.lock().unwrap().remove(&node);
         self.drivers.remove(&node).unwrap().stop()
@@ -179,24 +175,30 @@ impl<D: Disks> Cluster<D> {
         self.drivers[&node].handle().clone()
     }
 
-    /// Until the first nodes know that something is so.
-    pub fn wait_for_meta(&self, nodes: usize, is_so: impl Fn(&Meta) -> bool + Clone + Send + 'static) {
+    /// Waits until the metadata on nodes `0..nodes` satisfies `condition`.
+    pub fn wait_for_meta(&self, nodes: usize, condition: impl Fn(&Meta) -> bool + Clone + Send + 'static) {
         for node in 0..nodes {
-            let is_so = is_so.clone();
+            let condition = condition.clone();
             wait_until(|| {
-                let is_so = is_so.clone();
-                let seen = self.handle(node).look(move |node| node.meta().is_some_and(is_so));
-                seen.unwrap()
+                let condition = condition.clone();
+                let is_met = self
+                    .handle(node)
+                    .inspect(move |node| node.meta().is_some_and(condition));
+                is_met.unwrap()
             });
         }
     }
 
-    /// Asks one node after the other to change the cluster, until one has.
+    /// Tries each node in turn until one applies the command.
     pub fn change(&self, command: &MetaCommand) -> MetaOutcome {
         let mut changed = None;
         wait_until(|| {
             for driver in self.drivers.values() {
-                match driver.handle().ask(NodeRequest::Change(command.clone())).unwrap() {
+                match driver
+                    .handle()
+                    .request(NodeRequest::Change(command.clone()))
+                    .unwrap()
+                {
                     NodeResponse::Changed(Ok(outcome)) => changed = Some(outcome),
                     NodeResponse::Changed(Err(rejection)) => panic!("{rejection}"),
                     _ => continue,
@@ -216,13 +218,13 @@ impl<D: Disks> Cluster<D> {
         }
     }
 
-    /// Sets a key by asking one node after the other, until one has.
+    /// Tries each node in turn until one sets the key.
     pub fn set(&self, group: GroupId, database: &str, key: &str, value: u64) -> LogPosition {
         let mut set = None;
         wait_until(|| {
             for driver in self.drivers.values() {
-                if let Ok(Some(mark)) = set_by(driver.handle(), group, database, key, value) {
-                    set = Some(mark);
+                if let Ok(Some(position)) = set_via(driver.handle(), group, database, key, value) {
+                    set = Some(position);
                     return true;
                 }
             }
@@ -232,17 +234,15 @@ impl<D: Disks> Cluster<D> {
     }
 }
 
-/// Waits until something is so.
-pub fn wait_until(mut is_so: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !is_so() {
-        assert!(began.elapsed() < PATIENCE, "it did not become so");
+pub fn wait_until(mut condition: impl FnMut() -> bool) {
+    let start = Instant::now();
+    while !condition() {
+        assert!(start.elapsed() < TIMEOUT, "timed out waiting for a condition");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
 
-/// What sets a key.
-pub fn setting(group: GroupId, database: &str, key: &str, value: u64) -> NodeRequest {
+pub fn set_request(group: GroupId, database: &str, key: &str, value: u64) -> NodeRequest {
     let database: DatabaseName = database.parse().unwrap();
     let action = WriteAction::ChangeKey {
         namespace: namespace(),
@@ -261,25 +261,25 @@ fn namespace() -> NamespaceName {
     "test".parse().unwrap()
 }
 
-/// Sets a key by asking one node; `None` when it refuses.
-pub fn set_by<S: OrderedStore>(
+/// Sets a key through one node; `None` if it refuses.
+pub fn set_via<S: OrderedStore>(
     handle: &Handle<S>,
     group: GroupId,
     database: &str,
     key: &str,
     value: u64,
 ) -> Result<Option<LogPosition>, Stopped> {
-    match handle.ask(setting(group, database, key, value))? {
+    match handle.request(set_request(group, database, key, value))? {
         NodeResponse::Written { at, result } => {
             result.unwrap();
             Ok(Some(at))
         }
         NodeResponse::Refused(_) => Ok(None),
-        answer => panic!("{answer:?}"),
+        response => panic!("{response:?}"),
     }
 }
 
-/// Reads a key at one node.
+/// Reads a key through one node.
 pub fn get<S: OrderedStore>(
     handle: &Handle<S>,
     group: GroupId,
@@ -291,26 +291,26 @@ pub fn get<S: OrderedStore>(
         namespace: namespace(),
         key,
     };
-    let ask = NodeRequest::Read {
+    let core_request = NodeRequest::Read {
         group,
         request,
         freshness,
     };
-    match handle.ask(ask).unwrap() {
+    match handle.request(core_request).unwrap() {
         NodeResponse::Read {
             result: Ok(Response::Value(value)),
             ..
         } => Ok(value.map(|value| value.as_str().parse().unwrap())),
         NodeResponse::Refused(refusal) => Err(refusal),
-        answer => panic!("{answer:?}"),
+        response => panic!("{response:?}"),
     }
 }
 
-/// The nodes, of some, that lead a group.
+/// The nodes among `0..nodes` that lead the group.
 pub fn leaders<D: Disks>(cluster: &Cluster<D>, nodes: usize, group: GroupId) -> BTreeSet<usize> {
     (0..nodes)
         .filter(|node| {
-            let leads = cluster.handle(*node).look(move |node| node.leads(group));
+            let leads = cluster.handle(*node).inspect(move |node| node.leads(group));
             leads.unwrap()
         })
         .collect()

@@ -1,7 +1,7 @@
-//! Nodes that run in this process, on stores in memory and on disk.
+//! Tests of in-process nodes, with in-memory and on-disk stores.
 
 #![allow(clippy::panic, clippy::unwrap_used, reason = "tests")]
 
 mod cluster;
-mod failing;
+mod failures;
 mod three_nodes;

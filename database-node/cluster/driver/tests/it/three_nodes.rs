@@ -1,4 +1,4 @@
-//! Three nodes: found, join, become a quorum, write, read, stop and come back.
+//! Three nodes: bootstrap, join, switch to quorum mode, write, read and restart.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,49 +11,49 @@ use pliantdb_cluster::node::{Freshness, NodeResponse};
 use pliantdb_cluster::{Mode, meta::MetaCommand};
 use pliantdb_cluster_driver::Options;
 
-use crate::cluster::{Cluster, Disks, Memory, Rocks, get, leaders, set_by, setting, wait_until};
+use crate::cluster::{Cluster, Disks, Memory, Rocks, get, leaders, set_request, set_via, wait_until};
 
 const NODES: usize = 3;
 
 #[test]
-fn what_is_acknowledged_is_there_after_all_nodes_have_stopped_in_memory() {
-    survives(Memory::default());
+fn acknowledged_writes_survive_full_restart_in_memory() {
+    check_restart(Memory::default());
 }
 
 #[test]
-fn what_is_acknowledged_is_there_after_all_nodes_have_stopped_on_disk() {
+fn acknowledged_writes_survive_full_restart_on_disk() {
     let directory = tempfile::tempdir().unwrap();
-    survives(Rocks(directory.path().to_owned()));
+    check_restart(Rocks(directory.path().to_owned()));
 }
 
-fn survives(disks: impl Disks) {
+fn check_restart(disks: impl Disks) {
     let mut cluster = Cluster::new(disks);
-    cluster.form(NODES);
+    cluster.bootstrap(NODES);
     let group = cluster.create_database("first");
     let before = cluster.set(group, "first", "before", 1);
     cluster.change(&MetaCommand::Switch { to: Mode::Quorum });
     cluster.wait_for_meta(NODES, |meta| {
         meta.mode() == Mode::Quorum && meta.switch().is_none()
     });
-    // A group that is made in quorum mode.
+    // A group created in quorum mode.
     let second = cluster.create_database("second");
     cluster.set(second, "second", "key", 5);
 
-    // Many at once, each with keys of its own, as long as they find the leader.
+    // Concurrent writers with disjoint keys.
     let acknowledged = AtomicU64::new(0);
-    let known: BTreeMap<String, u64> = thread::scope(|scope| {
+    let expected: BTreeMap<String, u64> = thread::scope(|scope| {
         let writers: Vec<_> = (0..8)
             .map(|writer| {
                 let (cluster, acknowledged) = (&cluster, &acknowledged);
                 scope.spawn(move || {
-                    let mut known = BTreeMap::new();
+                    let mut expected = BTreeMap::new();
                     for value in 0..50 {
                         let key = format!("{writer}-{}", value % 7);
                         cluster.set(group, "first", &key, value);
                         acknowledged.fetch_add(1, Ordering::Relaxed);
-                        known.insert(key, value);
+                        expected.insert(key, value);
                     }
-                    known
+                    expected
                 })
             })
             .collect();
@@ -72,7 +72,7 @@ fn survives(disks: impl Disks) {
             Ok(Some(1))
         );
         assert_eq!(get(&handle, group, "last", Freshness::AtLeast(last)), Ok(Some(9)));
-        // By the leader only.
+        // Only the leader serves linearizable reads.
         let is_leader = leaders(&cluster, NODES, group).contains(&node);
         let read = get(&handle, group, "last", Freshness::Linearizable);
         assert!(read == Ok(Some(9)) || !is_leader, "{read:?}");
@@ -86,10 +86,10 @@ fn survives(disks: impl Disks) {
         cluster.start(node);
     }
     wait_until(|| leaders(&cluster, NODES, group).len() == 1 && leaders(&cluster, NODES, second).len() == 1);
-    // It knows what is committed when an entry of its term is.
+    // A new leader learns the commit index by committing an entry in its own term.
     let after = cluster.set(group, "first", "after", 10);
     for node in 0..NODES {
-        for (key, value) in known.iter().chain([(&"last".to_owned(), &9)]) {
+        for (key, value) in expected.iter().chain([(&"last".to_owned(), &9)]) {
             let read = get(&cluster.handle(node), group, key, Freshness::AtLeast(after));
             assert_eq!(read, Ok(Some(*value)), "{key} on node {node}");
         }
@@ -98,14 +98,14 @@ fn survives(disks: impl Disks) {
     let leader = cluster.handle(*leader.first().unwrap());
     assert_eq!(get(&leader, second, "key", Freshness::Quorum), Ok(Some(5)));
 
-    // Two of three go on, and the third comes back to them.
-    let gone = *leaders(&cluster, NODES, group).first().unwrap();
-    cluster.stop(gone).unwrap();
+    // Two of three nodes keep serving, and the third catches up after its restart.
+    let stopped = *leaders(&cluster, NODES, group).first().unwrap();
+    cluster.stop(stopped).unwrap();
     let without = cluster.set(group, "first", "without", 11);
-    cluster.start(gone);
+    cluster.start(stopped);
     wait_until(|| {
         get(
-            &cluster.handle(gone),
+            &cluster.handle(stopped),
             group,
             "without",
             Freshness::AtLeast(without),
@@ -117,13 +117,13 @@ fn survives(disks: impl Disks) {
 }
 
 #[test]
-fn who_asks_too_much_waits_for_its_turn() {
+fn requests_beyond_the_limit_wait_for_a_permit() {
     let mut cluster = Cluster::new(Memory::default());
     cluster.options = Options {
-        max_asks: 2,
+        max_requests: 2,
         ..Options::default()
     };
-    cluster.form(1);
+    cluster.bootstrap(1);
     let group = cluster.create_database("first");
     cluster.set(group, "first", "key", 0);
     let handle = cluster.handle(0);
@@ -133,7 +133,7 @@ fn who_asks_too_much_waits_for_its_turn() {
             let handle = &handle;
             scope.spawn(move || {
                 for value in 0..20 {
-                    set_by(handle, group, "first", &format!("{writer}"), value)
+                    set_via(handle, group, "first", &format!("{writer}"), value)
                         .unwrap()
                         .unwrap();
                 }
@@ -141,9 +141,12 @@ fn who_asks_too_much_waits_for_its_turn() {
         }
     });
     // Tasks.
-    let asks = (0..200).map(|value| handle.ask_async(setting(group, "first", "task", value)));
-    for answer in block_on(join_all(asks)) {
-        assert!(matches!(answer, Ok(NodeResponse::Written { .. })), "{answer:?}");
+    let requests = (0..200).map(|value| handle.request_async(set_request(group, "first", "task", value)));
+    for response in block_on(join_all(requests)) {
+        assert!(
+            matches!(response, Ok(NodeResponse::Written { .. })),
+            "{response:?}"
+        );
     }
     assert_eq!(get(&handle, group, "15", Freshness::Linearizable), Ok(Some(19)));
     assert_eq!(
@@ -154,27 +157,27 @@ fn who_asks_too_much_waits_for_its_turn() {
 }
 
 #[test]
-fn a_group_that_is_only_read_by_the_word_of_its_leader_stays_awake() {
+fn lease_reads_prevent_quiescence() {
     let mut cluster = Cluster::new(Memory::default());
-    cluster.form(NODES);
+    cluster.bootstrap(NODES);
     let group = cluster.create_database("first");
     cluster.change(&MetaCommand::Switch { to: Mode::Quorum });
     cluster.wait_for_meta(NODES, |meta| {
         meta.mode() == Mode::Quorum && meta.switch().is_none()
     });
     cluster.set(group, "first", "key", 1);
-    let readable = || (0..NODES).find(|node| cluster.handle(*node).readable(group).is_some());
+    let readable = || (0..NODES).find(|node| cluster.handle(*node).applied_read_index(group).is_some());
     wait_until(|| readable().is_some());
     let leader = cluster.handle(readable().unwrap());
-    let naps = || leader.look(|node| node.quiesce_count()).unwrap();
-    let before = naps();
-    // It would fall asleep after 2 s.
-    let (began, mut reads) = (Instant::now(), 0);
-    while began.elapsed() < Duration::from_secs(5) {
-        reads += usize::from(leader.readable(group).is_some());
+    let quiesce_count = || leader.inspect(|node| node.quiesce_count()).unwrap();
+    let before = quiesce_count();
+    // An idle group would quiesce after 2 s.
+    let (start, mut reads) = (Instant::now(), 0);
+    while start.elapsed() < Duration::from_secs(5) {
+        reads += usize::from(leader.applied_read_index(group).is_some());
         thread::sleep(Duration::from_millis(50));
     }
     assert!(reads > 0);
-    assert_eq!(naps(), before);
-    wait_until(|| naps() > before);
+    assert_eq!(quiesce_count(), before);
+    wait_until(|| quiesce_count() > before);
 }

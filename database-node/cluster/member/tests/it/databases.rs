@@ -92,7 +92,7 @@ impl Proposer for Proposing {
         let answer = loop {
             let operation = operation.clone();
             let handle = self.handle.get().unwrap();
-            match handle.ask(NodeRequest::Write { group, operation }).unwrap() {
+            match handle.request(NodeRequest::Write { group, operation }).unwrap() {
                 NodeResponse::Refused(Refusal::Busy(_) | Refusal::NotLeader { .. })
                     if began.elapsed() < PATIENCE =>
                 {

@@ -43,7 +43,7 @@ async fn ask(member: &Member, group: GroupId, key: usize, action: KeyAction) -> 
     let operation = Operation::write("shop".parse().unwrap(), action, None);
     match member
         .handle()
-        .ask_async(NodeRequest::Write { group, operation })
+        .request_async(NodeRequest::Write { group, operation })
         .await
         .unwrap()
     {

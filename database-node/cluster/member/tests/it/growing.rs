@@ -265,7 +265,7 @@ async fn is_fresh(member: &Member) {
                 group: *group,
                 freshness: Freshness::Linearizable,
             };
-            match member.handle().ask_async(ask).await.unwrap() {
+            match member.handle().request_async(ask).await.unwrap() {
                 pliantdb_cluster::node::NodeResponse::Ready { .. } => break,
                 _ => tokio::time::sleep(Duration::from_millis(20)).await,
             }

@@ -35,7 +35,7 @@ async fn set(member: &Member, group: GroupId, value: &str) {
         let operation = operation.clone();
         let answer = member
             .handle()
-            .ask_async(NodeRequest::Write { group, operation })
+            .request_async(NodeRequest::Write { group, operation })
             .await;
         match answer.unwrap() {
             NodeResponse::Written { result, .. } => return drop(result.unwrap()),
@@ -58,7 +58,7 @@ async fn get(member: &Member, group: GroupId) -> String {
             request,
             freshness,
         };
-        match member.handle().ask_async(ask).await.unwrap() {
+        match member.handle().request_async(ask).await.unwrap() {
             NodeResponse::Read {
                 result: Ok(Response::Value(value)),
                 ..

@@ -131,7 +131,7 @@ impl<S: OrderedStore> Running<S> {
 
     async fn bootstrap(&self) {
         let handle = self.handle.clone();
-        spawn_blocking(move || handle.found(CLUSTER, 1).unwrap().unwrap())
+        spawn_blocking(move || handle.bootstrap(CLUSTER, 1).unwrap().unwrap())
             .await
             .unwrap();
         self.network().set_identity(CLUSTER, NodeId::FIRST);
@@ -152,7 +152,9 @@ impl<S: OrderedStore> Running<S> {
         read: impl FnOnce(&pliantdb_cluster::Node<S>) -> T + Send + 'static,
     ) -> T {
         let handle = self.handle.clone();
-        spawn_blocking(move || handle.look(read).unwrap()).await.unwrap()
+        spawn_blocking(move || handle.inspect(read).unwrap())
+            .await
+            .unwrap()
     }
 
     /// How often the node's replicas have become leader since it started.
@@ -170,7 +172,7 @@ async fn sync_addresses<S: OrderedStore>(handle: Handle<S>, network: Arc<Network
     loop {
         let handle_clone = handle.clone();
         let result = spawn_blocking(move || {
-            handle_clone.look(|node| {
+            handle_clone.inspect(|node| {
                 let nodes = node.meta().into_iter().flat_map(|meta| meta.nodes());
                 let addresses =
                     nodes.filter_map(|(id, record)| Some((*id, record.attributes.get(ADDRESS)?.clone())));
@@ -239,7 +241,7 @@ impl<S: OrderedStore> Cluster<S> {
             for node in &self.nodes {
                 if let NodeResponse::Changed(result) = node
                     .handle
-                    .ask_async(NodeRequest::Change(command.clone()))
+                    .request_async(NodeRequest::Change(command.clone()))
                     .await
                     .unwrap()
                 {
@@ -272,7 +274,7 @@ impl<S: OrderedStore> Cluster<S> {
             for node in &self.nodes {
                 match node
                     .handle
-                    .ask_async(set_request(group, key, value))
+                    .request_async(set_request(group, key, value))
                     .await
                     .unwrap()
                 {
@@ -302,7 +304,7 @@ impl<S: OrderedStore> Cluster<S> {
                     },
                     freshness: Freshness::AtLeast(at),
                 };
-                match node.handle.ask_async(read_request).await.unwrap() {
+                match node.handle.request_async(read_request).await.unwrap() {
                     NodeResponse::Read {
                         result: Ok(Response::Value(read)),
                         ..

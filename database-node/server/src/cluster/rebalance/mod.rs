@@ -64,7 +64,7 @@ impl Cluster {
     }
 
     async fn wait_until_applied(&self, index: u64) {
-        let mut known = self.member.handle().known();
+        let mut known = self.member.handle().meta_view();
         // After a timeout, the response is merely less fresh.
         let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, known.wait_for(|known| known.applied >= index)).await;
     }

@@ -54,7 +54,7 @@ impl Clustered {
         match question {
             Question::Do(errand) => self.run_errand(errand).await,
             Question::Mark { group } => {
-                if let Some(mark) = self.handle.told(group) {
+                if let Some(mark) = self.handle.read_index(group) {
                     return Told::Mark(mark);
                 }
                 self.mark(group, Freshness::Linearizable).await

@@ -57,7 +57,7 @@ impl Clustered {
             Consistency::Quorum => self.gather(group, Freshness::Quorum).await.map(drop),
             Consistency::AtLeast(position) => {
                 let mark = mark_of(group, position)?;
-                if group.heard.leader().is_none() && !self.handle.has(group.id, mark) {
+                if group.heard.leader().is_none() && !self.handle.has_position(group.id, mark) {
                     // For when the replica here is behind. Without a leader it may get there all the same.
                     let _ = timeout(CATCHING_UP, self.leaders_mark(group, Freshness::Linearizable)).await;
                 }
@@ -104,7 +104,7 @@ impl Clustered {
     /// Waits until the replica here has everything that anybody was told of before this was called; gives how far that is.
     /// [`NotDone::Elsewhere`] tells who leads when it is far behind.
     pub(super) async fn confirm(self: &Arc<Self>, group: &Arc<Group>) -> Result<LogPosition, NotDone> {
-        if let Some(mark) = self.handle.readable(group.id) {
+        if let Some(mark) = self.handle.applied_read_index(group.id) {
             group.heard.note(mark);
             return Ok(mark);
         }
@@ -222,7 +222,7 @@ impl Clustered {
         group: &Group,
         mark: LogPosition,
     ) -> Result<Result<LogPosition, Refusal>, NotDone> {
-        if self.handle.has(group.id, mark) {
+        if self.handle.has_position(group.id, mark) {
             group.heard.note(mark);
             return Ok(Ok(mark));
         }
@@ -293,7 +293,7 @@ impl Clustered {
             group: group.id,
             freshness,
         };
-        match self.handle.ask_async(ask).await {
+        match self.handle.request_async(ask).await {
             Ok(NodeResponse::Ready { at }) => {
                 group.heard.note(at);
                 Ok(Ok(at))

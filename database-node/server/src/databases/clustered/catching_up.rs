@@ -91,7 +91,7 @@ impl Clustered {
             sleep(LOOKING).await;
             let (handle, behind) = (self.handle.clone(), self.behind.groups().clone());
             let looking = move || {
-                handle.look(move |node| {
+                handle.inspect(move |node| {
                     let replicas = node.replicas().into_iter();
                     let of_behind = replicas.filter(|replica| behind.contains(&replica.group));
                     let logs: Vec<_> = of_behind

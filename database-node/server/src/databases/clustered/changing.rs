@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::meta::{MetaCommand, MetaRejection};
-use pliantdb_cluster_driver::Known;
+use pliantdb_cluster_driver::MetaView;
 use pliantdb_cluster_member::ChangeError;
 use pliantdb_core::access::AccountsChange;
 use pliantdb_core::protocol::SchemaOffer;
@@ -52,7 +52,7 @@ impl Gone {
 }
 
 /// Keeps what is derived from the meta group in step with it.
-pub(super) async fn follow(cluster: Weak<Clustered>, mut known: watch::Receiver<Known>) {
+pub(super) async fn follow(cluster: Weak<Clustered>, mut known: watch::Receiver<MetaView>) {
     while known.changed().await.is_ok() {
         let Some(cluster) = cluster.upgrade() else { return };
         cluster.keep_in_step();
@@ -130,13 +130,17 @@ impl Clustered {
 
     /// How much of the meta group's log is applied here.
     pub(super) fn applied(&self) -> u64 {
-        self.handle.known().borrow().applied
+        self.handle.meta_view().borrow().applied
     }
 
     /// Waits until so much of it is, and what is derived from it here is in step.
     pub(super) async fn wait_until_applied(&self, index: u64) {
         // Ends also when the node does.
-        let _ = self.handle.known().wait_for(|known| known.applied >= index).await;
+        let _ = self
+            .handle
+            .meta_view()
+            .wait_for(|known| known.applied >= index)
+            .await;
         self.keep_in_step();
     }
 
@@ -199,7 +203,8 @@ impl Clustered {
     pub(super) async fn written(&self) -> u64 {
         let handle = self.handle.clone();
         let looked =
-            tokio::task::spawn_blocking(move || handle.look(pliantdb_cluster::Node::meta_last_index)).await;
+            tokio::task::spawn_blocking(move || handle.inspect(pliantdb_cluster::Node::meta_last_index))
+                .await;
         looked.ok().and_then(Result::ok).unwrap_or_default()
     }
 

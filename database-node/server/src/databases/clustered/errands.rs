@@ -521,7 +521,7 @@ impl Clustered {
             sleep(LOOKING).await;
             let handle = self.handle.clone();
             let known =
-                tokio::task::spawn_blocking(move || handle.look(move |core| core.leader_in_term(group)));
+                tokio::task::spawn_blocking(move || handle.inspect(move |core| core.leader_in_term(group)));
             let known = known.await.ok().and_then(Result::ok).flatten();
             if let Some(leader) = known.and_then(|known| successor(node, since, known)) {
                 return leader;

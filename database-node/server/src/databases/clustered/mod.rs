@@ -211,7 +211,7 @@ impl Clustered {
         clustered.catch_up().await;
         tokio::spawn(changing::follow(
             Arc::downgrade(&clustered),
-            clustered.handle.known(),
+            clustered.handle.meta_view(),
         ));
         tending::start(&clustered, retention);
         clustered.follow_leaders();
@@ -231,7 +231,7 @@ impl Clustered {
     pub(crate) async fn watch_failure(self: Arc<Self>, failure: oneshot::Sender<StorageError>) {
         let handle = self.handle.clone();
         drop(self);
-        let mut known = handle.known();
+        let mut known = handle.meta_view();
         // It ends with the node.
         while known.changed().await.is_ok() {}
         if let Some(reason) = handle.failure() {
@@ -279,7 +279,7 @@ impl Clustered {
 
     /// What this node knows of its databases now.
     fn catalog(&self) -> Result<Arc<Catalog>, Error> {
-        let meta = self.handle.known().borrow().meta.clone();
+        let meta = self.handle.meta_view().borrow().meta.clone();
         let meta =
             meta.ok_or_else(|| Error::Unavailable("this node is not yet part of a cluster".to_owned()))?;
         let mut cached = self.catalog.lock().unwrap_or_else(PoisonError::into_inner);

@@ -51,7 +51,7 @@ impl Proposer for Proposing {
         let Some(link) = self.link.get() else {
             return Err(StorageError::Busy);
         };
-        let asked = link.handle.try_ask(self.ask(operation), self.answering(done));
+        let asked = link.handle.try_request(self.ask(operation), self.answering(done));
         if let Err((_, done)) = asked {
             done(Ok(NodeResponse::Refused(Refusal::Busy(
                 "too many writes are waiting",
@@ -64,10 +64,10 @@ impl Proposer for Proposing {
         let Some(link) = self.link.get() else {
             return Err(StorageError::Busy);
         };
-        let asked = link.handle.try_ask(self.ask(operation), self.answering(done));
+        let asked = link.handle.try_request(self.ask(operation), self.answering(done));
         if let Err((ask, done)) = asked {
             // On a thread that may wait.
-            done(link.handle.ask(ask));
+            done(link.handle.request(ask));
         }
         Ok(())
     }
@@ -161,7 +161,7 @@ impl Clustered {
     ) -> Result<Outcome, NotDone> {
         let answer = self
             .handle
-            .ask_async(NodeRequest::Write { group, operation })
+            .request_async(NodeRequest::Write { group, operation })
             .await;
         outcome(answer, heard).map_err(|error| match error {
             StorageError::Busy => match heard.leader() {

@@ -105,7 +105,9 @@ impl Clustered {
 
     /// Whether this node leads a group, as far as it knows.
     fn leads(&self, group: GroupId) -> bool {
-        self.handle.look(move |node| node.leads(group)).unwrap_or(false)
+        self.handle
+            .inspect(move |node| node.leads(group))
+            .unwrap_or(false)
     }
 }
 

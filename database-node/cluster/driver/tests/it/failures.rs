@@ -1,4 +1,4 @@
-//! What a node does whose stores fail, and who is told what when a node ends.
+//! Store failures, and how callers are notified when a node stops.
 
 use std::sync::mpsc::channel;
 use std::thread;
@@ -9,12 +9,12 @@ use pliantdb_cluster::{Mode, meta::MetaCommand};
 use pliantdb_cluster_driver::{Failure, Stopped};
 use pliantdb_storage::store::{Fault, StoreError};
 
-use crate::cluster::{Cluster, Memory, get, leaders, set_by, setting, wait_until};
+use crate::cluster::{Cluster, Memory, get, leaders, set_request, set_via, wait_until};
 
 #[test]
-fn a_node_whose_log_cannot_be_written_acknowledges_nothing_more() {
+fn log_write_failure_stops_acknowledgements() {
     let mut cluster = Cluster::new(Memory::default());
-    cluster.form(1);
+    cluster.bootstrap(1);
     let group = cluster.create_database("first");
     cluster.set(group, "first", "key", 1);
     let handle = cluster.handle(0);
@@ -25,7 +25,7 @@ fn a_node_whose_log_cannot_be_written_acknowledges_nothing_more() {
             thread::spawn(move || {
                 let mut acknowledged = 0;
                 loop {
-                    match set_by(&handle, group, "first", &format!("{writer}"), acknowledged + 1) {
+                    match set_via(&handle, group, "first", &format!("{writer}"), acknowledged + 1) {
                         Ok(Some(_)) => acknowledged += 1,
                         Ok(None) => panic!("refused"),
                         Err(stopped) => return (acknowledged, stopped),
@@ -36,24 +36,24 @@ fn a_node_whose_log_cannot_be_written_acknowledges_nothing_more() {
         .collect();
     thread::sleep(Duration::from_millis(50));
     log.set_fault(Fault::NoSpace);
-    let told: Vec<(u64, Stopped)> = writers.into_iter().map(|writer| writer.join().unwrap()).collect();
+    let results: Vec<(u64, Stopped)> = writers.into_iter().map(|writer| writer.join().unwrap()).collect();
     let failure = Failure::Log(StoreError::NoSpace("of the store in memory".to_owned()));
-    for (_, stopped) in &told {
+    for (_, stopped) in &results {
         assert_eq!(*stopped, Stopped::Failed(failure.clone()));
     }
     assert_eq!(handle.failure(), Some(failure.clone()));
     assert_eq!(
-        set_by(&handle, group, "first", "key", 2),
+        set_via(&handle, group, "first", "key", 2),
         Err(Stopped::Failed(failure.clone()))
     );
     log.set_fault(Fault::None);
-    // It does not come back by itself.
-    assert_eq!(handle.look(|_| ()), Err(Stopped::Failed(failure.clone())));
+    // The node stays failed after the fault clears.
+    assert_eq!(handle.inspect(|_| ()), Err(Stopped::Failed(failure.clone())));
     assert_eq!(cluster.stop(0), Err(failure));
 
     cluster.start(0);
     cluster.set(group, "first", "key", 3);
-    for (writer, (acknowledged, _)) in told.iter().enumerate() {
+    for (writer, (acknowledged, _)) in results.iter().enumerate() {
         let read = get(
             &cluster.handle(0),
             group,
@@ -61,7 +61,7 @@ fn a_node_whose_log_cannot_be_written_acknowledges_nothing_more() {
             Freshness::Linearizable,
         );
         let read = read.unwrap().unwrap_or(0);
-        // The last was not acknowledged, and may have been written all the same.
+        // The last write was not acknowledged, but may have been persisted.
         assert!(
             read == *acknowledged || read == acknowledged + 1,
             "{read} {acknowledged}"
@@ -71,23 +71,23 @@ fn a_node_whose_log_cannot_be_written_acknowledges_nothing_more() {
 }
 
 #[test]
-fn a_node_whose_state_cannot_be_written_says_so() {
+fn state_write_failure_stops_the_node() {
     let mut cluster = Cluster::new(Memory::default());
-    cluster.form(1);
+    cluster.bootstrap(1);
     let group = cluster.create_database("first");
     cluster.set(group, "first", "key", 1);
     let (_, state) = cluster.disks.stores(0);
     state.set_fault(Fault::NoSpace);
     let handle = cluster.handle(0);
-    let answer = set_by(&handle, group, "first", "key", 2);
+    let response = set_via(&handle, group, "first", "key", 2);
     assert!(
-        matches!(answer, Err(Stopped::Failed(Failure::State(_)))),
-        "{answer:?}"
+        matches!(response, Err(Stopped::Failed(Failure::State(_)))),
+        "{response:?}"
     );
     assert!(matches!(cluster.stop(0), Err(Failure::State(_))));
     state.set_fault(Fault::None);
     cluster.start(0);
-    // What was in the log was committed.
+    // The write reached the log, so it was committed.
     let last = cluster.set(group, "first", "last", 1);
     let read = get(&cluster.handle(0), group, "key", Freshness::AtLeast(last));
     assert_eq!(read, Ok(Some(2)));
@@ -95,10 +95,10 @@ fn a_node_whose_state_cannot_be_written_says_so() {
 }
 
 #[test]
-fn who_is_to_be_called_is_called_once_whatever_happens() {
+fn callback_runs_exactly_once() {
     let mut cluster = Cluster::new(Memory::default());
-    cluster.options.max_asks = 2;
-    cluster.form(3);
+    cluster.options.max_requests = 2;
+    cluster.bootstrap(3);
     let group = cluster.create_database("first");
     cluster.change(&MetaCommand::Switch { to: Mode::Quorum });
     cluster.wait_for_meta(3, |meta| meta.mode() == Mode::Quorum && meta.switch().is_none());
@@ -106,25 +106,25 @@ fn who_is_to_be_called_is_called_once_whatever_happens() {
     wait_until(|| leaders(&cluster, 3, group).len() == 1);
     let leader = *leaders(&cluster, 3, group).first().unwrap();
     let handle = cluster.handle(leader);
-    let (calling, called) = channel();
-    let ask = |value: u64| {
-        let calling = calling.clone();
-        let done = move |answer| calling.send((value, answer)).unwrap();
-        let asked = handle.try_ask(setting(group, "first", "key", value), done);
-        asked.map_err(drop)
+    let (sender, receiver) = channel();
+    let submit = |value: u64| {
+        let sender = sender.clone();
+        let done = move |response| sender.send((value, response)).unwrap();
+        let submitted = handle.try_request(set_request(group, "first", "key", value), done);
+        submitted.map_err(drop)
     };
-    assert!(ask(2).is_ok());
-    let (value, answer) = called.recv_timeout(Duration::from_secs(10)).unwrap();
+    assert!(submit(2).is_ok());
+    let (value, response) = receiver.recv_timeout(Duration::from_secs(10)).unwrap();
     assert!(
         matches!(
-            (value, &answer),
+            (value, &response),
             (2, Ok(NodeResponse::Written { result: Ok(_), .. }))
         ),
-        "{answer:?}"
+        "{response:?}"
     );
-    // A callback that panics does the node no harm.
-    let panicking = handle.try_ask(setting(group, "first", "key", 3), |_| {
-        panic!("the callback's own affair")
+    // A panicking callback does not stop the node.
+    let panicking = handle.try_request(set_request(group, "first", "key", 3), |_| {
+        panic!("deliberate panic in a callback")
     });
     assert!(panicking.is_ok());
     cluster.set(group, "first", "key", 4);
@@ -132,21 +132,21 @@ fn who_is_to_be_called_is_called_once_whatever_happens() {
     for other in (0..3).filter(|node| *node != leader) {
         cluster.stop(other).unwrap();
     }
-    // Without a majority nothing is committed, and what does not fit is given back.
-    assert!(ask(5).is_ok() && ask(6).is_ok());
-    assert!(ask(7).is_err());
-    assert!(called.try_recv().is_err());
+    // Without a majority nothing commits, so requests beyond the limit are returned.
+    assert!(submit(5).is_ok() && submit(6).is_ok());
+    assert!(submit(7).is_err());
+    assert!(receiver.try_recv().is_err());
     cluster.stop(leader).unwrap();
-    assert!(ask(8).is_ok());
-    let mut told: Vec<_> = called.try_iter().collect();
-    told.sort_by_key(|(value, _)| *value);
-    assert_eq!(told, [5, 6, 8].map(|value| (value, Err(Stopped::ByOwner))));
+    assert!(submit(8).is_ok());
+    let mut results: Vec<_> = receiver.try_iter().collect();
+    results.sort_by_key(|(value, _)| *value);
+    assert_eq!(results, [5, 6, 8].map(|value| (value, Err(Stopped::ByOwner))));
 }
 
 #[test]
-fn who_waits_for_an_answer_is_told_when_the_node_stops() {
+fn pending_request_fails_when_the_node_stops() {
     let mut cluster = Cluster::new(Memory::default());
-    cluster.form(3);
+    cluster.bootstrap(3);
     let group = cluster.create_database("first");
     cluster.change(&MetaCommand::Switch { to: Mode::Quorum });
     cluster.wait_for_meta(3, |meta| meta.mode() == Mode::Quorum && meta.switch().is_none());
@@ -156,13 +156,13 @@ fn who_waits_for_an_answer_is_told_when_the_node_stops() {
     for other in (0..3).filter(|node| *node != leader) {
         cluster.stop(other).unwrap();
     }
-    // Without a majority it cannot be committed.
+    // Without a majority the write cannot commit.
     let handle = cluster.handle(leader);
-    let writer = thread::spawn(move || set_by(&handle, group, "first", "key", 2));
+    let writer = thread::spawn(move || set_via(&handle, group, "first", "key", 2));
     thread::sleep(Duration::from_millis(100));
     let handle = cluster.handle(leader);
     cluster.stop(leader).unwrap();
     assert_eq!(writer.join().unwrap(), Err(Stopped::ByOwner));
-    assert_eq!(handle.look(|_| ()), Err(Stopped::ByOwner));
+    assert_eq!(handle.inspect(|_| ()), Err(Stopped::ByOwner));
     assert_eq!(handle.failure(), None);
 }

@@ -1,4 +1,4 @@
-//! How the groups stand, for readers who do not ask the node.
+//! Published lease states, which let readers bypass the node thread.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,32 +7,32 @@ use std::sync::{PoisonError, RwLock};
 use pliantdb_cluster::node::LeaseState;
 use pliantdb_core::GroupId;
 
-/// How each group stood when the node looked at it last.
+/// Each group's lease state as of the node's last step.
 #[derive(Default)]
-pub(crate) struct Standings {
+pub(crate) struct LeaseStates {
     published: RwLock<HashMap<GroupId, Published>>,
-    /// Whether any was read by since the node asked for that.
-    are_read: AtomicBool,
+    /// Whether any `is_read` flag is set.
+    any_read: AtomicBool,
 }
 
 struct Published {
-    standing: LeaseState,
-    /// Whether somebody read by it since the node asked for that.
+    lease: LeaseState,
+    /// Whether the state has served a read since the last `take_read`.
     is_read: AtomicBool,
 }
 
-impl Standings {
-    pub(crate) fn publish(&self, standings: Vec<(GroupId, Option<LeaseState>)>) {
-        if standings.is_empty() {
+impl LeaseStates {
+    pub(crate) fn publish(&self, states: Vec<(GroupId, Option<LeaseState>)>) {
+        if states.is_empty() {
             return;
         }
         let mut published = self.published.write().unwrap_or_else(PoisonError::into_inner);
-        for (group, standing) in standings {
-            match (standing, published.get_mut(&group)) {
-                (Some(standing), Some(published)) => published.standing = standing,
-                (Some(standing), None) => {
+        for (group, lease) in states {
+            match (lease, published.get_mut(&group)) {
+                (Some(lease), Some(published)) => published.lease = lease,
+                (Some(lease), None) => {
                     let is_read = AtomicBool::new(false);
-                    published.insert(group, Published { standing, is_read });
+                    published.insert(group, Published { lease, is_read });
                 }
                 (None, _) => {
                     published.remove(&group);
@@ -41,28 +41,28 @@ impl Standings {
         }
     }
 
-    pub(crate) fn of(&self, group: GroupId) -> Option<LeaseState> {
+    pub(crate) fn get(&self, group: GroupId) -> Option<LeaseState> {
         let published = self.published.read().unwrap_or_else(PoisonError::into_inner);
-        published.get(&group).map(|published| published.standing)
+        published.get(&group).map(|published| published.lease)
     }
 
-    /// What is found in how a group stands, which is noted as read when there is something: the node is not asked, and would
-    /// not know that it is needed.
+    /// Calls `find` on the group's lease state and records a read if it returns a value. The read bypasses the node,
+    /// which would otherwise consider the group idle.
     pub(crate) fn read<T>(&self, group: GroupId, find: impl FnOnce(LeaseState) -> Option<T>) -> Option<T> {
         let published = self.published.read().unwrap_or_else(PoisonError::into_inner);
         let published = published.get(&group)?;
-        let found = find(published.standing)?;
-        // Written to once in a tick: readers on other threads go on sharing what they read.
+        let found = find(published.lease)?;
+        // Write at most once per tick, so that readers keep sharing the cache line.
         if !published.is_read.load(Ordering::Relaxed) {
             published.is_read.store(true, Ordering::Relaxed);
-            self.are_read.store(true, Ordering::Release);
+            self.any_read.store(true, Ordering::Release);
         }
         Some(found)
     }
 
-    /// The groups that were read since this was called last.
+    /// Returns the groups that were read since the last call.
     pub(crate) fn take_read(&self) -> Vec<GroupId> {
-        if !self.are_read.load(Ordering::Relaxed) || !self.are_read.swap(false, Ordering::Acquire) {
+        if !self.any_read.load(Ordering::Relaxed) || !self.any_read.swap(false, Ordering::Acquire) {
             return Vec::new();
         }
         let published = self.published.read().unwrap_or_else(PoisonError::into_inner);
@@ -72,8 +72,8 @@ impl Standings {
         read.map(|(group, _)| *group).collect()
     }
 
-    /// Nothing is to be gone by any more.
-    pub(crate) fn withdraw(&self) {
+    /// Invalidates all lease states.
+    pub(crate) fn clear(&self) {
         let mut published = self.published.write().unwrap_or_else(PoisonError::into_inner);
         published.clear();
     }

@@ -1,0 +1,234 @@
+//! The node thread: feeds inputs to the core and dispatches its outputs.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::Sender;
+use std::time::Duration;
+
+use pliantdb_cluster::applier::Task;
+use pliantdb_cluster::node::{BootstrapError, Event};
+use pliantdb_cluster::{Input, Instant, Node, Output};
+use pliantdb_storage::store::OrderedStore;
+use tokio::sync::{oneshot, watch};
+
+use crate::clock::Clock;
+use crate::failure::Failure;
+use crate::handle::MetaView;
+use crate::inbox::{Inbox, Incoming, Requester};
+use crate::lease_states::LeaseStates;
+use crate::log_writer::Write;
+use crate::transport::Transport;
+
+/// The maximum number of inputs per step.
+const MAX_INPUTS_PER_STEP: u32 = 1024;
+
+/// How long writes wait to be batched while a log write is in flight.
+const BATCH_DELAY: Duration = Duration::from_micros(300);
+
+/// Receives events on the node thread. Must not block.
+pub(crate) type OnEvent = Box<dyn FnMut(Event) + Send>;
+
+/// Counters of the node thread.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct EventLoopCounters {
+    /// Inputs passed to the core.
+    pub inputs: u64,
+    /// Steps, each of which collects and dispatches the core's outputs.
+    pub steps: u64,
+    /// Envelopes sent.
+    pub sent: u64,
+    /// Incoming envelopes dropped because the queue was full.
+    pub dropped: u64,
+}
+
+/// The shared, atomic form of [`EventLoopCounters`].
+#[derive(Default)]
+pub(crate) struct AtomicCounters {
+    inputs: AtomicU64,
+    steps: AtomicU64,
+    sent: AtomicU64,
+}
+
+impl AtomicCounters {
+    pub(crate) fn load(&self, dropped: u64) -> EventLoopCounters {
+        EventLoopCounters {
+            inputs: self.inputs.load(Ordering::Relaxed),
+            steps: self.steps.load(Ordering::Relaxed),
+            sent: self.sent.load(Ordering::Relaxed),
+            dropped,
+        }
+    }
+}
+
+pub(crate) struct EventLoop<L: OrderedStore, T> {
+    pub(crate) node: Node<L>,
+    pub(crate) clock: Clock,
+    pub(crate) tick: Duration,
+    pub(crate) last_tick: Instant,
+    pub(crate) inbox: Arc<Inbox<L>>,
+    pub(crate) writes: Sender<Write>,
+    pub(crate) tasks: Sender<Task>,
+    pub(crate) transport: T,
+    pub(crate) on_event: OnEvent,
+    pub(crate) counters: Arc<AtomicCounters>,
+    pub(crate) pending: PendingRequests,
+    /// A bootstrap call that completes when this batch number is persisted.
+    pub(crate) pending_bootstrap: Option<(u64, oneshot::Sender<Result<(), BootstrapError>>)>,
+    /// The number of the last batch sent to the log writer.
+    pub(crate) written: u64,
+    /// The number of the last persisted batch.
+    pub(crate) persisted: u64,
+    pub(crate) lease_states: Arc<LeaseStates>,
+    pub(crate) meta_view: watch::Sender<MetaView>,
+}
+
+/// Requests awaiting a response, by token.
+#[derive(Default)]
+pub(crate) struct PendingRequests {
+    by_token: HashMap<u64, Requester>,
+    last_token: u64,
+}
+
+impl PendingRequests {
+    fn add(&mut self, requester: Requester) -> u64 {
+        self.last_token += 1;
+        self.by_token.insert(self.last_token, requester);
+        self.last_token
+    }
+}
+
+impl<L: OrderedStore, T: Transport> EventLoop<L, T> {
+    /// Runs until the node stops. Dropping `self` then fails the pending requests.
+    pub(crate) fn run(mut self) {
+        let mut incoming = Vec::new();
+        loop {
+            // New writes must wait for the sync in flight anyway, and each unbatched write costs a step on every node.
+            let batch_delay = match self.written > self.persisted {
+                true => BATCH_DELAY,
+                false => Duration::ZERO,
+            };
+            if self
+                .inbox
+                .take(&mut incoming, self.until_tick(), batch_delay)
+                .is_err()
+            {
+                return;
+            }
+            let mut inputs = 0;
+            for incoming in incoming.drain(..) {
+                self.handle(incoming);
+                inputs += 1;
+                if inputs == MAX_INPUTS_PER_STEP {
+                    inputs = 0;
+                    self.step();
+                }
+            }
+            let now = self.clock.now();
+            if now.monotonic.since(self.last_tick) >= self.tick {
+                self.last_tick = now.monotonic;
+                for group in self.lease_states.take_read() {
+                    self.node.record_lease_read(group);
+                }
+                self.feed(Input::Tick);
+            }
+            self.step();
+        }
+    }
+
+    fn until_tick(&self) -> Duration {
+        let since = self.clock.now().monotonic.since(self.last_tick);
+        self.tick.saturating_sub(since)
+    }
+
+    fn handle(&mut self, incoming: Incoming<L>) {
+        match incoming {
+            Incoming::Request(request, requester) => {
+                let token = self.pending.add(requester);
+                self.feed(Input::Request { token, request });
+            }
+            Incoming::Receive(envelope) => self.feed(Input::Receive(envelope)),
+            Incoming::Persisted(number) => {
+                self.persisted = number;
+                self.feed(Input::Persisted(number));
+                if let Some((_, done)) = self.pending_bootstrap.take_if(|(awaited, _)| *awaited <= number) {
+                    // Fails only if the caller has stopped waiting.
+                    let _ = done.send(Ok(()));
+                }
+            }
+            Incoming::Done(done) => self.feed(Input::Done(done)),
+            Incoming::Space(space) => self.feed(Input::Space(space)),
+            Incoming::Bootstrap { cluster, token, done } => self.bootstrap(cluster, token, done),
+            Incoming::Call(call) => call(&mut self.node),
+        }
+    }
+
+    fn bootstrap(&mut self, cluster: u128, token: u128, done: oneshot::Sender<Result<(), BootstrapError>>) {
+        if let Err(error) = self.node.bootstrap(cluster, token, self.clock.now()) {
+            // Fails only if the caller has stopped waiting.
+            let _ = done.send(Err(error));
+            return;
+        }
+        self.step();
+        self.pending_bootstrap = Some((self.written, done));
+    }
+
+    fn feed(&mut self, input: Input) {
+        self.counters.inputs.fetch_add(1, Ordering::Relaxed);
+        self.node.handle_input(self.clock.now(), input);
+    }
+
+    fn step(&mut self) {
+        self.counters.steps.fetch_add(1, Ordering::Relaxed);
+        let now = self.clock.now();
+        let outputs = self.node.take_outputs(now);
+        // Publish before sending any response or message.
+        self.lease_states.publish(self.node.take_lease_states(now));
+        // Likewise, a caller must see its change in the metadata once it has the response.
+        let applied = self.node.meta_applied();
+        self.meta_view.send_if_modified(|view| {
+            let has_changed = view.applied != applied;
+            if has_changed {
+                view.meta = self.node.shared_meta();
+                view.applied = applied;
+            }
+            has_changed
+        });
+        for output in outputs {
+            match output {
+                Output::Persist {
+                    number,
+                    batch,
+                    must_sync,
+                } => {
+                    self.written = number;
+                    let write = Write {
+                        number,
+                        batch,
+                        must_sync,
+                    };
+                    // If the thread has exited, it recorded the reason in the inbox, and the next iteration stops.
+                    let _ = self.writes.send(write);
+                }
+                Output::Run(task) => {
+                    let _ = self.tasks.send(task);
+                }
+                Output::Send { to, envelope } => {
+                    self.counters.sent.fetch_add(1, Ordering::Relaxed);
+                    self.transport.send(to, envelope);
+                }
+                Output::Reply { token, response } => {
+                    if let Some(requester) = self.pending.by_token.remove(&token) {
+                        requester.respond(response);
+                    }
+                }
+                Output::Event(event) => {
+                    if let Event::LogFailed(error) = &event {
+                        self.inbox.fail(Failure::Core(error.clone()));
+                    }
+                    (self.on_event)(event);
+                }
+            }
+        }
+    }
+}
