@@ -1,4 +1,4 @@
-//! How a member gets its certificate at the start.
+//! Obtains a member's certificate at startup.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,21 +9,20 @@ use pliantdb_cluster_transport::{
 };
 
 use crate::directory::Directory;
-use crate::giving::Giving;
-use crate::options::{Certificates, Formation};
+use crate::issuer::Issuer;
+use crate::options::{Certificates, Startup};
 use crate::start::StartError;
 
-/// How long after an address has not answered the next attempt begins.
-const PAUSE: Duration = Duration::from_secs(1);
+/// Delay between attempts when no seed responds.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A member's certificate, and with what it gives others theirs.
-pub(crate) struct Certified {
+pub(crate) struct CertificateSetup {
     pub(crate) credentials: Credentials,
-    /// `None` when certificates come from somewhere else.
-    pub(crate) giving: Option<Arc<Giving>>,
+    /// `None` if certificates are managed externally.
+    pub(crate) issuer: Option<Arc<Issuer>>,
 }
 
-/// Whether the member in a directory has a certificate that is good now, so that it needs no token for one.
+/// Whether the data directory holds a currently valid certificate, so that no join token is needed.
 #[must_use]
 pub fn has_certificate(path: &Path) -> bool {
     Credentials::open(files(&Directory::at(path))).is_ok()
@@ -33,67 +32,69 @@ fn files(directory: &Directory) -> CertificateFiles {
     CertificateFiles::in_folder(&directory.certificates())
 }
 
-/// Opens the certificate that is there, or gets one: from the authority that is made here, or for a token, waiting until a
-/// node gives it.
-pub(crate) async fn certify(
+/// Loads the existing certificate, or obtains one from the local CA or in exchange for a join token. In the last case
+/// it waits until a node issues one.
+pub(crate) async fn load_or_obtain(
     directory: &Directory,
     certificates: &Certificates,
-    formation: &Formation,
-) -> Result<Certified, StartError> {
+    startup: &Startup,
+) -> Result<CertificateSetup, StartError> {
     let lifetime = match certificates {
         Certificates::Files(files) => {
-            return Ok(Certified {
+            return Ok(CertificateSetup {
                 credentials: Credentials::open(files.clone())?,
-                giving: None,
+                issuer: None,
             });
         }
-        Certificates::Own { lifetime } => *lifetime,
+        Certificates::BuiltInCa { lifetime } => *lifetime,
     };
     let (files, now) = (files(directory), SystemTime::now());
-    let is_certified = files.certificate.exists();
+    let has_certificate_file = files.certificate.exists();
     let has_authority = directory.authority().join("authority.pem").exists();
-    let authority = match formation {
+    let authority = match startup {
         _ if has_authority => Some(Authority::open(&directory.authority())?),
-        Formation::Found { cluster } if !is_certified => {
+        Startup::Bootstrap { cluster } if !has_certificate_file => {
             Some(Authority::create(&directory.authority(), cluster, now)?)
         }
-        Formation::Found { .. } | Formation::Join { .. } => None,
+        Startup::Bootstrap { .. } | Startup::Join { .. } => None,
     };
     if let Some(authority) = authority {
-        // It is here, so the certificate may as well be new.
+        // The CA is local, so a fresh certificate costs nothing.
         let credentials = authority.issue_local(files, lifetime, now)?;
-        let giving = Giving::new(directory, Some(authority), lifetime)?;
-        return Ok(Certified {
+        let issuer = Issuer::new(directory, Some(authority), lifetime)?;
+        return Ok(CertificateSetup {
             credentials,
-            giving: Some(Arc::new(giving)),
+            issuer: Some(Arc::new(issuer)),
         });
     }
-    let credentials = match (Credentials::open(files.clone()), formation) {
+    let credentials = match (Credentials::open(files.clone()), startup) {
         (Ok(credentials), _) => credentials,
         (
             Err(error),
-            Formation::Join {
+            Startup::Join {
                 seeds,
                 token: Some(token),
             },
         ) => {
-            if is_certified {
-                tracing::warn!(%error, "the node's certificate is of no use; it gets another for its token");
+            if has_certificate_file {
+                tracing::warn!(%error, "the node's certificate is unusable; requesting a new one with the join token");
             }
-            get(seeds, token, files).await?
+            obtain_with_retries(seeds, token, files).await?
         }
-        (Err(_), Formation::Join { token: None, .. }) if !is_certified => return Err(StartError::NoToken),
+        (Err(_), Startup::Join { token: None, .. }) if !has_certificate_file => {
+            return Err(StartError::NoToken);
+        }
         (Err(error), _) => return Err(error.into()),
     };
-    let giving = Giving::new(directory, None, lifetime)?;
-    Ok(Certified {
+    let issuer = Issuer::new(directory, None, lifetime)?;
+    Ok(CertificateSetup {
         credentials,
-        giving: Some(Arc::new(giving)),
+        issuer: Some(Arc::new(issuer)),
     })
 }
 
-/// Asks until a node gives a certificate.
-async fn get(
+/// Retries until a node issues a certificate.
+async fn obtain_with_retries(
     seeds: &[String],
     token: &pliantdb_cluster_transport::JoinToken,
     files: CertificateFiles,
@@ -102,22 +103,22 @@ async fn get(
         match obtain_certificate(seeds, token, files.clone()).await {
             Ok(credentials) => return Ok(credentials),
             Err(JoinError::Unreachable(reason)) => {
-                tracing::info!(reason, "no node gives a certificate yet");
-                tokio::time::sleep(PAUSE).await;
+                tracing::info!(reason, "no node has issued a certificate yet; retrying");
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
             Err(error) => return Err(error.into()),
         }
     }
 }
 
-/// Gets another certificate for the key that is there, from the authority here.
-pub(crate) fn certify_here(
-    giving: &Giving,
+/// Renews the certificate for the existing key with the local CA. Returns `None` if this node does not hold the CA.
+pub(crate) fn renew_locally(
+    issuer: &Issuer,
     files: &CertificateFiles,
 ) -> Result<Option<()>, CertificateError> {
-    let Some(authority) = giving.authority() else {
+    let Some(authority) = issuer.authority() else {
         return Ok(None);
     };
-    authority.issue_local(files.clone(), giving.lifetime(), SystemTime::now())?;
+    authority.issue_local(files.clone(), issuer.lifetime(), SystemTime::now())?;
     Ok(Some(()))
 }

@@ -1,4 +1,4 @@
-//! Changes of the cluster, asked of any node: the one that leads the meta group decides.
+//! Metadata changes and other requests. Any node accepts them and routes them to the meta leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,176 +12,184 @@ use pliantdb_cluster_transport::{Network, RequestError};
 use pliantdb_storage::StateStore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::giving::Giving;
-use crate::questions::{Hidden, Question, Reply, Seen, decode, decode_reply, encode, encode_reply};
-use crate::renewing::is_keeper;
-use crate::room::DiskRoom;
+use crate::disk_space::DiskSpaceMonitor;
+use crate::issuer::Issuer;
+use crate::renewal::is_ca_holder;
+use crate::rpc::{
+    MemberRequest, MemberResponse, NodeReport, SecretString, decode, decode_response, encode, encode_response,
+};
 
-/// How long somebody who leads the meta group is looked for, and waited for.
-const PATIENCE: Duration = Duration::from_secs(15);
-/// The same, for how everybody is: whoever asks wants to know also that nobody leads.
-const SHORT_PATIENCE: Duration = Duration::from_secs(3);
-/// How long one node has to answer that, for it may be gone.
-const ATTEMPT: Duration = Duration::from_secs(1);
-/// How long nobody is asked after one that does not lead.
-const PAUSE: Duration = Duration::from_millis(100);
+/// Timeout for finding the meta leader and receiving its response.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// The timeout for status reads. It is short because the absence of a leader is itself useful status.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout for one attempt of a status read, since the node may be down.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Why a change was not made.
+/// An error changing the cluster metadata.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// The meta group has refused it.
+    /// The meta group's state machine rejected the change.
     #[error(transparent)]
     Refused(Box<MetaRejection>),
-    /// It cannot be made as things are.
+    /// The change is not possible in the current state.
     #[error("{0}")]
     Rejected(String),
-    /// Nobody leads the meta group, or nobody who does can be reached: most of its voters have to be there.
-    #[error("no node decides about the cluster at the moment: {0}")]
+    /// No meta leader is reachable. The meta group needs a majority of its voters.
+    #[error("the cluster has no available meta leader: {0}")]
     Unavailable(String),
-    /// It was asked for, and no answer came.
-    #[error("whether it was done is not known: look at the status, and ask again if it was not")]
+    /// The request was sent, but no response arrived.
+    #[error("the outcome of the change is unknown; check the cluster status and retry if it was not applied")]
     Unknown,
 }
 
-/// What is needed to ask.
+/// Sends requests to the meta leader and to other members.
 #[derive(Clone)]
-pub(crate) struct Asker {
+pub(crate) struct MetaClient {
     pub(crate) handle: Handle<StateStore>,
     pub(crate) network: Arc<Network>,
 }
 
-impl Asker {
+impl MetaClient {
     pub(crate) async fn change(&self, command: MetaCommand) -> Result<MetaOutcome, ChangeError> {
-        self.done(Question::Change(command))
+        self.submit(MemberRequest::Change(command))
             .await
             .map(|(outcome, _)| outcome)
     }
 
-    /// The same, with how much of the meta group's log has to be applied to know it.
-    pub(crate) async fn change_at(&self, command: MetaCommand) -> Result<(MetaOutcome, u64), ChangeError> {
-        self.done(Question::Change(command)).await
+    /// Like `change`, and also returns the meta log index at which the change is visible.
+    pub(crate) async fn change_with_index(
+        &self,
+        command: MetaCommand,
+    ) -> Result<(MetaOutcome, u64), ChangeError> {
+        self.submit(MemberRequest::Change(command)).await
     }
 
-    pub(crate) async fn force(
+    pub(crate) async fn force_failover(
         &self,
         leader: Option<NodeId>,
         consent: Consent,
     ) -> Result<MetaOutcome, ChangeError> {
-        let done = self.done(Question::Force { leader, consent }).await;
-        done.map(|(outcome, _)| outcome)
+        let result = self.submit(MemberRequest::Force { leader, consent }).await;
+        result.map(|(outcome, _)| outcome)
     }
 
-    /// Asks this node alone.
-    pub(crate) async fn force_alone(&self, consent: Consent) -> Result<MetaOutcome, ChangeError> {
-        let asking = self.handle.request_async(NodeRequest::UnsafeRecover { consent });
-        let Ok(answered) = timeout(PATIENCE, asking).await else {
+    /// Requests unsafe recovery from this node, bypassing the meta leader.
+    pub(crate) async fn unsafe_recover(&self, consent: Consent) -> Result<MetaOutcome, ChangeError> {
+        let pending = self.handle.request_async(NodeRequest::UnsafeRecover { consent });
+        let Ok(result) = timeout(REQUEST_TIMEOUT, pending).await else {
             return Err(ChangeError::Unknown);
         };
-        match answered.map(Reply::from).map_err(stopped)? {
-            Reply::Done(outcome) => Ok(outcome),
-            Reply::Refused(rejection) => Err(ChangeError::Refused(Box::new(rejection))),
-            Reply::Rejected(reason) => Err(ChangeError::Rejected(reason)),
-            Reply::Busy(reason) => Err(ChangeError::Unavailable(reason)),
+        match result.map(MemberResponse::from).map_err(stopped)? {
+            MemberResponse::Done(outcome) => Ok(outcome),
+            MemberResponse::Refused(rejection) => Err(ChangeError::Refused(Box::new(rejection))),
+            MemberResponse::Rejected(reason) => Err(ChangeError::Rejected(reason)),
+            MemberResponse::Busy(reason) => Err(ChangeError::Unavailable(reason)),
             _ => Err(ChangeError::Unknown),
         }
     }
 
-    pub(crate) async fn overview(&self) -> Result<Vec<Seen>, ChangeError> {
-        match self.ask(Question::Overview).await? {
-            Reply::Overview(seen) => Ok(seen),
+    pub(crate) async fn overview(&self) -> Result<Vec<NodeReport>, ChangeError> {
+        match self.request_leader(MemberRequest::Overview).await? {
+            MemberResponse::Overview(reports) => Ok(reports),
             _ => Err(ChangeError::Rejected(
-                "the node answered something else".to_owned(),
+                "the node sent an unexpected response".to_owned(),
             )),
         }
     }
 
     pub(crate) async fn rebalance_progress(&self) -> Result<RebalanceProgress, ChangeError> {
-        match self.ask(Question::RebalanceProgress).await? {
-            Reply::RebalanceProgress(progress) => Ok(*progress),
-            other => Err(ChangeError::Rejected(other.refusal())),
+        match self.request_leader(MemberRequest::RebalanceProgress).await? {
+            MemberResponse::RebalanceProgress(progress) => Ok(*progress),
+            other => Err(ChangeError::Rejected(other.error_message())),
         }
     }
 
-    /// Whether another node says that its disk is too full for writes.
+    /// Whether another node reports that its disk is too full for writes.
     pub(crate) async fn is_disk_full(&self, node: NodeId) -> bool {
-        let until = Instant::now() + SHORT_PATIENCE;
-        self.request(node, &Question::DiskFull, until).await == Ok(Reply::DiskFull(true))
+        let deadline = Instant::now() + READ_TIMEOUT;
+        self.request_node(node, &MemberRequest::DiskFull, deadline).await
+            == Ok(MemberResponse::DiskFull(true))
     }
 
-    async fn done(&self, question: Question) -> Result<(MetaOutcome, u64), ChangeError> {
-        match self.ask(question).await? {
-            Reply::Changed(outcome, at) => Ok((outcome, at)),
-            // Of a node of a version before: whatever is known there by now is asked for besides.
-            Reply::Done(outcome) => Ok((outcome, 0)),
+    async fn submit(&self, request: MemberRequest) -> Result<(MetaOutcome, u64), ChangeError> {
+        match self.request_leader(request).await? {
+            MemberResponse::Changed(outcome, index) => Ok((outcome, index)),
+            // Older versions do not report the index.
+            MemberResponse::Done(outcome) => Ok((outcome, 0)),
             _ => Err(ChangeError::Rejected(
-                "the node answered something else".to_owned(),
+                "the node sent an unexpected response".to_owned(),
             )),
         }
     }
 
-    /// Asks whoever leads the meta group, until somebody has decided.
-    async fn ask(&self, question: Question) -> Result<Reply, ChangeError> {
-        let is_read = matches!(question, Question::Overview | Question::RebalanceProgress);
-        let until = Instant::now() + if is_read { SHORT_PATIENCE } else { PATIENCE };
-        let (mut hint, mut reason) = (None, "no node is known to lead the meta group".to_owned());
-        let mut asked = 0;
-        while Instant::now() < until {
+    /// Sends a request to the meta leader, following redirects and retrying until the timeout.
+    async fn request_leader(&self, request: MemberRequest) -> Result<MemberResponse, ChangeError> {
+        let is_read = matches!(
+            request,
+            MemberRequest::Overview | MemberRequest::RebalanceProgress
+        );
+        let deadline = Instant::now() + if is_read { READ_TIMEOUT } else { REQUEST_TIMEOUT };
+        let (mut hint, mut reason) = (None, "no meta leader is known".to_owned());
+        let mut attempts = 0;
+        while Instant::now() < deadline {
             let (own, known, others) = self.leader().await.map_err(stopped)?;
-            // One that others cannot reach hears of no leader: any of them knows who it is.
-            asked += 1;
-            let any = others.get(asked % others.len().max(1)).copied();
-            let leader: Option<NodeId> = Option::take(&mut hint).or(known).or(any);
+            // A node that its peers cannot reach never learns the leader, so try the other nodes in turn.
+            attempts += 1;
+            let fallback = others.get(attempts % others.len().max(1)).copied();
+            let leader: Option<NodeId> = Option::take(&mut hint).or(known).or(fallback);
             let attempt = match is_read {
-                true => until.min(Instant::now() + ATTEMPT),
-                false => until,
+                true => deadline.min(Instant::now() + ATTEMPT_TIMEOUT),
+                false => deadline,
             };
-            let reply = match leader {
+            let response = match leader {
                 Some(leader) if Some(leader) == own => {
-                    let answering = answer(&self.handle, question.clone());
-                    match timeout_at(until, answering).await {
-                        Ok(reply) => reply.map_err(stopped)?,
+                    let pending = handle_request(&self.handle, request.clone());
+                    match timeout_at(deadline, pending).await {
+                        Ok(response) => response.map_err(stopped)?,
                         Err(_) => return Err(ChangeError::Unknown),
                     }
                 }
-                Some(leader) => match self.request(leader, &question, attempt).await {
-                    Ok(reply) => reply,
+                Some(leader) => match self.request_node(leader, &request, attempt).await {
+                    Ok(response) => response,
                     Err(RequestError::Unknown { .. }) if !is_read => return Err(ChangeError::Unknown),
                     Err(error) => {
                         reason = format!("node {leader}: {error}");
-                        sleep(PAUSE).await;
+                        sleep(RETRY_INTERVAL).await;
                         continue;
                     }
                 },
                 None => {
-                    sleep(PAUSE).await;
+                    sleep(RETRY_INTERVAL).await;
                     continue;
                 }
             };
-            match reply {
-                Reply::Done(_)
-                | Reply::Changed(..)
-                | Reply::Overview(_)
-                | Reply::Certificate { .. }
-                | Reply::Token(_)
-                | Reply::DiskFull(_)
-                | Reply::RebalanceProgress(_)
-                | Reply::Authority { .. } => return Ok(reply),
-                Reply::Refused(rejection) => return Err(ChangeError::Refused(Box::new(rejection))),
-                Reply::Rejected(reason) | Reply::NotHere(reason) => {
+            match response {
+                MemberResponse::Done(_)
+                | MemberResponse::Changed(..)
+                | MemberResponse::Overview(_)
+                | MemberResponse::Certificate { .. }
+                | MemberResponse::Token(_)
+                | MemberResponse::DiskFull(_)
+                | MemberResponse::RebalanceProgress(_)
+                | MemberResponse::Authority { .. } => return Ok(response),
+                MemberResponse::Refused(rejection) => return Err(ChangeError::Refused(Box::new(rejection))),
+                MemberResponse::Rejected(reason) | MemberResponse::NotHere(reason) => {
                     return Err(ChangeError::Rejected(reason));
                 }
-                Reply::Unknown => return Err(ChangeError::Unknown),
-                Reply::NotLeader(other) => hint = other.filter(|other| Some(*other) != leader),
-                Reply::Busy(why) => reason = why,
+                MemberResponse::Unknown => return Err(ChangeError::Unknown),
+                MemberResponse::NotLeader(other) => hint = other.filter(|other| Some(*other) != leader),
+                MemberResponse::Busy(busy_reason) => reason = busy_reason,
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_INTERVAL).await;
         }
         Err(ChangeError::Unavailable(reason))
     }
 
-    /// Who this node is, who leads the meta group as far as it knows, and who else is there.
+    /// Returns this node's ID, the meta leader it knows of, and all other nodes.
     async fn leader(&self) -> Result<(Option<NodeId>, Option<NodeId>, Vec<NodeId>), Stopped> {
-        look(&self.handle, |node| {
+        inspect(&self.handle, |node| {
             let own = node.id();
             let nodes = node
                 .meta()
@@ -196,141 +204,154 @@ impl Asker {
         .await
     }
 
-    async fn request(
+    async fn request_node(
         &self,
         node: NodeId,
-        question: &Question,
-        until: Instant,
-    ) -> Result<Reply, RequestError> {
-        let left = until.saturating_duration_since(Instant::now());
-        let bytes = match question {
-            Question::Overview | Question::DiskFull | Question::RebalanceProgress => {
-                self.network.request_fast(node, encode(question), left).await?
+        request: &MemberRequest,
+        deadline: Instant,
+    ) -> Result<MemberResponse, RequestError> {
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        let bytes = match request {
+            MemberRequest::Overview | MemberRequest::DiskFull | MemberRequest::RebalanceProgress => {
+                self.network.request_fast(node, encode(request), timeout).await?
             }
-            // They wait for a majority.
-            _ => self.network.request(node, encode(question), left).await?,
+            // These wait for a majority.
+            _ => self.network.request(node, encode(request), timeout).await?,
         };
-        // Of another version, say: it may have done what it was asked.
-        decode_reply(&bytes).map_err(|reason| RequestError::Unknown { node, reason })
+        // The node may run another version, and may have executed the request.
+        decode_response(&bytes).map_err(|reason| RequestError::Unknown { node, reason })
     }
 }
 
-/// Answers what another node asks.
-pub(crate) async fn answer_bytes(
+/// Handles an encoded request from another node.
+pub(crate) async fn handle_encoded(
     handle: Handle<StateStore>,
-    giving: Option<Arc<Giving>>,
-    room: DiskRoom,
+    issuer: Option<Arc<Issuer>>,
+    disk_space: DiskSpaceMonitor,
     from: NodeId,
     bytes: Bytes,
 ) -> Bytes {
-    let reply = match decode::<Question>(&bytes) {
-        Ok(question @ (Question::Certify { .. } | Question::MakeToken { .. } | Question::Authority)) => {
+    let response = match decode::<MemberRequest>(&bytes) {
+        Ok(
+            request @ (MemberRequest::IssueCertificate { .. }
+            | MemberRequest::CreateToken { .. }
+            | MemberRequest::Authority),
+        ) => {
             let meta = handle.meta_view().borrow().meta.clone();
-            give(giving, meta, from, question).await
+            handle_ca_request(issuer, meta, from, request).await
         }
-        Ok(Question::DiskFull) => Reply::DiskFull(room.is_full()),
-        Ok(question) => {
-            let changes = matches!(question, Question::Change(_) | Question::Force { .. });
-            match answer(&handle, question).await {
-                Ok(reply) => reply,
+        Ok(MemberRequest::DiskFull) => MemberResponse::DiskFull(disk_space.is_full()),
+        Ok(request) => {
+            let is_change = matches!(request, MemberRequest::Change(_) | MemberRequest::Force { .. });
+            match handle_request(&handle, request).await {
+                Ok(response) => response,
                 // It may have been proposed.
-                Err(_) if changes => Reply::Unknown,
-                Err(stopped) => Reply::Busy(stopped.to_string()),
+                Err(_) if is_change => MemberResponse::Unknown,
+                Err(stopped) => MemberResponse::Busy(stopped.to_string()),
             }
         }
-        // It is of a newer version, and this node is upgraded soon, or another leads.
-        Err(reason) => Reply::Busy(format!(
-            "node {from} asks what this version of pliant-node does not know: {reason}"
+        // The sender runs a newer version. A retry succeeds once this node is upgraded or another one leads.
+        Err(reason) => MemberResponse::Busy(format!(
+            "node {from} sent a request that this version of pliant-node does not support: {reason}"
         )),
     };
-    encode_reply(reply)
+    encode_response(response)
 }
 
-/// Gives a node what only one with the authority can give.
-async fn give(
-    giving: Option<Arc<Giving>>,
+/// Handles the requests that need the cluster CA.
+async fn handle_ca_request(
+    issuer: Option<Arc<Issuer>>,
     meta: Option<Arc<Meta>>,
     from: NodeId,
-    question: Question,
-) -> Reply {
-    let nothing = || Reply::NotHere("it has not the authority of the cluster".to_owned());
-    let (Some(giving), Some(meta)) = (giving, meta) else {
-        return nothing();
+    request: MemberRequest,
+) -> MemberResponse {
+    let no_ca = || MemberResponse::NotHere("the node does not hold the cluster CA".to_owned());
+    let (Some(issuer), Some(meta)) = (issuer, meta) else {
+        return no_ca();
     };
-    // One that was removed has a certificate still.
+    // A removed node still has a valid certificate.
     if !meta.nodes().contains_key(&from) {
-        return Reply::Rejected(format!("node {from} is not of the cluster"));
+        return MemberResponse::Rejected(format!("node {from} is not a member of the cluster"));
     }
-    let given = tokio::task::spawn_blocking(move || match question {
-        Question::Certify { request } => {
-            let authority = giving.authority()?.certificate_pem().to_owned();
-            Some(match giving.issue(&request)? {
-                Ok(certificate) => Reply::Certificate {
+    let result = tokio::task::spawn_blocking(move || match request {
+        MemberRequest::IssueCertificate { request: csr } => {
+            let authority = issuer.authority()?.certificate_pem().to_owned();
+            Some(match issuer.issue(&csr)? {
+                Ok(certificate) => MemberResponse::Certificate {
                     certificate,
                     authority,
                 },
-                Err(error) => Reply::Rejected(error.to_string()),
+                Err(error) => MemberResponse::Rejected(error.to_string()),
             })
         }
-        Question::MakeToken { lifetime } => Some(match giving.make_token(lifetime)? {
-            Ok(token) => Reply::Token(Hidden::new(token.reveal())),
-            Err(error) => Reply::Rejected(error.to_string()),
+        MemberRequest::CreateToken { lifetime } => Some(match issuer.create_token(lifetime)? {
+            Ok(token) => MemberResponse::Token(SecretString::new(token.reveal())),
+            Err(error) => MemberResponse::Rejected(error.to_string()),
         }),
-        Question::Authority if !is_keeper(&meta, from) => Some(Reply::Rejected(format!(
-            "node {from} is not to have the authority"
+        MemberRequest::Authority if !is_ca_holder(&meta, from) => Some(MemberResponse::Rejected(format!(
+            "node {from} is not designated to hold the cluster CA"
         ))),
-        Question::Authority => giving.authority().map(|authority| Reply::Authority {
+        MemberRequest::Authority => issuer.authority().map(|authority| MemberResponse::Authority {
             certificate: authority.certificate_pem().to_owned(),
-            key: Hidden::new(authority.key_pem().to_owned()),
+            key: SecretString::new(authority.key_pem().to_owned()),
         }),
         _ => None,
     });
-    given.await.ok().flatten().unwrap_or_else(nothing)
+    result.await.ok().flatten().unwrap_or_else(no_ca)
 }
 
-async fn answer(handle: &Handle<StateStore>, question: Question) -> Result<Reply, Stopped> {
-    if question == Question::RebalanceProgress {
+async fn handle_request(
+    handle: &Handle<StateStore>,
+    request: MemberRequest,
+) -> Result<MemberResponse, Stopped> {
+    if request == MemberRequest::RebalanceProgress {
         let handle = handle.clone();
         let progress = tokio::task::spawn_blocking(move || handle.rebalance_progress()).await;
         let progress = progress.unwrap_or(Err(Stopped::ByOwner))?;
-        return Ok(progress.map_or(Reply::NotLeader(None), |progress| {
-            Reply::RebalanceProgress(Box::new(progress))
+        return Ok(progress.map_or(MemberResponse::NotLeader(None), |progress| {
+            MemberResponse::RebalanceProgress(Box::new(progress))
         }));
     }
-    match question.ask() {
-        Some(ask) => handle
-            .request_async(ask)
-            .await
-            .map(|answer| match Reply::from(answer) {
-                // Whoever is answered finds what it was answered.
-                Reply::Done(outcome) => Reply::Changed(outcome, handle.meta_view().borrow().applied),
-                reply => reply,
-            }),
+    match request.into_core_request() {
+        Some(core_request) => {
+            handle
+                .request_async(core_request)
+                .await
+                .map(|response| match MemberResponse::from(response) {
+                    // The index lets the caller wait until it can read its own change.
+                    MemberResponse::Done(outcome) => {
+                        MemberResponse::Changed(outcome, handle.meta_view().borrow().applied)
+                    }
+                    response => response,
+                })
+        }
         None => {
-            let overview = look(handle, |node| (node.overview(), node.leader(META))).await?;
+            let overview = inspect(handle, |node| (node.overview(), node.leader(META))).await?;
             Ok(match overview {
                 (Some(overview), _) => {
-                    let seen = overview.into_iter().map(|(node, (silent, replicas))| Seen {
-                        node,
-                        silent,
-                        replicas,
-                    });
-                    Reply::Overview(seen.collect())
+                    let reports = overview
+                        .into_iter()
+                        .map(|(node, (since_last_contact, replicas))| NodeReport {
+                            node,
+                            since_last_contact,
+                            replicas,
+                        });
+                    MemberResponse::Overview(reports.collect())
                 }
-                (None, leader) => Reply::NotLeader(leader),
+                (None, leader) => MemberResponse::NotLeader(leader),
             })
         }
     }
 }
 
-/// Looks at the node, without keeping a thread of the runtime waiting.
-pub(crate) async fn look<T: Send + 'static>(
+/// Runs [`Handle::inspect`] without blocking a runtime thread.
+pub(crate) async fn inspect<T: Send + 'static>(
     handle: &Handle<StateStore>,
-    look: impl FnOnce(&pliantdb_cluster::Node<StateStore>) -> T + Send + 'static,
+    read: impl FnOnce(&pliantdb_cluster::Node<StateStore>) -> T + Send + 'static,
 ) -> Result<T, Stopped> {
-    let looking = handle.clone();
-    let looked = tokio::task::spawn_blocking(move || looking.inspect(look)).await;
-    looked.unwrap_or(Err(Stopped::ByOwner))
+    let handle_clone = handle.clone();
+    let result = tokio::task::spawn_blocking(move || handle_clone.inspect(read)).await;
+    result.unwrap_or(Err(Stopped::ByOwner))
 }
 
 fn stopped(stopped: Stopped) -> ChangeError {

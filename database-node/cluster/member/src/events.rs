@@ -1,29 +1,29 @@
-//! What has happened to a node so far, counted.
+//! Event counters.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use pliantdb_cluster::node::Event;
 
-/// What has happened to a node since it was started.
+/// Counts of events since the node started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct EventCounters {
-    /// How often it became the leader of a group.
+    /// Times the node became the leader of a group.
     pub leaderships: u64,
-    /// Replicas of it that had to stop.
+    /// Local replicas that halted.
     pub halted: u64,
-    /// Groups that were forced to go on with its replica alone.
+    /// Forced failovers that made the local replica a group's only voter.
     pub forced: u64,
-    /// Entries that only it had and that were lost when its replica was removed.
+    /// Unreplicated entries lost when a local replica was removed.
     pub entries_lost: u64,
-    /// Replicas that were brought by a snapshot.
+    /// Snapshots installed.
     pub snapshots_installed: u64,
-    /// How often the clock of another node was found to run out of bound.
+    /// Times another node's clock exceeded the drift limit.
     pub clock_drifts: u64,
 }
 
-/// [`EventCounters`] that others can read meanwhile.
+/// The shared, atomic form of [`EventCounters`].
 #[derive(Debug, Default)]
-pub(crate) struct Counting {
+pub(crate) struct AtomicCounters {
     leaderships: AtomicU64,
     halted: AtomicU64,
     forced: AtomicU64,
@@ -32,9 +32,9 @@ pub(crate) struct Counting {
     clock_drifts: AtomicU64,
 }
 
-impl Counting {
+impl AtomicCounters {
     pub(crate) fn count(&self, event: &Event) {
-        let (counter, more) = match event {
+        let (counter, increment) = match event {
             Event::BecameLeader { .. } => (&self.leaderships, 1),
             Event::Halted { .. } => (&self.halted, 1),
             Event::Forced { .. } => (&self.forced, 1),
@@ -43,10 +43,10 @@ impl Counting {
             Event::ClockDrift { .. } => (&self.clock_drifts, 1),
             _ => return,
         };
-        counter.fetch_add(more, Ordering::Relaxed);
+        counter.fetch_add(increment, Ordering::Relaxed);
     }
 
-    pub(crate) fn counters(&self) -> EventCounters {
+    pub(crate) fn load(&self) -> EventCounters {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         EventCounters {
             leaderships: read(&self.leaderships),

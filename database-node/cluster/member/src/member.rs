@@ -1,4 +1,4 @@
-//! A member that runs, and its end.
+//! A running member and its shutdown.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,179 +20,186 @@ use pliantdb_storage::{StateStore, StorageError};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::changes::{Asker, ChangeError};
-use crate::events::{Counting, EventCounters};
-use crate::giving::Giving;
-use crate::opening::Opening;
+use crate::changes::{ChangeError, MetaClient};
+use crate::disk_space::DiskSpaceMonitor;
+use crate::events::{AtomicCounters, EventCounters};
+use crate::issuer::Issuer;
+use crate::opening::PendingMember;
 use crate::options::{ADDRESS, Options};
-use crate::questions::{Question, Reply};
-use crate::renewing::ask_any;
-use crate::room::DiskRoom;
+use crate::renewal::request_any;
+use crate::rpc::{MemberRequest, MemberResponse};
 use crate::start::StartError;
 use crate::status::{Status, status};
 
-/// How long a member waits until it is one.
-const JOINING: Duration = Duration::from_millis(50);
-/// How long one that stops by itself gives others to take over what it leads.
-const STEPPING_ASIDE: Duration = Duration::from_secs(10);
-/// How many bytes of lost writes are read at once.
-const LOST_BYTES: usize = 1 << 20;
-/// How long one that stops waits for those who still read its data.
-const CLOSING: Duration = Duration::from_secs(10);
+/// How often [`Member::joined`] checks for membership.
+const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long [`Member::stop`] waits for leadership transfers.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Bytes of lost writes read per page.
+const LOST_PAGE_BYTES: usize = 1 << 20;
+/// How long [`Member::stop`] waits for readers to release the data directory.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A process as a member of a cluster, until it is stopped or dropped.
+/// A running cluster member. Dropping it stops it.
 pub struct Member {
-    pub(crate) asker: Asker,
-    /// Until it is stopped.
+    pub(crate) client: MetaClient,
+    /// `None` once stopped.
     pub(crate) driver: Mutex<Option<Driver<StateStore>>>,
-    pub(crate) giving: Option<Arc<Giving>>,
-    pub(crate) room: DiskRoom,
-    /// Behind the driver, so that the lock outlives it.
+    pub(crate) issuer: Option<Arc<Issuer>>,
+    pub(crate) disk_space: DiskSpaceMonitor,
+    /// Declared after `driver`, so that the directory lock is released after the driver stops.
     pub(crate) directory: Mutex<Option<NodeDirectory>>,
-    pub(crate) events: Arc<Counting>,
+    pub(crate) events: Arc<AtomicCounters>,
     pub(crate) credentials: Credentials,
-    /// What the cluster is to know of this node.
+    /// The attributes to publish to the cluster.
     pub(crate) attributes: watch::Sender<BTreeMap<String, String>>,
-    /// Whether it was told to hand over what it leads.
-    pub(crate) steps_aside: AtomicBool,
-    /// They end with it.
+    /// Whether a leadership transfer was already requested.
+    pub(crate) transfer_requested: AtomicBool,
     pub(crate) tasks: Mutex<Vec<AbortOnDropHandle<()>>>,
 }
 
 impl Member {
-    /// Opens the directory, listens, and goes on as the node that the directory has, or founds or joins a cluster. A joiner
-    /// waits here until somebody gives it a certificate, and joins in the background: [`Member::joined`]. Within a runtime
-    /// of tokio.
+    /// Opens the data directory and starts listening. Resumes as the node stored there, or bootstraps or joins a
+    /// cluster. A joining node waits here for its certificate, then joins in the background ([`Member::joined`]).
+    /// Requires a Tokio runtime.
     ///
     /// # Errors
     /// [`StartError`].
     pub async fn start(options: Options) -> Result<Self, StartError> {
-        Opening::open(options).await?.start().await
+        PendingMember::open(options).await?.start().await
     }
 
-    /// The node.
+    /// Returns the handle to the node.
     #[must_use]
     pub fn handle(&self) -> &Handle<StateStore> {
-        &self.asker.handle
+        &self.client.handle
     }
 
-    /// Its network.
+    /// Returns the peer network.
     #[must_use]
     pub fn network(&self) -> &Network {
-        &self.asker.network
+        &self.client.network
     }
 
-    /// The room on its disk: for those who write beside the member.
+    /// Returns the free space monitor, for other writers to the same disk.
     #[must_use]
-    pub fn room(&self) -> &DiskRoom {
-        &self.room
+    pub fn disk_space(&self) -> &DiskSpaceMonitor {
+        &self.disk_space
     }
 
-    /// Whether there is room on its disk for a write of so many bytes, of a kind that does not free any.
+    /// Checks that the disk has space for a write of `bytes` that frees none.
     ///
     /// # Errors
-    /// As [`DiskRoom::check`].
-    pub fn check_room(&self, bytes: usize) -> Result<(), StorageError> {
-        self.room.check(bytes, false)
+    /// See [`DiskSpaceMonitor::check`].
+    pub fn check_disk_space(&self, bytes: usize) -> Result<(), StorageError> {
+        self.disk_space.check(bytes, false)
     }
 
-    /// Whether the disk of a node is known to be too full for writes. It is not of one that does not answer within three seconds,
-    /// or whose version does not know the question.
+    /// Whether a node's disk is known to be too full for writes. Returns `false` if the node does not respond within
+    /// three seconds or its version does not support the request.
     pub async fn is_disk_full(&self, node: NodeId) -> bool {
         match self.node() == Some(node) {
-            true => self.room.is_full(),
-            false => self.asker.is_disk_full(node).await,
+            true => self.disk_space.is_full(),
+            false => self.client.is_disk_full(node).await,
         }
     }
 
-    /// Until when the certificate is good that it shows other nodes. One by the cluster's own authority is renewed before.
+    /// When this node's peer certificate expires. Certificates from the built-in CA are renewed before then.
     #[must_use]
     pub fn certificate_expires(&self) -> SystemTime {
         self.credentials.expires()
     }
 
-    /// What has happened to it so far.
+    /// Returns the event counters.
     #[must_use]
     pub fn events(&self) -> EventCounters {
-        self.events.counters()
+        self.events.load()
     }
 
-    /// Waits until it is part of a cluster and knows it.
+    /// Waits until the node appears in its own copy of the cluster metadata.
     ///
     /// # Errors
     /// [`Failure`] of the node.
     pub async fn joined(&self) -> Result<(NodeId, Arc<Meta>), Failure> {
         loop {
-            let own = crate::changes::look(self.handle(), |node| node.id().zip(node.shared_meta())).await;
+            let own = crate::changes::inspect(self.handle(), |node| node.id().zip(node.shared_meta())).await;
             match own {
                 Ok(Some((node, meta))) if meta.nodes().contains_key(&node) => {
                     self.network().set_identity(meta.cluster(), node);
                     return Ok((node, meta));
                 }
-                Ok(_) => tokio::time::sleep(JOINING).await,
+                Ok(_) => tokio::time::sleep(JOIN_POLL_INTERVAL).await,
                 Err(_) => {
-                    let ended = || Failure::Core("the node was stopped".to_owned());
-                    return Err(self.handle().failure().unwrap_or_else(ended));
+                    let stopped_failure = || Failure::Core("the node was stopped".to_owned());
+                    return Err(self.handle().failure().unwrap_or_else(stopped_failure));
                 }
             }
         }
     }
 
-    /// Changes the cluster, whichever node this is.
+    /// Changes the cluster metadata through the meta leader.
     ///
     /// # Errors
     /// [`ChangeError`].
     pub async fn change(&self, command: MetaCommand) -> Result<MetaOutcome, ChangeError> {
-        self.asker.change(command).await
+        self.client.change(command).await
     }
 
-    /// The same; and how much of the meta group's log has to be applied to know of the change ([`Handle::meta_view`]), 0 when the
-    /// node that has decided it does not say.
+    /// Like [`Member::change`], and also returns the meta log index at which the change is visible
+    /// ([`Handle::meta_view`]), or 0 if the meta leader does not report it.
     ///
     /// # Errors
     /// [`ChangeError`].
-    pub async fn change_at(&self, command: MetaCommand) -> Result<(MetaOutcome, u64), ChangeError> {
-        self.asker.change_at(command).await
+    pub async fn change_with_index(&self, command: MetaCommand) -> Result<(MetaOutcome, u64), ChangeError> {
+        self.client.change_with_index(command).await
     }
 
-    /// Replaces a leader that is gone, or groups that cannot elect one; what only others have is lost.
+    /// Forces a failover of a lost leader, or of groups that cannot elect one. Unreplicated writes are lost.
     ///
     /// # Errors
     /// [`ChangeError`].
-    pub async fn force(&self, leader: Option<NodeId>, consent: Consent) -> Result<MetaOutcome, ChangeError> {
-        self.asker.force(leader, consent).await
+    pub async fn force_failover(
+        &self,
+        leader: Option<NodeId>,
+        consent: Consent,
+    ) -> Result<MetaOutcome, ChangeError> {
+        self.client.force_failover(leader, consent).await
     }
 
-    /// Goes on with this node alone, when the meta group cannot elect a leader any more: what others have and this node has
-    /// not is lost.
+    /// Unsafe recovery: continues from this node's state after the meta group has permanently lost its quorum. Writes
+    /// that this node has not received are lost.
     ///
     /// # Errors
     /// [`ChangeError`].
-    pub async fn force_alone(&self, consent: Consent) -> Result<MetaOutcome, ChangeError> {
-        self.asker.force_alone(consent).await
+    pub async fn unsafe_recover(&self, consent: Consent) -> Result<MetaOutcome, ChangeError> {
+        self.client.unsafe_recover(consent).await
     }
 
-    /// What its databases are copied from, for a backup; `None` when it was stopped.
+    /// Returns the source for copying databases into a backup; `None` once stopped.
     #[must_use]
     pub fn copy_source(&self) -> Option<CopySource> {
         let directory = self.directory.lock().unwrap_or_else(PoisonError::into_inner);
         directory.as_ref().map(NodeDirectory::copy_source)
     }
 
-    /// Writes that only this node had when their databases went on without it, behind a place, in the order of their places:
-    /// some, and none when there are no more. Some may have been refused, or never acknowledged.
+    /// Returns the next page of lost writes after `after`, in log order; empty at the end. These are writes that only
+    /// this node had at a forced failover. Some may have been rejected or never acknowledged.
     ///
     /// # Errors
     /// Any [`StoreError`].
-    pub async fn lost(&self, after: Option<LostWriteId>) -> Result<Vec<(LostWriteId, Command)>, StoreError> {
-        self.with_log(move |log| read_lost(log, after, LOST_BYTES)).await
+    pub async fn lost_writes(
+        &self,
+        after: Option<LostWriteId>,
+    ) -> Result<Vec<(LostWriteId, Command)>, StoreError> {
+        self.with_log(move |log| read_lost(log, after, LOST_PAGE_BYTES))
+            .await
     }
 
-    /// Keeps those of one life of a database no longer that lie up to a place, and that there.
+    /// Deletes the lost writes of one database incarnation, up to and including `until`.
     ///
     /// # Errors
     /// Any [`StoreError`].
-    pub async fn forget_lost(&self, until: LostWriteId) -> Result<(), StoreError> {
+    pub async fn delete_lost_writes(&self, until: LostWriteId) -> Result<(), StoreError> {
         let forget = move |log: &StateStore| {
             let mut batch = Batch::default();
             discard_lost(&mut batch, until);
@@ -201,7 +208,7 @@ impl Member {
         self.with_log(forget).await
     }
 
-    /// The logs of its groups; `None` when it was stopped.
+    /// The log store; `None` once stopped.
     fn log(&self) -> Option<Arc<StateStore>> {
         let directory = self.directory.lock().unwrap_or_else(PoisonError::into_inner);
         directory.as_ref().map(|directory| Arc::clone(directory.log()))
@@ -217,14 +224,14 @@ impl Member {
         working.await.unwrap_or_else(|_| Err(stopped()))
     }
 
-    /// Which node it is; `None` until it is part of a cluster.
+    /// Returns the node's ID; `None` until it has joined a cluster.
     #[must_use]
     pub fn node(&self) -> Option<NodeId> {
         self.network().node()
     }
 
-    /// Changes an attribute of this node; the cluster is told in the background. Its address stays as it is, and what
-    /// it understands.
+    /// Sets an attribute of this node and publishes it in the background. Ignores the address and the supported
+    /// version, which cannot be changed.
     pub fn set_attribute(&self, name: &str, value: String) {
         if name == ADDRESS || name == MESSAGE_LEVEL_ATTRIBUTE {
             return;
@@ -235,29 +242,29 @@ impl Member {
         });
     }
 
-    /// What the node knows of its cluster; `None` until it is part of one.
+    /// Returns the cluster metadata; `None` until the node has joined.
     #[must_use]
     pub fn meta(&self) -> Option<Arc<Meta>> {
         self.handle().meta_view().borrow().meta.clone()
     }
 
-    /// How the cluster is, as this node and the one that leads the meta group know it.
+    /// Returns the cluster status, from the local metadata and the meta leader's observations.
     ///
     /// # Errors
-    /// [`ChangeError::Unavailable`] when this node knows of no cluster yet.
+    /// [`ChangeError::Unavailable`] if this node has not joined a cluster yet.
     pub async fn status(&self) -> Result<Status, ChangeError> {
-        let not_yet = || ChangeError::Unavailable("this node is not yet part of a cluster".to_owned());
+        let not_yet = || ChangeError::Unavailable("this node has not joined a cluster yet".to_owned());
         self.meta().ok_or_else(not_yet)?;
-        let own = crate::changes::look(self.handle(), pliantdb_cluster::Node::id).await;
-        let seen = self.asker.overview().await;
-        // It may have learnt something while it waited for that.
+        let own = crate::changes::inspect(self.handle(), pliantdb_cluster::Node::id).await;
+        let reports = self.client.overview().await;
+        // The metadata may have changed while waiting.
         let meta = self.meta().ok_or_else(not_yet)?;
-        Ok(status(&meta, own.ok().flatten(), seen.ok().as_deref()))
+        Ok(status(&meta, own.ok().flatten(), reports.ok().as_deref()))
     }
 
     /// Whether this node leads the meta group, as far as it knows.
     pub async fn leads_meta_group(&self) -> bool {
-        let leads = crate::changes::look(self.handle(), |node| node.leads(pliantdb_cluster::META));
+        let leads = crate::changes::inspect(self.handle(), |node| node.leads(pliantdb_cluster::META));
         leads.await.unwrap_or(false)
     }
 
@@ -266,117 +273,118 @@ impl Member {
     /// # Errors
     /// [`ChangeError::Unavailable`] if no meta leader with apply version 2 responds.
     pub async fn rebalance_progress(&self) -> Result<RebalanceProgress, ChangeError> {
-        self.asker.rebalance_progress().await
+        self.client.rebalance_progress().await
     }
 
-    /// Asks the server of another node something, whose [`Services`] answer, and waits for the answer for so long.
+    /// Sends a request to the [`Services`] of another node and waits up to `deadline` for the response.
     ///
     /// # Errors
-    /// [`RequestError`]; after [`RequestError::Unknown`] it may have been done.
-    pub async fn ask(
+    /// [`RequestError`]. After [`RequestError::Unknown`], the request may have been executed.
+    pub async fn request(
         &self,
         node: NodeId,
-        question: &[u8],
+        payload: &[u8],
         deadline: Duration,
     ) -> Result<Bytes, RequestError> {
-        let request = crate::services::sent(question);
-        self.asker.network.request(node, request, deadline).await
+        let request = crate::services::wrap(payload);
+        self.client.network.request(node, request, deadline).await
     }
 
-    /// [`Member::ask`] for what is small, soon answered, and not to wait for what is neither.
+    /// Like [`Member::request`], for small, fast requests that must not queue behind large or slow ones.
     ///
     /// # Errors
-    /// As [`Member::ask`].
-    pub async fn inquire(
+    /// See [`Member::request`].
+    pub async fn request_fast(
         &self,
         node: NodeId,
-        question: &[u8],
+        payload: &[u8],
         deadline: Duration,
     ) -> Result<Bytes, RequestError> {
-        let request = crate::services::sent(question);
-        self.asker.network.request_fast(node, request, deadline).await
+        let request = crate::services::wrap(payload);
+        self.client.network.request_fast(node, request, deadline).await
     }
 
-    /// [`Member::ask`] for what waits at the other node until something has happened.
+    /// Like [`Member::request`], for requests that wait on the other node for an event.
     ///
     /// # Errors
-    /// As [`Member::ask`].
-    pub async fn wait(
+    /// See [`Member::request`].
+    pub async fn long_poll(
         &self,
         node: NodeId,
-        question: &[u8],
+        payload: &[u8],
         deadline: Duration,
     ) -> Result<Bytes, RequestError> {
-        let request = crate::services::sent(question);
-        self.asker.network.long_poll(node, request, deadline).await
+        let request = crate::services::wrap(payload);
+        self.client.network.long_poll(node, request, deadline).await
     }
 
-    /// Makes a token with which one node can get a certificate for as long; and says at which node, which is to be asked with
-    /// it. One that has the cluster's authority makes it, this node if it can.
+    /// Creates a single-use join token that is valid for `lifetime`, and returns it with the node that redeems it. That
+    /// node must hold the cluster CA; this node is preferred.
     ///
     /// # Errors
-    /// [`TokenError::NotCreated`] when no node can.
-    pub async fn make_join_token(&self, lifetime: Duration) -> Result<(JoinToken, NodeId), TokenError> {
-        let Some(giving) = self.giving.clone() else {
-            let reason = "the nodes' certificates are not by the cluster's own authority: a node joins with one of its own";
+    /// [`TokenError::NotCreated`] if no node can create one.
+    pub async fn create_join_token(&self, lifetime: Duration) -> Result<(JoinToken, NodeId), TokenError> {
+        let Some(issuer) = self.issuer.clone() else {
+            let reason = "this cluster uses externally managed certificates; give the new node its own certificate \
+                 instead of a join token";
             return Err(TokenError::NotCreated(reason.to_owned()));
         };
-        let stopped = || TokenError::NotCreated("the task was stopped".to_owned());
-        let made = tokio::task::spawn_blocking(move || giving.make_token(lifetime)).await;
-        if let Some(made) = made.map_err(|_| stopped())? {
-            let own = crate::changes::look(self.handle(), pliantdb_cluster::Node::id).await;
+        let stopped = || TokenError::NotCreated("the task was cancelled".to_owned());
+        let created = tokio::task::spawn_blocking(move || issuer.create_token(lifetime)).await;
+        if let Some(created) = created.map_err(|_| stopped())? {
+            let own = crate::changes::inspect(self.handle(), pliantdb_cluster::Node::id).await;
             let own = own.ok().flatten().ok_or_else(stopped)?;
-            return made.map(|token| (token, own));
+            return created.map(|token| (token, own));
         }
-        let question = Question::MakeToken { lifetime };
-        let asked = ask_any(&self.asker, &question, |node, reply| match reply {
-            Reply::Token(text) => {
+        let request = MemberRequest::CreateToken { lifetime };
+        let pending = request_any(&self.client, &request, |node, response| match response {
+            MemberResponse::Token(text) => {
                 let token = text.reveal().parse::<JoinToken>();
                 token
                     .map(|token| (token, node))
                     .map_err(|error| error.to_string())
             }
-            other => Err(other.refusal()),
+            other => Err(other.error_message()),
         });
-        asked.await.map_err(TokenError::NotCreated)
+        pending.await.map_err(TokenError::NotCreated)
     }
 
-    /// Hands over whatever this node leads, before it is stopped ([`NodeRequest::TransferLeadership`]): those who ask something of its groups
-    /// then wait for some round trips and not for an election. It takes some seconds when nobody takes over, and `within` at
-    /// most: so long the process must go on. From then on the node is to be stopped soon. Gives how many groups it leads
-    /// still.
+    /// Transfers leadership of all groups before a shutdown ([`NodeRequest::TransferLeadership`]), so that clients wait a few round
+    /// trips instead of an election. If no replica takes over, this takes several seconds, at most `within`; the
+    /// process must keep running until then, and should stop soon afterwards. Returns the number of groups that the
+    /// node still leads.
     ///
     /// # Errors
-    /// [`Failure`], when it had stopped by itself before.
-    pub async fn step_aside(&self, within: Duration) -> Result<usize, Failure> {
-        self.steps_aside.store(true, Ordering::Relaxed);
+    /// [`Failure`] if the node had already failed.
+    pub async fn transfer_leadership(&self, within: Duration) -> Result<usize, Failure> {
+        self.transfer_requested.store(true, Ordering::Relaxed);
         match self
             .handle()
             .request_async(NodeRequest::TransferLeadership { timeout: within })
             .await
         {
             Ok(NodeResponse::LeadershipTransferred { retained: kept }) => Ok(kept),
-            // It is no member yet.
+            // The node has not joined a cluster yet.
             Ok(_) => Ok(0),
             Err(_) => self.handle().failure().map_or(Ok(0), Err),
         }
     }
 
-    /// Hands over what it leads unless that was tried before ([`Member::step_aside`]), says goodbye to the others, and stops
-    /// when all that waits for the log is written. Its directory can be opened again then, unless somebody goes on reading
-    /// from a database of it. The second time it does nothing.
+    /// Transfers leadership unless already attempted ([`Member::transfer_leadership`]), closes peer connections, and
+    /// stops once the queued log writes complete. The data directory can then be reopened, unless a reader still holds
+    /// one of its databases. Later calls do nothing.
     ///
     /// # Errors
-    /// [`Failure`], when it had stopped by itself before.
+    /// [`Failure`] if the node had already failed.
     pub async fn stop(&self) -> Result<(), Failure> {
-        if !self.steps_aside.load(Ordering::Relaxed) {
-            // Whether it can go on is told below.
-            let _ = self.step_aside(STEPPING_ASIDE).await;
+        if !self.transfer_requested.load(Ordering::Relaxed) {
+            // A node failure is returned below.
+            let _ = self.transfer_leadership(TRANSFER_TIMEOUT).await;
         }
         let tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
         for task in tasks {
             task.abort();
-            // It was aborted.
+            // The result is only the cancellation error.
             let _ = task.await;
         }
         self.network().close().await;
@@ -389,8 +397,10 @@ impl Member {
             .take();
         let stopping = move || {
             let stopped = driver.stop();
-            if directory.is_some_and(|directory| !directory.close(CLOSING)) {
-                tracing::warn!("the data directory is still in use: it cannot be opened before that ends");
+            if directory.is_some_and(|directory| !directory.close(CLOSE_TIMEOUT)) {
+                tracing::warn!(
+                    "the data directory is still in use and cannot be reopened until its readers finish"
+                );
             }
             stopped
         };

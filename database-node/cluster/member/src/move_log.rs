@@ -7,10 +7,10 @@ use pliantdb_cluster_driver::MetaView;
 use tokio::sync::watch;
 
 /// Runs until the node stops.
-pub(crate) async fn log_moves(mut known: watch::Receiver<MetaView>) {
+pub(crate) async fn log_moves(mut meta_view: watch::Receiver<MetaView>) {
     let mut before: Option<Arc<Meta>> = None;
-    while known.changed().await.is_ok() {
-        let after = known.borrow_and_update().meta.clone();
+    while meta_view.changed().await.is_ok() {
+        let after = meta_view.borrow_and_update().meta.clone();
         if let (Some(before), Some(after)) = (&before, &after) {
             log_changes(before, after);
         }

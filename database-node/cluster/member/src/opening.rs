@@ -1,4 +1,4 @@
-//! A member's directory that is open, before the process is a member with it.
+//! The first phase of startup: opening the data directory.
 
 use std::io;
 
@@ -7,27 +7,27 @@ use pliantdb_storage::node::{NodeDirectory, NodeOptions, Opened};
 use tokio::task::spawn_blocking;
 
 use crate::member::Member;
-use crate::options::{Formation, Options};
+use crate::options::{Options, Startup};
 use crate::start::{StartError, start};
 
-/// A member that is to be, with its directory open: nobody else can open it meanwhile. So it can be found out how it is to
-/// become part of a cluster when it is known that it has to.
-pub struct Opening {
+/// A member whose data directory is open and locked, but which has not started. The caller can check whether the node
+/// already belongs to a cluster before deciding whether to bootstrap or join.
+pub struct PendingMember {
     pub(crate) options: Options,
     pub(crate) opened: Opened,
-    /// Who it is, if its directory is of a cluster.
+    /// `Some` if the directory already belongs to a cluster.
     pub(crate) identity: Option<Identity>,
 }
 
-impl Opening {
-    /// Opens the directory, or makes one.
+impl PendingMember {
+    /// Opens or creates the data directory.
     ///
     /// # Errors
     /// [`StartError`].
     pub async fn open(options: Options) -> Result<Self, StartError> {
         let (path, encryption) = (options.directory.clone(), options.encryption.clone());
-        let (memory, may_grow) = (options.memory, options.formation.founds());
-        let opening = move || -> Result<_, StartError> {
+        let (memory, may_grow) = (options.memory, options.startup.is_bootstrap());
+        let open_directory = move || -> Result<_, StartError> {
             let options = NodeOptions {
                 encryption: encryption.as_deref(),
                 memory,
@@ -40,8 +40,8 @@ impl Opening {
             };
             Ok((opened, identity))
         };
-        // First, for nothing else in the directory is anybody's business before it is known whose it is.
-        let opened = spawn_blocking(opening).await;
+        // Lock and identify the directory before touching anything else in it.
+        let opened = spawn_blocking(open_directory).await;
         let (opened, identity) = opened.map_err(|error| StartError::Directory {
             path: options.directory.clone(),
             reason: io::Error::other(error),
@@ -53,24 +53,25 @@ impl Opening {
         })
     }
 
-    /// Whether the directory is of a cluster already. How it becomes part of one is of no account then.
+    /// Whether the directory already belongs to a cluster. If so, [`Options::startup`] is ignored.
     #[must_use]
     pub fn is_member(&self) -> bool {
         self.identity.is_some()
     }
 
-    /// Whether the directory has the databases of a storage: with them the node can found a cluster, and join none.
+    /// Whether the directory holds the databases of a standalone server. Such a node can bootstrap a cluster but not
+    /// join one.
     #[must_use]
-    pub fn has_databases(&self) -> bool {
+    pub fn has_standalone_data(&self) -> bool {
         matches!(self.opened, Opened::Growing(_))
     }
 
-    /// Has it become part of a cluster in another way than [`Options::formation`] said.
-    pub fn set_formation(&mut self, formation: Formation) {
-        self.options.formation = formation;
+    /// Overrides [`Options::startup`].
+    pub fn set_startup(&mut self, startup: Startup) {
+        self.options.startup = startup;
     }
 
-    /// Goes on as [`Member::start`].
+    /// Continues the startup; see [`Member::start`].
     ///
     /// # Errors
     /// [`StartError`].

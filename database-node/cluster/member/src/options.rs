@@ -1,4 +1,4 @@
-//! What a member is started with.
+//! Member configuration.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -16,73 +16,72 @@ use pliantdb_storage::memory::MemoryPlan;
 
 use crate::services::Services;
 
-/// The attribute of a node that says where others reach it, as `host:port`.
+/// The node attribute that holds its advertised peer address, as `host:port`.
 pub const ADDRESS: &str = "address";
 
-/// What a member is started with.
+/// The configuration of a member.
 pub struct Options {
-    /// Its directory, which is made when there is none.
+    /// The data directory, created if missing.
     pub directory: PathBuf,
-    /// Its name; no two nodes of a cluster have the same.
+    /// The node name, unique in the cluster.
     pub name: String,
-    /// Its attributes besides [`ADDRESS`]: zone, region and what else its owner chose.
+    /// Attributes other than [`ADDRESS`], such as zone and region.
     pub attributes: BTreeMap<String, String>,
-    /// Where it listens to other nodes (UDP).
+    /// The UDP address on which to listen for peers.
     pub listen: SocketAddr,
-    /// Where others reach it, as `host:port`; by default where it listens.
+    /// The `host:port` that peers connect to. Defaults to `listen`.
     pub advertise: Option<String>,
-    /// How it becomes part of a cluster. Of no account once its directory is of one.
-    pub formation: Formation,
-    /// Where its certificate comes from.
+    /// Whether to bootstrap or join. Ignored if the directory already belongs to a cluster.
+    pub startup: Startup,
+    /// The source of the node's certificate.
     pub certificates: Certificates,
-    /// How much memory its two stores take together.
+    /// The combined memory budget of the log and state stores.
     pub memory: MemoryPlan,
-    /// How many bytes must stay free on the disk for writes to be taken, as [`pliantdb_storage::Options::min_free_space`].
+    /// Free bytes below which writes are rejected; see [`pliantdb_storage::Options::min_free_space`].
     pub min_free_space: Option<u64>,
-    /// The master key that its stores are encrypted with, or are to be when they are made; `None` for no encryption.
+    /// The master key that encrypts the stores; `None` disables encryption.
     pub encryption: Option<Arc<dyn KeyVault>>,
-    /// Hears which states of shards it has, so that each can be given a database; `Box::new(())` for nobody.
+    /// Notified of local shard states, so that the server can open a database on each. `Box::new(())` ignores them.
     pub watch: Box<dyn StateObserver<StateStore>>,
-    /// What answers what servers of other nodes ask; `None` where nobody does.
+    /// Handles requests from the servers on other nodes, if any.
     pub services: Option<Services>,
-    /// How long things may take; the same on all nodes.
+    /// Timeouts and intervals. Must be the same on all nodes.
     pub timing: Timing,
-    /// How much is kept and sent.
+    /// Limits on retained and transmitted data.
     pub limits: Limits,
 }
 
-/// How a node becomes part of a cluster.
+/// How a new node becomes a cluster member.
 #[derive(Debug, Clone)]
-pub enum Formation {
-    /// It founds one of itself.
-    Found {
-        /// The name of the cluster, in its certificates.
+pub enum Startup {
+    /// Bootstrap a single-node cluster.
+    Bootstrap {
+        /// The cluster name, used in its certificates.
         cluster: String,
     },
-    /// It joins one.
+    /// Join an existing cluster.
     Join {
-        /// Where some of its nodes are, as `host:port`; one that answers will do.
+        /// The `host:port` of some members. One reachable seed is enough.
         seeds: Vec<String>,
-        /// What a certificate is given for; of no account when there is one.
+        /// The token to exchange for a certificate. Ignored if the node has one.
         token: Option<JoinToken>,
     },
 }
 
-impl Formation {
-    /// Whether it founds one.
-    pub(crate) fn founds(&self) -> bool {
-        matches!(self, Self::Found { .. })
+impl Startup {
+    pub(crate) fn is_bootstrap(&self) -> bool {
+        matches!(self, Self::Bootstrap { .. })
     }
 }
 
-/// Where a node's certificate comes from.
+/// The source of a node's certificate.
 #[derive(Debug, Clone)]
 pub enum Certificates {
-    /// From the cluster's own authority, which the founder makes and keeps; those who join get theirs for a token.
-    Own {
-        /// For how long those that this node issues are good.
+    /// The built-in cluster CA, created by the bootstrap node. Joining nodes exchange a join token for a certificate.
+    BuiltInCa {
+        /// The lifetime of the certificates that this node issues.
         lifetime: Duration,
     },
-    /// From its owner. They are read anew when they change.
+    /// Externally managed files, reloaded when they change.
     Files(CertificateFiles),
 }

@@ -1,4 +1,4 @@
-//! What a server asks the servers of other nodes, over the network of its member.
+//! Requests between servers, carried over the members' network.
 
 use std::fmt;
 use std::pin::Pin;
@@ -7,26 +7,25 @@ use std::sync::Arc;
 use bytes::Bytes;
 use pliantdb_cluster::NodeId;
 
-/// What a question of a server begins with, and none of a member.
-const SERVICE: u8 = 0xff;
+/// The first byte of a server request. No member request starts with it.
+const SERVICE_PREFIX: u8 = 0xff;
 
-type Answering = Pin<Box<dyn Future<Output = Bytes> + Send>>;
+type ResponseFuture = Pin<Box<dyn Future<Output = Bytes> + Send>>;
 
-/// What answers the questions that other servers ask by [`crate::Member::ask`].
+/// The handler for requests that other servers send with [`crate::Member::request`].
 #[derive(Clone)]
-pub struct Services(Arc<dyn Fn(NodeId, Bytes) -> Answering + Send + Sync>);
+pub struct Services(Arc<dyn Fn(NodeId, Bytes) -> ResponseFuture + Send + Sync>);
 
 impl Services {
-    /// `answer` is asked with the node that asks, and the question. Its future is dropped when nobody waits for the answer any
-    /// more.
+    /// `handler` receives the sender and the request. Its future is dropped if the sender cancels.
     pub fn new<F: Future<Output = Bytes> + Send + 'static>(
-        answer: impl Fn(NodeId, Bytes) -> F + Send + Sync + 'static,
+        handler: impl Fn(NodeId, Bytes) -> F + Send + Sync + 'static,
     ) -> Self {
-        Self(Arc::new(move |from, question| Box::pin(answer(from, question))))
+        Self(Arc::new(move |from, payload| Box::pin(handler(from, payload))))
     }
 
-    pub(crate) async fn answer(&self, from: NodeId, question: Bytes) -> Bytes {
-        (self.0)(from, question).await
+    pub(crate) async fn handle(&self, from: NodeId, payload: Bytes) -> Bytes {
+        (self.0)(from, payload).await
     }
 }
 
@@ -36,14 +35,14 @@ impl fmt::Debug for Services {
     }
 }
 
-/// A question of a server, as it is sent.
-pub(crate) fn sent(question: &[u8]) -> Bytes {
-    [&[SERVICE], question].concat().into()
+/// Adds the server request prefix.
+pub(crate) fn wrap(payload: &[u8]) -> Bytes {
+    [&[SERVICE_PREFIX], payload].concat().into()
 }
 
-/// The question of a server, if it is one.
-pub(crate) fn received(request: &Bytes) -> Option<Bytes> {
-    request.starts_with(&[SERVICE]).then(|| request.slice(1..))
+/// Strips the prefix; `None` for a member request.
+pub(crate) fn unwrap_payload(request: &Bytes) -> Option<Bytes> {
+    request.starts_with(&[SERVICE_PREFIX]).then(|| request.slice(1..))
 }
 
 #[cfg(test)]
@@ -51,10 +50,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_servers_ask_is_told_from_what_members_ask() {
-        assert_eq!(received(&sent(b"what")), Some(Bytes::from_static(b"what")));
-        let of_member = crate::questions::encode(&crate::questions::Question::Overview);
-        assert_eq!(received(&of_member), None);
-        assert_eq!(received(&Bytes::new()), None);
+    fn distinguishes_server_requests_from_member_requests() {
+        assert_eq!(unwrap_payload(&wrap(b"what")), Some(Bytes::from_static(b"what")));
+        let member_request = crate::rpc::encode(&crate::rpc::MemberRequest::Overview);
+        assert_eq!(unwrap_payload(&member_request), None);
+        assert_eq!(unwrap_payload(&Bytes::new()), None);
     }
 }

@@ -1,4 +1,4 @@
-//! From a directory to a node that runs.
+//! Member startup.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -24,79 +24,79 @@ use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::certificates::{Certified, certify};
-use crate::changes::{Asker, answer_bytes};
+use crate::certificates::{CertificateSetup, load_or_obtain};
+use crate::changes::{MetaClient, handle_encoded};
 use crate::directory::Directory;
-use crate::events::Counting;
-use crate::following::{follow_addresses, tell_attributes};
-use crate::giving::Giving;
+use crate::disk_space::{DiskSpaceMonitor, watch_disk_space};
+use crate::events::AtomicCounters;
+use crate::issuer::Issuer;
 use crate::member::Member;
+use crate::membership::{publish_attributes, sync_addresses};
 use crate::move_log::log_moves;
-use crate::opening::Opening;
-use crate::options::{ADDRESS, Formation, Options};
-use crate::renewing::{keep_authority, renew};
-use crate::room::{DiskRoom, watch_room};
+use crate::opening::PendingMember;
+use crate::options::{ADDRESS, Options, Startup};
+use crate::renewal::{renew, replicate_authority};
 use crate::services::Services;
 use crate::usage::measure_usage;
 
-/// How often it is looked whether the files of the certificate have changed.
-const RELOADING: Duration = Duration::from_secs(5);
+/// How often the certificate files are checked for changes.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Why a member cannot start.
+/// An error starting a member.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The directory cannot be used.
-    #[error("the directory {} cannot be used: {reason}", path.display())]
+    /// The data directory is unusable.
+    #[error("cannot use the data directory {}: {reason}", path.display())]
     Directory {
-        /// Which.
+        /// The directory.
         path: PathBuf,
-        /// Why not.
+        /// The underlying error.
         reason: io::Error,
     },
-    /// One of its stores cannot be used.
+    /// A store is unusable.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// Its data cannot be used: it is encrypted with another master key, say.
+    /// The data is unusable, for example because it is encrypted with another master key.
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// The node cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// The certificate or the authority cannot be used.
+    /// The certificate or the CA is unusable.
     #[error(transparent)]
     Certificate(#[from] CertificateError),
-    /// The tokens that were made here cannot be used.
+    /// The join token file is unusable.
     #[error(transparent)]
     Tokens(#[from] TokenError),
-    /// Nobody gives it a certificate.
+    /// The node could not obtain a certificate.
     #[error(transparent)]
     Join(#[from] JoinError),
-    /// It has neither a certificate nor a token for one.
+    /// The node has neither a certificate nor a join token.
     #[error(
-        "to join a cluster this node needs a token, which a node of the cluster makes, or certificates of its own"
+        "to join a cluster this node needs a token or its own certificates; create a join token on a cluster member"
     )]
     NoToken,
-    /// It cannot listen.
+    /// The peer address cannot be bound.
     #[error(transparent)]
     Bind(#[from] BindError),
-    /// It cannot found a cluster.
+    /// Bootstrapping the cluster failed.
     #[error(transparent)]
     Found(#[from] MetaRejection),
 }
 
-pub(crate) async fn start(opening: Opening) -> Result<Member, StartError> {
-    let Opening {
+pub(crate) async fn start(pending: PendingMember) -> Result<Member, StartError> {
+    let PendingMember {
         options,
         opened,
         identity,
-    } = opening;
+    } = pending;
     let Options {
         directory: path,
         name,
         mut attributes,
         listen,
         advertise,
-        formation,
+        startup,
         certificates,
         memory: _,
         min_free_space,
@@ -111,8 +111,9 @@ pub(crate) async fn start(opening: Opening) -> Result<Member, StartError> {
         reason,
     };
     let directory = Directory::open(&path).map_err(unusable)?;
-    let joining = directory.joining().map_err(unusable)?;
-    let Certified { credentials, giving } = certify(&directory, &certificates, &formation).await?;
+    let join_nonce = directory.join_nonce().map_err(unusable)?;
+    let CertificateSetup { credentials, issuer } =
+        load_or_obtain(&directory, &certificates, &startup).await?;
     let network = Network::bind_named(&name, listen, credentials.clone(), NetworkOptions::default())?;
     let address = advertise.unwrap_or_else(|| network.local_address().to_string());
     attributes.insert(ADDRESS.to_owned(), address);
@@ -127,112 +128,113 @@ pub(crate) async fn start(opening: Opening) -> Result<Member, StartError> {
     };
     let sender = network.sender();
     let joined = Arc::new(Notify::new());
-    let telling = Arc::clone(&joined);
-    let events = Arc::new(Counting::default());
-    let counted = Arc::clone(&events);
-    let tell = move |event: Event| {
+    let notify_joined = Arc::clone(&joined);
+    let events = Arc::new(AtomicCounters::default());
+    let counters = Arc::clone(&events);
+    let on_event = move |event: Event| {
         if let Event::Joined(_) = event {
-            telling.notify_one();
+            notify_joined.notify_one();
         }
-        counted.count(&event);
-        log(event);
+        counters.count(&event);
+        log_event(event);
     };
-    let founder = formation.founds().then(|| BootstrapNode {
+    let bootstrap = startup.is_bootstrap().then(|| BootstrapNode {
         cluster: rand::random(),
-        token: joining,
+        token: join_nonce,
         name: settings.name.clone(),
         attributes: settings.attributes.clone(),
         apply_version: settings.apply_version.min(limits.max_apply_version),
     });
-    let within = path.clone();
-    let driving = move || -> Result<_, StartError> {
-        let (directory, identity) = become_node(&within, opened, identity, founder)?;
+    let data_path = path.clone();
+    let open_driver = move || -> Result<_, StartError> {
+        let (directory, identity) = prepare_directory(&data_path, opened, identity, bootstrap)?;
         let (log, state) = (Arc::clone(directory.log()), Arc::clone(directory.state()));
-        let room = DiskRoom::of(&directory, min_free_space);
+        let disk_space = DiskSpaceMonitor::new(&directory, min_free_space);
         let options = DriverOptions::default();
-        let driver = Driver::open(settings, options, log, state, sender, watch, tell)?;
-        Ok((driver, room, directory, identity))
+        let driver = Driver::open(settings, options, log, state, sender, watch, on_event)?;
+        Ok((driver, disk_space, directory, identity))
     };
-    let driven = spawn_blocking(driving).await;
-    let (driver, room, directory, identity) = driven.map_err(|error| unusable(io::Error::other(error)))??;
+    let result = spawn_blocking(open_driver).await;
+    let (driver, disk_space, directory, identity) =
+        result.map_err(|error| unusable(io::Error::other(error)))??;
     let handle = driver.handle().clone();
-    network.start(hooks(&handle, giving.clone(), room.clone(), services));
-    network.set_join_service(giving.as_ref().and_then(|giving| giving.giver()));
+    network.start(hooks(&handle, issuer.clone(), disk_space.clone(), services));
+    network.set_join_service(issuer.as_ref().and_then(|issuer| issuer.join_service()));
     let network = Arc::new(network);
-    let asker = Asker { handle, network };
-    let wanted = watch::Sender::new(attributes);
+    let client = MetaClient { handle, network };
+    let desired_attributes = watch::Sender::new(attributes);
     let mut tasks = vec![
-        tokio::spawn(credentials.clone().reload_periodically(RELOADING)),
-        tokio::spawn(follow_addresses(asker.clone(), joined)),
-        tokio::spawn(tell_attributes(asker.clone(), wanted.subscribe())),
-        tokio::spawn(watch_room(asker.handle.clone(), room.clone())),
-        tokio::spawn(log_moves(asker.handle.meta_view())),
+        tokio::spawn(credentials.clone().reload_periodically(RELOAD_INTERVAL)),
+        tokio::spawn(sync_addresses(client.clone(), joined)),
+        tokio::spawn(publish_attributes(client.clone(), desired_attributes.subscribe())),
+        tokio::spawn(watch_disk_space(client.handle.clone(), disk_space.clone())),
+        tokio::spawn(log_moves(client.handle.meta_view())),
         tokio::spawn(measure_usage(
-            asker.handle.clone(),
-            room.clone(),
+            client.handle.clone(),
+            disk_space.clone(),
             Arc::downgrade(directory.state()),
         )),
     ];
-    if let Some(giving) = &giving {
-        let (renewing, giving) = (asker.clone(), Arc::clone(giving));
+    if let Some(issuer) = &issuer {
+        let (renewal_client, issuer) = (client.clone(), Arc::clone(issuer));
         tasks.push(tokio::spawn(renew(
-            renewing,
+            renewal_client,
             credentials.clone(),
-            Arc::clone(&giving),
+            Arc::clone(&issuer),
         )));
-        tasks.push(tokio::spawn(keep_authority(
-            asker.clone(),
+        tasks.push(tokio::spawn(replicate_authority(
+            client.clone(),
             credentials.clone(),
-            giving,
+            issuer,
         )));
     }
-    if let (None, Formation::Join { seeds, .. }) = (identity, formation) {
-        tasks.push(tokio::spawn(join(asker.clone(), joining, seeds)));
+    if let (None, Startup::Join { seeds, .. }) = (identity, startup) {
+        tasks.push(tokio::spawn(join(client.clone(), join_nonce, seeds)));
     }
     Ok(Member {
-        asker,
+        client,
         driver: Mutex::new(Some(driver)),
-        giving,
-        room,
+        issuer,
+        disk_space,
         directory: Mutex::new(Some(directory)),
-        attributes: wanted,
+        attributes: desired_attributes,
         events,
         credentials,
-        steps_aside: AtomicBool::new(false),
+        transfer_requested: AtomicBool::new(false),
         tasks: Mutex::new(tasks.into_iter().map(AbortOnDropHandle::new).collect()),
     })
 }
 
-/// The directory of a node, and who it is if it is of a cluster: it may just have founded one, with the databases that the
-/// directory has, or with an empty one.
-fn become_node(
+/// Returns the node directory and, if it belongs to a cluster, the node's identity. Bootstraps the cluster first if
+/// requested, adopting any standalone databases in the directory.
+fn prepare_directory(
     path: &Path,
     opened: Opened,
     identity: Option<Identity>,
-    founder: Option<BootstrapNode>,
+    bootstrap: Option<BootstrapNode>,
 ) -> Result<(NodeDirectory, Option<Identity>), StartError> {
-    let directory = match (opened, founder) {
-        (Opened::Node(directory), Some(founder)) if identity.is_none() => {
-            // As a storage that is made.
+    let directory = match (opened, bootstrap) {
+        (Opened::Node(directory), Some(bootstrap)) if identity.is_none() => {
+            // Like a new standalone server, a new cluster has the default database.
             let databases = [(DatabaseName::default_database(), SlotCount::default())];
-            let founding = founder.bootstrap(&databases)??;
-            let founded = directory.log().write(&founding, Durability::Synced);
-            founded?;
+            let batch = bootstrap.bootstrap(&databases)??;
+            let written = directory.log().write(&batch, Durability::Synced);
+            written?;
             directory
         }
         (Opened::Node(directory), _) => return Ok((directory, identity)),
-        (Opened::Growing(growth), Some(founder)) => {
+        (Opened::Growing(growth), Some(bootstrap)) => {
             let databases = growth.contents().databases.len();
             tracing::info!(
                 databases,
-                "the storage of this directory becomes a node, and founds a cluster"
+                "converting standalone data to a node and bootstrapping a cluster"
             );
-            let founding = founder.bootstrap_from(growth.contents())?;
-            growth.finish(&founding, &mut |step| {
-                tracing::info!(?step, "the directory grows");
+            let batch = bootstrap.bootstrap_from(growth.contents())?;
+            growth.finish(&batch, &mut |step| {
+                tracing::info!(?step, "converting the data directory");
             })?
         }
-        // It is opened so only to found.
+        // Standalone data can only bootstrap a cluster.
         (Opened::Growing(_), None) => {
             let path = path.to_owned();
             return Err(StorageError::HasDatabases { path }.into());
@@ -242,11 +244,11 @@ fn become_node(
     Ok((directory, identity))
 }
 
-async fn join(asker: Asker, token: u128, seeds: Vec<String>) {
-    let Asker { handle, network } = asker;
+async fn join(client: MetaClient, token: u128, seeds: Vec<String>) {
+    let MetaClient { handle, network } = client;
     network
         .join(token, &seeds, |peers| {
-            // A node that has stopped says so to its owner.
+            // If the node has stopped, its owner learns that from the handle.
             let _ = handle.join(token, peers);
         })
         .await;
@@ -254,34 +256,35 @@ async fn join(asker: Asker, token: u128, seeds: Vec<String>) {
 
 fn hooks(
     handle: &Handle<StateStore>,
-    giving: Option<Arc<Giving>>,
-    room: DiskRoom,
+    issuer: Option<Arc<Issuer>>,
+    disk_space: DiskSpaceMonitor,
     services: Option<Services>,
 ) -> Hooks {
-    let (receiver, answering) = (handle.clone(), handle.clone());
+    let (receiver, responder) = (handle.clone(), handle.clone());
     Hooks::new(move |envelope, bytes| receiver.receive_sized(envelope, bytes))
-        .on_request(move |from, question| {
-            let (handle, giving, services) = (answering.clone(), giving.clone(), services.clone());
-            let room = room.clone();
+        .on_request(move |from, request| {
+            let (handle, issuer, services) = (responder.clone(), issuer.clone(), services.clone());
+            let disk_space = disk_space.clone();
             async move {
-                match (crate::services::received(&question), services) {
-                    (Some(question), Some(services)) => services.answer(from, question).await,
-                    _ => answer_bytes(handle, giving, room, from, question).await,
+                match (crate::services::unwrap_payload(&request), services) {
+                    (Some(request), Some(services)) => services.handle(from, request).await,
+                    _ => handle_encoded(handle, issuer, disk_space, from, request).await,
                 }
             }
         })
         .on_event(|TransportEvent::DuplicateNode { node, addresses }| {
-            tracing::error!(%node, ?addresses, "two processes say that they are this node: stop one of them");
+            tracing::error!(%node, ?addresses, "two processes claim the same node identity; stop one of them");
         })
 }
 
-/// Logs what an owner wants to know.
-fn log(event: Event) {
+/// Logs a node event. The chaos runner and the Kubernetes tests match the forced failover, lost entry and switch
+/// messages.
+fn log_event(event: Event) {
     match event {
-        Event::Joined(node) => tracing::info!(%node, "this node is part of the cluster"),
-        Event::CannotJoin(reason) => tracing::error!(reason, "this node cannot join the cluster"),
-        Event::BecameLeader { group, term, .. } => tracing::info!(%group, term, "this node leads the group"),
-        Event::Halted { group, halt } => tracing::error!(%group, %halt, "the replica has stopped"),
+        Event::Joined(node) => tracing::info!(%node, "joined the cluster"),
+        Event::CannotJoin(reason) => tracing::error!(reason, "cannot join the cluster"),
+        Event::BecameLeader { group, term, .. } => tracing::info!(%group, term, "became leader"),
+        Event::Halted { group, halt } => tracing::error!(%group, %halt, "replica halted"),
         Event::Forced {
             group, incarnation, ..
         } => {
@@ -296,14 +299,14 @@ fn log(event: Event) {
             let hint = "pliant-node cluster lost";
             tracing::warn!(%group, from, lost, hint, "entries that only this node had are lost with its replica");
         }
-        Event::Removed { group, .. } => tracing::info!(%group, "the replica of this node is removed"),
+        Event::Removed { group, .. } => tracing::info!(%group, "removed the local replica"),
         Event::Switch { id, phase } => tracing::info!(%id, ?phase, "the mode or the leader changes"),
         Event::Installed { group, at, .. } => {
-            tracing::info!(%group, index = at.index, "the replica was brought by a snapshot");
+            tracing::info!(%group, index = at.index, "installed a snapshot");
         }
         Event::ClockDrift { node, ppm } => {
-            tracing::error!(%node, ppm, "the clock of the node runs out of bound against this node's");
+            tracing::error!(%node, ppm, "clock drift relative to another node exceeds the limit");
         }
-        Event::LogFailed(reason) => tracing::error!(reason, "the log cannot be written any more"),
+        Event::LogFailed(reason) => tracing::error!(reason, "the log is no longer writable"),
     }
 }

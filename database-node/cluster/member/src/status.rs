@@ -1,4 +1,4 @@
-//! How the cluster is.
+//! Cluster status.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,32 +9,32 @@ use pliantdb_core::{DatabaseName, GroupId};
 use serde::Serialize;
 
 use crate::options::ADDRESS;
-use crate::questions::Seen;
+use crate::rpc::NodeReport;
 
-/// How the cluster is.
+/// The status of a cluster.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Status {
-    /// The cluster, as 32 hexadecimal digits.
+    /// The cluster ID, as 32 hexadecimal digits.
     pub cluster: String,
-    /// The node that was asked; `None` while it joins.
+    /// The node that produced this status; `None` while it is joining.
     pub node: Option<NodeId>,
-    /// Who acknowledges writes.
+    /// The replication mode.
     pub mode: Mode,
-    /// The change of mode or leader that is under way.
+    /// The mode or leader switch in progress.
     pub switch: Option<Switch>,
     /// Whether an acknowledged write survives the loss of any minority of its voters.
     pub survives_minorities: bool,
-    /// Whether the node that leads the meta group has answered: without it what it knows of others is not in here.
+    /// Whether the meta leader responded. If not, its observations of the nodes are missing.
     pub is_supervised: bool,
-    /// How many groups there are, the meta group with them.
+    /// The number of groups, including the meta group.
     pub groups: usize,
-    /// How many of them were seen to be as they are to be.
+    /// The number of groups observed in their desired configuration.
     pub settled: usize,
-    /// What happens when the leader of one-leader mode is gone.
+    /// The failover policy in one-leader mode.
     pub failover: Failover,
-    /// On how many nodes the data of a group is in quorum mode.
+    /// The number of replicas per group in quorum mode.
     pub replication_factor: u8,
-    /// The version of commands that leaders may write.
+    /// The command version that leaders may write.
     pub apply_version: u16,
     /// The nodes.
     pub nodes: Vec<NodeStatus>,
@@ -42,60 +42,62 @@ pub struct Status {
     pub databases: Vec<DatabaseStatus>,
 }
 
-/// How a node is.
+/// The status of a node.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct NodeStatus {
-    /// Which.
+    /// The node ID.
     pub node: NodeId,
-    /// Its name.
+    /// The node name.
     pub name: String,
-    /// Where it is.
+    /// The advertised peer address.
     pub address: Option<String>,
-    /// All its attributes, with the address.
+    /// All attributes, including the address.
     pub attributes: BTreeMap<String, String>,
-    /// Whether it is to vote in some group besides the meta group.
+    /// Whether the node is assigned as a voter in any data group.
     pub votes: bool,
-    /// Of how many groups it is to have a replica, besides the meta group.
+    /// The number of data groups that have a replica assigned to the node.
     pub holds: usize,
-    /// Whether it is to hold data.
+    /// The node's lifecycle state, which decides whether it should hold data.
     pub state: NodeState,
-    /// For how long it was not heard, or could not have been; `None` while nobody can say so.
+    /// Time since the meta leader's last contact with the node, or since contact became possible; `None` if unknown.
     pub silent: Option<Duration>,
-    /// How many groups it leads, the meta group with them.
+    /// The number of groups that the node leads, including the meta group.
     pub leads: usize,
-    /// By how many entries the furthest of its replicas is behind the leader's.
+    /// The largest lag of its replicas behind their leaders, in log entries.
     pub lag: Option<u64>,
-    /// Why replicas of it have stopped, with their groups.
+    /// Halted replicas, by group, with the reason.
     pub halted: Vec<(GroupId, String)>,
 }
 
-/// How a database is.
+/// The status of a database.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct DatabaseStatus {
-    /// Its name.
+    /// The database name.
     pub name: DatabaseName,
-    /// Its group.
+    /// The database's group.
     pub group: GroupId,
-    /// The node that is to lead it.
+    /// The desired leader.
     pub leader: NodeId,
-    /// The nodes that vote.
+    /// The voters.
     pub voters: Vec<NodeId>,
-    /// The nodes that follow.
+    /// The learners.
     pub learners: Vec<NodeId>,
-    /// Whether it was seen to be as it is to be.
+    /// Whether the group was observed in its desired configuration.
     pub is_settled: bool,
-    /// How often it was forced to go on without what only others had.
+    /// The number of forced failovers. Each may have lost unreplicated writes.
     pub forced: u32,
-    /// Whether it is about to, and answers nobody yet.
+    /// Whether a forced failover awaits confirmation. The database serves no requests until then.
     pub is_forcing: bool,
 }
 
-/// From what the asked node knows, and what the one that leads the meta group has seen.
-pub(crate) fn status(meta: &Meta, own: Option<NodeId>, seen: Option<&[Seen]>) -> Status {
+/// Combines the local metadata with the meta leader's observations.
+pub(crate) fn status(meta: &Meta, own: Option<NodeId>, reports: Option<&[NodeReport]>) -> Status {
     let shards = || meta.groups().iter().filter(|(group, _)| **group != META);
     let nodes = meta.nodes().iter().map(|(node, record)| {
-        let of_node = seen.and_then(|seen| seen.iter().find(|seen| seen.node == *node));
-        let reported = of_node.map(|seen| seen.replicas.as_slice()).unwrap_or_default();
+        let node_report = reports.and_then(|reports| reports.iter().find(|reports| reports.node == *node));
+        let reported = node_report
+            .map(|report| report.replicas.as_slice())
+            .unwrap_or_default();
         let replicas: Vec<_> = reported
             .iter()
             .filter(|replica| is_current(meta, replica))
@@ -110,10 +112,10 @@ pub(crate) fn status(meta: &Meta, own: Option<NodeId>, seen: Option<&[Seen]>) ->
                 .filter(|(_, group)| group.replicas.contains_key(node))
                 .count(),
             state: record.state,
-            silent: of_node.map(|seen| seen.silent),
+            silent: node_report.map(|report| report.since_last_contact),
             leads: replicas.iter().filter(|replica| is_leader(meta, replica)).count(),
-            // Every node that was heard has told of its replica of the meta group at least.
-            lag: (!reported.is_empty()).then(|| lag(meta, seen, *node, &replicas)),
+            // Any node that has reported includes at least its meta group replica.
+            lag: (!reported.is_empty()).then(|| lag(meta, reports, *node, &replicas)),
             halted: replicas
                 .iter()
                 .filter_map(|replica| Some((replica.group, replica.halted.clone()?)))
@@ -140,7 +142,7 @@ pub(crate) fn status(meta: &Meta, own: Option<NodeId>, seen: Option<&[Seen]>) ->
         mode: meta.mode(),
         switch: meta.switch(),
         survives_minorities: meta.guarantee() == Guarantee::Majority,
-        is_supervised: seen.is_some(),
+        is_supervised: reports.is_some(),
         groups: meta.groups().len(),
         settled: meta
             .groups()
@@ -164,16 +166,15 @@ fn is_leader(meta: &Meta, replica: &Replica) -> bool {
         && record.is_some_and(|record| record.incarnation == replica.incarnation)
 }
 
-/// Whether a node still is to have the replica: of one that it has no more, the last report stays.
+/// Whether the replica is still assigned to its node. The last report of a removed replica lingers.
 fn is_current(meta: &Meta, replica: &Replica) -> bool {
     let record = meta.group(replica.group);
     let wanted = record.and_then(|record| record.replicas.get(&replica.replica.node()));
     wanted == Some(&replica.replica)
 }
 
-/// By how many entries the furthest of the replicas that a node is to have is behind. Of one that is not among those that it has
-/// `reported` it has nothing yet.
-fn lag(meta: &Meta, seen: Option<&[Seen]>, node: NodeId, reported: &[&Replica]) -> u64 {
+/// The largest lag among the replicas assigned to a node. A replica missing from `reported` counts as empty.
+fn lag(meta: &Meta, reports: Option<&[NodeReport]>, node: NodeId, reported: &[&Replica]) -> u64 {
     let held = meta
         .groups()
         .iter()
@@ -181,7 +182,10 @@ fn lag(meta: &Meta, seen: Option<&[Seen]>, node: NodeId, reported: &[&Replica]) 
     let lags = held.map(|(group, _)| {
         let own = reported.iter().filter(|replica| replica.group == *group);
         let applied = own.map(|replica| replica.applied).min().unwrap_or(0);
-        let all = seen.into_iter().flatten().flat_map(|seen| &seen.replicas);
+        let all = reports
+            .into_iter()
+            .flatten()
+            .flat_map(|reports| &reports.replicas);
         let leader = all
             .filter(|other| other.group == *group && is_leader(meta, other))
             .max_by_key(|leader| leader.term);
@@ -224,20 +228,20 @@ mod tests {
         }
     }
 
-    fn founded() -> Meta {
-        let founder = NodeRecord {
+    fn bootstrapped() -> Meta {
+        let first_node = NodeRecord {
             name: "first".to_owned(),
             token: 1,
             attributes: BTreeMap::new(),
             state: NodeState::Active,
             apply_version: 1,
         };
-        Meta::bootstrap(1, founder)
+        Meta::bootstrap(1, first_node)
     }
 
     #[test]
-    fn a_replica_that_a_node_has_yet_to_get_lacks_everything() {
-        let mut meta = founded();
+    fn missing_replica_lags_by_the_whole_log() {
+        let mut meta = bootstrapped();
         let create = MetaCommand::CreateDatabase {
             name: "shop".parse().unwrap(),
             slots: SlotCount::default(),
@@ -250,9 +254,9 @@ mod tests {
         };
         meta.apply(&create, 2).unwrap();
         meta.apply(&add, 3).unwrap();
-        let seen = |node, role, groups| Seen {
+        let seen = |node, role, groups| NodeReport {
             node,
-            silent: Duration::ZERO,
+            since_last_contact: Duration::ZERO,
             replicas: Vec::from_iter(meta.groups().iter().take(groups).map(|(group, record)| Replica {
                 group: *group,
                 replica: record.replicas[&node],
@@ -266,23 +270,23 @@ mod tests {
             ];
             status(&meta, None, Some(&seen)).nodes[1].lag
         };
-        // Nothing, the meta group alone, and the database too.
+        // The node reports no replica, only the meta group, and both groups.
         assert_eq!([0, 1, 2].map(lag_with), [None, Some(9), Some(0)]);
     }
 
     #[test]
-    fn what_a_node_has_no_more_does_not_count() {
-        let meta = founded();
+    fn removed_replicas_are_ignored() {
+        let meta = bootstrapped();
         let seen = |generation| {
             let (leader, old) = (
                 report(1, Role::Leader, 9, 9),
                 report(generation, Role::Follower, 4, 4),
             );
-            let silent = Duration::ZERO;
+            let since_last_contact = Duration::ZERO;
             let replicas = vec![leader, old];
-            [Seen {
+            [NodeReport {
                 node: NodeId::FIRST,
-                silent,
+                since_last_contact,
                 replicas,
             }]
         };

@@ -13,8 +13,8 @@ use pliantdb_storage::group::SizeScan;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use crate::changes::look;
-use crate::room::DiskRoom;
+use crate::changes::inspect;
+use crate::disk_space::DiskSpaceMonitor;
 use crate::size_estimate::SizeEstimate;
 
 /// How often the measurements are passed to the node.
@@ -52,7 +52,7 @@ impl Gauge {
 
     fn step(&mut self, store: &StateStore) {
         let Some(scan) = &mut self.scan else { return };
-        let began = Instant::now();
+        let start = Instant::now();
         match scan.step(store, STEP_BYTES) {
             Ok(None) => {}
             Ok(Some(bytes)) => {
@@ -65,7 +65,7 @@ impl Gauge {
                 self.scan = None;
             }
         }
-        self.work += began.elapsed();
+        self.work += start.elapsed();
     }
 }
 
@@ -112,14 +112,18 @@ async fn scan_until(deadline: Instant, gauges: &mut Gauges, store: &Weak<StateSt
 }
 
 /// Runs until the node stops.
-pub(crate) async fn measure_usage(handle: Handle<StateStore>, room: DiskRoom, store: Weak<StateStore>) {
+pub(crate) async fn measure_usage(
+    handle: Handle<StateStore>,
+    disk_space: DiskSpaceMonitor,
+    store: Weak<StateStore>,
+) {
     let mut gauges = Gauges::new();
     loop {
         let deadline = Instant::now() + INTERVAL;
         let meta: Option<Arc<Meta>> = handle.meta_view().borrow().meta.clone();
         let mut led = BTreeMap::new();
         if meta.as_ref().is_some_and(|meta| meta.is_planner_active()) {
-            led = look(&handle, pliantdb_cluster::Node::led_groups)
+            led = inspect(&handle, pliantdb_cluster::Node::led_groups)
                 .await
                 .unwrap_or_default();
         }
@@ -129,8 +133,11 @@ pub(crate) async fn measure_usage(handle: Handle<StateStore>, room: DiskRoom, st
         if scan_until(deadline, &mut gauges, &store).await.is_none() {
             return;
         }
-        let room = room.clone();
-        let space = spawn_blocking(move || room.measure().ok()).await.ok().flatten();
+        let disk_space = disk_space.clone();
+        let space = spawn_blocking(move || disk_space.measure().ok())
+            .await
+            .ok()
+            .flatten();
         let sizes = gauges
             .iter()
             .filter_map(|(group, gauge)| Some((*group, gauge.size?.at(gauge.applied_bytes))));

@@ -111,7 +111,7 @@ impl Nodes {
             ..Inputs::default()
         };
         if let (Some(first), None) = (self.running.first(), again_at) {
-            let token = first.member.make_join_token(SETTLING);
+            let token = first.member.create_join_token(SETTLING);
             let (token, _) = self.runtime.block_on(token).unwrap();
             let file = self.directory.path().join(format!("token-{number}"));
             std::fs::write(&file, token.reveal()).unwrap();

@@ -62,7 +62,7 @@ impl Cluster {
     pub(crate) async fn status(&self) -> Done<admin::ClusterStatus> {
         let status = self.member.status().await;
         let status = status.map_err(|error| AdminError::Undecided(error.to_string()))?;
-        Ok(status::shown(status, self.member.room().is_full()))
+        Ok(status::shown(status, self.member.disk_space().is_full()))
     }
 
     /// A token with which one node can join.
@@ -73,7 +73,7 @@ impl Cluster {
         };
         let expires = SystemTime::now().checked_add(lifetime);
         let expires = expires.and_then(|expires| Timestamp::try_from(expires).ok());
-        let made = self.member.make_join_token(lifetime).await;
+        let made = self.member.create_join_token(lifetime).await;
         let (token, maker) = made.map_err(|error| match error {
             TokenError::NotCreated(reason) => AdminError::Refused(reason),
             error => {
@@ -226,13 +226,13 @@ impl Cluster {
             }
         };
         let outcome = match asked.alone {
-            false => self.member.force(node, consent).await,
+            false => self.member.force_failover(node, consent).await,
             true if node.is_some() && node != self.member.node() => {
                 let right = "a node goes on alone when it is asked itself: ask it".to_owned();
                 let name = asked.node.as_deref().unwrap_or_default();
                 return Err(invalid("node", name, right));
             }
-            true => self.member.force_alone(consent).await,
+            true => self.member.unsafe_recover(consent).await,
         };
         outcome.map_err(|error| match from_change(error, meta) {
             AdminError::Undecided(reason) if !asked.alone => AdminError::Undecided(format!(
@@ -254,7 +254,7 @@ impl Cluster {
     async fn recover_remote_databases(&self, own: NodeId, consent: Consent) {
         tokio::time::sleep(SURVIVORS_REJOIN).await;
         // This is refused if those databases still have a majority, or if none of their replicas is reachable.
-        if let Err(error) = self.member.force(Some(own), consent).await {
+        if let Err(error) = self.member.force_failover(Some(own), consent).await {
             tracing::warn!(%error, "No database on another node was forced");
         }
     }

@@ -173,7 +173,7 @@ async fn promote(member: &Member, successor: NodeStatus) -> Result<(), Failed> {
         leader: successor.node,
     };
     let switch = async {
-        match member.change_at(MetaCommand::Switch { to }).await {
+        match member.change_with_index(MetaCommand::Switch { to }).await {
             Ok((_, index)) => wait_for_switch(member, index).await,
             Err(error) => {
                 tracing::warn!(%error, "The switch to a new leader was not started; retrying");

@@ -16,7 +16,7 @@ impl Cluster {
     /// Some of the writes that are lost here, behind a place.
     pub(crate) async fn lost_writes(&self, after: Option<&str>) -> Result<LostWrites, AdminError> {
         let after = after.map(|after| place("after", after)).transpose()?;
-        let lost = self.member().lost(after).await.map_err(unusable)?;
+        let lost = self.member().lost_writes(after).await.map_err(unusable)?;
         let writes = lost.into_iter().flat_map(|(at, command)| shown(at, command));
         Ok(LostWrites {
             writes: writes.collect(),
@@ -26,7 +26,7 @@ impl Cluster {
     /// Forgets those of one life of a database up to a place.
     pub(crate) async fn forget_lost_writes(&self, until: &str) -> Result<(), AdminError> {
         let until = place("until", until)?;
-        self.member().forget_lost(until).await.map_err(unusable)
+        self.member().delete_lost_writes(until).await.map_err(unusable)
     }
 }
 

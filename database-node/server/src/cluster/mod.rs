@@ -18,7 +18,7 @@ use pliantdb_cluster::node::Limits;
 use pliantdb_cluster::wire::MESSAGE_LEVEL_ATTRIBUTE;
 use pliantdb_cluster::{Meta, Timing};
 use pliantdb_cluster_driver::Failure;
-use pliantdb_cluster_member::{ADDRESS, Certificates, Formation, Member, Opening, Options, StartError};
+use pliantdb_cluster_member::{ADDRESS, Certificates, Member, Options, PendingMember, StartError, Startup};
 use pliantdb_cluster_transport::CertificateFiles;
 use pliantdb_core::admin;
 use pliantdb_storage::memory::MemoryPlan;
@@ -190,7 +190,7 @@ impl Cluster {
         member_options: MemberOptions,
     ) -> Result<Self, ClusterError> {
         let certificates = match &clustering.certificate {
-            NodeCertificate::Own { .. } => Certificates::Own {
+            NodeCertificate::Own { .. } => Certificates::BuiltInCa {
                 lifetime: CERTIFICATE_LIFETIME,
             },
             NodeCertificate::Files {
@@ -224,7 +224,7 @@ impl Cluster {
                 0 => None,
                 port => Some(clustering.advertise.with_port(port)),
             },
-            formation: formation(settings, clustering)?,
+            startup: formation(settings, clustering)?,
             certificates,
             memory,
             min_free_space: settings.min_free_space,
@@ -237,7 +237,7 @@ impl Cluster {
                 ..Limits::default()
             },
         };
-        let mut opening = Opening::open(options).await?;
+        let mut opening = PendingMember::open(options).await?;
         if !opening.is_member() {
             form(&mut opening, &clustering.forming, starting).await;
         }
@@ -285,9 +285,9 @@ impl Cluster {
     }
 }
 
-fn formation(settings: &Settings, clustering: &Clustering) -> Result<Formation, ClusterError> {
+fn formation(settings: &Settings, clustering: &Clustering) -> Result<Startup, ClusterError> {
     let Forming::Join(seeds) = &clustering.forming else {
-        return Ok(Formation::Found {
+        return Ok(Startup::Bootstrap {
             cluster: clustering.cluster.clone(),
         });
     };
@@ -295,20 +295,20 @@ fn formation(settings: &Settings, clustering: &Clustering) -> Result<Formation, 
         NodeCertificate::Own { token_file } => joining::token(&settings.data, token_file.as_deref())?,
         NodeCertificate::Files { .. } => None,
     };
-    Ok(Formation::Join {
+    Ok(Startup::Join {
         seeds: seeds.clone(),
         token,
     })
 }
 
 /// Tells how far the start is of a node that is part of no cluster, and waits until it is known how it becomes part of one.
-async fn form(opening: &mut Opening, forming: &Forming, starting: &Starting) {
+async fn form(opening: &mut PendingMember, forming: &Forming, starting: &Starting) {
     match forming {
         Forming::Found => {}
         Forming::Join(seeds) => starting.enter(Stage::Forming(admin::Bootstrap::Join(seeds.clone()))),
-        Forming::Await => match starting.formation(opening.has_databases()).await {
+        Forming::Await => match starting.formation(opening.has_standalone_data()).await {
             admin::Bootstrap::Found => {}
-            admin::Bootstrap::Join(seeds) => opening.set_formation(Formation::Join { seeds, token: None }),
+            admin::Bootstrap::Join(seeds) => opening.set_startup(Startup::Join { seeds, token: None }),
         },
     }
 }

@@ -1,4 +1,4 @@
-//! The databases of a member, as a server would have them: one for each state of a shard.
+//! Opens a database on each of a member's shard states, as a server does.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -12,21 +12,20 @@ use pliantdb_core::{GroupId, Operation};
 use pliantdb_storage::group::GroupState;
 use pliantdb_storage::{Database, Done, Proposer, StateStore, StorageError};
 
-/// How long a leader is waited for.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// How long to wait for a database or a leader.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The databases of a member.
 #[derive(Clone, Default)]
 pub struct Databases(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
     handle: Arc<OnceLock<Handle<StateStore>>>,
-    of: Mutex<BTreeMap<GroupId, Database>>,
+    by_group: Mutex<BTreeMap<GroupId, Database>>,
 }
 
 impl Databases {
-    /// Starts a member with them.
+    /// Starts a member and tracks its databases.
     pub async fn start(mut options: Options) -> Result<(Member, Self), StartError> {
         let databases = Self::default();
         options.watch = Box::new(databases.clone());
@@ -35,22 +34,21 @@ impl Databases {
         Ok((member, databases))
     }
 
-    /// The database of that name, when it is there.
     pub fn wait_for(&self, name: &str) -> Database {
-        let began = Instant::now();
+        let start = Instant::now();
         loop {
             if let Some(database) = self.get(name) {
                 return database;
             }
-            assert!(began.elapsed() < PATIENCE, "the database {name} does not come");
+            assert!(start.elapsed() < TIMEOUT, "timed out waiting for database {name}");
             std::thread::sleep(Duration::from_millis(10));
         }
     }
 
-    /// The database of that name.
     pub fn get(&self, name: &str) -> Option<Database> {
-        let of = self.0.of.lock().unwrap();
-        of.values()
+        let by_group = self.0.by_group.lock().unwrap();
+        by_group
+            .values()
             .find(|database| database.name().as_str() == name)
             .cloned()
     }
@@ -58,26 +56,25 @@ impl Databases {
 
 impl StateObserver<StateStore> for Databases {
     fn opened(&mut self, state: &GroupState<StateStore>) {
-        let proposer = Proposing {
+        let proposer = GroupProposer {
             handle: Arc::clone(&self.0.handle),
             group: state.group(),
         };
         let database = state.database(Arc::new(proposer), Arc::default()).unwrap();
-        self.0.of.lock().unwrap().insert(state.group(), database);
+        self.0.by_group.lock().unwrap().insert(state.group(), database);
     }
 
     fn closing(&mut self, group: GroupId) {
-        self.0.of.lock().unwrap().remove(&group);
+        self.0.by_group.lock().unwrap().remove(&group);
     }
 }
 
-/// Proposes to one group.
-struct Proposing {
+struct GroupProposer {
     handle: Arc<OnceLock<Handle<StateStore>>>,
     group: GroupId,
 }
 
-impl Proposer for Proposing {
+impl Proposer for GroupProposer {
     fn try_submit(
         &self,
         operation: Operation,
@@ -88,21 +85,21 @@ impl Proposer for Proposing {
 
     fn submit(&self, operation: Operation, done: Done) -> Result<(), StorageError> {
         let group = self.group;
-        let began = Instant::now();
-        let answer = loop {
+        let start = Instant::now();
+        let response = loop {
             let operation = operation.clone();
             let handle = self.handle.get().unwrap();
             match handle.request(NodeRequest::Write { group, operation }).unwrap() {
                 NodeResponse::Refused(Refusal::Busy(_) | Refusal::NotLeader { .. })
-                    if began.elapsed() < PATIENCE =>
+                    if start.elapsed() < TIMEOUT =>
                 {
                     std::thread::sleep(Duration::from_millis(20));
                 }
-                answer => break answer,
+                response => break response,
             }
         };
-        let NodeResponse::Written { result, .. } = answer else {
-            panic!("{answer:?}");
+        let NodeResponse::Written { result, .. } = response else {
+            panic!("{response:?}");
         };
         done(result.map_err(StorageError::Rejected));
         Ok(())

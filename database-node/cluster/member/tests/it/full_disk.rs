@@ -1,4 +1,4 @@
-//! A disk that is nearly full.
+//! Behaviour when the disk is nearly full.
 
 use std::fs::File;
 use std::path::Path;
@@ -10,15 +10,15 @@ use pliantdb_cluster_member::Member;
 use pliantdb_core::{Body, Expiry, GroupId, KeyAction, KeyCondition, Operation, WriteAction};
 use pliantdb_storage::StorageError;
 
-use crate::machines::{Machines, create_database, founding};
+use crate::testbed::{Testbed, bootstrap_startup, create_database};
 
 const MIB: usize = 1 << 20;
 
-/// A small file system; gone when dropped.
-struct Mounted<'p>(&'p Path);
+/// A small tmpfs, unmounted on drop.
+struct Tmpfs<'p>(&'p Path);
 
-impl<'p> Mounted<'p> {
-    /// `None` without the right to mount.
+impl<'p> Tmpfs<'p> {
+    /// `None` without permission to mount.
     fn new(path: &'p Path, size: &str) -> Option<Self> {
         std::fs::create_dir_all(path).unwrap();
         let mut mount = Command::new("mount");
@@ -28,13 +28,13 @@ impl<'p> Mounted<'p> {
     }
 }
 
-impl Drop for Mounted<'_> {
+impl Drop for Tmpfs<'_> {
     fn drop(&mut self) {
         let _ = Command::new("umount").arg("-l").arg(self.0).output();
     }
 }
 
-async fn ask(member: &Member, group: GroupId, key: usize, action: KeyAction) -> Result<(), Refusal> {
+async fn change_key(member: &Member, group: GroupId, key: usize, action: KeyAction) -> Result<(), Refusal> {
     let action = WriteAction::ChangeKey {
         namespace: "test".parse().unwrap(),
         key: key.to_string().parse().unwrap(),
@@ -52,12 +52,12 @@ async fn ask(member: &Member, group: GroupId, key: usize, action: KeyAction) -> 
             Ok(())
         }
         NodeResponse::Refused(refusal) => Err(refusal),
-        answer => panic!("{answer:?}"),
+        response => panic!("{response:?}"),
     }
 }
 
-/// A mebibyte that cannot be compressed.
-fn setting(key: usize) -> KeyAction {
+/// A write of 1 MiB of incompressible data.
+fn large_set(key: usize) -> KeyAction {
     let mut text = String::with_capacity(MIB);
     let mut state = key as u64 + 1;
     while text.len() < MIB {
@@ -73,51 +73,51 @@ fn setting(key: usize) -> KeyAction {
     }
 }
 
-/// Until it is written, or no longer than this.
-async fn written(member: &Member, group: GroupId, key: usize) {
-    let began = Instant::now();
-    while let Err(refusal) = ask(member, group, key, setting(key)).await {
-        assert!(began.elapsed() < Duration::from_secs(60), "{refusal}");
+/// Retries a write until it succeeds.
+async fn write_with_retries(member: &Member, group: GroupId, key: usize) {
+    let start = Instant::now();
+    while let Err(refusal) = change_key(member, group, key, large_set(key)).await {
+        assert!(start.elapsed() < Duration::from_secs(60), "{refusal}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_that_fills_refuses_writes_until_there_is_room_again() {
-    let machines = Machines::new();
-    let path = machines.directory("first");
-    let Some(_disk) = Mounted::new(&path, "300m") else {
-        eprintln!("skipped: a tmpfs cannot be mounted here (that takes root)");
+async fn full_disk_rejects_writes_until_space_is_freed() {
+    let testbed = Testbed::new();
+    let path = testbed.directory("first");
+    let Some(_disk) = Tmpfs::new(&path, "300m") else {
+        eprintln!("skipped: mounting a tmpfs requires root");
         return;
     };
-    let mut options = machines.options("first", founding());
+    let mut options = testbed.options("first", bootstrap_startup());
     options.min_free_space = Some(100 << 20);
     let first = Member::start(options).await.unwrap();
     let group = create_database(&first, "shop").await;
-    written(&first, group, 0).await;
-    first.check_room(MIB).unwrap();
+    write_with_retries(&first, group, 0).await;
+    first.check_disk_space(MIB).unwrap();
 
-    // Somebody else takes the room, and gives it back.
+    // Another process fills the disk, then frees it.
     let other = path.join("lost+found");
     File::create(&other).unwrap().set_len(0).unwrap();
     std::fs::write(&other, vec![1; 200 * MIB]).unwrap();
-    let began = Instant::now();
-    let full = first.check_room(0);
+    let start = Instant::now();
+    let full = first.check_disk_space(0);
     assert!(matches!(full, Err(StorageError::DiskFull { .. })), "{full:?}");
-    while ask(&first, group, 1, setting(1)).await != Err(Refusal::DiskFull) {
-        assert!(began.elapsed() < Duration::from_secs(10));
+    while change_key(&first, group, 1, large_set(1)).await != Err(Refusal::DiskFull) {
+        assert!(start.elapsed() < Duration::from_secs(10));
     }
     std::fs::remove_file(&other).unwrap();
-    written(&first, group, 1).await;
+    write_with_retries(&first, group, 1).await;
 
-    // Its own data take it, and deletes give it back.
-    let began = Instant::now();
+    // The node's own data fills the disk, and deletes free it.
+    let start = Instant::now();
     let mut count = 2;
     let refusal = loop {
-        assert!(began.elapsed() < Duration::from_secs(60));
+        assert!(start.elapsed() < Duration::from_secs(60));
         match (
-            first.check_room(MIB),
-            ask(&first, group, count, setting(count)).await,
+            first.check_disk_space(MIB),
+            change_key(&first, group, count, large_set(count)).await,
         ) {
             (_, Ok(())) => count += 1,
             (Err(_), Err(refusal)) => break refusal,
@@ -130,8 +130,8 @@ async fn a_disk_that_fills_refuses_writes_until_there_is_room_again() {
         let delete = KeyAction::Delete {
             condition: KeyCondition::Always,
         };
-        ask(&first, group, key, delete).await.unwrap();
+        change_key(&first, group, key, delete).await.unwrap();
     }
-    written(&first, group, 0).await;
+    write_with_retries(&first, group, 0).await;
     first.stop().await.unwrap();
 }

@@ -1,4 +1,4 @@
-//! Members of clusters, as processes would be them: each with a directory and a socket of its own.
+//! Tests of cluster members, each with its own data directory and socket.
 
 #![allow(
     clippy::indexing_slicing,
@@ -7,10 +7,10 @@
     reason = "tests"
 )]
 
+mod conversion;
 mod databases;
-mod forming;
 mod full_disk;
-mod growing;
-mod machines;
-mod renewing;
+mod lifecycle;
+mod renewal;
 mod states;
+mod testbed;

@@ -57,7 +57,10 @@ impl Cluster {
         let meta = self.meta()?;
         meta.require_rebalancing()
             .map_err(|refusal| AdminError::Refused(refusal.to_string()))?;
-        let changed = self.member.change_at(MetaCommand::Rebalance(command)).await;
+        let changed = self
+            .member
+            .change_with_index(MetaCommand::Rebalance(command))
+            .await;
         let (_, index) = changed.map_err(|error| from_change(error, &meta))?;
         self.wait_until_applied(index).await;
         Ok(())

@@ -151,7 +151,7 @@ impl Importer<'_> {
                 return Err(unexpected_response());
             };
             // The copy must not take the disk space that the node's own writes need.
-            let room = cluster.member().check_room(chunk.bytes.len());
+            let room = cluster.member().check_disk_space(chunk.bytes.len());
             room.map_err(|error| TransferError::Local(no_space(&error)))?;
             Ok(Chunk {
                 bytes: chunk.bytes,

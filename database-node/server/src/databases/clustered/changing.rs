@@ -111,7 +111,7 @@ impl Clustered {
     }
 
     async fn change(&self, command: MetaCommand) -> Result<(), Error> {
-        match self.member().change_at(command).await {
+        match self.member().change_with_index(command).await {
             Ok((_, at)) => {
                 self.let_all_know(at).await;
                 Ok(())

@@ -489,9 +489,9 @@ impl Clustered {
         let bytes = encode(question).map_err(|error| unknown(error.to_string()))?;
         let asking = async {
             match question.pace() {
-                Pace::Urgent => self.member().inquire(node, &bytes, ANSWERED_WITHIN).await,
-                Pace::Busy => self.member().ask(node, &bytes, ANSWERED_WITHIN).await,
-                Pace::Waiting => self.member().wait(node, &bytes, ANSWERED_WITHIN).await,
+                Pace::Urgent => self.member().request_fast(node, &bytes, ANSWERED_WITHIN).await,
+                Pace::Busy => self.member().request(node, &bytes, ANSWERED_WITHIN).await,
+                Pace::Waiting => self.member().long_poll(node, &bytes, ANSWERED_WITHIN).await,
             }
         };
         let answer = match group.filter(|_| question.can_be_repeated()) {

@@ -203,7 +203,7 @@ impl Clustered {
         // It is set once, here.
         let _ = link.set(Link {
             handle: clustered.handle.clone(),
-            room: clustered.member().room().clone(),
+            room: clustered.member().disk_space().clone(),
             cluster: Arc::downgrade(&clustered),
         });
         clustered.keep_in_step();
@@ -247,7 +247,7 @@ impl Clustered {
     pub(crate) fn writable(&self) -> Result<(), StorageError> {
         match self.handle.failure() {
             Some(reason) => Err(StorageError::Failed(StoreError::Engine(reason.to_string()))),
-            None => self.member().check_room(0),
+            None => self.member().check_disk_space(0),
         }
     }
 
@@ -256,7 +256,7 @@ impl Clustered {
     /// # Errors
     /// [`StorageError::Closed`], and [`StorageError::Io`] when the disk cannot be asked.
     pub(crate) fn stats(&self) -> Result<Stats, StorageError> {
-        let room = self.member().room();
+        let room = self.member().disk_space();
         let (disk_free, disk_reserve) = room.measure()?;
         Ok(Stats {
             store: room.stats().ok_or(StorageError::Closed)?,
@@ -339,7 +339,7 @@ impl Clustered {
     /// Lets other nodes lead what this one leads, for so long at most.
     pub(crate) async fn hand_over(&self, within: Duration) {
         let began = Instant::now();
-        match timeout(within, self.member().step_aside(within)).await {
+        match timeout(within, self.member().transfer_leadership(within)).await {
             Ok(Ok(kept)) => {
                 let seconds = began.elapsed().as_secs_f64();
                 tracing::info!(

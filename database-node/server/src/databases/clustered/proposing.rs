@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::node::{NodeRequest, NodeResponse, Refusal};
 use pliantdb_cluster_driver::{Handle, Stopped};
-use pliantdb_cluster_member::DiskRoom;
+use pliantdb_cluster_member::DiskSpaceMonitor;
 use pliantdb_core::{Error, GroupId, Message, Operation, Outcome};
 use pliantdb_storage::store::StoreError;
 use pliantdb_storage::{Done, Proposer, StateStore, StorageError};
@@ -19,7 +19,7 @@ use super::{Clustered, NotDone, tending};
 /// What a proposer needs of the node that it is of, which is there only when the replicas are.
 pub(super) struct Link {
     pub(super) handle: Handle<StateStore>,
-    pub(super) room: DiskRoom,
+    pub(super) room: DiskSpaceMonitor,
     pub(super) cluster: Weak<Clustered>,
 }
 

@@ -1,4 +1,4 @@
-//! With what a node gives others certificates: the cluster's authority, where it has it, and the tokens made here.
+//! Issues certificates and join tokens, on nodes that hold the cluster CA.
 
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -10,15 +10,15 @@ use pliantdb_cluster_transport::{
 
 use crate::directory::Directory;
 
-/// With what a node gives others certificates, when they are by the cluster's own authority.
-pub(crate) struct Giving {
+/// This node's copy of the built-in cluster CA, if it has one, and the join tokens that it has issued.
+pub(crate) struct Issuer {
     folder: PathBuf,
     authority: RwLock<Option<Arc<Authority>>>,
     tokens: Arc<JoinTokens>,
     lifetime: Duration,
 }
 
-impl Giving {
+impl Issuer {
     pub(crate) fn new(
         directory: &Directory,
         authority: Option<Authority>,
@@ -32,27 +32,26 @@ impl Giving {
         })
     }
 
-    /// For how long certificates are good that this node gives.
+    /// The lifetime of the certificates that this node issues.
     pub(crate) fn lifetime(&self) -> Duration {
         self.lifetime
     }
 
-    /// The authority, if this node has it.
     pub(crate) fn authority(&self) -> Option<Arc<Authority>> {
         let authority = self.authority.read().unwrap_or_else(PoisonError::into_inner);
         authority.clone()
     }
 
-    /// Keeps the authority that another node has told.
-    pub(crate) fn keep(&self, authority: Authority) -> Result<(), CertificateError> {
+    /// Persists the CA received from another node.
+    pub(crate) fn store_authority(&self, authority: Authority) -> Result<(), CertificateError> {
         authority.save(&self.folder)?;
         let mut current = self.authority.write().unwrap_or_else(PoisonError::into_inner);
         *current = Some(Arc::new(authority));
         Ok(())
     }
 
-    /// What gives certificates to those who have a token; `None` without the authority.
-    pub(crate) fn giver(&self) -> Option<JoinService> {
+    /// Returns the service that exchanges join tokens for certificates; `None` without the CA.
+    pub(crate) fn join_service(&self) -> Option<JoinService> {
         let authority = self.authority()?;
         Some(JoinService::new(
             authority,
@@ -61,8 +60,8 @@ impl Giving {
         ))
     }
 
-    /// Makes a token; `None` without the authority. Not for tasks that must not wait.
-    pub(crate) fn make_token(&self, lifetime: Duration) -> Option<Result<JoinToken, TokenError>> {
+    /// Creates a join token; `None` without the CA. Blocks on disk I/O.
+    pub(crate) fn create_token(&self, lifetime: Duration) -> Option<Result<JoinToken, TokenError>> {
         let authority = self.authority()?;
         Some(
             self.tokens
@@ -70,7 +69,7 @@ impl Giving {
         )
     }
 
-    /// Issues the certificate of a node of the cluster, in PEM; `None` without the authority.
+    /// Issues a PEM certificate to a cluster member; `None` without the CA.
     pub(crate) fn issue(&self, request: &[u8]) -> Option<Result<String, CertificateError>> {
         let authority = self.authority()?;
         Some(authority.issue(request, self.lifetime, SystemTime::now()))

@@ -1,4 +1,4 @@
-//! Directories, and the members that are started in them.
+//! Starts members in temporary directories.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use pliantdb_cluster::meta::{MetaCommand, MetaOutcome};
 use pliantdb_cluster::node::Limits;
 use pliantdb_cluster::{NodeId, Timing};
-use pliantdb_cluster_member::{Certificates, Formation, Member, Options, StartError, Status};
+use pliantdb_cluster_member::{Certificates, Member, Options, StartError, Startup, Status};
 use pliantdb_cluster_transport::JoinToken;
 use pliantdb_conformance::ports::lasting_address;
 use pliantdb_core::GroupId;
@@ -17,13 +17,12 @@ use pliantdb_storage::memory::MemoryPlan;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
-/// How long anything is waited for.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Where members have their directories.
-pub struct Machines(TempDir);
+/// Holds the members' data directories.
+pub struct Testbed(TempDir);
 
-impl Machines {
+impl Testbed {
     pub fn new() -> Self {
         Self(tempfile::tempdir().unwrap())
     }
@@ -32,15 +31,15 @@ impl Machines {
         self.0.path().join(name)
     }
 
-    pub fn options(&self, name: &str, formation: Formation) -> Options {
+    pub fn options(&self, name: &str, startup: Startup) -> Options {
         Options {
             directory: self.directory(name),
             name: name.to_owned(),
             attributes: BTreeMap::new(),
             listen: lasting_address(),
             advertise: None,
-            formation,
-            certificates: Certificates::Own {
+            startup,
+            certificates: Certificates::BuiltInCa {
                 lifetime: Duration::from_secs(3600),
             },
             memory: MemoryPlan::for_limit(64 << 20),
@@ -53,31 +52,33 @@ impl Machines {
         }
     }
 
-    pub async fn found(&self, name: &str) -> Member {
-        Member::start(self.options(name, founding())).await.unwrap()
+    pub async fn bootstrap(&self, name: &str) -> Member {
+        Member::start(self.options(name, bootstrap_startup()))
+            .await
+            .unwrap()
     }
 
     pub async fn try_join(
         &self,
         name: &str,
-        by: &Member,
+        seed: &Member,
         token: Option<JoinToken>,
     ) -> Result<Member, StartError> {
-        let seeds = vec![by.network().local_address().to_string()];
-        Member::start(self.options(name, Formation::Join { seeds, token })).await
+        let seeds = vec![seed.network().local_address().to_string()];
+        Member::start(self.options(name, Startup::Join { seeds, token })).await
     }
 
-    /// Joins with a token of the founder.
-    pub async fn join(&self, name: &str, founder: &Member) -> Member {
-        let (token, _) = founder.make_join_token(Duration::from_secs(60)).await.unwrap();
-        let member = self.try_join(name, founder, Some(token)).await.unwrap();
+    /// Joins with a token created by `seed`.
+    pub async fn join(&self, name: &str, seed: &Member) -> Member {
+        let (token, _) = seed.create_join_token(Duration::from_secs(60)).await.unwrap();
+        let member = self.try_join(name, seed, Some(token)).await.unwrap();
         member.joined().await.unwrap();
         member
     }
 }
 
-pub fn founding() -> Formation {
-    Formation::Found {
+pub fn bootstrap_startup() -> Startup {
+    Startup::Bootstrap {
         cluster: "test".to_owned(),
     }
 }
@@ -86,14 +87,14 @@ pub fn node(number: u32) -> NodeId {
     NodeId::new(number)
 }
 
-/// Waits until the status is so.
-pub async fn until(member: &Member, is_so: impl Fn(&Status) -> bool) -> Status {
-    let began = Instant::now();
+/// Waits until the status satisfies `condition`.
+pub async fn wait_for_status(member: &Member, condition: impl Fn(&Status) -> bool) -> Status {
+    let start = Instant::now();
     loop {
         let status = member.status().await;
         match status {
-            Ok(status) if is_so(&status) => return status,
-            status if began.elapsed() > PATIENCE => panic!("it is not so: {status:?}"),
+            Ok(status) if condition(&status) => return status,
+            status if start.elapsed() > TIMEOUT => panic!("timed out; last status: {status:?}"),
             _ => sleep(Duration::from_millis(50)).await,
         }
     }
@@ -107,9 +108,9 @@ pub async fn create_database(member: &Member, name: &str) -> GroupId {
     }
 }
 
-/// A master key of one digit.
-pub fn key(machines: &Machines, digit: char) -> Arc<dyn KeyVault> {
-    let path = machines.directory(&format!("key-{digit}"));
+/// A master key made of one repeated digit.
+pub fn key(testbed: &Testbed, digit: char) -> Arc<dyn KeyVault> {
+    let path = testbed.directory(&format!("key-{digit}"));
     std::fs::write(&path, digit.to_string().repeat(64)).unwrap();
     let only_owner = std::os::unix::fs::PermissionsExt::from_mode(0o600);
     std::fs::set_permissions(&path, only_owner).unwrap();

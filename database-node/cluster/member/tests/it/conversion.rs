@@ -1,4 +1,4 @@
-//! The directory of a storage becomes one of a node, which founds a cluster with what is in it.
+//! Converting a standalone data directory into the bootstrap node of a cluster.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use pliantdb_cluster::META;
 use pliantdb_cluster::node::{BootstrapNode, Freshness, NodeRequest};
-use pliantdb_cluster_member::{Formation, Member, StartError};
+use pliantdb_cluster_member::{Member, StartError, Startup};
 use pliantdb_core::access::{Accounts, AccountsChange, ApiKey, KeyHash, KeyOwner, UserChange, administrator};
 use pliantdb_core::protocol::Secret;
 use pliantdb_core::{
@@ -23,7 +23,7 @@ use pliantdb_storage::{Database, Options, Storage, StorageError};
 use serde::{Deserialize, Serialize};
 
 use crate::databases::Databases;
-use crate::machines::{Machines, create_database, founding, key, until};
+use crate::testbed::{Testbed, bootstrap_startup, create_database, key, wait_for_status};
 
 #[derive(Schema)]
 #[schema(name = "shapes", collections = [Shape])]
@@ -37,7 +37,7 @@ struct Shape {
     name: String,
 }
 
-/// Lazy.
+/// A lazy view.
 #[derive(View)]
 #[view(collection = Shape, name = "by-corners", key = u32, value = u64, reduce)]
 struct ByCorners;
@@ -88,9 +88,9 @@ fn shape(id: u64) -> Shape {
     }
 }
 
-/// What is to be the same, wherever the databases are.
+/// The contents of a database, which conversion must preserve.
 #[derive(Debug, PartialEq)]
-struct Seen {
+struct Contents {
     number: u32,
     schema: String,
     shapes: Vec<(u64, Shape)>,
@@ -104,11 +104,11 @@ struct Seen {
 
 const KEYS: [&str; 4] = ["stays", "stays-long", "is-gone", "counted"];
 
-fn see(database: &Database, cursor: FeedCursor) -> Seen {
+fn read_contents(database: &Database, cursor: FeedCursor) -> Contents {
     let changes = |from| database.changes(from, 1000, Duration::ZERO).unwrap();
     let all = database.collection::<Shape>().list().all().unwrap();
     let values = database.key_value("things");
-    Seen {
+    Contents {
         number: database.number(),
         schema: format!("{:?}", database.schema().unwrap()),
         shapes: all
@@ -133,13 +133,13 @@ fn see(database: &Database, cursor: FeedCursor) -> Seen {
     }
 }
 
-/// What a storage was left with.
-struct Left {
-    /// Of each database, with how far its feed was read before.
-    seen: Vec<(&'static str, FeedCursor, Seen)>,
+/// The contents of a standalone storage before conversion.
+struct Fixture {
+    /// Each database's name, a cursor into its feed, and its contents.
+    contents: Vec<(&'static str, FeedCursor, Contents)>,
     accounts: Accounts,
-    counting: RequestId,
-    counted: Response,
+    increment_id: RequestId,
+    increment_response: Response,
     last: Timestamp,
 }
 
@@ -163,15 +163,15 @@ fn open(path: &Path, encryption: Option<Arc<dyn KeyVault>>) -> Result<Storage, S
     )
 }
 
-/// A storage that was never closed: part of it is in its log only.
-fn leave(path: &Path, encryption: Option<Arc<dyn KeyVault>>) -> Left {
+/// Creates a storage without closing it, so that some of its data is only in the write-ahead log.
+fn create_unclosed_storage(path: &Path, encryption: Option<Arc<dyn KeyVault>>) -> Fixture {
     let mut storage = open(path, encryption.clone()).unwrap();
     StorageConnection::create_database::<Shapes>(&storage, "gone").unwrap();
     StorageConnection::delete_database(&storage, "gone").unwrap();
     let names = ["default", "shop", "third"];
     let mut cursors = Vec::new();
-    let mut counted = None;
-    let counting = RequestId::new(storage.now_ms(), 7);
+    let mut increment_response = None;
+    let increment_id = RequestId::new(storage.now_ms(), 7);
     for name in names {
         let database = match name {
             "default" => StorageConnection::database::<Shapes>(&storage, name).unwrap(),
@@ -181,7 +181,7 @@ fn leave(path: &Path, encryption: Option<Arc<dyn KeyVault>>) -> Left {
         for id in 0..20 {
             shapes.insert_as(&id, shape(id)).unwrap();
             if id == 9 {
-                // The lazy view is half way.
+                // Leave the lazy view half built.
                 database.view::<ByCorners>().reduce().unwrap();
                 let page = database.changes(FeedStart::Oldest, 5, Duration::ZERO).unwrap();
                 cursors.push(page.next);
@@ -194,12 +194,12 @@ fn leave(path: &Path, encryption: Option<Arc<dyn KeyVault>>) -> Left {
             .unwrap();
         values.set_for("is-gone", &3, Duration::from_millis(20)).unwrap();
         if name == "default" {
-            // What was there so far is in tables.
+            // Flush the data so far to tables.
             storage.close().unwrap();
             drop((database, storage));
             storage = open(path, encryption.clone()).unwrap();
         } else if name == "shop" {
-            counted = Some(database.execute_once(counting, increment()).unwrap());
+            increment_response = Some(database.execute_once(increment_id, increment()).unwrap());
         }
     }
     let changes = [
@@ -231,12 +231,12 @@ fn leave(path: &Path, encryption: Option<Arc<dyn KeyVault>>) -> Left {
         storage.execute(Operation::ChangeAccounts(change)).unwrap();
     }
     std::thread::sleep(Duration::from_millis(30));
-    let seen: Vec<_> = names
+    let contents: Vec<_> = names
         .into_iter()
         .zip(cursors)
         .map(|(name, cursor)| {
             let database = StorageConnection::database::<Shapes>(&storage, name).unwrap();
-            (name, cursor, see(&database, cursor))
+            (name, cursor, read_contents(&database, cursor))
         })
         .collect();
     let logs = std::fs::read_dir(path.join("state")).unwrap();
@@ -244,28 +244,30 @@ fn leave(path: &Path, encryption: Option<Arc<dyn KeyVault>>) -> Left {
     let mut logs = logs.filter(|file| file.extension().is_some_and(|extension| extension == "log"));
     assert!(
         logs.any(|log| log.metadata().unwrap().len() > 1000),
-        "the rest is in the log"
+        "the remaining data should be in the write-ahead log"
     );
-    let last = seen.iter().flat_map(|(_, _, seen)| &seen.feed.transactions);
-    Left {
+    let last = contents
+        .iter()
+        .flat_map(|(_, _, contents)| &contents.feed.transactions);
+    Fixture {
         last: last.map(|transaction| transaction.timestamp).max().unwrap(),
         accounts: (*storage.accounts().current().1).clone(),
-        seen,
-        counting,
-        counted: counted.unwrap(),
+        contents,
+        increment_id,
+        increment_response: increment_response.unwrap(),
     }
 }
 
-/// Waits until a member's replicas are as fresh as can be.
-async fn is_fresh(member: &Member) {
+/// Waits until all of a member's replicas can serve linearizable reads.
+async fn wait_until_readable(member: &Member) {
     let (_, meta) = member.joined().await.unwrap();
     for group in meta.groups().keys().filter(|group| **group != META) {
         loop {
-            let ask = NodeRequest::ReadBarrier {
+            let request = NodeRequest::ReadBarrier {
                 group: *group,
                 freshness: Freshness::Linearizable,
             };
-            match member.handle().request_async(ask).await.unwrap() {
+            match member.handle().request_async(request).await.unwrap() {
                 pliantdb_cluster::node::NodeResponse::Ready { .. } => break,
                 _ => tokio::time::sleep(Duration::from_millis(20)).await,
             }
@@ -273,37 +275,37 @@ async fn is_fresh(member: &Member) {
     }
 }
 
-/// Whether everything is there, at one node.
-async fn has_all(left: &Left, member: &Member, databases: &Databases) {
+/// Asserts that one node has all the data.
+async fn assert_has_all_data(fixture: &Fixture, member: &Member, databases: &Databases) {
     let (_, meta) = member.joined().await.unwrap();
-    assert_eq!(*meta.accounts(), left.accounts);
+    assert_eq!(*meta.accounts(), fixture.accounts);
     let databases = databases.clone();
-    let names: Vec<_> = left
-        .seen
+    let names: Vec<_> = fixture
+        .contents
         .iter()
         .map(|(name, cursor, _)| (*name, *cursor))
         .collect();
-    // Views ask the leader nothing, and may wait all the same.
-    let seen = tokio::task::spawn_blocking(move || {
-        let see = |(name, cursor): (&'static str, FeedCursor)| {
+    // View queries can block even though they do not contact the leader.
+    let contents = tokio::task::spawn_blocking(move || {
+        let read_contents = |(name, cursor): (&'static str, FeedCursor)| {
             let database = databases.wait_for(name);
             database.learn_schema::<Shapes>().unwrap();
-            (name, cursor, see(&database, cursor))
+            (name, cursor, read_contents(&database, cursor))
         };
-        names.into_iter().map(see).collect::<Vec<_>>()
+        names.into_iter().map(read_contents).collect::<Vec<_>>()
     });
-    let seen = seen.await.unwrap();
-    for (seen, left) in seen.iter().zip(&left.seen) {
-        assert_eq!(seen, left);
+    let contents = contents.await.unwrap();
+    for (contents, fixture) in contents.iter().zip(&fixture.contents) {
+        assert_eq!(contents, fixture);
     }
 }
 
-/// A backup of a node is one of a storage, which has everything that the node has at that moment.
-async fn backs_up(
-    left: &Left,
+/// Asserts that a node's backup restores as a standalone storage with all of the node's data.
+async fn assert_backup_restores(
+    fixture: &Fixture,
     member: &Member,
     shop: &Database,
-    place: &Path,
+    backups: &Path,
     encryption: Option<Arc<dyn KeyVault>>,
 ) {
     let (_, meta) = member.joined().await.unwrap();
@@ -317,24 +319,28 @@ async fn backs_up(
         last_database: u32::try_from(meta.last_group()).unwrap(),
         accounts: meta.accounts().clone(),
     };
-    let (source, place, shop) = (member.copy_source().unwrap(), place.to_owned(), shop.clone());
-    let cursors: Vec<_> = left
-        .seen
+    let (source, backups, shop) = (member.copy_source().unwrap(), backups.to_owned(), shop.clone());
+    let cursors: Vec<_> = fixture
+        .contents
         .iter()
         .map(|(name, cursor, _)| (*name, *cursor))
         .collect();
-    let (accounts, counting, counted) = (left.accounts.clone(), left.counting, left.counted.clone());
+    let (accounts, increment_id, increment_response) = (
+        fixture.accounts.clone(),
+        fixture.increment_id,
+        fixture.increment_response.clone(),
+    );
     let all = move || {
         shop.learn_schema::<Shapes>().unwrap();
-        let seen = see(&shop, cursors[1].1);
-        let target = BackupTarget::open(place.join("to").to_str().unwrap(), []).unwrap();
+        let contents = read_contents(&shop, cursors[1].1);
+        let target = BackupTarget::open(backups.join("to").to_str().unwrap(), []).unwrap();
         let report = backup_node(&source, &inventory, &target).unwrap();
         let mut files = report.backup.files.iter();
-        let is_of_storage = |path: &str| path.starts_with("state/") || !path.contains('/');
-        assert!(files.all(|file| is_of_storage(&file.path)), "{report:?}");
-        assert!(!source_path(&place).join("backup").exists());
+        let is_storage_file = |path: &str| path.starts_with("state/") || !path.contains('/');
+        assert!(files.all(|file| is_storage_file(&file.path)), "{report:?}");
+        assert!(!source_path(&backups).join("backup").exists());
 
-        let restored = place.join("restored");
+        let restored = backups.join("restored");
         restore(&target, None, &restored).unwrap();
         let report = check(&restored, encryption.as_deref()).unwrap();
         assert!(report.is_sound(), "{report:?}");
@@ -343,9 +349,12 @@ async fn backs_up(
         assert_eq!(names, ["default", "fifth", "shop", "third"]);
         assert_eq!(*storage.accounts().current().1, accounts);
         let restored_shop = StorageConnection::database::<Shapes>(&storage, "shop").unwrap();
-        assert_eq!(see(&restored_shop, cursors[1].1), seen);
-        // It goes on where the cluster was.
-        assert_eq!(restored_shop.execute_once(counting, increment()), Ok(counted));
+        assert_eq!(read_contents(&restored_shop, cursors[1].1), contents);
+        // The restored storage continues from the cluster's state.
+        assert_eq!(
+            restored_shop.execute_once(increment_id, increment()),
+            Ok(increment_response)
+        );
         restored_shop
             .collection::<Shape>()
             .insert_as(&200, shape(200))
@@ -363,12 +372,12 @@ async fn backs_up(
         assert_eq!(sixth.number(), 6);
         drop((restored_shop, sixth, storage));
 
-        // What is no part of the cluster is no part of its backups, and what is not here is missed.
+        // A backup omits databases outside the inventory, and fails if one in the inventory is not local.
         inventory
             .databases
             .retain(|(_, name, _)| name.as_str() != "third");
         backup_node(&source, &inventory, &target).unwrap();
-        let smaller = place.join("smaller");
+        let smaller = backups.join("smaller");
         restore(&target, None, &smaller).unwrap();
         assert!(check(&smaller, encryption.as_deref()).unwrap().is_sound());
         assert_eq!(open(&smaller, encryption.clone()).unwrap().names().len(), 3);
@@ -387,7 +396,7 @@ fn source_path(backups: &Path) -> PathBuf {
     backups.parent().unwrap().join("first")
 }
 
-fn refuses_as_of_a_node(path: &Path, encryption: Option<Arc<dyn KeyVault>>) {
+fn assert_not_standalone(path: &Path, encryption: Option<Arc<dyn KeyVault>>) {
     for refused in [
         open(path, encryption.clone()).err(),
         check(path, encryption.as_deref()).err(),
@@ -406,42 +415,51 @@ fn refuses_as_of_a_node(path: &Path, encryption: Option<Arc<dyn KeyVault>>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_storage_grows_into_a_cluster_and_others_join_it() {
+async fn standalone_storage_becomes_a_cluster_that_others_join() {
     for is_encrypted in [false, true] {
-        let machines = Machines::new();
-        let encryption = is_encrypted.then(|| key(&machines, 'a'));
-        let path = machines.directory("first");
-        let left = leave(&path, encryption.clone());
-        let options = |name: &str, formation| {
-            let mut options = machines.options(name, formation);
+        let testbed = Testbed::new();
+        let encryption = is_encrypted.then(|| key(&testbed, 'a'));
+        let path = testbed.directory("first");
+        let fixture = create_unclosed_storage(&path, encryption.clone());
+        let options = |name: &str, startup| {
+            let mut options = testbed.options(name, startup);
             options.encryption = encryption.clone();
             options
         };
-        let (first, databases) = Databases::start(options("first", founding())).await.unwrap();
-        is_fresh(&first).await;
-        has_all(&left, &first, &databases).await;
-        refuses_as_of_a_node(&path, encryption.clone());
+        let (first, databases) = Databases::start(options("first", bootstrap_startup()))
+            .await
+            .unwrap();
+        wait_until_readable(&first).await;
+        assert_has_all_data(&fixture, &first, &databases).await;
+        assert_not_standalone(&path, encryption.clone());
 
-        let (token, _) = first.make_join_token(Duration::from_secs(60)).await.unwrap();
+        let (token, _) = first.create_join_token(Duration::from_secs(60)).await.unwrap();
         let seeds = vec![first.network().local_address().to_string()];
-        let formation = Formation::Join {
+        let startup = Startup::Join {
             seeds,
             token: Some(token),
         };
-        let (second, others) = Databases::start(options("second", formation)).await.unwrap();
+        let (second, others) = Databases::start(options("second", startup)).await.unwrap();
         second.joined().await.unwrap();
-        let is_followed = |status: &pliantdb_cluster_member::Status| {
+        let is_replicated = |status: &pliantdb_cluster_member::Status| {
             let all = status.nodes.iter().all(|node| node.lag == Some(0));
             status.nodes.len() == 2 && all && status.databases.iter().all(|database| database.is_settled)
         };
-        until(&second, is_followed).await;
-        has_all(&left, &second, &others).await;
+        wait_for_status(&second, is_replicated).await;
+        assert_has_all_data(&fixture, &second, &others).await;
 
-        // It goes on where the storage was: later, once, and with numbers that nobody had.
+        // The cluster continues from the storage's state: request deduplication, timestamps and database numbers.
         let shop = databases.get("shop").unwrap();
-        let (counting, counted, last) = (left.counting, left.counted.clone(), left.last);
-        let going_on = tokio::task::spawn_blocking(move || {
-            assert_eq!(shop.execute_once(counting, increment()), Ok(counted));
+        let (increment_id, increment_response, last) = (
+            fixture.increment_id,
+            fixture.increment_response.clone(),
+            fixture.last,
+        );
+        let writes = tokio::task::spawn_blocking(move || {
+            assert_eq!(
+                shop.execute_once(increment_id, increment()),
+                Ok(increment_response)
+            );
             assert_eq!(shop.key_value("things").get("counted"), Ok(Some(1)));
             shop.collection::<Shape>().insert_as(&100, shape(100)).unwrap();
             let changes = shop.changes(FeedStart::Oldest, 1000, Duration::ZERO).unwrap();
@@ -449,15 +467,15 @@ async fn a_storage_grows_into_a_cluster_and_others_join_it() {
             let twice = shop.collection::<Shape>().insert_as(&101, shape(5));
             assert!(twice.is_err(), "the name is taken");
         });
-        going_on.await.unwrap();
+        writes.await.unwrap();
         assert_eq!(create_database(&first, "fifth").await.get(), 5);
         let shop = databases.get("shop").unwrap();
-        is_fresh(&first).await;
-        backs_up(
-            &left,
+        wait_until_readable(&first).await;
+        assert_backup_restores(
+            &fixture,
             &first,
             &shop,
-            &machines.directory("backups"),
+            &testbed.directory("backups"),
             encryption.clone(),
         )
         .await;
@@ -465,9 +483,11 @@ async fn a_storage_grows_into_a_cluster_and_others_join_it() {
         for member in [second, first] {
             member.stop().await.unwrap();
         }
-        refuses_as_of_a_node(&path, encryption.clone());
+        assert_not_standalone(&path, encryption.clone());
 
-        let (first, databases) = Databases::start(options("first", founding())).await.unwrap();
+        let (first, databases) = Databases::start(options("first", bootstrap_startup()))
+            .await
+            .unwrap();
         first.joined().await.unwrap();
         let shop = databases.get("shop").unwrap();
         let all = tokio::task::spawn_blocking(move || shop.collection::<Shape>().list().all());
@@ -477,15 +497,15 @@ async fn a_storage_grows_into_a_cluster_and_others_join_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_storage_cannot_join_and_stays_what_it_is() {
-    let machines = Machines::new();
-    let path = machines.directory("first");
+async fn standalone_storage_cannot_join_and_is_left_unchanged() {
+    let testbed = Testbed::new();
+    let path = testbed.directory("first");
     drop(open(&path, None).unwrap());
-    let formation = Formation::Join {
+    let startup = Startup::Join {
         seeds: vec!["127.0.0.1:1".to_owned()],
         token: None,
     };
-    let refused = Member::start(machines.options("first", formation)).await.err();
+    let refused = Member::start(testbed.options("first", startup)).await.err();
     assert!(
         matches!(
             &refused,
@@ -493,16 +513,18 @@ async fn a_storage_cannot_join_and_stays_what_it_is() {
         ),
         "{refused:?}"
     );
-    // A wrong key, and one that is not there.
-    let mut options = machines.options("first", founding());
-    options.encryption = Some(key(&machines, 'a'));
+    // A master key for an unencrypted storage.
+    let mut options = testbed.options("first", bootstrap_startup());
+    options.encryption = Some(key(&testbed, 'a'));
     assert!(matches!(
         Member::start(options).await.err(),
         Some(StartError::Storage(StorageError::Encryption(_)))
     ));
-    // While it is open.
+    // A directory that is in use.
     let storage = open(&path, None).unwrap();
-    let refused = Member::start(machines.options("first", founding())).await.err();
+    let refused = Member::start(testbed.options("first", bootstrap_startup()))
+        .await
+        .err();
     assert!(
         matches!(
             &refused,
@@ -527,9 +549,9 @@ const STEPS: [ConversionStep; 6] = [
 const DIRECTORY: &str = "PLIANT_TEST_GROWING_DIRECTORY";
 const STEP: &str = "PLIANT_TEST_GROWING_STEP";
 
-/// The process that is killed by itself before a step; it does nothing when it is run as a test.
+/// A child process that aborts before a given step. It does nothing when run as a normal test.
 #[test]
-fn grows_until_it_is_killed() {
+fn child_aborts_during_conversion() {
     let Some(path) = std::env::var_os(DIRECTORY) else {
         return;
     };
@@ -540,28 +562,32 @@ fn grows_until_it_is_killed() {
         may_grow: true,
     };
     let Opened::Growing(growth) = NodeDirectory::open(Path::new(&path), options).unwrap() else {
-        panic!("there is nothing to grow");
+        panic!("the directory has no standalone data to convert");
     };
-    let founder = BootstrapNode {
+    let bootstrap = BootstrapNode {
         cluster: 7,
         token: 8,
         name: "first".to_owned(),
         attributes: std::collections::BTreeMap::new(),
         apply_version: pliantdb_core::APPLY_VERSION,
     };
-    let founding = founder.bootstrap_from(growth.contents()).unwrap();
-    let finished = growth.finish(&founding, &mut |taken| {
-        if taken == STEPS[step] {
+    let batch = bootstrap.bootstrap_from(growth.contents()).unwrap();
+    let finished = growth.finish(&batch, &mut |current_step| {
+        if current_step == STEPS[step] {
             std::process::abort();
         }
     });
     drop(finished);
-    panic!("the step was not taken");
+    panic!("the conversion never reached the step");
 }
 
-fn grow_until(path: &Path, step: usize) {
+fn abort_conversion_at(path: &Path, step: usize) {
     let child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "growing::grows_until_it_is_killed", "--nocapture"])
+        .args([
+            "--exact",
+            "conversion::child_aborts_during_conversion",
+            "--nocapture",
+        ])
         .env(DIRECTORY, path)
         .env(STEP, step.to_string())
         .stdout(Stdio::null())
@@ -573,26 +599,30 @@ fn grow_until(path: &Path, step: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whenever_it_is_killed_it_is_a_storage_or_becomes_a_node_at_the_next_start() {
-    for (step, taken) in STEPS.iter().enumerate() {
-        let machines = Machines::new();
-        let path = machines.directory("first");
-        let left = leave(&path, None);
-        grow_until(&path, step);
+async fn conversion_recovers_from_a_crash_at_every_step() {
+    for (step, current_step) in STEPS.iter().enumerate() {
+        let testbed = Testbed::new();
+        let path = testbed.directory("first");
+        let fixture = create_unclosed_storage(&path, None);
+        abort_conversion_at(&path, step);
         if step <= 1 {
-            // And goes on as that, with more.
+            // Before the point of no return, the directory is still a usable storage.
             let storage = open(&path, None).unwrap();
-            for (name, cursor, before) in &left.seen {
+            for (name, cursor, before) in &fixture.contents {
                 let database = StorageConnection::database::<Shapes>(&storage, name).unwrap();
-                assert_eq!(see(&database, *cursor), *before, "before {taken:?}");
+                assert_eq!(
+                    read_contents(&database, *cursor),
+                    *before,
+                    "before {current_step:?}"
+                );
             }
         } else {
-            refuses_as_of_a_node(&path, None);
-            let formation = Formation::Join {
+            assert_not_standalone(&path, None);
+            let startup = Startup::Join {
                 seeds: vec!["127.0.0.1:1".to_owned()],
                 token: None,
             };
-            let refused = Member::start(machines.options("first", formation)).await.err();
+            let refused = Member::start(testbed.options("first", startup)).await.err();
             assert!(
                 matches!(
                     &refused,
@@ -601,41 +631,41 @@ async fn whenever_it_is_killed_it_is_a_storage_or_becomes_a_node_at_the_next_sta
                 "{refused:?}"
             );
         }
-        // Once more, in the same place or later.
+        // Crash again, at the same step or a later one.
         if step < 4 {
-            grow_until(&path, step.max(2));
+            abort_conversion_at(&path, step.max(2));
         }
-        let (first, databases) = Databases::start(machines.options("first", founding()))
+        let (first, databases) = Databases::start(testbed.options("first", bootstrap_startup()))
             .await
             .unwrap();
-        is_fresh(&first).await;
-        has_all(&left, &first, &databases).await;
+        wait_until_readable(&first).await;
+        assert_has_all_data(&fixture, &first, &databases).await;
         first.stop().await.unwrap();
-        refuses_as_of_a_node(&path, None);
+        assert_not_standalone(&path, None);
     }
 }
 
-/// The process that is killed from outside; it does nothing when it is run as a test.
+/// A child process that its parent kills. It does nothing when run as a normal test.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn starts_until_it_is_killed() {
+async fn child_runs_until_killed() {
     let (Some(path), None) = (std::env::var_os(DIRECTORY), std::env::var_os(STEP)) else {
         return;
     };
-    let machines = Machines::new();
-    let mut options = machines.options("first", founding());
+    let testbed = Testbed::new();
+    let mut options = testbed.options("first", bootstrap_startup());
     options.directory = path.into();
     let _running = Databases::start(options).await.unwrap();
     tokio::time::sleep(Duration::from_secs(600)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn killed_at_any_moment_it_has_all_in_the_end() {
-    let machines = Machines::new();
-    let path = machines.directory("first");
-    let left = leave(&path, None);
+async fn conversion_loses_nothing_when_killed_repeatedly() {
+    let testbed = Testbed::new();
+    let path = testbed.directory("first");
+    let fixture = create_unclosed_storage(&path, None);
     for round in 0..10 {
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "growing::starts_until_it_is_killed", "--nocapture"])
+            .args(["--exact", "conversion::child_runs_until_killed", "--nocapture"])
             .env(DIRECTORY, &path)
             .stdout(Stdio::null())
             .stderr(Stdio::null())
@@ -646,19 +676,19 @@ async fn killed_at_any_moment_it_has_all_in_the_end() {
         child.wait().unwrap();
         match open(&path, None) {
             Ok(storage) => {
-                for (name, cursor, before) in &left.seen {
+                for (name, cursor, before) in &fixture.contents {
                     let database = StorageConnection::database::<Shapes>(&storage, name).unwrap();
-                    assert_eq!(see(&database, *cursor), *before);
+                    assert_eq!(read_contents(&database, *cursor), *before);
                 }
             }
             Err(StorageError::OfNode { .. }) => {}
             Err(error) => panic!("{error}"),
         }
     }
-    let (first, databases) = Databases::start(machines.options("first", founding()))
+    let (first, databases) = Databases::start(testbed.options("first", bootstrap_startup()))
         .await
         .unwrap();
-    is_fresh(&first).await;
-    has_all(&left, &first, &databases).await;
+    wait_until_readable(&first).await;
+    assert_has_all_data(&fixture, &first, &databases).await;
     first.stop().await.unwrap();
 }
