@@ -1,12 +1,12 @@
-//! What may happen next.
+//! State transitions.
 
-use crate::bound::{Bound, Mistake};
+use crate::bound::{Bound, SeededBug};
 use crate::node::Loss;
 use crate::state::{NODES, Nodes, Phase, State, Target, only};
 
-/// A step of the world. Shards and nodes are given by number.
+/// A transition of the model. Shards and nodes are identified by index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(missing_docs, reason = "each is the function of the same name")]
+#[expect(missing_docs, reason = "each variant calls the State method of the same name")]
 pub enum Action {
     Elect {
         shard: usize,
@@ -50,11 +50,11 @@ pub enum Action {
     ForceOn {
         shard: usize,
         node: usize,
-        life: u8,
+        incarnation: u8,
     },
     Confirm {
         shard: usize,
-        life: u8,
+        incarnation: u8,
     },
     ForceAnother {
         shard: usize,
@@ -91,13 +91,13 @@ pub enum Action {
 }
 
 impl Action {
-    /// Takes the step, if it is possible.
-    pub fn take(self, bound: &Bound, state: &State) -> Option<State> {
+    /// Returns the next state, or `None` if the action is not enabled.
+    pub fn apply(self, bound: &Bound, state: &State) -> Option<State> {
         let mut next = *state;
         let done = match self {
             Self::Elect { shard, node, others } => next.elect(bound, shard, node, others),
             Self::Replicate { shard, leader, to } => {
-                next.leads(shard, leader) && next.takes_part(to) && next.replicate(bound, shard, leader, to)
+                next.leads(shard, leader) && next.is_active(to) && next.replicate(bound, shard, leader, to)
             }
             Self::Spread { shard, leader } => next.leads(shard, leader) && next.spread(bound, shard, leader),
             Self::Write { shard, node } => next.leads(shard, node) && next.write(bound, shard, node),
@@ -108,8 +108,12 @@ impl Action {
             Self::Expire { shard, node } => next.expire(shard, node),
             Self::Decide { shard, node } => next.decide(bound, shard, node),
             Self::Fence { shard, node } => next.fence(bound, shard, node),
-            Self::ForceOn { shard, node, life } => next.force_on(bound, shard, node, life),
-            Self::Confirm { shard, life } => next.confirm_force(bound, shard, life),
+            Self::ForceOn {
+                shard,
+                node,
+                incarnation,
+            } => next.force_on(bound, shard, node, incarnation),
+            Self::Confirm { shard, incarnation } => next.confirm_force(bound, shard, incarnation),
             Self::ForceAnother { shard, node } => next.force_another(bound, shard, node),
             Self::Rejoin { shard, node } => next.rejoin(bound, shard, node),
             Self::Crash { node, loss } => next.crash(bound, node, loss),
@@ -127,10 +131,10 @@ impl Action {
         done.then_some(next)
     }
 
-    /// The steps that are not impossible at first sight.
+    /// Lists the actions that pass a cheap precondition check.
     pub fn candidates(bound: &Bound, state: &State, actions: &mut Vec<Self>) {
         for shard in 0..bound.shards {
-            of_shard(bound, state, shard, actions);
+            shard_candidates(bound, state, shard, actions);
         }
         for node in 0..NODES {
             if state.budget.crashes > 0 && state.is_up(node) {
@@ -151,16 +155,16 @@ impl Action {
             }
             if !state.is_up(node) {
                 actions.push(Self::Restart { node });
-            } else if !state.takes_part(node) {
+            } else if !state.is_active(node) {
                 actions.push(Self::Join { node });
             }
             if state.budget.promotions > 0 {
                 actions.push(Self::Promote { to: node });
-                if bound.has(Mistake::BlindFailover) {
+                if bound.has(SeededBug::BlindFailover) {
                     actions.push(Self::BlindFailover { to: node });
                 }
             }
-            if bound.policy == crate::bound::Policy::Automatic && state.believes & only(node) != 0 {
+            if bound.policy == crate::bound::Policy::Automatic && state.lease_holders & only(node) != 0 {
                 actions.push(Self::Lapse { node });
             }
         }
@@ -174,9 +178,9 @@ impl Action {
     }
 }
 
-fn of_shard(bound: &Bound, state: &State, shard: usize, actions: &mut Vec<Action>) {
+fn shard_candidates(bound: &Bound, state: &State, shard: usize, actions: &mut Vec<Action>) {
     let coarse = shard > 0 && bound.coarse;
-    let led = coarse && is_well_led(bound, state, shard);
+    let led = coarse && has_stable_leader(bound, state, shard);
     let newest = state.meta.incarnations[shard];
     for node in 0..NODES {
         let replica = &state.shards[shard].replicas[node];
@@ -196,7 +200,7 @@ fn of_shard(bound: &Bound, state: &State, shard: usize, actions: &mut Vec<Action
             }
             actions.push(Action::Leave { shard, node });
             actions.extend((1..=state.meta.epoch).map(|epoch| Action::Order { shard, node, epoch }));
-        } else if state.takes_part(node)
+        } else if state.is_active(node)
             && !replica.fenced
             && (!led || state.target() == Target::One(node as u8))
         {
@@ -209,8 +213,12 @@ fn of_shard(bound: &Bound, state: &State, shard: usize, actions: &mut Vec<Action
         if replica.incarnation < newest {
             actions.push(Action::Fence { shard, node });
             actions.push(Action::Rejoin { shard, node });
-            let lives = replica.incarnation + 1..=newest;
-            actions.extend(lives.map(|life| Action::ForceOn { shard, node, life }));
+            let incarnations = replica.incarnation + 1..=newest;
+            actions.extend(incarnations.map(|incarnation| Action::ForceOn {
+                shard,
+                node,
+                incarnation,
+            }));
         }
         if state.is_unconfirmed(shard) {
             actions.push(Action::ForceAnother { shard, node });
@@ -218,13 +226,13 @@ fn of_shard(bound: &Bound, state: &State, shard: usize, actions: &mut Vec<Action
             actions.push(Action::Decide { shard, node });
         }
     }
-    let outdated = bound.has(Mistake::ConfirmOutdated);
-    let lives = if outdated { 1 } else { newest.max(1) }..=newest;
-    actions.extend(lives.map(|life| Action::Confirm { shard, life }));
+    let outdated = bound.has(SeededBug::ConfirmOutdated);
+    let incarnations = if outdated { 1 } else { newest.max(1) }..=newest;
+    actions.extend(incarnations.map(|incarnation| Action::Confirm { shard, incarnation }));
 }
 
-/// Whether a shard has a leader that runs and stays.
-fn is_well_led(bound: &Bound, state: &State, shard: usize) -> bool {
+/// Whether the shard has a running leader that is also a voter.
+fn has_stable_leader(bound: &Bound, state: &State, shard: usize) -> bool {
     let group = &state.shards[shard];
     let newest = state.meta.incarnations[shard];
     group.newest_leader(newest).is_some_and(|leader| {

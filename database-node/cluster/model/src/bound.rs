@@ -1,17 +1,17 @@
-//! How much of the world is looked at, and which mistake is planted in it.
+//! Limits of the state space, and seeded bugs.
 
-/// How lossy failover is decided on.
+/// What authorizes a forced failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Policy {
-    /// By a person, with proof that the old process has ended.
+    /// An operator, with proof that the old leader's process has stopped.
     Manual,
-    /// By a person who accepts that the old leader may go on for a while.
+    /// An operator who accepts that the old leader may keep running for a while.
     AcceptSplitBrain,
-    /// By the meta group, once the lease of the leader has run out.
+    /// The meta group, once the leader's lease has expired.
     Automatic,
 }
 
-/// The mode in which a run begins.
+/// The replication mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Mode {
     /// Each shard has one voter, the home node.
@@ -20,15 +20,14 @@ pub enum Mode {
     Quorum,
 }
 
-/// What a run may contain. Everything that can happen without end is counted here, so that the states are
-/// finitely many.
+/// The limits of a run. Every repeatable event has a budget, which keeps the state space finite.
 #[derive(Clone, Copy, Debug)]
 pub struct Bound {
     /// Shards, 1 or 2.
     pub shards: usize,
-    /// Whether the second shard is looked at less closely: it has no writes, its leaders bring all that they
-    /// reach up to date in one step, and it elects when it has no leader or another one is wanted. What the
-    /// shards have to do with each other stays, and the states become few enough.
+    /// Whether to model the second shard coarsely: it takes no writes, its leader updates all reachable replicas in one
+    /// step, and it holds an election only if it has no leader or the wrong one. This shrinks the state space and
+    /// preserves the interactions between shards.
     pub coarse: bool,
     /// Writes for each shard, at most 3.
     pub writes: u8,
@@ -40,109 +39,106 @@ pub struct Bound {
     pub disks: u8,
     /// Switches that begin.
     pub switches: u8,
-    /// Switches that are turned round on the way.
+    /// Switches that are aborted.
     pub aborts: u8,
     /// Forced promotions.
     pub promotions: u8,
-    /// How often another replica is forced instead of one that was forced and is not confirmed.
-    pub others: u8,
-    /// How promotions are decided on.
+    /// How often an unconfirmed forced replica may be replaced by another.
+    pub replacements: u8,
+    /// What authorizes a promotion.
     pub policy: Policy,
-    /// Whether leaders of several voters answer reads under a lease. Without it they are not looked at, which
-    /// saves the states of the promises.
+    /// Whether leaders with several voters serve lease reads. Turning it off omits lease promises from the state.
     pub read_leases: bool,
-    /// The mode at the beginning.
+    /// The initial mode.
     pub start: Mode,
-    /// Whether each state is healed, with every node and without each, to see that the switch ends.
+    /// Whether to check that the switch can finish from every state, with all nodes and without any one of them.
     pub liveness: bool,
-    /// Whether states that differ only by the names of shards and nodes count as one.
+    /// Whether to merge states that differ only in the numbering of shards and nodes.
     pub symmetry: bool,
-    /// The mistake that is planted.
-    pub mistake: Option<Mistake>,
+    /// The seeded bug.
+    pub bug: Option<SeededBug>,
 }
 
 impl Bound {
-    /// Whether `mistake` is the one that is planted.
-    pub fn has(&self, mistake: Mistake) -> bool {
-        self.mistake == Some(mistake)
+    /// Whether `bug` is the seeded bug.
+    pub fn has(&self, bug: SeededBug) -> bool {
+        self.bug == Some(bug)
     }
 
-    /// This bound with a mistake planted.
-    pub fn with(self, mistake: Mistake) -> Self {
+    /// Returns this bound with a seeded bug.
+    pub fn with(self, bug: SeededBug) -> Self {
         Self {
-            mistake: Some(mistake),
+            bug: Some(bug),
             ..self
         }
     }
 }
 
-/// A rule of the protocol that is left out. Each must give a counterexample, or the rule is not needed.
+/// A protocol rule that is omitted. Each must produce a counterexample; otherwise the rule is unnecessary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Mistake {
+pub enum SeededBug {
     /// {L} becomes {L, A, B} in one step.
     OneStep,
-    /// A failover that was decided on before a switch does not compare the epoch, and forces every shard
-    /// with the log of the node that it names.
+    /// A failover decided before a switch skips the epoch check, and forces every shard to the log of its target node.
     BlindFailover,
-    /// The stronger guarantee is published when the leaders have the final configuration.
+    /// The stronger guarantee is published as soon as the leaders have the final configuration.
     PublishEarly,
-    /// That a configuration was applied is not made durable before anything rests on it, as in raft-rs by
-    /// itself.
+    /// An applied configuration is relied on before the fact that it was applied is durable, as in plain raft-rs.
     ConfigurationForgotten,
-    /// The weaker guarantee is published when the switch ends.
+    /// The weaker guarantee is published only when the switch ends.
     WeakenLate,
-    /// A restarted voter votes at once.
+    /// A restarted voter votes immediately.
     VoteAfterRestart,
-    /// The leader of a single voter acknowledges without its lease.
+    /// A leader that is the only voter acknowledges writes without its lease.
     LeaseIgnored,
-    /// The meta group takes a lease for expired while its holder still believes in it.
+    /// The meta group considers a lease expired while its holder still considers it valid.
     LeaseWithoutDrift,
     /// A voter that lost its disk comes back as the same voter.
     WipedKeepsId,
-    /// Shards take orders of any epoch.
+    /// Shards accept orders from any epoch.
     NoEpochs,
-    /// A shard that has nothing to undo is not told of the abort.
+    /// A shard with nothing to undo is not notified of an abort.
     AbortWithoutFence,
-    /// The commit index is not written with the entries, so a crash may take it back as far as it likes.
+    /// The commit index is not persisted with the entries, so a crash may roll it back arbitrarily far.
     CommitForgotten,
-    /// A restarted node takes part before it has asked the meta group.
+    /// A restarted node participates before it has synced with the meta group.
     RestartWithoutMeta,
-    /// The node that was given up takes part again while the promotion is still under way.
+    /// The abandoned leader participates again while the promotion is in progress.
     GivenUpReturns,
-    /// A force is confirmed while others of the replicas may still go on.
+    /// A forced failover is confirmed before the other replicas are fenced.
     ConfirmWithoutFence,
-    /// A force is confirmed while promises to the old leader are in force.
+    /// A forced failover is confirmed while the old leader's lease is valid.
     ForceInsideLease,
-    /// A force is confirmed although another replica that is there has a longer log.
+    /// A forced failover is confirmed although another available replica has a longer log.
     ConfirmShorter,
-    /// A confirmation does not compare what it was decided on: it confirms a replica that another has replaced.
+    /// A confirmation skips its precondition check, and confirms a replica that has been replaced.
     ConfirmOutdated,
-    /// A forced replica acknowledges and answers before it is confirmed.
+    /// A forced replica serves requests before it is confirmed.
     AnswerUnconfirmed,
     /// The other replicas are wiped before the forced one is confirmed.
     WipeUnconfirmed,
-    /// When the forced replica is gone, another is taken whatever it has, and no log is compared any more.
+    /// When the forced replica is lost, its replacement is chosen and confirmed without comparing logs.
     AnotherShorter,
-    /// When the forced replica is gone, nobody else is taken.
+    /// When the forced replica is lost, it is not replaced.
     NoOther,
-    /// A replica that waits to be forced still is when it hears that another was forced instead, and is not silent: what
-    /// is not confirmed is another life than its own.
+    /// A replica that was chosen but not yet forced still forces itself after learning of its replacement. It serves
+    /// requests, because the unconfirmed incarnation is not its own.
     ForceOutdated,
-    /// A forced replica that another has replaced goes on when it hears of that, and is silent only as long as its own
-    /// life is the newest.
+    /// A forced replica keeps running after learning of its replacement, and withholds responses only while its own
+    /// incarnation is the newest.
     SupersededStays,
-    /// A replica that is no voter by its own configuration does not vote.
+    /// A replica that is not a voter in its own configuration refuses to vote.
     OutgoingRefusesVotes,
-    /// A replica that does not stay among the voters leads them into the joint configuration and out of it.
+    /// An outgoing voter leads the group into and out of the joint configuration.
     OutgoingLeads,
-    /// Replicas become voters before they have come into the incarnation of the shard.
+    /// Replicas become voters before they have joined the shard's current incarnation.
     EnterBehind,
     /// Only the leader that entered a joint configuration leaves it.
     LeaveOnce,
 }
 
-impl Mistake {
-    /// All of them.
+impl SeededBug {
+    /// All seeded bugs.
     pub const ALL: [Self; 28] = [
         Self::OneStep,
         Self::BlindFailover,
@@ -174,10 +170,8 @@ impl Mistake {
         Self::LeaveOnce,
     ];
 
-    /// The mistake of this name.
+    /// Looks up a seeded bug by variant name.
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL
-            .into_iter()
-            .find(|mistake| format!("{mistake:?}") == name)
+        Self::ALL.into_iter().find(|bug| format!("{bug:?}") == name)
     }
 }

@@ -1,15 +1,14 @@
-//! A model of how a PliantDB cluster switches between one leader and quorum, gives up a leader that is gone,
-//! and takes back nodes that restart, for a checker that looks at every order in which it can happen.
+//! A model of a PliantDB cluster for exhaustive model checking. It covers switches between one-leader and quorum mode,
+//! forced failover, and node restarts.
 //!
-//! Three nodes hold up to two shards. Raft is trusted: a step of the model is what raft makes of many
-//! messages ([`shard`]). The meta group is one history ([`meta`]); orders that follow from it may reach a
-//! shard at any later time, so an outdated supervisor is always there. What was found is in
-//! docs/decisions/0008-cluster-model.md.
+//! Three nodes hold up to two shards. Raft is assumed correct: one step of the model stands for many Raft messages
+//! ([`shard`]). The meta group is a single history ([`meta`]). Its orders may reach a shard arbitrarily late, which
+//! models a stale supervisor. The results are in docs/decisions/0008-cluster-model.md.
 
 pub mod actions;
 pub mod bound;
 mod force;
-pub mod heal;
+pub mod liveness;
 pub mod log;
 pub mod meta;
 pub mod node;
@@ -25,10 +24,10 @@ use crate::actions::Action;
 use crate::bound::Bound;
 use crate::state::State;
 
-/// A cluster within a bound.
+/// The cluster model, limited by a bound.
 #[derive(Clone, Copy, Debug)]
 pub struct Cluster {
-    /// What may happen.
+    /// The limits of the state space.
     pub bound: Bound,
 }
 
@@ -37,7 +36,7 @@ impl Model for Cluster {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        vec![State::first(&self.bound)]
+        vec![State::initial(&self.bound)]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
@@ -45,7 +44,7 @@ impl Model for Cluster {
     }
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
-        let next = action.take(&self.bound, last)?;
+        let next = action.apply(&self.bound, last)?;
         Some(if self.bound.symmetry {
             next.canonical(self.bound.shards == 2 && !self.bound.coarse)
         } else {

@@ -1,29 +1,28 @@
-//! Entries, logs and the configurations that follow from them.
+//! Log entries, and the voter configurations derived from them.
 
-use crate::bound::{Bound, Mistake};
+use crate::bound::{Bound, SeededBug};
 
-/// The most entries that a log may have.
+/// The maximum length of a log.
 pub const CAPACITY: usize = 20;
 
-/// A set of replicas. Bit `n` is the replica on node `n`, bit `3 + n` the one that took its place after the
-/// disk was lost.
+/// A set of replicas. Bit `n` is the replica on node `n`; bit `3 + n` is its replacement after a disk loss.
 pub type Replicas = u8;
 
-/// What an entry does.
+/// The payload of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum Kind {
-    /// Nothing: the first entry of a leader.
+    /// A new leader's first entry.
     #[default]
     Noop,
     /// A client's write, by its number.
     Write(u8),
-    /// Into the joint configuration of the voters and those given, ordered in an epoch.
+    /// Enters the joint configuration of the current and the given voters, as ordered in an epoch.
     Enter(u8, Replicas),
-    /// Out of the joint configuration.
+    /// Leaves the joint configuration.
     Leave,
-    /// Nothing, but orders of lower epochs are void behind it.
+    /// Invalidates later orders from lower epochs.
     Fence(u8),
-    /// The configuration of one replica, forced in an epoch.
+    /// Forces a single-replica configuration in an epoch.
     Force(u8, Replicas),
 }
 
@@ -32,7 +31,7 @@ pub enum Kind {
 pub struct Entry {
     /// The term of the leader that appended it.
     pub term: u8,
-    /// What it does.
+    /// The payload.
     pub kind: Kind,
 }
 
@@ -49,22 +48,22 @@ impl Log {
         &self.entries[..self.len()]
     }
 
-    /// How many entries there are.
+    /// The number of entries.
     pub fn len(&self) -> usize {
         usize::from(self.length)
     }
 
-    /// Whether there are none.
+    /// Whether the log is empty.
     pub fn is_empty(&self) -> bool {
         self.length == 0
     }
 
-    /// Whether one more may be appended.
-    pub fn has_room(&self) -> bool {
+    /// Whether another entry fits.
+    pub fn has_capacity(&self) -> bool {
         self.len() < CAPACITY
     }
 
-    /// Appends an entry; a full log stays as it is.
+    /// Appends an entry, unless the log is full.
     pub fn push(&mut self, term: u8, kind: Kind) {
         if let Some(entry) = self.entries.get_mut(usize::from(self.length)) {
             *entry = Entry { term, kind };
@@ -72,25 +71,25 @@ impl Log {
         }
     }
 
-    /// What elections compare: the last term, then the length.
+    /// The position that elections compare: the last term, then the length.
     pub fn position(&self) -> (u8, u8) {
         self.position_at(self.length)
     }
 
-    /// The position of the first entries.
+    /// The position of the first `length` entries.
     pub fn position_at(&self, length: u8) -> (u8, u8) {
         let length = length.min(self.length);
         let last = self.entries()[..usize::from(length)].last();
         (last.map_or(0, |entry| entry.term), length)
     }
 
-    /// How many entries from the beginning two logs have in common.
-    pub fn common(&self, other: &Self) -> usize {
+    /// The length of the common prefix of two logs.
+    pub fn common_prefix(&self, other: &Self) -> usize {
         let same = self.entries().iter().zip(other.entries());
         same.take_while(|(one, another)| one == another).count()
     }
 
-    /// The writes among the first entries, a bit for each.
+    /// The writes in the first `up_to` entries, as a bit set.
     pub fn writes(&self, up_to: u8) -> u8 {
         let mut writes = 0;
         for entry in &self.entries()[..usize::from(up_to).min(self.len())] {
@@ -101,7 +100,7 @@ impl Log {
         writes
     }
 
-    /// Changes every set of replicas in it.
+    /// Maps every replica set in the log.
     pub fn rename(&mut self, rename: impl Fn(Replicas) -> Replicas) {
         for entry in &mut self.entries[..usize::from(self.length)] {
             entry.kind = match entry.kind {
@@ -112,7 +111,7 @@ impl Log {
         }
     }
 
-    /// The configuration after the first entries.
+    /// The configuration after the first `up_to` entries.
     pub fn configuration(&self, up_to: u8, first: Replicas, bound: &Bound) -> Configuration {
         let mut configuration = Configuration {
             voters: first,
@@ -126,12 +125,12 @@ impl Log {
         configuration
     }
 
-    /// Whether what follows the first entries changes the configuration or its epoch.
+    /// Whether any entry after the first `up_to` changes the configuration or its epoch.
     pub fn has_change_after(&self, up_to: u8) -> bool {
         self.changes_between(up_to, self.length)
     }
 
-    /// Whether the entries behind one index up to another change the configuration or its epoch.
+    /// Whether any entry in `after..up_to` changes the configuration or its epoch.
     pub fn changes_between(&self, after: u8, up_to: u8) -> bool {
         let entries = self.entries().get(usize::from(after)..usize::from(up_to));
         entries
@@ -177,12 +176,12 @@ impl std::fmt::Debug for Log {
     }
 }
 
-/// Who votes.
+/// A voter configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Configuration {
     /// The voters; in a joint configuration the incoming ones.
     pub voters: Replicas,
-    /// In a joint configuration the voters that were, else nobody.
+    /// The outgoing voters of a joint configuration; otherwise empty.
     pub outgoing: Replicas,
     /// The highest epoch of an order that was applied.
     pub epoch: u8,
@@ -196,9 +195,9 @@ impl Configuration {
         self.outgoing != 0
     }
 
-    /// Whether these replicas decide.
+    /// Whether these replicas form a quorum.
     pub fn is_quorum(&self, replicas: Replicas) -> bool {
-        let majority = |of: Replicas| (of & replicas).count_ones() * 2 > of.count_ones();
+        let majority = |voters: Replicas| (voters & replicas).count_ones() * 2 > voters.count_ones();
         majority(self.voters) && (self.outgoing == 0 || majority(self.outgoing))
     }
 
@@ -206,11 +205,11 @@ impl Configuration {
         match entry.kind {
             Kind::Noop | Kind::Write(_) => {}
             Kind::Enter(epoch, voters) => {
-                // Orders of lower epochs are void, and so is one that would enter a second time.
-                if self.is_joint() || (epoch < self.epoch && !bound.has(Mistake::NoEpochs)) {
+                // Ignore orders from lower epochs, and any order while already joint.
+                if self.is_joint() || (epoch < self.epoch && !bound.has(SeededBug::NoEpochs)) {
                     return;
                 }
-                if !bound.has(Mistake::OneStep) {
+                if !bound.has(SeededBug::OneStep) {
                     self.outgoing = self.voters;
                 }
                 self.voters = voters;

@@ -1,6 +1,6 @@
-//! What the meta group decides: switches, aborts, promotions, leases.
+//! Meta group decisions: switches, aborts, promotions and leases.
 
-use crate::bound::{Bound, Mistake, Mode, Policy};
+use crate::bound::{Bound, Mode, Policy, SeededBug};
 use crate::state::{EPOCHS, Phase, State, Target, only};
 
 impl State {
@@ -14,7 +14,7 @@ impl State {
         true
     }
 
-    /// A switch to the other mode begins. All nodes must be there. The weaker guarantee is published with it.
+    /// Starts a switch to the other mode, which needs all nodes. A weaker guarantee is published immediately.
     pub fn switch(&mut self, bound: &Bound) -> bool {
         if self.meta.phase != Phase::Stable || self.budget.switches == 0 || self.up & self.joined != 7 {
             return false;
@@ -24,13 +24,13 @@ impl State {
             Target::One(_) => Target::Quorum,
             Target::Quorum => Target::One(self.meta.home),
         };
-        if target != Target::Quorum && !bound.has(Mistake::WeakenLate) {
+        if target != Target::Quorum && !bound.has(SeededBug::WeakenLate) {
             self.meta.published = Mode::OneLeader;
         }
         self.begin(target, Phase::Switching)
     }
 
-    /// The switch is turned round: an epoch of its own, which leads back.
+    /// Aborts the switch with a new epoch that targets the original mode.
     pub fn abort(&mut self) -> bool {
         if self.meta.phase != Phase::Switching || self.budget.aborts == 0 {
             return false;
@@ -43,14 +43,14 @@ impl State {
         self.begin(target, Phase::Switching)
     }
 
-    /// Everything is where the epoch leads: what was under way ends, and what now holds is published.
+    /// Finishes the operation once all shards have reached the epoch's target, and publishes the resulting guarantee.
     pub fn finish(&mut self, bound: &Bound) -> bool {
         let all = (0..bound.shards).all(|shard| self.is_final(bound, shard));
         if self.meta.phase == Phase::Stable || !all || !self.meta_available() {
             return false;
         }
         self.meta.phase = Phase::Stable;
-        self.meta.given_up = 0;
+        self.meta.abandoned = 0;
         self.meta.published = match self.target() {
             Target::One(_) => Mode::OneLeader,
             Target::Quorum => Mode::Quorum,
@@ -58,42 +58,42 @@ impl State {
         true
     }
 
-    /// The leader node is given up for another. It compares the epoch, which here means that what it decides
-    /// on is what there is; and it ends a switch, for its epoch is a new one.
+    /// Abandons the leader node and promotes another. The real command checks the epoch, so the model decides on
+    /// current state. The new epoch supersedes any switch in progress.
     pub fn promote(&mut self, bound: &Bound, to: usize) -> bool {
         let home = usize::from(self.meta.home);
         let allowed = match bound.policy {
-            // A node that has not joined since it started is a proof too: the process that led is gone.
-            Policy::Manual => !self.takes_part(home),
+            // A node that restarted and has not rejoined also proves that the old process has stopped.
+            Policy::Manual => !self.is_active(home),
             Policy::AcceptSplitBrain => true,
             Policy::Automatic => self.meta.expired,
         };
         if self.meta.published != Mode::OneLeader
             || self.budget.promotions == 0
             || to == home
-            || !self.takes_part(to)
+            || !self.is_active(to)
             || !allowed
             || !self.begin(Target::One(to as u8), Phase::Promoting)
         {
             return false;
         }
         self.budget.promotions -= 1;
-        self.meta.given_up |= only(home);
-        self.meta.given_up &= !only(to);
+        self.meta.abandoned |= only(home);
+        self.meta.abandoned &= !only(to);
         self.meta.home = to as u8;
         self.meta.expired = false;
         self.meta.split_brain |= bound.policy == Policy::AcceptSplitBrain;
         true
     }
 
-    /// The mistake of a failover that was decided on long ago and compares nothing.
+    /// Seeded bug: applies a stale failover decision without any check.
     pub fn blind_failover(&mut self, bound: &Bound, to: usize) -> bool {
         let home = usize::from(self.meta.home);
-        if !bound.has(Mistake::BlindFailover)
+        if !bound.has(SeededBug::BlindFailover)
             || self.budget.promotions == 0
             || to == home
-            || !self.takes_part(to)
-            || self.takes_part(home)
+            || !self.is_active(to)
+            || self.is_active(home)
             || !self.meta_available()
         {
             return false;
@@ -101,29 +101,29 @@ impl State {
         self.budget.promotions -= 1;
         self.meta.home = to as u8;
         for shard in 0..bound.shards {
-            let could = self.can_elect(bound, shard);
-            if self.begin_life(shard, to) {
+            let could_elect = self.can_elect(bound, shard);
+            if self.begin_incarnation(shard, to) {
                 self.force(shard, to, self.meta.incarnations[shard]);
-                self.confirm(bound, shard, could);
+                self.confirm(bound, shard, could_elect);
             }
         }
         true
     }
 
-    /// The holder of the lease no longer believes in it.
+    /// The lease expires on its holder's clock.
     pub fn lapse(&mut self, node: usize) -> bool {
-        let had = self.believes & only(node) != 0;
-        self.believes &= !only(node);
-        had
+        let was_held = self.lease_holders & only(node) != 0;
+        self.lease_holders &= !only(node);
+        was_held
     }
 
-    /// The meta group takes the lease for expired, later than its holder does.
+    /// The lease expires on the meta group's clock, which is later than on the holder's.
     pub fn expire_lease(&mut self, bound: &Bound) -> bool {
-        let believes = self.believes & only(usize::from(self.meta.home)) != 0;
+        let is_held = self.lease_holders & only(usize::from(self.meta.home)) != 0;
         if bound.policy != Policy::Automatic
             || self.meta.expired
             || self.meta.published != Mode::OneLeader
-            || (believes && !bound.has(Mistake::LeaseWithoutDrift))
+            || (is_held && !bound.has(SeededBug::LeaseWithoutDrift))
             || !self.meta_available()
         {
             return false;
@@ -136,13 +136,13 @@ impl State {
     pub fn renew(&mut self, bound: &Bound) -> bool {
         let home = usize::from(self.meta.home);
         if bound.policy != Policy::Automatic
-            || !self.takes_part(home)
+            || !self.is_active(home)
             || !self.meta_available()
-            || (self.believes & only(home) != 0 && !self.meta.expired)
+            || (self.lease_holders & only(home) != 0 && !self.meta.expired)
         {
             return false;
         }
-        self.believes |= only(home);
+        self.lease_holders |= only(home);
         self.meta.expired = false;
         true
     }

@@ -1,22 +1,22 @@
-//! Nodes crash, restart and ask the meta group where things stand.
+//! Node crashes, restarts and rejoining.
 
-use crate::bound::{Bound, Mistake};
+use crate::bound::{Bound, SeededBug};
 use crate::log::Log;
 use crate::state::{Phase, State, only};
 
-/// What a crash takes with it.
+/// The state lost in a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Loss {
-    /// Nothing of note.
+    /// Only volatile state.
     Nothing,
-    /// What it knew of commitment and did not make durable.
+    /// Also the part of the commit index that was not durable.
     Commit,
     /// The disk.
     Disk,
 }
 
 impl State {
-    /// A node ends without warning.
+    /// A node crashes.
     pub fn crash(&mut self, bound: &Bound, node: usize, loss: Loss) -> bool {
         if !self.is_up(node) || self.budget.crashes == 0 {
             return false;
@@ -24,22 +24,22 @@ impl State {
         self.budget.crashes -= 1;
         self.up &= !only(node);
         self.joined &= !only(node);
-        self.believes &= !only(node);
+        self.lease_holders &= !only(node);
         let replicas = self.shards.iter_mut().map(|shard| &mut shard.replicas[node]);
         let mut forgets = false;
         for replica in replicas {
             replica.leads = false;
-            forgets |= replica.floor < replica.commit;
+            forgets |= replica.durable_commit < replica.commit;
             if loss == Loss::Commit {
-                replica.commit = replica.floor;
+                replica.commit = replica.durable_commit;
             }
             if loss == Loss::Disk {
                 replica.log = Log::default();
                 replica.term = 0;
                 replica.commit = 0;
-                replica.floor = 0;
+                replica.durable_commit = 0;
                 replica.before = (replica.before.0, 0, 0);
-                replica.generation += u8::from(!bound.has(Mistake::WipedKeepsId));
+                replica.generation += u8::from(!bound.has(SeededBug::WipedKeepsId));
             }
         }
         match loss {
@@ -53,16 +53,16 @@ impl State {
         }
     }
 
-    /// A node starts again. It does nothing for any shard until it has joined.
+    /// A node restarts. It stays out of all shards until it has rejoined.
     pub fn restart(&mut self, bound: &Bound, node: usize) -> bool {
         if self.is_up(node) {
             return false;
         }
         self.up |= only(node);
-        if bound.has(Mistake::RestartWithoutMeta) {
+        if bound.has(SeededBug::RestartWithoutMeta) {
             self.joined |= only(node);
         }
-        if bound.has(Mistake::VoteAfterRestart) {
+        if bound.has(SeededBug::VoteAfterRestart) {
             for shard in &mut self.shards {
                 let replica = &mut shard.replicas[node];
                 replica.forgot = replica.promise != 0;
@@ -71,18 +71,18 @@ impl State {
         true
     }
 
-    /// A started node has read the meta group's newest state, for which a majority must be there. It takes no
-    /// part in incarnations that are over, and none at all while a promotion that gave it up is under way.
+    /// A restarted node reads the meta group's latest state, which needs a majority. It stays out of ended
+    /// incarnations, and cannot rejoin while a promotion that abandoned it is in progress.
     pub fn join(&mut self, bound: &Bound, node: usize) -> bool {
-        let given_up = self.meta.phase == Phase::Promoting
-            && self.meta.given_up & only(node) != 0
-            && !bound.has(Mistake::GivenUpReturns);
-        if !self.is_up(node) || self.takes_part(node) || !self.meta_available() || given_up {
+        let is_abandoned = self.meta.phase == Phase::Promoting
+            && self.meta.abandoned & only(node) != 0
+            && !bound.has(SeededBug::GivenUpReturns);
+        if !self.is_up(node) || self.is_active(node) || !self.meta_available() || is_abandoned {
             return false;
         }
         self.joined |= only(node);
         for shard in 0..bound.shards {
-            self.hear(bound, shard, node);
+            self.learn_incarnation(bound, shard, node);
         }
         true
     }

@@ -1,81 +1,84 @@
-//! What must hold in every state, and what must be reachable for that to mean anything.
+//! Invariants, and reachability properties that show the invariants are not vacuous.
 
 use stateright::Property;
 
 use crate::Cluster;
 use crate::bound::{Bound, Mode};
-use crate::heal::ends;
-use crate::state::{Life, NODES, Phase, State, Target, only};
+use crate::liveness::terminates;
+use crate::state::{ForcedFailover, NODES, Phase, State, Target, only};
 
 /// All properties, in the order in which they are reported.
 pub fn all() -> Vec<Property<Cluster>> {
     vec![
         Property::always(
-            "no acknowledged write is lost undeclared",
-            |model: &Cluster, state: &State| each(model, |shard| has_all(state, shard)),
+            "no acknowledged write is lost without being declared lost",
+            |model: &Cluster, state: &State| all_shards(model, |shard| has_acknowledged_writes(state, shard)),
         ),
         Property::always(
-            "one history is committed in an incarnation",
-            |model: &Cluster, state: &State| each(model, |shard| is_one_history(state, shard)),
+            "each incarnation commits a single history",
+            |model: &Cluster, state: &State| all_shards(model, |shard| is_one_history(state, shard)),
         ),
         Property::always(
-            "at most one leader of a shard answers",
-            |model: &Cluster, state: &State| each(model, |shard| has_one_voice(&model.bound, state, shard)),
+            "at most one leader per shard serves reads",
+            |model: &Cluster, state: &State| {
+                all_shards(model, |shard| has_one_serving_leader(&model.bound, state, shard))
+            },
         ),
         Property::always(
-            "who answers knows every acknowledged write",
-            |model: &Cluster, state: &State| each(model, |shard| is_fresh(&model.bound, state, shard)),
+            "a serving leader has every acknowledged write",
+            |model: &Cluster, state: &State| all_shards(model, |shard| is_fresh(&model.bound, state, shard)),
         ),
         Property::always(
-            "an incarnation that is over acknowledges nothing",
-            |_: &Cluster, state: &State| !state.broken.superseded,
+            "an ended incarnation acknowledges no writes",
+            |_: &Cluster, state: &State| !state.violations.superseded,
         ),
         Property::always(
-            "losses are declared in one-leader mode only",
-            |_: &Cluster, state: &State| !state.broken.lost_in_quorum,
+            "losses are declared only in one-leader mode",
+            |_: &Cluster, state: &State| !state.violations.lost_in_quorum,
         ),
         Property::always(
             "a promotion loses nothing that an election would keep",
-            |_: &Cluster, state: &State| !state.broken.lost_needlessly,
+            |_: &Cluster, state: &State| !state.violations.lost_needlessly,
         ),
         Property::always(
-            "no replica gives up what it knew to be committed",
-            |_: &Cluster, state: &State| !state.broken.conflict,
+            "no replica truncates committed entries",
+            |_: &Cluster, state: &State| !state.violations.conflict,
         ),
         Property::always(
-            "a confirmed force loses nothing that another who is there has",
-            |_: &Cluster, state: &State| !state.broken.lost_from_present,
+            "a forced failover loses no write that an available replica has",
+            |_: &Cluster, state: &State| !state.violations.lost_from_present,
         ),
         Property::always(
-            "nobody is wiped who has what the leader lacks and nobody declared lost",
-            |_: &Cluster, state: &State| !state.broken.wiped,
+            "wiping a replica loses no undeclared write",
+            |_: &Cluster, state: &State| !state.violations.wiped,
         ),
         Property::always(
-            "of one life at most one other is confirmed",
-            |model: &Cluster, state: &State| each(model, |shard| has_one_successor(state, shard)),
+            "an incarnation has at most one confirmed successor",
+            |model: &Cluster, state: &State| all_shards(model, |shard| has_one_successor(state, shard)),
         ),
         Property::always(
-            "nobody was answered in a life that was given up",
-            |model: &Cluster, state: &State| each(model, |shard| was_silent(&model.bound, state, shard)),
+            "an abandoned incarnation never serves requests",
+            |model: &Cluster, state: &State| {
+                all_shards(model, |shard| abandoned_never_served(&model.bound, state, shard))
+            },
         ),
         Property::always(
-            "published Quorum survives any one node",
+            "published Quorum survives the loss of any one node",
             |model: &Cluster, state: &State| {
                 state.meta.published == Mode::OneLeader
-                    || each(model, |shard| survives(&model.bound, state, shard))
+                    || all_shards(model, |shard| survives_node_loss(&model.bound, state, shard))
             },
         ),
         Property::always(
-            "at rest every shard is as the mode says",
+            "when stable, every shard has the voters of the mode",
             |model: &Cluster, state: &State| {
                 state.meta.phase != Phase::Stable
-                    || each(model, |shard| is_settled(&model.bound, state, shard))
+                    || all_shards(model, |shard| is_settled(&model.bound, state, shard))
             },
         ),
-        Property::always(
-            "whatever happens, the switch ends",
-            |model: &Cluster, state: &State| !model.bound.liveness || ends(&model.bound, state),
-        ),
+        Property::always("every switch terminates", |model: &Cluster, state: &State| {
+            !model.bound.liveness || terminates(&model.bound, state)
+        }),
         Property::sometimes(
             "a switch to Quorum is published",
             |model: &Cluster, state: &State| {
@@ -89,7 +92,7 @@ pub fn all() -> Vec<Property<Cluster>> {
             },
         ),
         Property::sometimes(
-            "an abort ends where the switch began",
+            "an abort restores the original mode",
             |model: &Cluster, state: &State| {
                 state.meta.phase == Phase::Stable
                     && state.meta.epoch > 0
@@ -97,9 +100,9 @@ pub fn all() -> Vec<Property<Cluster>> {
             },
         ),
         Property::sometimes(
-            "a promotion ends a switch to Quorum",
+            "a promotion interrupts a switch to Quorum",
             |model: &Cluster, state: &State| {
-                // A promotion right behind the order to grow, before Quorum was published.
+                // The promotion directly follows the switch to Quorum, before Quorum was published.
                 let epoch = usize::from(state.meta.epoch);
                 state.meta.phase == Phase::Stable
                     && state.budget.promotions < model.bound.promotions
@@ -114,7 +117,7 @@ pub fn all() -> Vec<Property<Cluster>> {
         Property::sometimes(
             "a promotion forces one shard and elects in the other",
             |model: &Cluster, state: &State| {
-                let forced = |shard: usize| state.life(shard) > 0;
+                let forced = |shard: usize| state.confirmed_incarnation(shard) > 0;
                 model.bound.shards == 2 && state.meta.phase == Phase::Stable && forced(0) != forced(1)
             },
         ),
@@ -122,47 +125,56 @@ pub fn all() -> Vec<Property<Cluster>> {
             state.shards.iter().any(|shard| shard.lost != 0)
         }),
         Property::sometimes(
-            "another is confirmed instead of the one that was forced",
-            |model: &Cluster, state: &State| (0..model.bound.shards).any(|shard| is_another(state, shard)),
+            "a replacement for the forced replica is confirmed",
+            |model: &Cluster, state: &State| {
+                (0..model.bound.shards).any(|shard| is_replacement(state, shard))
+            },
         ),
         Property::sometimes(
-            "the one that was forced first is taken again",
+            "the first forced replica is chosen again",
             |model: &Cluster, state: &State| {
-                let lives = |shard: usize| &state.meta.lives[shard][..=usize::from(state.life(shard))];
+                let incarnations = |shard: usize| {
+                    &state.meta.failovers[shard][..=usize::from(state.confirmed_incarnation(shard))]
+                };
                 (0..model.bound.shards).any(|shard| {
-                    let (life, last) = (usize::from(state.life(shard)), lives(shard));
-                    (1..life).any(|tried| {
+                    let (incarnation, last) = (
+                        usize::from(state.confirmed_incarnation(shard)),
+                        incarnations(shard),
+                    );
+                    (1..incarnation).any(|tried| {
                         last[tried]
-                            == Life {
+                            == ForcedFailover {
                                 epoch: last[tried].epoch,
-                                ..last[life]
+                                ..last[incarnation]
                             }
                     })
                 })
             },
         ),
         Property::sometimes(
-            "one that was given up comes back in the life that was confirmed",
+            "an abandoned replica rejoins the confirmed incarnation",
             |model: &Cluster, state: &State| {
                 (0..model.bound.shards).any(|shard| {
-                    let (life, lives) = (state.life(shard), &state.meta.lives[shard]);
+                    let (incarnation, incarnations) =
+                        (state.confirmed_incarnation(shard), &state.meta.failovers[shard]);
                     let replicas = &state.shards[shard].replicas;
-                    let tried = &lives[usize::from(lives[usize::from(life)].from) + 1..=usize::from(life)];
-                    let is_back = |tried: &Life| {
-                        tried.holder != lives[usize::from(life)].holder
-                            && replicas[usize::from(tried.holder)].incarnation == life
+                    let tried = &incarnations[usize::from(incarnations[usize::from(incarnation)].from) + 1
+                        ..=usize::from(incarnation)];
+                    let is_back = |tried: &ForcedFailover| {
+                        tried.holder != incarnations[usize::from(incarnation)].holder
+                            && replicas[usize::from(tried.holder)].incarnation == incarnation
                     };
                     tried.iter().any(is_back)
                 })
             },
         ),
         Property::sometimes(
-            "a lease expires and its node gets a successor",
+            "a lease expires and another node is promoted",
             |model: &Cluster, state: &State| {
                 model.bound.policy == crate::bound::Policy::Automatic
                     && state.budget.promotions < model.bound.promotions
                     && state.meta.phase == Phase::Stable
-                    && state.believes & only(usize::from(state.meta.home)) != 0
+                    && state.lease_holders & only(usize::from(state.meta.home)) != 0
             },
         ),
         Property::sometimes(
@@ -177,11 +189,11 @@ pub fn all() -> Vec<Property<Cluster>> {
             },
         ),
         Property::sometimes(
-            "a lease of several voters answers",
+            "a leader with several voters serves a lease read",
             |model: &Cluster, state: &State| {
                 (0..NODES).any(|node| {
                     let group = &state.shards[0];
-                    state.answers(&model.bound, 0, node)
+                    state.serves_reads(&model.bound, 0, node)
                         && !group.applied(node, &model.bound).is_quorum(group.id(node))
                 })
             },
@@ -189,7 +201,7 @@ pub fn all() -> Vec<Property<Cluster>> {
     ]
 }
 
-/// Whether a switch has ended, and nothing else was decided on.
+/// Whether a switch has finished with no abort or promotion.
 fn is_switched(bound: &Bound, state: &State) -> bool {
     state.meta.phase == Phase::Stable
         && state.meta.epoch > 0
@@ -197,114 +209,120 @@ fn is_switched(bound: &Bound, state: &State) -> bool {
         && state.budget.promotions == bound.promotions
 }
 
-fn each(model: &Cluster, holds: impl Fn(usize) -> bool) -> bool {
+fn all_shards(model: &Cluster, holds: impl Fn(usize) -> bool) -> bool {
     (0..model.bound.shards).all(holds)
 }
 
-/// The newest leader of the incarnation that was confirmed last has every acknowledged write that was not declared
-/// lost. When replicas have left for another that is not confirmed, who is the newest cannot be told any more.
-fn has_all(state: &State, shard: usize) -> bool {
+/// The newest leader of the last confirmed incarnation has every acknowledged write that was not declared lost. Not
+/// checked once a replica has moved to an unconfirmed incarnation, since the newest leader is then unknown.
+fn has_acknowledged_writes(state: &State, shard: usize) -> bool {
     let group = &state.shards[shard];
-    let life = state.life(shard);
-    let is_left = group.replicas.iter().any(|replica| replica.incarnation > life);
-    is_left
-        || group.newest_leader(life).is_none_or(|leader| {
+    let incarnation = state.confirmed_incarnation(shard);
+    let has_moved_on = group
+        .replicas
+        .iter()
+        .any(|replica| replica.incarnation > incarnation);
+    has_moved_on
+        || group.newest_leader(incarnation).is_none_or(|leader| {
             let log = &group.replicas[leader].log;
             group.acknowledged & !group.lost & !log.writes(log.len() as u8) == 0
         })
 }
 
-/// What two replicas of one incarnation know to be committed is the same as far as both know.
+/// Any two replicas of an incarnation agree on the entries that both consider committed.
 fn is_one_history(state: &State, shard: usize) -> bool {
     let replicas = &state.shards[shard].replicas;
     (0..NODES).all(|node| {
         (0..node).all(|another| {
             let (one, other) = (&replicas[node], &replicas[another]);
-            let (had, has) = (state.had(shard, node), state.had(shard, another));
-            let common = one.log.common(&other.log);
+            let (first, second) = (state.progress(shard, node), state.progress(shard, another));
+            let common = one.log.common_prefix(&other.log);
             (one.incarnation != other.incarnation || common >= usize::from(one.commit.min(other.commit)))
-                && (had.life != has.life || common >= usize::from(had.commit.min(has.commit)))
+                && (first.incarnation != second.incarnation
+                    || common >= usize::from(first.commit.min(second.commit)))
         })
     })
 }
 
-/// No two leaders answer at one moment, unless a promotion accepted that.
-fn has_one_voice(bound: &Bound, state: &State, shard: usize) -> bool {
-    let answer = |node: &usize| state.answers(bound, shard, *node);
-    state.meta.split_brain || (0..NODES).filter(answer).count() <= 1
+/// At most one leader serves reads at a time, unless a promotion accepted a split brain.
+fn has_one_serving_leader(bound: &Bound, state: &State, shard: usize) -> bool {
+    let serves = |node: &usize| state.serves_reads(bound, shard, *node);
+    state.meta.split_brain || (0..NODES).filter(serves).count() <= 1
 }
 
-/// A leader that answers has applied every acknowledged write.
+/// A leader that serves reads has applied every acknowledged write.
 fn is_fresh(bound: &Bound, state: &State, shard: usize) -> bool {
     let group = &state.shards[shard];
     (0..NODES).all(|node| {
         let replica = &group.replicas[node];
         let known = replica.log.writes(replica.commit);
-        let excused = state.meta.split_brain && replica.incarnation < state.life(shard);
-        group.acknowledged & !group.lost & !known == 0 || excused || !state.answers(bound, shard, node)
+        let excused = state.meta.split_brain && replica.incarnation < state.confirmed_incarnation(shard);
+        group.acknowledged & !group.lost & !known == 0 || excused || !state.serves_reads(bound, shard, node)
     })
 }
 
-/// No two lives were confirmed that began from the same one.
+/// No two confirmed incarnations have the same predecessor.
 fn has_one_successor(state: &State, shard: usize) -> bool {
-    let is_confirmed = |life: &usize| state.meta.confirmed[shard] & 1 << life != 0;
-    let from = |life: usize| state.meta.lives[shard][life].from;
+    let is_confirmed = |incarnation: &usize| state.meta.confirmed[shard] & 1 << incarnation != 0;
+    let from = |incarnation: usize| state.meta.failovers[shard][incarnation].from;
     let newest = usize::from(state.meta.incarnations[shard]);
     let confirmed = || (1..=newest).filter(is_confirmed);
     confirmed().all(|one| confirmed().all(|other| one == other || from(one) != from(other)))
 }
 
-/// Whether the life that was confirmed last is not the first that was tried.
-fn is_another(state: &State, shard: usize) -> bool {
-    let life = state.life(shard);
-    life > state.meta.lives[shard][usize::from(life)].from + 1
+/// Whether the last confirmed incarnation replaced an unconfirmed one.
+fn is_replacement(state: &State, shard: usize) -> bool {
+    let incarnation = state.confirmed_incarnation(shard);
+    incarnation > state.meta.failovers[shard][usize::from(incarnation)].from + 1
 }
 
-/// In a life that was given up before it was confirmed nobody was answered, and nobody is.
-fn was_silent(bound: &Bound, state: &State, shard: usize) -> bool {
+/// An incarnation that was abandoned before confirmation never serves a request.
+fn abandoned_never_served(bound: &Bound, state: &State, shard: usize) -> bool {
     let newest = state.meta.incarnations[shard];
-    let given_up = ((1 << newest) - 1) & !state.meta.confirmed[shard];
+    let abandoned = ((1 << newest) - 1) & !state.meta.confirmed[shard];
     let group = &state.shards[shard];
-    group.answered & given_up == 0
+    group.served_unconfirmed & abandoned == 0
         && (0..NODES).all(|node| {
-            given_up & 1 << group.replicas[node].incarnation == 0 || !state.answers(bound, shard, node)
+            abandoned & 1 << group.replicas[node].incarnation == 0 || !state.serves_reads(bound, shard, node)
         })
 }
 
-/// With any one node gone for good, and the others restarted, these can elect a leader. A disk that was lost
-/// is the node that is gone.
-fn survives(bound: &Bound, state: &State, shard: usize) -> bool {
+/// After losing any one node and restarting the others, the shard can elect a leader. A lost disk counts as the lost
+/// node.
+fn survives_node_loss(bound: &Bound, state: &State, shard: usize) -> bool {
     let group = &state.shards[shard];
     let wiped = (0..NODES).find(|node| group.replicas[*node].generation > 0);
     (0..NODES)
-        .filter(|gone| wiped.is_none_or(|wiped| wiped == *gone))
-        .all(|gone| {
-            (0..NODES).filter(|node| *node != gone).any(|node| {
+        .filter(|down| wiped.is_none_or(|wiped| wiped == *down))
+        .all(|down| {
+            (0..NODES).filter(|node| *node != down).any(|node| {
                 let candidate = &group.replicas[node];
                 let votes = |voter: &usize| {
                     let replica = &group.replicas[*voter];
-                    *voter != gone
+                    *voter != down
                         && replica.incarnation == candidate.incarnation
                         && replica.log.position() <= candidate.log.position()
                 };
-                let configuration = group.configuration(node, candidate.floor, bound);
+                let configuration = group.configuration(node, candidate.durable_commit, bound);
                 let voters = (0..NODES).filter(votes).map(|voter| group.id(voter)).sum();
                 configuration.voters & group.id(node) != 0 && configuration.is_quorum(voters)
             })
         })
 }
 
-/// The newest leader has the voters of the mode and nothing else on its way.
+/// The newest leader has the mode's voters and no pending configuration change.
 fn is_settled(bound: &Bound, state: &State, shard: usize) -> bool {
     let group = &state.shards[shard];
     !state.is_unconfirmed(shard)
-        && group.newest_leader(state.life(shard)).is_none_or(|leader| {
-            let replica = &group.replicas[leader];
-            let applied = group.applied(leader, bound);
-            let nodes = |replicas: u8| (replicas | replicas >> NODES) & 7;
-            let repairs = group.replicas.iter().any(|replica| replica.generation > 0);
-            let at_rest = !applied.is_joint() && !replica.log.has_change_after(replica.commit);
-            !state.is_settled(shard, leader)
-                || (nodes(applied.voters) == nodes(group.voters(state.target())) && (at_rest || repairs))
-        })
+        && group
+            .newest_leader(state.confirmed_incarnation(shard))
+            .is_none_or(|leader| {
+                let replica = &group.replicas[leader];
+                let applied = group.applied(leader, bound);
+                let nodes = |replicas: u8| (replicas | replicas >> NODES) & 7;
+                let repairs = group.replicas.iter().any(|replica| replica.generation > 0);
+                let at_rest = !applied.is_joint() && !replica.log.has_change_after(replica.commit);
+                !state.is_settled(shard, leader)
+                    || (nodes(applied.voters) == nodes(group.voters(state.target())) && (at_rest || repairs))
+            })
 }

@@ -1,9 +1,9 @@
-//! The bounds that are checked. Each leaves out what another looks at, so that all of them can be looked at
-//! whole; what is planted as a mistake is found within one of the small ones.
+//! The bounds that are checked. Each covers one aspect, so that it can be explored exhaustively. Every seeded bug is
+//! found within one of the small bounds.
 
 use crate::bound::{Bound, Mode, Policy};
 
-/// One shard grows to three voters, with one crash, and may turn back on the way.
+/// One shard grows to three voters, with one crash and an optional abort.
 pub const GROW: Bound = Bound {
     shards: 1,
     coarse: true,
@@ -14,35 +14,35 @@ pub const GROW: Bound = Bound {
     switches: 1,
     aborts: 1,
     promotions: 0,
-    others: 0,
+    replacements: 0,
     policy: Policy::Manual,
     read_leases: false,
     start: Mode::OneLeader,
     liveness: true,
     symmetry: true,
-    mistake: None,
+    bug: None,
 };
 
-/// One shard shrinks to one voter, with one crash, and may turn back on the way.
+/// One shard shrinks to one voter, with one crash and an optional abort.
 pub const SHRINK: Bound = Bound {
     start: Mode::Quorum,
     ..GROW
 };
 
-/// A promotion with proof while a shard grows.
+/// A manual promotion while a shard grows.
 pub const GROW_PROMOTE: Bound = Bound {
     promotions: 1,
     aborts: 0,
     ..GROW
 };
 
-/// A promotion with proof while a shard shrinks.
+/// A manual promotion while a shard shrinks.
 pub const SHRINK_PROMOTE: Bound = Bound {
     start: Mode::Quorum,
     ..GROW_PROMOTE
 };
 
-/// A lease runs out while a shard grows, and its node lives on.
+/// The leader's lease expires while a shard grows, and its node keeps running.
 pub const GROW_AUTOMATIC: Bound = Bound {
     policy: Policy::Automatic,
     crashes: 0,
@@ -50,7 +50,7 @@ pub const GROW_AUTOMATIC: Bound = Bound {
     ..GROW_PROMOTE
 };
 
-/// A lease runs out, or its node crashes, with no switch about.
+/// The leader's lease expires or its node crashes, with no switch in progress.
 pub const AUTOMATIC: Bound = Bound {
     policy: Policy::Automatic,
     switches: 0,
@@ -65,7 +65,7 @@ pub const SPLIT_BRAIN: Bound = Bound {
     ..GROW_PROMOTE
 };
 
-/// Reads under leases while voters restart.
+/// Lease reads while voters restart.
 pub const READS: Bound = Bound {
     read_leases: true,
     switches: 0,
@@ -75,7 +75,7 @@ pub const READS: Bound = Bound {
     ..SHRINK
 };
 
-/// Reads under leases while a lease of the leader node runs out and a shard grows.
+/// Lease reads while the leader node's lease expires and a shard grows.
 pub const READS_AUTOMATIC: Bound = Bound {
     read_leases: true,
     ..GROW_AUTOMATIC
@@ -92,23 +92,23 @@ pub const DISK: Bound = Bound {
     ..SHRINK
 };
 
-/// A shard is forced, its replica crashes before it is confirmed, and another is taken.
+/// A forced replica crashes before it is confirmed, and another replaces it.
 pub const FORCE: Bound = Bound {
     switches: 0,
     crashes: 2,
     terms: 3,
-    others: 1,
+    replacements: 1,
     ..GROW_PROMOTE
 };
 
-/// The same when a lease runs out and its node lives on.
+/// Like [`FORCE`], after a lease expires while its node keeps running.
 pub const FORCE_AUTOMATIC: Bound = Bound {
     policy: Policy::Automatic,
     crashes: 1,
     ..FORCE
 };
 
-/// Two shards grow, of which a promotion forces some.
+/// Two shards grow, and a promotion forces some of them.
 pub const TWO: Bound = Bound {
     shards: 2,
     writes: 1,
@@ -116,7 +116,7 @@ pub const TWO: Bound = Bound {
     ..GROW_PROMOTE
 };
 
-/// Two shards shrink, of which a promotion forces some.
+/// Two shards shrink, and a promotion forces some of them.
 pub const TWO_SHRINK: Bound = Bound {
     start: Mode::Quorum,
     terms: 1,
@@ -130,7 +130,7 @@ pub const SHRINK_AUTOMATIC: Bound = Bound {
     ..GROW_AUTOMATIC
 };
 
-/// The bounds for every run of the tests.
+/// The bounds checked on every test run.
 pub const SMALL: [(&str, Bound); 15] = [
     ("grow", GROW),
     ("shrink", SHRINK),
@@ -149,7 +149,7 @@ pub const SMALL: [(&str, Bound); 15] = [
     ("shrink-automatic", SHRINK_AUTOMATIC),
 ];
 
-/// The bounds for a long look: some minutes on two cores, and a few GiB.
+/// The bounds for a long run: several minutes on two cores, and a few GiB of memory.
 pub const BIG: [(&str, Bound); 23] = [
     (
         "big-grow",
@@ -187,7 +187,7 @@ pub const BIG: [(&str, Bound); 23] = [
     (
         "big-automatic",
         Bound {
-            others: 1,
+            replacements: 1,
             ..GROW_AUTOMATIC
         },
     ),
@@ -219,7 +219,7 @@ pub const BIG: [(&str, Bound); 23] = [
     (
         "big-force",
         Bound {
-            others: 2,
+            replacements: 2,
             crashes: 3,
             ..FORCE
         },
@@ -242,7 +242,7 @@ pub const BIG: [(&str, Bound); 23] = [
     (
         "big-force-split-brain",
         Bound {
-            others: 1,
+            replacements: 1,
             terms: 1,
             liveness: true,
             ..SPLIT_BRAIN
@@ -301,7 +301,7 @@ pub const BIG: [(&str, Bound); 23] = [
         "big-shrink-automatic-other",
         Bound {
             crashes: 1,
-            others: 1,
+            replacements: 1,
             ..SHRINK_AUTOMATIC
         },
     ),
@@ -339,7 +339,7 @@ pub fn all() -> impl Iterator<Item = (&'static str, Bound)> {
     SMALL.into_iter().chain(BIG)
 }
 
-/// The bound of a name.
+/// Looks up a bound by name.
 pub fn named(name: &str) -> Option<Bound> {
     all().find(|(known, _)| *known == name).map(|(_, bound)| bound)
 }

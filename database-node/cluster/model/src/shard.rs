@@ -1,45 +1,45 @@
-//! A shard as raft keeps it: elections, replication, commitment, changes of its voters. Raft is trusted: a
-//! step here is what raft makes of many messages. As in raft-rs a configuration is in force once its entry
-//! is applied, which here is when the replica knows that it is committed.
+//! A shard's Raft group: elections, replication, commitment and membership changes. One step stands for many Raft
+//! messages. As in raft-rs, a configuration takes effect when its entry is applied, which here is when the replica
+//! learns that it is committed.
 
-use crate::bound::{Bound, Mistake, Policy};
+use crate::bound::{Bound, Policy, SeededBug};
 use crate::log::{Kind, Replicas};
 use crate::state::{NODES, Nodes, Replica, Shard, State, Target, only};
 
 impl State {
-    /// Whether a node leads a shard and is able to do something about it.
+    /// Whether the node is an active, unfenced leader of the shard.
     pub fn leads(&self, shard: usize, node: usize) -> bool {
         let replica = &self.shards[shard].replicas[node];
-        replica.leads && !replica.fenced && self.takes_part(node)
+        replica.leads && !replica.fenced && self.is_active(node)
     }
 
-    /// A node becomes leader by its own vote and those of others, which suffice and of which none is idle.
+    /// A node wins an election with the votes of `others`, which must complete a minimal quorum.
     pub fn elect(&mut self, bound: &Bound, shard: usize, node: usize, others: Nodes) -> bool {
         let group = &self.shards[shard];
         let candidate = &group.replicas[node];
         let configuration = group.applied(node, bound);
         let members = configuration.voters | configuration.outgoing;
-        if !self.takes_part(node) || candidate.fenced || members & group.id(node) == 0 {
+        if !self.is_active(node) || candidate.fenced || members & group.id(node) == 0 {
             return false;
         }
         let voters = others | only(node);
         let quorum = |nodes: Nodes| configuration.is_quorum(group.ids(nodes));
-        let is_idle = |other: usize| others & only(other) != 0 && quorum(voters & !only(other));
-        if !quorum(voters) || (0..NODES).any(is_idle) {
+        let is_redundant = |other: usize| others & only(other) != 0 && quorum(voters & !only(other));
+        if !quorum(voters) || (0..NODES).any(is_redundant) {
             return false;
         }
-        if !(0..NODES).all(|voter| voters & only(voter) == 0 || self.grants(bound, shard, voter, node)) {
+        if !(0..NODES).all(|voter| voters & only(voter) == 0 || self.grants_vote(bound, shard, voter, node)) {
             return false;
         }
         let terms = group.replicas.iter().enumerate();
         let terms = terms.filter(|(voter, _)| voters & only(*voter) != 0);
         let newest = terms.map(|(_, replica)| replica.term).max().unwrap_or_default();
-        // A leader campaigns again only when it hears that it has been deposed.
+        // A leader campaigns again only after learning that it was deposed.
         if candidate.leads && newest == candidate.term {
             return false;
         }
         let term = newest + 1;
-        if term > bound.terms || !candidate.log.has_room() {
+        if term > bound.terms || !candidate.log.has_capacity() {
             return false;
         }
         for (voter, replica) in self.shards[shard].replicas.iter_mut().enumerate() {
@@ -52,24 +52,23 @@ impl State {
         true
     }
 
-    /// Whether a replica votes for another.
-    fn grants(&self, bound: &Bound, shard: usize, voter: usize, candidate: usize) -> bool {
+    /// Whether `voter` grants its vote to `candidate`.
+    fn grants_vote(&self, bound: &Bound, shard: usize, voter: usize, candidate: usize) -> bool {
         let group = &self.shards[shard];
-        let (replica, asking) = (&group.replicas[voter], &group.replicas[candidate]);
-        // A leader that votes for another has handed its leadership over, and its lease is at an end.
-        let bound_by = if replica.forgot { 0 } else { replica.promise };
+        let (replica, candidate_replica) = (&group.replicas[voter], &group.replicas[candidate]);
+        // A leader that votes for another node has transferred leadership, which ends its lease.
+        let promised_to = if replica.forgot { 0 } else { replica.promise };
         let configuration = group.applied(voter, bound);
         let is_member = (configuration.voters | configuration.outgoing) & group.id(voter) != 0;
-        self.takes_part(voter)
+        self.is_active(voter)
             && !replica.fenced
-            && replica.incarnation == asking.incarnation
-            && replica.log.position() <= asking.log.position()
-            && bound_by & !only(candidate) == 0
-            && (is_member || !bound.has(Mistake::OutgoingRefusesVotes))
+            && replica.incarnation == candidate_replica.incarnation
+            && replica.log.position() <= candidate_replica.log.position()
+            && promised_to & !only(candidate) == 0
+            && (is_member || !bound.has(SeededBug::OutgoingRefusesVotes))
     }
 
-    /// A replica takes over the log of its leader and what that knows of commitment, and promises to vote for
-    /// no other for a while.
+    /// A replica copies its leader's log and commit index, and promises not to vote for another node during the lease.
     pub fn replicate(&mut self, bound: &Bound, shard: usize, leader: usize, to: usize) -> bool {
         let from = self.shards[shard].replicas[leader];
         let replica = &mut self.shards[shard].replicas[to];
@@ -81,15 +80,15 @@ impl State {
             return false;
         }
         let before = *replica;
-        if replica.log.common(&from.log) < usize::from(replica.commit) {
-            self.broken.conflict = true;
+        if replica.log.common_prefix(&from.log) < usize::from(replica.commit) {
+            self.violations.conflict = true;
         }
         let changed = replica.log != from.log;
         replica.log = from.log;
         replica.term = from.term;
         replica.leads = false;
         replica.commit = replica.commit.max(from.commit);
-        replica.keep(bound, changed, before.commit);
+        replica.persist_commit(bound, changed, before.commit);
         if bound.read_leases {
             replica.promise |= only(leader);
             replica.forgot = false;
@@ -101,13 +100,13 @@ impl State {
         true
     }
 
-    /// A leader brings all that it reaches up to date.
+    /// A leader updates all reachable replicas.
     pub fn spread(&mut self, bound: &Bound, shard: usize, leader: usize) -> bool {
         let mut any = false;
         loop {
             let mut more = false;
             for to in 0..NODES {
-                let reaches = self.leads(shard, leader) && self.takes_part(to);
+                let reaches = self.leads(shard, leader) && self.is_active(to);
                 more |= reaches && self.replicate(bound, shard, leader, to);
             }
             if !more {
@@ -121,12 +120,12 @@ impl State {
     pub fn append(&mut self, bound: &Bound, shard: usize, leader: usize, kind: Kind) {
         let replica = &mut self.shards[shard].replicas[leader];
         replica.log.push(replica.term, kind);
-        replica.keep(bound, true, replica.commit);
+        replica.persist_commit(bound, true, replica.commit);
         self.advance(bound, shard, leader);
     }
 
-    /// A leader commits what the voters of its applied configuration have, applies it, and acknowledges the
-    /// writes in it.
+    /// A leader commits the entries that a quorum of its applied configuration holds, applies them, and acknowledges
+    /// their writes.
     pub(crate) fn advance(&mut self, bound: &Bound, shard: usize, leader: usize) {
         loop {
             let group = &self.shards[shard];
@@ -136,36 +135,37 @@ impl State {
                 let other = &group.replicas[node];
                 other.incarnation == replica.incarnation
                     && other.term == replica.term
-                    && other.log.common(&replica.log) >= index
+                    && other.log.common_prefix(&replica.log) >= index
             };
             let is_committed = |index: usize| {
                 let holders = (0..NODES).filter(|node| holds(*node, index));
                 replica.log.entries()[index - 1].term == replica.term
                     && configuration.is_quorum(holders.map(|node| group.id(node)).sum())
             };
-            let open = usize::from(replica.commit) + 1..=replica.log.len();
-            let Some(index) = open.rev().find(|index| is_committed(*index)) else {
+            let uncommitted = usize::from(replica.commit) + 1..=replica.log.len();
+            let Some(index) = uncommitted.rev().find(|index| is_committed(*index)) else {
                 return;
             };
             let writes = replica.log.writes(index as u8) & !replica.log.writes(replica.commit);
-            let alone = configuration.is_quorum(group.id(leader));
-            let life = replica.incarnation;
-            let superseded = self.life(shard) > life;
-            let unconfirmed = self.meta.confirmed[shard] & 1 << life == 0;
-            let may = !self.is_silent(bound, shard, leader) && (!alone || self.has_lease(bound, leader));
+            let is_sole_voter = configuration.is_quorum(group.id(leader));
+            let incarnation = replica.incarnation;
+            let superseded = self.confirmed_incarnation(shard) > incarnation;
+            let unconfirmed = self.meta.confirmed[shard] & 1 << incarnation == 0;
+            let may_acknowledge = !self.must_withhold(bound, shard, leader)
+                && (!is_sole_voter || self.has_lease(bound, leader));
             let group = &mut self.shards[shard];
             let replica = &mut group.replicas[leader];
             let before = replica.commit;
             replica.commit = index as u8;
-            replica.keep(bound, false, before);
-            if may && writes != 0 {
+            replica.persist_commit(bound, false, before);
+            if may_acknowledge && writes != 0 {
                 if superseded {
-                    // Declared lost beforehand when a split brain was accepted.
+                    // Accepting a split brain declares these writes lost in advance.
                     group.lost |= writes & !group.acknowledged;
-                    self.broken.superseded |= !self.meta.split_brain;
+                    self.violations.superseded |= !self.meta.split_brain;
                 }
                 group.acknowledged |= writes;
-                group.answered |= u8::from(unconfirmed) << life;
+                group.served_unconfirmed |= u8::from(unconfirmed) << incarnation;
             }
             let applied = group.applied(leader, bound);
             if !applied.is_joint() && applied.voters & group.id(leader) == 0 {
@@ -175,16 +175,17 @@ impl State {
         }
     }
 
-    /// Whether a leader that needs nobody else may acknowledge.
+    /// Whether a leader that is the only voter may acknowledge writes.
     fn has_lease(&self, bound: &Bound, node: usize) -> bool {
         bound.policy != Policy::Automatic
-            || bound.has(Mistake::LeaseIgnored)
-            || self.believes & only(node) != 0
+            || bound.has(SeededBug::LeaseIgnored)
+            || self.lease_holders & only(node) != 0
     }
 
-    /// Whether a leader answers reads from what it has applied.
-    pub fn answers(&self, bound: &Bound, shard: usize, node: usize) -> bool {
-        if !self.leads(shard, node) || !self.is_settled(shard, node) || self.is_silent(bound, shard, node) {
+    /// Whether a leader serves reads from its applied state.
+    pub fn serves_reads(&self, bound: &Bound, shard: usize, node: usize) -> bool {
+        if !self.leads(shard, node) || !self.is_settled(shard, node) || self.must_withhold(bound, shard, node)
+        {
             return false;
         }
         let group = &self.shards[shard];
@@ -193,11 +194,11 @@ impl State {
             return self.has_lease(bound, node);
         }
         let promised = |other: usize| other == node || group.replicas[other].promise & only(node) != 0;
-        let behind = (0..NODES).filter(|other| promised(*other));
-        configuration.is_quorum(behind.map(|other| group.id(other)).sum())
+        let supporters = (0..NODES).filter(|other| promised(*other));
+        configuration.is_quorum(supporters.map(|other| group.id(other)).sum())
     }
 
-    /// Whether a leader has committed an entry of its own term, and so knows what is committed.
+    /// Whether a leader has committed an entry in its own term, and so knows the commit index.
     pub fn is_settled(&self, shard: usize, node: usize) -> bool {
         let replica = &self.shards[shard].replicas[node];
         let committed = replica.log.entries().get(..usize::from(replica.commit));
@@ -207,9 +208,9 @@ impl State {
 
     /// A client writes.
     pub fn write(&mut self, bound: &Bound, shard: usize, node: usize) -> bool {
-        let silent = self.is_silent(bound, shard, node);
+        let must_withhold = self.must_withhold(bound, shard, node);
         let group = &mut self.shards[shard];
-        if silent || group.writes >= bound.writes || !group.replicas[node].log.has_room() {
+        if must_withhold || group.writes >= bound.writes || !group.replicas[node].log.has_capacity() {
             return false;
         }
         group.writes += 1;
@@ -218,38 +219,40 @@ impl State {
         true
     }
 
-    /// An order of an epoch reaches a leader. Orders may be as old as they like.
+    /// An order from the meta group reaches a leader. It may come from any earlier epoch.
     pub fn order(&mut self, bound: &Bound, shard: usize, node: usize, epoch: u8) -> bool {
         let group = &self.shards[shard];
         let replica = &group.replicas[node];
         let applied = group.applied(node, bound);
-        // Raft has one change of voters at a time, and none before a leader knows what is committed.
+        // Raft allows one membership change at a time, and none before the leader has committed in its term.
         if applied.is_joint()
             || replica.log.has_change_after(replica.commit)
             || !self.is_settled(shard, node)
-            || self.is_silent(bound, shard, node)
-            || !replica.log.has_room()
+            || self.must_withhold(bound, shard, node)
+            || !replica.log.has_capacity()
         {
             return false;
         }
         let voters = group.voters(self.meta.targets[usize::from(epoch)]);
         let kind = if voters == applied.voters {
-            if epoch <= applied.epoch || bound.has(Mistake::AbortWithoutFence) || bound.has(Mistake::NoEpochs)
+            if epoch <= applied.epoch
+                || bound.has(SeededBug::AbortWithoutFence)
+                || bound.has(SeededBug::NoEpochs)
             {
                 return false;
             }
             Kind::Fence(epoch)
         } else {
-            if epoch < applied.epoch && !bound.has(Mistake::NoEpochs) {
+            if epoch < applied.epoch && !bound.has(SeededBug::NoEpochs) {
                 return false;
             }
-            // Who will not stay only lets others in. It leaves when leadership has moved to one that stays.
-            let stays = voters & group.id(node) != 0 || bound.has(Mistake::OutgoingLeads);
+            // An outgoing leader only adds voters. It is removed after leadership moves to a remaining voter.
+            let stays = voters & group.id(node) != 0 || bound.has(SeededBug::OutgoingLeads);
             let voters = if stays { voters } else { voters | applied.voters };
             let incoming = (0..NODES).filter(|other| voters & group.id(*other) != 0);
             let is_behind = |other: usize| group.replicas[other].incarnation != replica.incarnation;
             if voters == applied.voters
-                || (incoming.into_iter().any(is_behind) && !bound.has(Mistake::EnterBehind))
+                || (incoming.into_iter().any(is_behind) && !bound.has(SeededBug::EnterBehind))
             {
                 return false;
             }
@@ -267,9 +270,9 @@ impl State {
         if !applied.is_joint()
             || replica.log.has_change_after(replica.commit)
             || !self.is_settled(shard, node)
-            || !replica.log.has_room()
-            || (applied.voters & group.id(node) == 0 && !bound.has(Mistake::OutgoingLeads))
-            || (applied.entered != replica.term && bound.has(Mistake::LeaveOnce))
+            || !replica.log.has_capacity()
+            || (applied.voters & group.id(node) == 0 && !bound.has(SeededBug::OutgoingLeads))
+            || (applied.entered != replica.term && bound.has(SeededBug::LeaveOnce))
         {
             return false;
         }
@@ -277,68 +280,74 @@ impl State {
         true
     }
 
-    /// Whether a replica, with its first entries applied, is where the current epoch leads.
-    fn has_arrived(&self, bound: &Bound, shard: usize, node: usize, up_to: u8) -> bool {
+    /// Whether a replica with its first `up_to` entries applied has reached the current epoch's target.
+    fn has_reached_target(&self, bound: &Bound, shard: usize, node: usize, up_to: u8) -> bool {
         let group = &self.shards[shard];
         let configuration = group.configuration(node, up_to, bound);
         let voters = group.voters(self.target());
-        let knows = bound.has(Mistake::AbortWithoutFence) || bound.has(Mistake::NoEpochs);
+        let skips_epoch = bound.has(SeededBug::AbortWithoutFence) || bound.has(SeededBug::NoEpochs);
         group.replicas[node].incarnation == self.meta.incarnations[shard]
             && !self.is_unconfirmed(shard)
             && voters & group.id(node) != 0
             && configuration.voters == voters
             && !configuration.is_joint()
-            && (knows || configuration.epoch >= self.meta.epoch)
+            && (skips_epoch || configuration.epoch >= self.meta.epoch)
     }
 
-    /// Whether a shard is where the current epoch leads: every voter has applied it and will not forget it.
+    /// Whether every voter has durably applied the current epoch's target.
     pub fn is_final(&self, bound: &Bound, shard: usize) -> bool {
         let group = &self.shards[shard];
         let voters = group.voters(self.target());
         (0..NODES).all(|node| {
             let replica = &group.replicas[node];
-            let forgets = bound.has(Mistake::ConfigurationForgotten) || bound.has(Mistake::CommitForgotten);
-            let up_to = if forgets { replica.commit } else { replica.floor };
+            let forgets =
+                bound.has(SeededBug::ConfigurationForgotten) || bound.has(SeededBug::CommitForgotten);
+            let up_to = if forgets {
+                replica.commit
+            } else {
+                replica.durable_commit
+            };
             voters & group.id(node) == 0
-                || self.has_arrived(bound, shard, node, up_to)
-                || (bound.has(Mistake::PublishEarly)
+                || self.has_reached_target(bound, shard, node, up_to)
+                || (bound.has(SeededBug::PublishEarly)
                     && (0..NODES).any(|leader| {
                         self.leads(shard, leader)
-                            && self.has_arrived(bound, shard, leader, group.replicas[leader].commit)
+                            && self.has_reached_target(bound, shard, leader, group.replicas[leader].commit)
                     }))
         })
     }
 
-    /// Whether the nodes that are there, but for the one that was given up, could elect a leader.
+    /// Whether the active nodes, except the abandoned one, could elect a leader.
     pub fn can_elect(&self, bound: &Bound, shard: usize) -> bool {
         let group = &self.shards[shard];
-        let life = self.life(shard);
-        let counts = |node: usize| {
-            let given_up = self.meta.given_up & only(node) != 0;
-            let heard = self.takes_part(node) && !given_up && !self.is_unheard(shard, node);
-            heard && self.had(shard, node).life == life
+        let incarnation = self.confirmed_incarnation(shard);
+        let is_eligible = |node: usize| {
+            let is_abandoned = self.meta.abandoned & only(node) != 0;
+            let is_reachable =
+                self.is_active(node) && !is_abandoned && !self.is_unaware_of_replacement(shard, node);
+            is_reachable && self.progress(shard, node).incarnation == incarnation
         };
         (0..NODES).any(|node| {
-            let candidate = self.had(shard, node);
-            let votes = |voter: &usize| counts(*voter) && self.had(shard, *voter) <= candidate;
+            let candidate = self.progress(shard, node);
+            let votes = |voter: &usize| is_eligible(*voter) && self.progress(shard, *voter) <= candidate;
             let voters = (0..NODES).filter(votes).map(|voter| group.id(voter)).sum();
             let configuration = group.configuration(node, candidate.commit, bound);
-            counts(node) && configuration.is_quorum(voters)
+            is_eligible(node) && configuration.is_quorum(voters)
         })
     }
 
-    /// The promise of a replica runs out, and with it every lease that rests on it.
+    /// A replica's lease promise expires, and with it every lease that depends on it.
     pub fn expire(&mut self, shard: usize, node: usize) -> bool {
         let replica = &mut self.shards[shard].replicas[node];
-        let had = replica.promise != 0;
+        let had_promise = replica.promise != 0;
         replica.promise = 0;
         replica.forgot = false;
-        had
+        had_promise
     }
 }
 
 impl Shard {
-    /// The identities of the replicas on some nodes.
+    /// The replica IDs on the given nodes.
     pub fn ids(&self, nodes: Nodes) -> Replicas {
         let chosen = (0..NODES).filter(|node| nodes & only(*node) != 0);
         chosen.map(|node| self.id(node)).sum()
@@ -346,19 +355,19 @@ impl Shard {
 }
 
 impl Replica {
-    /// Makes durable what it knows of commitment: the commit index is written in the batch of new entries, and
-    /// by itself when a change of the configuration is applied, before anything rests on that.
-    fn keep(&mut self, bound: &Bound, appended: bool, applied: u8) {
+    /// Persists the commit index. It is written together with new entries, and on its own when a configuration change
+    /// is applied, before anything depends on that change.
+    fn persist_commit(&mut self, bound: &Bound, appended: bool, applied: u8) {
         let changes =
-            self.log.changes_between(applied, self.commit) && !bound.has(Mistake::ConfigurationForgotten);
-        if (appended || changes) && !bound.has(Mistake::CommitForgotten) {
-            self.floor = self.commit;
+            self.log.changes_between(applied, self.commit) && !bound.has(SeededBug::ConfigurationForgotten);
+        if (appended || changes) && !bound.has(SeededBug::CommitForgotten) {
+            self.durable_commit = self.commit;
         }
     }
 }
 
 impl Target {
-    /// The node of a single voter.
+    /// The node of the single voter, if the target is one-leader mode.
     pub fn home(self) -> Option<usize> {
         match self {
             Self::One(node) => Some(usize::from(node)),

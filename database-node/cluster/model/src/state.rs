@@ -1,26 +1,26 @@
-//! The state of the world: nodes, shards with their replicas, and the meta group.
+//! The model state: nodes, shards with their replicas, and the meta group.
 
 use crate::bound::{Bound, Mode};
 use crate::log::{Configuration, Log, Replicas};
 
-/// How many nodes there are.
+/// The number of nodes.
 pub const NODES: usize = 3;
 
-/// The most epochs that the meta group may come to.
+/// The maximum number of epochs.
 pub const EPOCHS: usize = 8;
 
-/// The most lives that a shard may come to.
-pub const LIVES: usize = 8;
+/// The maximum number of incarnations of a shard.
+pub const MAX_INCARNATIONS: usize = 8;
 
-/// A set of nodes, a bit for each.
+/// A bit set of nodes.
 pub type Nodes = u8;
 
-/// The set of one node.
+/// The set that contains only `node`.
 pub fn only(node: usize) -> Nodes {
     1 << node
 }
 
-/// Where an epoch leads.
+/// The configuration that an epoch asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum Target {
     /// One voter for each shard, on this node.
@@ -30,56 +30,56 @@ pub enum Target {
     Quorum,
 }
 
-/// What the meta group is busy with.
+/// The meta group's current operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Phase {
-    /// Nothing.
+    /// No operation.
     Stable,
-    /// A switch, forwards or back.
+    /// A switch, or its abort.
     Switching,
     /// A forced promotion.
     Promoting,
 }
 
-/// How a shard was forced into another life.
+/// The forced failover that started an incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Life {
-    /// The node whose replica is to go on.
+pub struct ForcedFailover {
+    /// The node whose replica is forced.
     pub holder: u8,
-    /// The life that was confirmed last before.
+    /// The preceding confirmed incarnation.
     pub from: u8,
     /// The epoch in which it was decided.
     pub epoch: u8,
 }
 
-/// What the meta group has committed. It is one history, and what is committed in it compares the epoch.
+/// The meta group's committed state. It has a single history, and each command checks the epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Meta {
-    /// Raised by every decision that changes where the shards are to go.
+    /// Incremented by every decision that changes the target.
     pub epoch: u8,
-    /// Where each epoch led. Orders of all of them may still be under way to the shards.
+    /// The target of each epoch. Orders from any of them may still be in flight.
     pub targets: [Target; EPOCHS],
-    /// What is under way.
+    /// The current operation.
     pub phase: Phase,
-    /// The guarantee that is published.
+    /// The published guarantee.
     pub published: Mode,
-    /// The leader node, and the holder of the lease.
+    /// The leader node, which holds the lease.
     pub home: u8,
-    /// The nodes that the promotion under way has given up.
-    pub given_up: Nodes,
-    /// Whether the promotion accepted that the old leader goes on.
+    /// The nodes abandoned by the current promotion.
+    pub abandoned: Nodes,
+    /// Whether the promotion accepted that the old leader may keep running.
     pub split_brain: bool,
-    /// Whether the lease is taken for expired.
+    /// Whether the meta group considers the lease expired.
     pub expired: bool,
     /// The incarnation of each shard.
     pub incarnations: [u8; 2],
-    /// How each incarnation of each shard was begun; nothing for the first.
-    pub lives: [[Life; LIVES]; 2],
-    /// The incarnations of each shard that may answer, a bit for each: the first, and those that were confirmed.
+    /// How each incarnation of each shard started. Entry 0 is unused.
+    pub failovers: [[ForcedFailover; MAX_INCARNATIONS]; 2],
+    /// For each shard, a bit set of the incarnations that may serve requests: the first and all confirmed ones.
     pub confirmed: [u8; 2],
 }
 
-/// A shard on a node. All of it but `leads`, `commit` and the promise is durable.
+/// A shard's replica on one node. Everything except `leads`, `commit` and the promise is durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Replica {
     /// The incarnation that the log belongs to.
@@ -88,18 +88,17 @@ pub struct Replica {
     pub term: u8,
     /// Whether it leads in this term.
     pub leads: bool,
-    /// Whether it takes no part in its incarnation any more.
+    /// Whether it has stopped participating in its incarnation.
     pub fenced: bool,
-    /// Where it was forced and is not confirmed: the incarnation before, how many entries it had then, and how many of
-    /// them it knew to be committed.
+    /// While it is forced but unconfirmed: its previous incarnation, log length and commit index.
     pub before: (u8, u8, u8),
-    /// How often its disk was lost.
+    /// The number of disk losses.
     pub generation: u8,
-    /// Up to where it knows that entries are committed, and has applied them.
+    /// The commit index, which is also the applied index.
     pub commit: u8,
-    /// Up to where it still knows that after a crash.
-    pub floor: u8,
-    /// The node, plus one, to which it promised not to vote for another, or 0.
+    /// The durable commit index, which survives a crash.
+    pub durable_commit: u8,
+    /// A bit set of the leaders to which it has promised not to vote for another node.
     pub promise: u8,
     /// Whether it has forgotten the promise.
     pub forgot: bool,
@@ -107,44 +106,44 @@ pub struct Replica {
     pub log: Log,
 }
 
-/// A shard: its replicas, and what its clients were told.
+/// A shard: its replicas, and the responses that clients received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Shard {
     /// One on each node.
     pub replicas: [Replica; NODES],
-    /// How many writes there were.
+    /// The number of writes issued.
     pub writes: u8,
-    /// The writes that were acknowledged, a bit for each.
+    /// A bit set of the acknowledged writes.
     pub acknowledged: u8,
     /// The acknowledged writes that a promotion declared lost.
     pub lost: u8,
-    /// The incarnations in which somebody was answered before they were confirmed, a bit for each.
-    pub answered: u8,
+    /// A bit set of the incarnations that served a request before being confirmed.
+    pub served_unconfirmed: u8,
 }
 
-/// What went wrong in a step, where the state after it does not show it.
+/// Violations that occur during a step and are not visible in the resulting state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Broken {
-    /// A leader of an incarnation that is over acknowledged a write.
+pub struct Violations {
+    /// A leader of an ended incarnation acknowledged a write.
     pub superseded: bool,
     /// A promotion lost acknowledged writes while Quorum was published.
     pub lost_in_quorum: bool,
     /// A promotion lost acknowledged writes of a shard that could have elected a leader.
     pub lost_needlessly: bool,
-    /// A replica had to give up entries that it knew to be committed.
+    /// A replica truncated entries that it knew to be committed.
     pub conflict: bool,
-    /// A force was confirmed that lost acknowledged writes which another replica had that was there.
+    /// A confirmed failover lost acknowledged writes that another available replica had.
     pub lost_from_present: bool,
-    /// A replica was wiped that had acknowledged writes which the leader lacks, and which were not declared lost.
+    /// A wiped replica had acknowledged writes that the leader lacks and that were not declared lost.
     pub wiped: bool,
 }
 
-/// What may still happen.
+/// The remaining number of each bounded event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Budget {
     /// Crashes.
     pub crashes: u8,
-    /// Losses of a disk.
+    /// Disk losses.
     pub disks: u8,
     /// Switches.
     pub switches: u8,
@@ -152,32 +151,32 @@ pub struct Budget {
     pub aborts: u8,
     /// Promotions.
     pub promotions: u8,
-    /// Other replicas that are forced instead of one that is not confirmed.
-    pub others: u8,
+    /// Replacements of an unconfirmed forced replica.
+    pub replacements: u8,
 }
 
-/// The whole world at one moment.
+/// The complete state of the model.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct State {
-    /// The nodes that run.
+    /// The running nodes.
     pub up: Nodes,
-    /// The nodes that have asked the meta group since they started, and so take part.
+    /// The nodes that have synced with the meta group since starting, and so participate.
     pub joined: Nodes,
     /// The nodes that believe they hold the lease.
-    pub believes: Nodes,
+    pub lease_holders: Nodes,
     /// The meta group.
     pub meta: Meta,
-    /// The shards; those beyond the bound stay empty.
+    /// The shards. Those beyond the bound stay empty.
     pub shards: [Shard; 2],
-    /// What may still happen.
+    /// The remaining event budget.
     pub budget: Budget,
-    /// What went wrong.
-    pub broken: Broken,
+    /// The violations so far.
+    pub violations: Violations,
 }
 
 impl State {
-    /// The world at the beginning: a cluster at rest, led by node 0 in term 1.
-    pub fn first(bound: &Bound) -> Self {
+    /// The initial state: a stable cluster, led by node 0 in term 1.
+    pub fn initial(bound: &Bound) -> Self {
         let replica = |node| Replica {
             term: 1,
             leads: node == 0,
@@ -196,18 +195,18 @@ impl State {
         Self {
             up: 7,
             joined: 7,
-            believes: 1,
+            lease_holders: 1,
             meta: Meta {
                 epoch: 0,
                 targets,
                 phase: Phase::Stable,
                 published: bound.start,
                 home: 0,
-                given_up: 0,
+                abandoned: 0,
                 split_brain: false,
                 expired: false,
                 incarnations: [0; 2],
-                lives: [[Life::default(); LIVES]; 2],
+                failovers: [[ForcedFailover::default(); MAX_INCARNATIONS]; 2],
                 confirmed: [1; 2],
             },
             shards,
@@ -217,38 +216,38 @@ impl State {
                 switches: bound.switches,
                 aborts: bound.aborts,
                 promotions: bound.promotions,
-                others: bound.others,
+                replacements: bound.replacements,
             },
-            broken: Broken::default(),
+            violations: Violations::default(),
         }
     }
 
-    /// Whether a node runs.
+    /// Whether a node is running.
     pub fn is_up(&self, node: usize) -> bool {
         self.up & only(node) != 0
     }
 
-    /// Whether a node runs and takes part.
-    pub fn takes_part(&self, node: usize) -> bool {
+    /// Whether a node is running and has rejoined.
+    pub fn is_active(&self, node: usize) -> bool {
         self.up & self.joined & only(node) != 0
     }
 
-    /// Whether the meta group can commit: its three voters are on the three nodes.
+    /// Whether the meta group, which has a voter on each node, can commit.
     pub fn meta_available(&self) -> bool {
         self.up.count_ones() >= 2
     }
 
-    /// The incarnation of a shard that was confirmed last.
-    pub fn life(&self, shard: usize) -> u8 {
+    /// The shard's last confirmed incarnation.
+    pub fn confirmed_incarnation(&self, shard: usize) -> u8 {
         (u8::BITS - 1 - self.meta.confirmed[shard].leading_zeros()) as u8
     }
 
-    /// Whether a shard was forced and that is not confirmed.
+    /// Whether the shard has an unconfirmed forced failover.
     pub fn is_unconfirmed(&self, shard: usize) -> bool {
-        self.life(shard) < self.meta.incarnations[shard]
+        self.confirmed_incarnation(shard) < self.meta.incarnations[shard]
     }
 
-    /// Where the current epoch leads.
+    /// The target of the current epoch.
     pub fn target(&self) -> Target {
         self.meta.targets[usize::from(self.meta.epoch)]
     }
@@ -259,20 +258,20 @@ impl std::fmt::Debug for State {
         let Self {
             up,
             joined,
-            believes,
+            lease_holders,
             meta,
-            broken,
+            violations,
             ..
         } = self;
         writeln!(
             formatter,
-            "    up {up:03b} joined {joined:03b} believes {believes:03b} {broken:?}"
+            "    up {up:03b} joined {joined:03b} believes {lease_holders:03b} {violations:?}"
         )?;
         let targets = &meta.targets[..=usize::from(meta.epoch)];
         writeln!(
             formatter,
-            "    meta {:?} published {:?} home {} given up {:03b} expired {} targets {targets:?}",
-            meta.phase, meta.published, meta.home, meta.given_up, meta.expired
+            "    meta {:?} published {:?} home {} abandoned {:03b} expired {} targets {targets:?}",
+            meta.phase, meta.published, meta.home, meta.abandoned, meta.expired
         )?;
         for (number, shard) in self
             .shards
@@ -288,14 +287,14 @@ impl std::fmt::Debug for State {
             for (node, replica) in shard.replicas.iter().enumerate() {
                 writeln!(
                     formatter,
-                    "      {node}: incarnation {} term {}{}{} generation {} commit {} floor {} promise {:03b}{} {:?}",
+                    "      {node}: incarnation {} term {}{}{} generation {} commit {} durable {} promise {:03b}{} {:?}",
                     replica.incarnation,
                     replica.term,
                     if replica.leads { " leads" } else { "" },
                     if replica.fenced { " fenced" } else { "" },
                     replica.generation,
                     replica.commit,
-                    replica.floor,
+                    replica.durable_commit,
                     replica.promise,
                     if replica.forgot { " forgot" } else { "" },
                     replica.log
@@ -307,12 +306,12 @@ impl std::fmt::Debug for State {
 }
 
 impl Shard {
-    /// The identity of the replica on a node.
+    /// The ID of the replica on a node.
     pub fn id(&self, node: usize) -> Replicas {
         1 << (node + NODES * usize::from(self.replicas[node].generation))
     }
 
-    /// The voters that a target asks for.
+    /// The voters that a target requires.
     pub fn voters(&self, target: Target) -> Replicas {
         match target {
             Target::One(node) => self.id(usize::from(node)),
@@ -325,7 +324,7 @@ impl Shard {
         self.configuration(node, self.replicas[node].commit, bound)
     }
 
-    /// The configuration of a replica after the first entries of its log.
+    /// A replica's configuration after its first `up_to` entries.
     pub fn configuration(&self, node: usize, up_to: u8, bound: &Bound) -> Configuration {
         let first = match bound.start {
             Mode::OneLeader => 1,

@@ -1,41 +1,44 @@
-//! States that differ only by the names of the shards, or of the two nodes that are alike, count as one.
+//! Symmetry reduction: merges states that differ only by swapping the two shards, or nodes 1 and 2.
 
 use crate::state::{NODES, Nodes, State, Target};
 
 impl State {
-    /// The least of the states that this one may be renamed to.
-    pub fn canonical(self, alike: bool) -> Self {
+    /// The smallest state equivalent to this one.
+    pub fn canonical(self, shards_are_symmetric: bool) -> Self {
         let renamed = self.renamed();
-        let (one, other) = (self.ordered(alike), renamed.ordered(alike));
+        let (one, other) = (
+            self.ordered(shards_are_symmetric),
+            renamed.ordered(shards_are_symmetric),
+        );
         one.min(other)
     }
 
-    fn ordered(mut self, alike: bool) -> Self {
+    fn ordered(mut self, shards_are_symmetric: bool) -> Self {
         let key = |state: &Self, shard: usize| (state.meta.incarnations[shard], state.shards[shard]);
-        if alike && key(&self, 0) > key(&self, 1) {
+        if shards_are_symmetric && key(&self, 0) > key(&self, 1) {
             self.shards.swap(0, 1);
             self.meta.incarnations.swap(0, 1);
-            self.meta.lives.swap(0, 1);
+            self.meta.failovers.swap(0, 1);
             self.meta.confirmed.swap(0, 1);
         }
         self
     }
 
-    /// Nodes 1 and 2 change places.
+    /// Swaps nodes 1 and 2.
     fn renamed(mut self) -> Self {
         self.up = nodes(self.up);
         self.joined = nodes(self.joined);
-        self.believes = nodes(self.believes);
+        self.lease_holders = nodes(self.lease_holders);
         self.meta.home = node(self.meta.home);
-        self.meta.given_up = nodes(self.meta.given_up);
+        self.meta.abandoned = nodes(self.meta.abandoned);
         for target in &mut self.meta.targets {
             if let Target::One(home) = target {
                 *home = node(*home);
             }
         }
-        for (lives, newest) in self.meta.lives.iter_mut().zip(self.meta.incarnations) {
-            for life in &mut lives[1..=usize::from(newest)] {
-                life.holder = node(life.holder);
+        for (failovers, newest) in self.meta.failovers.iter_mut().zip(self.meta.incarnations) {
+            for failover in &mut failovers[1..=usize::from(newest)] {
+                failover.holder = node(failover.holder);
             }
         }
         for shard in &mut self.shards {

@@ -64,7 +64,7 @@ pub struct Shard {
     pub load: u64,
     /// The nodes with a voting replica.
     pub voters: Vec<usize>,
-    /// The voter that leads.
+    /// The leader, which is one of the voters.
     pub leader: usize,
     /// Whether the shard cannot move now. It still counts towards its nodes' usage.
     pub is_pinned: bool,
@@ -82,11 +82,11 @@ pub struct Plan {
 /// One change to a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Move {
-    /// The shard.
+    /// The index of the shard.
     pub shard: usize,
-    /// What changes.
+    /// The change.
     pub action: Action,
-    /// Why.
+    /// The reason for the change.
     pub reason: Reason,
 }
 

@@ -1,10 +1,10 @@
-//! What goes wrong, and what owners do meanwhile.
+//! Fault injection and concurrent admin operations.
 
+mod admin;
 mod clocks;
 mod moves;
-mod owners;
 mod rebalancing;
-mod stopping;
+mod shutdown;
 mod targeted;
 
 use std::collections::BTreeMap;
@@ -19,142 +19,142 @@ use rand::RngExt;
 pub use moves::Participant;
 
 use crate::clients::Clients;
-use crate::forcing::Owners;
+use crate::forced_failover::ForceRequests;
 use crate::scenario::{Clocks, Scenario, Version};
 use crate::steps::Step;
-use crate::world::{Happening, MS, SECOND, Time, Turn, World};
+use crate::world::{ClockRate, MS, SECOND, SimEvent, Time, World};
 
-/// What ends a fault.
+/// A scheduled action of the fault injector. Most of them end a fault.
 #[derive(Debug, Clone)]
-pub enum Mending {
-    /// A machine is switched on again.
+pub enum FaultAction {
+    /// Restart a host.
     Start(usize),
-    /// The network comes through again.
+    /// Heal the network.
     Network,
-    /// A disk is as fast as usual.
+    /// Restore the speed of a host's disk.
     Disk(usize),
-    /// There is room on a disk again.
-    Room(usize),
-    /// A node that was to drain may stay.
-    Keep(NodeId),
-    /// A change that is under way is given up.
+    /// Free space on a host's disks.
+    FreeSpace(usize),
+    /// Cancel the drain of a node.
+    CancelDrain(NodeId),
+    /// Abort the switch in progress.
     Abort,
-    /// A machine with an empty disk joins as a new node, when the old one was declared lost.
+    /// Remove a lost node, then join its wiped host as a new node.
     Replace {
-        /// The machine.
+        /// The wiped host.
         host: usize,
-        /// The node that it was.
+        /// The host's previous node ID.
         lost: NodeId,
     },
-    /// A machine loses power for a moment.
-    Blink(usize),
-    /// The network is cut as well from whom to whom.
+    /// Crash a host and restart it at once.
+    PowerCycle(usize),
+    /// Also cut these `(from, to)` links.
     Cut(Vec<(usize, usize)>),
-    /// The steady clock of a machine runs right again.
+    /// Restore the rate of a host's monotonic clock.
     Clock(usize),
-    /// The wall clock of a machine is corrected.
+    /// Correct a host's wall clock.
     WallClock(usize),
-    /// The owner takes the next action on rebalancing.
+    /// Take the admin's next rebalancing action.
     Rebalance,
-    /// The owner lifts the limit on the apply version.
+    /// Lift the limit on the apply version.
     RaiseVersion,
-    /// The owner switches the mode.
+    /// Switch the mode.
     Switch,
-    /// The owner forces the groups that have no majority.
+    /// Force a failover of the groups that have no majority.
     Force,
-    /// A machine that is not part of the cluster joins.
+    /// Join a host to the cluster.
     Join(usize),
-    /// A process that was to stop ends, if it is still that start of the machine.
+    /// End a process that was asked to shut down, unless its host has restarted since.
     Stop {
-        /// The machine.
+        /// The host.
         host: usize,
-        /// Its start.
-        life: u64,
+        /// The generation of the process.
+        generation: u64,
     },
 }
 
-fn happening(what: Mending) -> Happening {
-    Happening::Mend(what)
+fn action_event(action: FaultAction) -> SimEvent {
+    SimEvent::FaultAction(action)
 }
 
-/// Whoever makes trouble.
+/// The fault injector.
 pub struct Faults {
     scenario: Scenario,
-    /// How many faults there were.
-    pub struck: u64,
-    /// How many of them struck directly after a step of a node.
-    pub struck_after: BTreeMap<Step, u64>,
-    /// How often each participant of a move was crashed or cut off in each phase.
-    pub struck_in_moves: BTreeMap<(Step, Participant), u64>,
-    /// How many changes of mode or leader were asked for.
+    /// The number of faults injected.
+    pub injected: u64,
+    /// The number of faults injected directly after each step.
+    pub faults_after_step: BTreeMap<Step, u64>,
+    /// How often each participant of a move was crashed or partitioned in each phase.
+    pub faults_in_moves: BTreeMap<(Step, Participant), u64>,
+    /// The number of mode or leader changes requested.
     pub changes: u64,
-    /// What owners asked to force.
-    pub owners: Owners,
-    /// How often a clock began to run out of bound.
-    pub turned: u64,
-    /// How many processes were told to stop in good order, and how many of those have handed over before.
+    /// The forced failovers that the admin requested.
+    pub force_requests: ForceRequests,
+    /// How often a clock began to drift out of bounds.
+    pub clock_faults: u64,
+    /// The number of graceful shutdowns, and how many of them first transferred all leadership.
     pub stops: (u64, u64),
-    /// Those that are to stop when they have, by the token of the question.
+    /// The processes that are transferring leadership before they stop, by request token.
     stopping: BTreeMap<u64, (usize, u64)>,
-    /// The machine that is not started again for now.
-    gone: Option<usize>,
+    /// The host that must stay down.
+    kept_down: Option<usize>,
     has_forced_meta: bool,
-    /// The nodes that are gone for ever and not yet declared lost.
+    /// Wiped nodes that have not been removed from the cluster yet.
     lost: Vec<(NodeId, usize)>,
-    mistake: Option<SeededBug>,
+    bug: Option<SeededBug>,
     next_token: u64,
-    begun: bool,
+    started: bool,
     stopped: bool,
 }
 
 impl Faults {
-    /// No trouble yet.
+    /// Creates an injector that has not started yet.
     #[must_use]
-    pub fn new(scenario: Scenario, mistake: Option<SeededBug>) -> Self {
+    pub fn new(scenario: Scenario, bug: Option<SeededBug>) -> Self {
         Self {
             scenario,
-            struck: 0,
-            struck_after: BTreeMap::new(),
-            struck_in_moves: BTreeMap::new(),
+            injected: 0,
+            faults_after_step: BTreeMap::new(),
+            faults_in_moves: BTreeMap::new(),
             changes: 0,
-            owners: Owners::default(),
-            turned: 0,
+            force_requests: ForceRequests::default(),
+            clock_faults: 0,
             stops: (0, 0),
             stopping: BTreeMap::new(),
-            gone: None,
+            kept_down: None,
             has_forced_meta: false,
             lost: Vec::new(),
-            mistake,
+            bug,
             next_token: 1 << 20,
-            begun: false,
+            started: false,
             stopped: false,
         }
     }
 
-    /// Lets the first fault come.
+    /// Schedules the first fault.
     pub fn begin(&mut self, world: &mut World) {
-        self.begun = true;
+        self.started = true;
         if self.scenario.is_rebalancing {
-            world.schedule(0, happening(Mending::Rebalance));
+            world.schedule(0, action_event(FaultAction::Rebalance));
         }
         if self.scenario.version == Version::Raised {
-            self.mend(world, SECOND..60 * SECOND, Mending::RaiseVersion);
+            self.schedule_action(world, SECOND..60 * SECOND, FaultAction::RaiseVersion);
         }
-        self.wait(world);
+        self.schedule_fault(world);
     }
 
-    fn wait(&mut self, world: &mut World) {
-        let pause = self.scenario.fault_pause.as_nanos() as Time;
-        let after = world.random.random_range(pause / 4..pause * 7 / 4);
-        world.schedule(after, Happening::Fault);
+    fn schedule_fault(&mut self, world: &mut World) {
+        let interval = self.scenario.fault_interval.as_nanos() as Time;
+        let after = world.rng.random_range(interval / 4..interval * 7 / 4);
+        world.schedule(after, SimEvent::Fault);
     }
 
-    /// No more faults.
+    /// Stops injecting faults.
     pub fn stop(&mut self) {
         self.stopped = true;
     }
 
-    /// What the node that knows most knows.
+    /// The newest meta state on any running node, with that node's host.
     #[must_use]
     pub fn meta(world: &World) -> Option<(usize, Meta)> {
         let known = world.hosts.iter().enumerate().filter_map(|(host, machine)| {
@@ -165,21 +165,21 @@ impl Faults {
         Some((host, meta.clone()))
     }
 
-    fn anybody(world: &mut World) -> usize {
+    fn random_host(world: &mut World) -> usize {
         let hosts = world.hosts.len();
-        world.random.random_range(0..hosts)
+        world.rng.random_range(0..hosts)
     }
 
-    /// Asks whoever leads the meta group, as far as anybody knows.
-    fn tell(&mut self, world: &mut World, ask: NodeRequest) {
+    /// Sends a request to the meta leader, if there is one.
+    fn send_to_meta_leader(&mut self, world: &mut World, request: NodeRequest) {
         self.next_token += 1;
-        if let Some(host) = Self::supervising(world) {
-            world.ask(host, self.next_token, ask);
+        if let Some(host) = Self::meta_leader_host(world) {
+            world.request(host, self.next_token, request);
         }
     }
 
-    /// The machine that leads the meta group, as far as its process knows.
-    fn supervising(world: &World) -> Option<usize> {
+    /// The first host whose node considers itself the meta leader.
+    fn meta_leader_host(world: &World) -> Option<usize> {
         world.hosts.iter().position(|machine| {
             machine
                 .process
@@ -188,119 +188,119 @@ impl Faults {
         })
     }
 
-    /// The next fault.
-    pub fn strike(&mut self, world: &mut World, clients: &mut Clients) {
+    /// Injects the next fault.
+    pub fn inject(&mut self, world: &mut World, clients: &mut Clients) {
         if self.stopped {
             return;
         }
-        self.struck += 1;
-        if self.awaits_move(world) && world.random.random_bool(0.85) {
-            self.strike_gently(world);
-            self.look_after(world, clients);
-            return self.wait(world);
+        self.injected += 1;
+        if self.awaits_move(world) && world.rng.random_bool(0.85) {
+            self.inject_mild(world);
+            self.administer(world, clients);
+            return self.schedule_fault(world);
         }
         match self.scenario.clocks {
-            // With clocks that are wrong it is leases that fail.
-            Clocks::Wild if world.random.random_bool(0.15) => self.isolate_leader(world, clients),
-            Clocks::Turning => self.turn_wild(world, clients),
+            // Drifting clocks threaten leases, so test those.
+            Clocks::Drifting if world.rng.random_bool(0.15) => self.isolate_leader(world, clients),
+            Clocks::Intermittent => self.inject_drift(world, clients),
             _ => {}
         }
-        let host = Self::anybody(world);
-        if let Some(host) = Self::who_leads_asleep(world)
-            && world.random.random_bool(0.4)
+        let host = Self::random_host(world);
+        if let Some(host) = Self::quiescent_leader_host(world)
+            && world.rng.random_bool(0.4)
         {
-            self.strike_sleeper(world, host);
-            self.look_after(world, clients);
-            return self.wait(world);
+            self.inject_while_quiescent(world, host);
+            self.administer(world, clients);
+            return self.schedule_fault(world);
         }
-        match world.random.random_range(0..100) {
+        match world.rng.random_range(0..100) {
             0..20 => self.crash(world, host),
-            20..26 => self.stop_in_good_order(world, host),
-            26..44 => self.cut(world, host),
+            20..26 => self.shut_down_gracefully(world, host),
+            26..44 => self.partition(world, host),
             44..47 => self.isolate_leader(world, clients),
             47..52 => self.degrade_network(world),
             52..56 => self.stall(world, host),
-            56..59 => self.cut_and_blink(world, clients),
-            59..63 => self.slow(world, host),
-            63..66 if world.random.random_bool(0.6) => {
-                world.set_space(host, true);
-                self.mend(world, SECOND..8 * SECOND, Mending::Room(host));
+            56..59 => self.partition_and_restart(world, clients),
+            59..63 => self.slow_down_disk(world, host),
+            63..66 if world.rng.random_bool(0.6) => {
+                world.set_low_on_space(host, true);
+                self.schedule_action(world, SECOND..8 * SECOND, FaultAction::FreeSpace(host));
             }
             63..66 => {
                 if let Some(machine) = world.hosts.get(host) {
-                    let is_log = world.random.random_bool(0.5);
+                    let is_log = world.rng.random_bool(0.5);
                     let disk = if is_log { &machine.log } else { &machine.state };
                     disk.set_fault(Fault::NoSpace);
                 }
-                world.say(|| format!("a disk of machine {host} is full"));
-                self.mend(world, SECOND..5 * SECOND, Mending::Room(host));
+                world.log(|| format!("a disk of host {host} is full"));
+                self.schedule_action(world, SECOND..5 * SECOND, FaultAction::FreeSpace(host));
             }
-            66..70 => self.turn_clocks(world, host),
-            70..90 => self.change(world),
-            90..94 => self.drain_or_keep(world),
-            94..97 => self.lose_leader(world),
-            _ => self.lose(world),
+            66..70 => self.disturb_clock(world, host),
+            70..90 => self.switch_randomly(world),
+            90..94 => self.drain_random_node(world),
+            94..97 => self.take_leader_down(world),
+            _ => self.wipe_random_host(world),
         }
-        self.look_after(world, clients);
-        self.wait(world);
+        self.administer(world, clients);
+        self.schedule_fault(world);
     }
 
-    /// A fault that leaves all nodes reachable.
-    fn strike_gently(&mut self, world: &mut World) {
-        let host = Self::anybody(world);
-        match world.random.random_range(0..4) {
+    /// Injects a fault that leaves all nodes reachable.
+    fn inject_mild(&mut self, world: &mut World) {
+        let host = Self::random_host(world);
+        match world.rng.random_range(0..4) {
             0 => self.degrade_network(world),
             1 => self.jump_wall_clock(world, host),
-            _ => self.slow(world, host),
+            _ => self.slow_down_disk(world, host),
         }
     }
 
     fn degrade_network(&mut self, world: &mut World) {
-        world.network.lost_per_mille = world.random.random_range(10..250);
-        world.network.repeated_per_mille = world.random.random_range(0..100);
-        world.network.late_per_mille = world.random.random_range(0..100);
-        world.say(|| "the network loses, repeats and delays".to_owned());
-        self.mend(world, SECOND..8 * SECOND, Mending::Network);
+        world.network.lost_per_mille = world.rng.random_range(10..250);
+        world.network.duplicated_per_mille = world.rng.random_range(0..100);
+        world.network.late_per_mille = world.rng.random_range(0..100);
+        world.log(|| "the network drops, duplicates and delays messages".to_owned());
+        self.schedule_action(world, SECOND..8 * SECOND, FaultAction::Network);
     }
 
-    fn mend(&mut self, world: &mut World, range: std::ops::Range<Time>, what: Mending) {
-        let after = world.random.random_range(range);
-        world.schedule(after, Happening::Mend(what));
+    fn schedule_action(&mut self, world: &mut World, range: std::ops::Range<Time>, action: FaultAction) {
+        let after = world.rng.random_range(range);
+        world.schedule(after, SimEvent::FaultAction(action));
     }
 
     fn crash(&mut self, world: &mut World, host: usize) {
         if world.hosts.get(host).is_some_and(crate::world::Host::is_up) {
             world.crash(host);
-            self.mend(world, 50 * MS..8 * SECOND, Mending::Start(host));
+            self.schedule_action(world, 50 * MS..8 * SECOND, FaultAction::Start(host));
         }
-        // Now and then everybody loses power.
-        if world.random.random_bool(0.08) {
+        // Occasionally all hosts lose power.
+        if world.rng.random_bool(0.08) {
             for host in 0..world.hosts.len() {
                 if world.hosts.get(host).is_some_and(crate::world::Host::is_up) {
                     world.crash(host);
-                    self.mend(world, 50 * MS..4 * SECOND, Mending::Start(host));
+                    self.schedule_action(world, 50 * MS..4 * SECOND, FaultAction::Start(host));
                 }
             }
         }
     }
 
-    fn cut(&mut self, world: &mut World, host: usize) {
+    fn partition(&mut self, world: &mut World, host: usize) {
         let hosts = world.hosts.len();
-        let kind = world.random.random_range(0..4);
+        let kind = world.rng.random_range(0..4);
         match kind {
-            // One cannot be heard.
+            // Drop the host's outgoing messages.
             0 => world.network.cut.extend((0..hosts).map(|other| (host, other))),
-            // One cannot hear.
+            // Drop its incoming messages.
             1 => world.network.cut.extend((0..hosts).map(|other| (other, host))),
-            // One is alone.
+            // Isolate it.
             2 => {
                 for other in 0..hosts {
                     world.network.cut.extend([(host, other), (other, host)]);
                 }
             }
-            // Two halves.
+            // Split the cluster in two.
             _ => {
-                let side: Vec<bool> = (0..hosts).map(|_| world.random.random_bool(0.5)).collect();
+                let side: Vec<bool> = (0..hosts).map(|_| world.rng.random_bool(0.5)).collect();
                 for (a, of_a) in side.iter().enumerate() {
                     for (b, of_b) in side.iter().enumerate() {
                         if of_a != of_b {
@@ -310,24 +310,24 @@ impl Faults {
                 }
             }
         }
-        // Everybody hears itself.
+        // A host can always reach itself.
         world.network.cut.retain(|(from, to)| from != to);
-        world.say(|| format!("the network is cut: {:?}", world.network.cut));
-        self.mend(world, SECOND..12 * SECOND, Mending::Network);
+        world.log(|| format!("links cut: {:?}", world.network.cut));
+        self.schedule_action(world, SECOND..12 * SECOND, FaultAction::Network);
     }
 
-    fn slow(&mut self, world: &mut World, host: usize) {
-        let slowness = world.random.random_range(10..200);
+    fn slow_down_disk(&mut self, world: &mut World, host: usize) {
+        let slowness = world.rng.random_range(10..200);
         if let Some(machine) = world.hosts.get_mut(host) {
             machine.disk_slowness = slowness;
         }
-        world.say(|| format!("the disk of machine {host} is {slowness} times slower"));
-        self.mend(world, SECOND..6 * SECOND, Mending::Disk(host));
+        world.log(|| format!("the disk of host {host} is {slowness} times slower"));
+        self.schedule_action(world, SECOND..6 * SECOND, FaultAction::Disk(host));
     }
 
-    /// Who leads groups that sleep, and no other shard.
-    fn who_leads_asleep(world: &World) -> Option<usize> {
-        let leads_asleep = |machine: &crate::world::Host| {
+    /// A host that leads at least one shard and whose shards are all quiescent.
+    fn quiescent_leader_host(world: &World) -> Option<usize> {
+        let leads_quiescent = |machine: &crate::world::Host| {
             machine.process.as_ref().is_some_and(|process| {
                 let node = &process.node;
                 let shards = node.replicas().into_iter().filter(|report| report.group != META);
@@ -335,22 +335,22 @@ impl Faults {
                 leads && node.quiescent_count() + 1 == node.replicas().len()
             })
         };
-        world.hosts.iter().position(leads_asleep)
+        world.hosts.iter().position(leads_quiescent)
     }
 
-    /// Whoever leads a group that sleeps is gone, or is not heard, or cannot hear.
-    fn strike_sleeper(&mut self, world: &mut World, host: usize) {
-        world.say(|| format!("machine {host} leads groups that sleep"));
-        match world.random.random_range(0..6) {
+    /// Injects a crash, a switch or a partition while the groups that `host` leads are quiescent.
+    fn inject_while_quiescent(&mut self, world: &mut World, host: usize) {
+        world.log(|| format!("host {host} leads quiescent groups"));
+        match world.rng.random_range(0..6) {
             0 => return self.crash(world, host),
             1 => {
-                let other = Self::anybody(world);
+                let other = Self::random_host(world);
                 return self.crash(world, other);
             }
-            2 => return self.change(world),
+            2 => return self.switch_randomly(world),
             _ => {}
         }
-        let kind = world.random.random_range(0..4);
+        let kind = world.rng.random_range(0..4);
         for other in (0..world.hosts.len()).filter(|other| *other != host) {
             match kind {
                 0 => world.network.cut.extend([(host, other)]),
@@ -358,27 +358,27 @@ impl Faults {
                 _ => world.network.cut.extend([(host, other), (other, host)]),
             }
         }
-        world.say(|| format!("the network is cut: {:?}", world.network.cut));
-        self.mend(world, 2 * SECOND..12 * SECOND, Mending::Network);
+        world.log(|| format!("links cut: {:?}", world.network.cut));
+        self.schedule_action(world, 2 * SECOND..12 * SECOND, FaultAction::Network);
     }
 
     fn stall(&mut self, world: &mut World, host: usize) {
-        let until = world.now() + world.random.random_range(500 * MS..8 * SECOND);
+        let until = world.now() + world.rng.random_range(500 * MS..8 * SECOND);
         if let Some(machine) = world.hosts.get_mut(host) {
-            machine.stands_until = until;
+            machine.stalled_until = until;
         }
-        world.say(|| format!("machine {host} stands still until {} ms", until / MS));
+        world.log(|| format!("host {host} is stalled until {} ms", until / MS));
     }
 
-    /// A machine loses its disk, when others have all that was on it.
-    fn lose(&mut self, world: &mut World) {
+    /// Wipes a host's disks, provided that other nodes hold all of its data.
+    fn wipe_random_host(&mut self, world: &mut World) {
         let Some(meta) = world.known_meta() else {
             return;
         };
         if !self.lost.is_empty() || meta.nodes().len() < 3 || meta.switch().is_some() {
             return;
         }
-        // The one that takes the place of the last is not there yet, whatever those know who are up.
+        // The previous replacement has not joined yet, whatever the meta state says.
         if world.hosts.iter().any(|machine| machine.node.is_none()) {
             return;
         }
@@ -389,48 +389,52 @@ impl Faults {
         if meta.groups().values().any(|record| !record.is_settled()) {
             return;
         }
-        // Whoever a group rests on alone, whatever the owner wants by now.
-        let needed = Self::needed(world);
+        // Spare the nodes that a group's actual membership depends on, whatever its desired state is.
+        let critical = Self::critical_nodes(world);
         let candidates: Vec<(NodeId, usize)> = meta
             .nodes()
             .keys()
-            .filter(|node| !leaders.contains(node) && !needed.contains(node))
+            .filter(|node| !leaders.contains(node) && !critical.contains(node))
             .filter_map(|node| Some((*node, world.host_of(*node)?)))
             .collect();
         if candidates.is_empty() {
             return;
         }
-        let (node, host) = candidates[world.random.random_range(0..candidates.len())];
+        let (node, host) = candidates[world.rng.random_range(0..candidates.len())];
         world.crash(host);
-        if self.mistake == Some(SeededBug::WipedVoterKeepsId) {
+        if self.bug == Some(SeededBug::WipedVoterKeepsId) {
             world.wipe_groups(host);
-            return self.mend(world, 50 * MS..SECOND, Mending::Start(host));
+            return self.schedule_action(world, 50 * MS..SECOND, FaultAction::Start(host));
         }
         world.wipe(host);
         self.lost.push((node, host));
-        self.mend(world, SECOND..6 * SECOND, Mending::Replace { host, lost: node });
+        self.schedule_action(
+            world,
+            SECOND..6 * SECOND,
+            FaultAction::Replace { host, lost: node },
+        );
     }
 
-    /// Whoever leads is gone for long.
-    fn lose_leader(&mut self, world: &mut World) {
+    /// Takes the leader down for a long time. In quorum mode, takes a random host down.
+    fn take_leader_down(&mut self, world: &mut World) {
         let leader = match Self::meta(world).map(|(_, meta)| meta.mode()) {
             Some(Mode::OneLeader { leader }) => world.host_of(leader),
             _ => None,
         };
-        let host = leader.unwrap_or_else(|| Self::anybody(world));
+        let host = leader.unwrap_or_else(|| Self::random_host(world));
         self.take_down(world, host, 8 * SECOND..25 * SECOND);
     }
 
-    /// Crashes a machine, and starts it again after the given time.
+    /// Crashes a host, and restarts it after `downtime`.
     fn take_down(&mut self, world: &mut World, host: usize, downtime: std::ops::Range<Time>) {
         if world.hosts.get(host).is_some_and(crate::world::Host::is_up) {
             world.crash(host);
-            self.mend(world, downtime, Mending::Start(host));
+            self.schedule_action(world, downtime, FaultAction::Start(host));
         }
     }
 
-    /// The nodes without which a group has no majority, or had none lately.
-    fn needed(world: &World) -> Vec<NodeId> {
+    /// The nodes that a group needs for its majority, or needed recently.
+    fn critical_nodes(world: &World) -> Vec<NodeId> {
         let small = world
             .known_configs()
             .filter(|config| config.members.voters.len() < 3 || config.members.is_joint());
@@ -438,77 +442,78 @@ impl Faults {
         members.map(|replica| replica.node()).collect()
     }
 
-    /// A fault ends.
-    pub fn end(&mut self, world: &mut World, what: Mending) {
-        match what {
-            Mending::Start(host) => world.start(host),
-            Mending::Stop { host, life } => self.stop_process(world, host, life),
-            Mending::Blink(_) | Mending::Cut(_) | Mending::Switch | Mending::Force if self.stopped => {}
-            Mending::Switch => self.change(world),
-            Mending::Force => self.force(world),
-            Mending::Rebalance => self.manage_rebalancing(world),
-            Mending::RaiseVersion => self.raise_version(world),
-            Mending::WallClock(host) => {
+    /// Performs a scheduled action.
+    pub fn perform(&mut self, world: &mut World, action: FaultAction) {
+        match action {
+            FaultAction::Start(host) => world.start(host),
+            FaultAction::Stop { host, generation } => self.stop_process(world, host, generation),
+            FaultAction::PowerCycle(_) | FaultAction::Cut(_) | FaultAction::Switch | FaultAction::Force
+                if self.stopped => {}
+            FaultAction::Switch => self.switch_randomly(world),
+            FaultAction::Force => self.force(world),
+            FaultAction::Rebalance => self.manage_rebalancing(world),
+            FaultAction::RaiseVersion => self.raise_version(world),
+            FaultAction::WallClock(host) => {
                 if let Some(machine) = world.hosts.get_mut(host) {
                     machine.clock.wall_error_ms = 0;
                 }
             }
-            Mending::Blink(host) => {
+            FaultAction::PowerCycle(host) => {
                 if world.hosts.get(host).is_some_and(crate::world::Host::is_up) {
                     world.crash(host);
                     world.start(host);
                 }
             }
-            Mending::Cut(pairs) => {
-                world.say(|| format!("the network is cut: {pairs:?}"));
+            FaultAction::Cut(pairs) => {
+                world.log(|| format!("links cut: {pairs:?}"));
                 world.network.cut.extend(pairs);
             }
-            Mending::Network => {
-                world.say(|| "the network is whole".to_owned());
+            FaultAction::Network => {
+                world.log(|| "network healed".to_owned());
                 world.network.heal();
             }
-            Mending::Clock(host) => world.turn_clock(host, Turn::Right),
-            Mending::Disk(host) => {
+            FaultAction::Clock(host) => world.set_clock_rate(host, ClockRate::Normal),
+            FaultAction::Disk(host) => {
                 if let Some(machine) = world.hosts.get_mut(host) {
                     machine.disk_slowness = 1;
                 }
             }
-            Mending::Room(host) => {
+            FaultAction::FreeSpace(host) => {
                 if let Some(machine) = world.hosts.get(host) {
                     machine.log.set_fault(Fault::None);
                     machine.state.set_fault(Fault::None);
                 }
                 world.start(host);
-                world.set_space(host, false);
+                world.set_low_on_space(host, false);
             }
-            // It is asked for until somebody hears it.
-            Mending::Keep(node) if Self::supervising(world).is_none() => {
-                world.schedule(SECOND, happening(Mending::Keep(node)));
+            // Retry until there is a meta leader.
+            FaultAction::CancelDrain(node) if Self::meta_leader_host(world).is_none() => {
+                world.schedule(SECOND, action_event(FaultAction::CancelDrain(node)));
             }
-            Mending::Keep(node) => {
+            FaultAction::CancelDrain(node) => {
                 let is_draining = false;
-                self.tell(
+                self.send_to_meta_leader(
                     world,
                     NodeRequest::Change(MetaCommand::SetDraining { node, is_draining }),
                 );
             }
-            Mending::Abort => {
+            FaultAction::Abort => {
                 if let Some(switch) = Self::meta(world).and_then(|(_, meta)| meta.switch()) {
-                    self.tell(
+                    self.send_to_meta_leader(
                         world,
                         NodeRequest::Change(MetaCommand::AbortSwitch { switch: switch.id }),
                     );
                 }
             }
-            Mending::Replace { host, lost } => self.replace(world, host, lost),
-            Mending::Join(host) => {
+            FaultAction::Replace { host, lost } => self.replace(world, host, lost),
+            FaultAction::Join(host) => {
                 world.start(host);
                 world.join(host);
             }
         }
     }
 
-    /// Whether a node is still to be replaced.
+    /// Whether a node is waiting to be replaced.
     #[must_use]
     pub fn is_replacing(&self) -> bool {
         !self.lost.is_empty()
@@ -521,26 +526,26 @@ impl Faults {
         for host in 0..world.hosts.len() {
             if let Some(machine) = world.hosts.get_mut(host) {
                 machine.disk_slowness = 1;
-                machine.stands_until = 0;
-                machine.is_space_short = false;
+                machine.stalled_until = 0;
+                machine.is_low_on_space = false;
                 machine.log.set_fault(Fault::None);
                 machine.state.set_fault(Fault::None);
             }
-            if self.scenario.clocks == Clocks::Turning {
-                world.turn_clock(host, Turn::Right);
+            if self.scenario.clocks == Clocks::Intermittent {
+                world.set_clock_rate(host, ClockRate::Normal);
             }
             let is_being_replaced = self.lost.iter().any(|(_, of)| *of == host);
             if !is_being_replaced {
                 world.start(host);
             }
-            world.set_space(host, false);
+            world.set_low_on_space(host, false);
         }
         let Some((_, meta)) = Self::meta(world) else {
             return;
         };
         for (node, record) in meta.nodes() {
             if record.state == NodeState::Draining {
-                self.end(world, Mending::Keep(*node));
+                self.perform(world, FaultAction::CancelDrain(*node));
             }
         }
     }

@@ -1,4 +1,4 @@
-//! What was asked and answered.
+//! The history of client operations and their results.
 
 use std::collections::BTreeMap;
 
@@ -8,115 +8,115 @@ use pliantdb_core::GroupId;
 
 use crate::world::Time;
 
-/// A value that was written; no two writes have the same. 0: nothing was written yet.
+/// A written value, unique to its write. 0 means that nothing has been written.
 pub type Value = u64;
 
-/// Something that holds a value.
+/// A register, pair, counter or set that clients operate on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Object {
-    /// The group that has it.
+    /// The group that stores it.
     pub group: GroupId,
-    /// Which of the group's.
+    /// Its number within the group.
     pub number: u32,
 }
 
-/// What was asked.
+/// The operation that a client invoked.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Asked {
-    /// To write a value.
+pub enum Invocation {
+    /// Write a value.
     Write(Value),
-    /// To write a value if another is there.
-    Exchange {
-        /// What is to be there.
+    /// Write a value if the current value matches.
+    CompareAndSwap {
+        /// The expected value.
         from: Value,
-        /// What to write.
+        /// The new value.
         to: Value,
     },
-    /// To read, as fresh as can be.
+    /// A linearizable read.
     Read,
-    /// To read at least what was written or read before by the same client, anywhere.
+    /// A read from any replica that reflects the client's own earlier reads and writes.
     ReadAtLeast {
-        /// What it has seen.
+        /// The newest log position that the client has seen.
         seen: Option<LogPosition>,
     },
-    /// To read, anywhere, what is not older than so many milliseconds.
+    /// A read from any replica that is stale by at most this many milliseconds.
     ReadWithin(u64),
-    /// To add a document that nobody else adds.
+    /// Insert a document with a unique ID.
     Insert(Value),
-    /// To count by one.
-    Count,
+    /// Increment the counter by one.
+    Increment,
 }
 
-/// What came of it.
+/// The result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Came {
-    /// It was done.
+pub enum Completion {
+    /// It succeeded.
     Done,
     /// It was rejected and changed nothing.
     Rejected,
     /// The value that was read.
     Value(Value),
-    /// The number that was counted to.
-    Counted(u64),
-    /// Nobody knows.
+    /// The counter's new value.
+    Incremented(u64),
+    /// The outcome is unknown.
     Unknown,
 }
 
 /// One operation.
 #[derive(Debug, Clone)]
 pub struct Operation {
-    /// Whose.
+    /// The client that invoked it.
     pub client: usize,
-    /// On what.
+    /// The object that it operates on.
     pub object: Object,
-    /// What was asked.
-    pub asked: Asked,
-    /// When it was asked.
+    /// What the client invoked.
+    pub invocation: Invocation,
+    /// When the client invoked it.
     pub began: Time,
-    /// When the answer was there; nobody knows when what is unknown was done.
+    /// When the response arrived; `None` if the outcome is unknown.
     pub ended: Option<Time>,
-    /// What came of it.
-    pub came: Came,
-    /// Whether it was asked again: then the entry that answered may only repeat what an earlier one did.
-    pub is_asked_again: bool,
-    /// Which entry did it, of a write; up to which it was read, of a read.
+    /// The result.
+    pub completion: Completion,
+    /// Whether it was retried. If so, the entry at `at` may only have repeated the result of an earlier entry.
+    pub is_retried: bool,
+    /// The log position of a write, or the position that a read reflects.
     pub at: Option<LogPosition>,
 }
 
-/// A group was forced.
+/// A forced failover of a group.
 #[derive(Debug, Clone)]
-pub struct ForcedGroup {
-    /// When.
+pub struct ForcedFailover {
+    /// When it happened.
     pub at: Time,
-    /// In which life it went on.
+    /// The group's new incarnation.
     pub incarnation: Incarnation,
-    /// The end of the log that it went on with.
+    /// The last log entry that the new incarnation kept.
     pub fork: EntryId,
-    /// Whether the group goes on in that life for good. Else it was given up for another before anybody was answered.
+    /// Whether the incarnation is final. An unconfirmed one was superseded before it responded to any client.
     pub is_confirmed: bool,
 }
 
-/// Everything that was asked.
+/// Everything that clients observed.
 #[derive(Debug, Default)]
 pub struct History {
-    /// In the order of their beginnings.
+    /// The operations, in order of invocation.
     pub operations: Vec<Operation>,
-    /// The forced groups, in order.
-    pub forced: BTreeMap<GroupId, Vec<ForcedGroup>>,
-    /// What a read of two documents that are only written together saw, when they differed.
-    pub torn: Vec<String>,
+    /// The forced failovers of each group, in order.
+    pub forced: BTreeMap<GroupId, Vec<ForcedFailover>>,
+    /// Reads that saw different values in two documents that are always written together.
+    pub torn_reads: Vec<String>,
 }
 
-impl ForcedGroup {
-    /// Whether the group has lost what was done there, in a life before.
+impl ForcedFailover {
+    /// Whether this failover discarded a position of an earlier incarnation.
     #[must_use]
-    pub fn loses(&self, at: LogPosition) -> bool {
+    pub fn discards(&self, at: LogPosition) -> bool {
         at.index > self.fork.index || at.term > self.fork.term
     }
 }
 
 impl History {
-    /// Whether a write was declared lost: it lies behind the fork of a later life.
+    /// Whether a write was declared lost because it lies beyond the fork of a later incarnation.
     #[must_use]
     pub fn is_declared_lost(&self, operation: &Operation) -> bool {
         let Some(at) = operation.at else {
@@ -126,7 +126,7 @@ impl History {
         forced.is_some_and(|forced| {
             let later = forced.iter();
             let later = later.filter(|forced| forced.is_confirmed && forced.incarnation > at.incarnation);
-            later.into_iter().any(|forced| forced.loses(at))
+            later.into_iter().any(|forced| forced.discards(at))
         })
     }
 }

@@ -1,29 +1,28 @@
-//! Simulation of a PliantDB cluster: the cluster core as it is, on a network, on disks and by clocks that are made up, all
-//! from one seed, so that what fails can be seen again.
+//! Deterministic simulation of a PliantDB cluster. The real cluster core runs on a simulated network, disks and clocks.
+//! All randomness comes from one seed, so every failure can be replayed.
 //!
-//! - module [`scenario`]: what a seed is about
-//! - module [`world`]: machines with disks and clocks, the network between them, and time
-//! - module [`clients`]: who writes and reads
-//! - module [`faults`]: what goes wrong, and what owners do meanwhile
-//! - module [`watchers`]: who keeps asking one machine while something goes wrong there
-//! - module [`steps`]: what nodes do step by step, for faults to strike in between
-//! - module [`forcing`]: what owners asked to force, and what was decided
-//! - module [`history`]: what was asked and answered
-//! - module [`invariants`]: what must hold, each in a file of its own
-//! - module [`states`]: what machines have of groups
-//! - module [`run`]: a seed from its beginning to its verdict
+//! - module [`scenario`]: the parameters derived from a seed
+//! - module [`world`]: hosts with their disks and clocks, the network, and virtual time
+//! - module [`clients`]: the read and write workload
+//! - module [`faults`]: fault injection and concurrent admin operations
+//! - module [`probes`]: clients pinned to one host during a fault
+//! - module [`steps`]: protocol steps after which a fault can be injected
+//! - module [`forced_failover`]: forced failover requests and decisions
+//! - module [`history`]: client operations and their results
+//! - module [`invariants`]: the checked properties, one per file
+//! - module [`run`]: runs one seed and reports the result
 
 pub mod clients;
 pub mod faults;
-pub mod forcing;
+pub mod forced_failover;
 pub mod history;
 pub mod invariants;
+pub mod probes;
 pub mod run;
 pub mod scenario;
 mod states;
 pub mod steps;
-pub mod watchers;
 pub mod world;
 
-pub use run::{Caught, Verdict, caught, run};
+pub use run::{Detection, RunReport, detect_bug, run};
 pub use scenario::Scenario;

@@ -1,4 +1,4 @@
-//! Runs seeds until a number or a time is reached, and prints what came of them.
+//! Runs seeds up to a count or a time limit, and prints a summary.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -9,139 +9,132 @@ use clap::Parser;
 use pliantdb_cluster::seeded_bugs::SeededBug;
 use pliantdb_simulator::steps::Step;
 use pliantdb_simulator::world::MoveEvent;
-use pliantdb_simulator::{Scenario, Verdict, run};
+use pliantdb_simulator::{RunReport, Scenario, run};
 
-/// Simulates clusters on bad days: each seed is a cluster, its clients and two minutes of faults.
+/// Simulates clusters under fault injection. Each seed runs a cluster and its clients through two minutes of faults.
 #[derive(Parser)]
 #[command(name = "soak")]
 struct Arguments {
-    /// How many seeds.
+    /// Number of seeds to run.
     #[arg(long, default_value_t = 1000)]
     seeds: u64,
-    /// Instead of a number of seeds: for how long, as 90s, 10m or 8h.
-    #[arg(long = "for", value_parser = duration)]
+    /// Run for this long instead of a number of seeds, for example 90s, 10m or 8h.
+    #[arg(long = "for", value_parser = parse_duration)]
     for_: Option<Duration>,
-    /// The first seed. With --seeds 1 it is run alone, and what happens is printed.
+    /// The first seed. To replay one seed, add --seeds 1 --verbose.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// How many at once.
+    /// Number of seeds to run in parallel.
     #[arg(long, default_value_t = 2)]
     threads: usize,
-    /// Prints what happens.
-    #[arg(long)]
-    loud: bool,
-    /// Goes on after a failure.
+    /// Print every event to standard error.
+    #[arg(long = "verbose", alias = "loud")]
+    verbose: bool,
+    /// Continue after a seed fails.
     #[arg(long)]
     keep_going: bool,
-    /// Instead: plants each known mistake, and tells how many seeds it took to catch it.
-    #[arg(long)]
-    mistakes: bool,
-    /// With --mistakes: only this seeded bug, by its name in the table. Can be repeated.
-    #[arg(long, value_parser = mistake, requires = "mistakes")]
+    /// Enable each seeded bug in turn, and report how many seeds it takes to detect it.
+    #[arg(id = "seeded-bugs", long = "seeded-bugs", alias = "mistakes")]
+    seeded_bugs: bool,
+    /// With --seeded-bugs: test only the bug with this name. Can be repeated.
+    #[arg(long, value_name = "NAME", value_parser = parse_bug, requires = "seeded-bugs")]
     only: Vec<SeededBug>,
 }
 
-fn mistake(name: &str) -> Result<SeededBug, String> {
-    let found = SeededBug::ALL
-        .into_iter()
-        .find(|mistake| format!("{mistake:?}") == name);
-    found.ok_or_else(|| {
-        format!(
-            "there is no seeded bug {name:?}; choose one of {:?}",
-            SeededBug::ALL
-        )
-    })
+fn parse_bug(name: &str) -> Result<SeededBug, String> {
+    let found = SeededBug::ALL.into_iter().find(|bug| format!("{bug:?}") == name);
+    found.ok_or_else(|| format!("unknown seeded bug {name:?}; choose one of {:?}", SeededBug::ALL))
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("{text:?} is not a duration; write it as 90s, 10m or 8h");
+fn parse_duration(text: &str) -> Result<Duration, String> {
+    let invalid = || format!("invalid duration {text:?}; use a form such as 90s, 10m or 8h");
     let (number, unit) = text.split_at(text.len().saturating_sub(1));
-    let number: u64 = number.parse().map_err(|_| wrong())?;
+    let number: u64 = number.parse().map_err(|_| invalid())?;
     let seconds = match unit {
         "s" => number,
         "m" => number * 60,
         "h" => number * 3600,
-        _ => return Err(wrong()),
+        _ => return Err(invalid()),
     };
     Ok(Duration::from_secs(seconds))
 }
 
 #[derive(Default)]
-struct Sums {
+struct Totals {
     seeds: u64,
     virtual_nanos: u64,
     faults: u64,
     operations: u64,
-    answered: u64,
+    completed: u64,
     switches: u64,
     forced: u64,
     snapshots: u64,
-    naps: u64,
-    faults_asleep: u64,
-    turned: u64,
+    quiescences: u64,
+    faults_while_quiescent: u64,
+    clock_faults: u64,
     drifts: u64,
-    struck_after: BTreeMap<Step, u64>,
+    faults_after_step: BTreeMap<Step, u64>,
     moves: BTreeMap<MoveEvent, u64>,
     stops: (u64, u64),
-    away: u64,
-    least_faults: Option<u64>,
-    least_operations: Option<u64>,
-    /// Of what happened in all seeds, whatever their order.
+    leader_outages: u64,
+    min_faults: Option<u64>,
+    min_operations: Option<u64>,
+    /// Order-independent digest of the events of all seeds.
     digest: u64,
-    failures: Vec<Verdict>,
+    failures: Vec<RunReport>,
 }
 
 fn main() -> std::process::ExitCode {
     let arguments = Arguments::parse();
-    if arguments.mistakes {
-        return plant_all(&arguments);
+    if arguments.seeded_bugs {
+        return test_seeded_bugs(&arguments);
     }
     let began = Instant::now();
-    let (next, sums, stop) = (
+    let (next, totals, stop) = (
         AtomicU64::new(arguments.seed),
-        Mutex::new(Sums::default()),
+        Mutex::new(Totals::default()),
         AtomicBool::new(false),
     );
     std::thread::scope(|scope| {
         for _ in 0..arguments.threads {
-            scope.spawn(|| work(&arguments, began, &next, &sums, &stop));
+            scope.spawn(|| work(&arguments, began, &next, &totals, &stop));
         }
     });
-    let sums = sums
+    let totals = totals
         .into_inner()
         .unwrap_or_else(std::sync::PoisonError::into_inner);
-    tell(&sums, began.elapsed());
-    match sums.failures.is_empty() {
+    print_summary(&totals, began.elapsed());
+    match totals.failures.is_empty() {
         true => std::process::ExitCode::SUCCESS,
         false => std::process::ExitCode::FAILURE,
     }
 }
 
-/// Plants each mistake, and prints a table of how it was caught.
-#[allow(clippy::print_stdout, reason = "it is what this program is for")]
-fn plant_all(arguments: &Arguments) -> std::process::ExitCode {
-    println!("| mistake | seeds | virtual minutes | caught by |\n|---|---|---|---|");
-    let mut escaped = 0;
-    let is_chosen = |mistake: &SeededBug| arguments.only.is_empty() || arguments.only.contains(mistake);
-    for mistake in SeededBug::ALL.into_iter().filter(is_chosen) {
-        match pliantdb_simulator::caught(mistake, arguments.seed, arguments.seeds) {
-            Some(caught) => println!(
-                "| {mistake:?} | {} | {:.0} | {} |",
-                caught.seeds, caught.virtual_minutes, caught.invariant
+/// Tests each seeded bug, and prints a table of the invariants that detected them.
+#[allow(clippy::print_stdout, reason = "command-line output")]
+fn test_seeded_bugs(arguments: &Arguments) -> std::process::ExitCode {
+    println!("| seeded bug | seeds | virtual minutes | detected by |\n|---|---|---|---|");
+    let mut undetected = 0;
+    let is_chosen = |bug: &SeededBug| arguments.only.is_empty() || arguments.only.contains(bug);
+    for bug in SeededBug::ALL.into_iter().filter(is_chosen) {
+        match pliantdb_simulator::detect_bug(bug, arguments.seed, arguments.seeds) {
+            Some(detection) => println!(
+                "| {bug:?} | {} | {:.0} | {} |",
+                detection.seeds, detection.virtual_minutes, detection.invariant
             ),
             None => {
-                escaped += 1;
-                println!("| {mistake:?} | not in {} | | |", arguments.seeds);
+                undetected += 1;
+                println!("| {bug:?} | undetected in {} | | |", arguments.seeds);
             }
         }
     }
-    match escaped {
+    match undetected {
         0 => std::process::ExitCode::SUCCESS,
         _ => std::process::ExitCode::FAILURE,
     }
 }
 
-fn work(arguments: &Arguments, began: Instant, next: &AtomicU64, sums: &Mutex<Sums>, stop: &AtomicBool) {
+fn work(arguments: &Arguments, began: Instant, next: &AtomicU64, totals: &Mutex<Totals>, stop: &AtomicBool) {
     loop {
         let seed = next.fetch_add(1, Ordering::Relaxed);
         let is_over = match arguments.for_ {
@@ -151,35 +144,35 @@ fn work(arguments: &Arguments, began: Instant, next: &AtomicU64, sums: &Mutex<Su
         if is_over || stop.load(Ordering::Relaxed) {
             return;
         }
-        let verdict = run(&Scenario::of(seed), None, arguments.loud);
-        let mut sums = sums.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        sums.seeds += 1;
-        sums.virtual_nanos += verdict.virtual_nanos;
-        sums.faults += verdict.faults;
-        sums.operations += verdict.operations;
-        sums.answered += verdict.answered;
-        sums.digest = sums.digest.wrapping_add(verdict.digest);
-        sums.switches += verdict.switches;
-        sums.forced += verdict.forced;
-        sums.snapshots += verdict.snapshots;
-        sums.naps += verdict.naps;
-        sums.faults_asleep += verdict.faults_asleep;
-        sums.turned += verdict.turned;
-        sums.drifts += verdict.drifts;
-        sums.stops.0 += verdict.stops.0;
-        sums.stops.1 += verdict.stops.1;
-        sums.away += verdict.away;
-        for (step, count) in &verdict.struck_after {
-            *sums.struck_after.entry(*step).or_default() += count;
+        let report = run(&Scenario::from_seed(seed), None, arguments.verbose);
+        let mut totals = totals.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        totals.seeds += 1;
+        totals.virtual_nanos += report.virtual_nanos;
+        totals.faults += report.faults;
+        totals.operations += report.operations;
+        totals.completed += report.completed;
+        totals.digest = totals.digest.wrapping_add(report.digest);
+        totals.switches += report.switches;
+        totals.forced += report.forced;
+        totals.snapshots += report.snapshots;
+        totals.quiescences += report.quiescences;
+        totals.faults_while_quiescent += report.faults_while_quiescent;
+        totals.clock_faults += report.clock_faults;
+        totals.drifts += report.drifts;
+        totals.stops.0 += report.stops.0;
+        totals.stops.1 += report.stops.1;
+        totals.leader_outages += report.leader_outages;
+        for (step, count) in &report.faults_after_step {
+            *totals.faults_after_step.entry(*step).or_default() += count;
         }
-        for (event, count) in &verdict.moves {
-            *sums.moves.entry(*event).or_default() += count;
+        for (event, count) in &report.moves {
+            *totals.moves.entry(*event).or_default() += count;
         }
-        sums.least_faults = Some(sums.least_faults.unwrap_or(u64::MAX).min(verdict.faults));
-        sums.least_operations = Some(sums.least_operations.unwrap_or(u64::MAX).min(verdict.operations));
-        if !verdict.violations.is_empty() {
-            describe(&verdict);
-            sums.failures.push(verdict);
+        totals.min_faults = Some(totals.min_faults.unwrap_or(u64::MAX).min(report.faults));
+        totals.min_operations = Some(totals.min_operations.unwrap_or(u64::MAX).min(report.operations));
+        if !report.violations.is_empty() {
+            print_violations(&report);
+            totals.failures.push(report);
             if !arguments.keep_going {
                 stop.store(true, Ordering::Relaxed);
             }
@@ -187,44 +180,44 @@ fn work(arguments: &Arguments, began: Instant, next: &AtomicU64, sums: &Mutex<Su
     }
 }
 
-#[allow(clippy::print_stdout, reason = "it is what this program is for")]
-fn describe(verdict: &Verdict) {
-    println!("seed {} fails:", verdict.seed);
-    for violation in &verdict.violations {
-        let seen: String = violation.seen.chars().take(8_000).collect();
-        println!("  not so: {}\n  {seen}", violation.invariant);
+#[allow(clippy::print_stdout, reason = "command-line output")]
+fn print_violations(report: &RunReport) {
+    println!("seed {} failed:", report.seed);
+    for violation in &report.violations {
+        let details: String = violation.details.chars().take(8_000).collect();
+        println!("  violated: {}\n  {details}", violation.invariant);
     }
 }
 
-#[allow(clippy::print_stdout, reason = "it is what this program is for")]
-fn tell(sums: &Sums, took: Duration) {
-    let hours = sums.virtual_nanos as f64 / 3.6e12;
+#[allow(clippy::print_stdout, reason = "command-line output")]
+fn print_summary(totals: &Totals, elapsed: Duration) {
+    let hours = totals.virtual_nanos as f64 / 3.6e12;
     println!(
         "{}",
         serde_json::json!({
-            "seeds": sums.seeds,
+            "seeds": totals.seeds,
             "virtual_hours": (hours * 1000.0).round() / 1000.0,
-            "faults": sums.faults,
-            "operations": sums.operations,
-            "failures": sums.failures.len(),
-            "answered": sums.answered,
-            "least_faults_of_a_seed": sums.least_faults.unwrap_or_default(),
-            "least_operations_of_a_seed": sums.least_operations.unwrap_or_default(),
-            "switches": sums.switches,
-            "forced": sums.forced,
-            "snapshots": sums.snapshots,
-            "naps": sums.naps,
-            "faults_asleep": sums.faults_asleep,
-            "clocks_turned": sums.turned,
-            "clocks_found_wrong": sums.drifts,
-            "stopped_in_good_order": sums.stops.0,
-            "handed_over_before": sums.stops.1,
-            "leaders_that_stayed_away": sums.away,
-            "struck_after": sums.struck_after.iter().map(|(step, count)| (format!("{step:?}"), count)).collect::<BTreeMap<_, _>>(),
-            "moves": sums.moves.iter().map(|(event, count)| (format!("{event:?}"), count)).collect::<BTreeMap<_, _>>(),
-            "digest": format!("{:016x}", sums.digest),
-            "seconds": took.as_secs(),
-            "times_real_time": (hours * 3600.0 / took.as_secs_f64()).round(),
+            "faults": totals.faults,
+            "operations": totals.operations,
+            "failures": totals.failures.len(),
+            "answered": totals.completed,
+            "least_faults_of_a_seed": totals.min_faults.unwrap_or_default(),
+            "least_operations_of_a_seed": totals.min_operations.unwrap_or_default(),
+            "switches": totals.switches,
+            "forced": totals.forced,
+            "snapshots": totals.snapshots,
+            "naps": totals.quiescences,
+            "faults_asleep": totals.faults_while_quiescent,
+            "clocks_turned": totals.clock_faults,
+            "clocks_found_wrong": totals.drifts,
+            "stopped_in_good_order": totals.stops.0,
+            "handed_over_before": totals.stops.1,
+            "leaders_that_stayed_away": totals.leader_outages,
+            "struck_after": totals.faults_after_step.iter().map(|(step, count)| (format!("{step:?}"), count)).collect::<BTreeMap<_, _>>(),
+            "moves": totals.moves.iter().map(|(event, count)| (format!("{event:?}"), count)).collect::<BTreeMap<_, _>>(),
+            "digest": format!("{:016x}", totals.digest),
+            "seconds": elapsed.as_secs(),
+            "times_real_time": (hours * 3600.0 / elapsed.as_secs_f64()).round(),
         })
     );
 }

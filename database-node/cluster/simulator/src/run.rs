@@ -1,4 +1,4 @@
-//! A seed, from its beginning to its verdict.
+//! Runs one seed and reports the result.
 
 use std::collections::BTreeMap;
 
@@ -8,130 +8,130 @@ use pliantdb_cluster::{Meta, Mode};
 
 use crate::clients::{self, Clients, Database};
 use crate::faults::{Faults, Participant};
-use crate::history::ForcedGroup;
-use crate::invariants::healing::{self, Stuck};
+use crate::history::ForcedFailover;
+use crate::invariants::liveness::{self, Stuck};
 use crate::invariants::{Evidence, Violation, check, clocks, guarantee, panics};
 use crate::scenario::{Clocks, Scenario, Version};
-use crate::states::{look, states};
+use crate::states::{inspect, states};
 use crate::steps::Step;
-use crate::world::{Happening, MS, MoveEvent, SECOND, Time, World};
+use crate::world::{MS, MoveEvent, SECOND, SimEvent, Time, World};
 
-/// What came of a seed.
+/// The result of one seed.
 #[derive(Debug, Clone, Default)]
-pub struct Verdict {
+pub struct RunReport {
     /// The seed.
     pub seed: u64,
-    /// What did not hold.
+    /// The violated invariants.
     pub violations: Vec<Violation>,
-    /// How many faults there were.
+    /// The number of faults injected.
     pub faults: u64,
-    /// How many operations were asked for.
+    /// The number of operations started.
     pub operations: u64,
-    /// How many of them were answered.
-    pub answered: u64,
-    /// How much virtual time has passed.
+    /// The number of operations that got a response.
+    pub completed: u64,
+    /// The elapsed virtual time.
     pub virtual_nanos: Time,
-    /// How much has happened.
-    pub happened: u64,
-    /// A digest of all of it.
+    /// The number of events.
+    pub events: u64,
+    /// A digest of all events.
     pub digest: u64,
-    /// How many changes of mode or leader came to an end.
+    /// The number of completed mode or leader changes.
     pub switches: u64,
-    /// How often a group was forced.
+    /// The number of forced failovers.
     pub forced: u64,
-    /// How many snapshots were put in place.
+    /// The number of snapshots installed.
     pub snapshots: u64,
-    /// How often a group was put to sleep.
-    pub naps: u64,
-    /// How many faults struck while a group slept.
-    pub faults_asleep: u64,
-    /// How often a clock began to run out of bound while nodes ran.
-    pub turned: u64,
-    /// How often a node found the clock of another to run out of bound.
+    /// How often a group quiesced.
+    pub quiescences: u64,
+    /// The number of faults injected while a group was quiescent.
+    pub faults_while_quiescent: u64,
+    /// How often a clock began to drift out of bounds during the run.
+    pub clock_faults: u64,
+    /// How often a node detected that another node's clock drifts out of bounds.
     pub drifts: u64,
-    /// How many faults struck directly after a step of a node.
-    pub struck_after: BTreeMap<Step, u64>,
-    /// How often each participant of a move was crashed or cut off in each phase.
-    pub struck_in_moves: BTreeMap<(Step, Participant), u64>,
-    /// How often each event of rebalancing occurred.
+    /// The number of faults injected directly after each step.
+    pub faults_after_step: BTreeMap<Step, u64>,
+    /// How often each participant of a move was crashed or partitioned in each phase.
+    pub faults_in_moves: BTreeMap<(Step, Participant), u64>,
+    /// How often each rebalancing event occurred.
     pub moves: BTreeMap<MoveEvent, u64>,
     /// The cluster's apply version at the end.
     pub apply_version: u16,
-    /// How many processes were told to stop in good order, and how many of those have handed over all before.
+    /// The number of graceful shutdowns, and how many of them first transferred all leadership.
     pub stops: (u64, u64),
-    /// How often the leader of all databases stayed away after that, and was to be replaced by itself.
-    pub away: u64,
+    /// How often the leader of a one-leader cluster was kept down to test automatic failover.
+    pub leader_outages: u64,
 }
 
-/// Runs a seed, with a mistake planted if one is given.
+/// Runs a seed, optionally with a seeded bug enabled.
 #[must_use]
-pub fn run(scenario: &Scenario, mistake: Option<SeededBug>, is_loud: bool) -> Verdict {
-    inject(mistake);
-    let verdict = panics::guard(|| Run::new(scenario, mistake, is_loud).run());
+pub fn run(scenario: &Scenario, bug: Option<SeededBug>, is_verbose: bool) -> RunReport {
+    inject(bug);
+    let report = panics::guard(|| Run::new(scenario, bug, is_verbose).run());
     inject(None);
-    verdict.unwrap_or_else(|violation| Verdict {
+    report.unwrap_or_else(|violation| RunReport {
         seed: scenario.seed,
         violations: vec![violation],
-        ..Verdict::default()
+        ..RunReport::default()
     })
 }
 
-/// How a planted mistake was caught.
+/// How a seeded bug was detected.
 #[derive(Debug, Clone)]
-pub struct Caught {
-    /// In how many seeds.
+pub struct Detection {
+    /// The number of seeds that it took.
     pub seeds: u64,
-    /// After how much virtual time.
+    /// The virtual time that it took.
     pub virtual_minutes: f64,
-    /// By what should have held.
+    /// The violated invariant.
     pub invariant: &'static str,
-    /// What was seen instead.
-    pub seen: String,
+    /// What was observed.
+    pub details: String,
 }
 
-/// Plants a mistake and runs seeds, from a first one, until something does not hold; `None` when all of so many hold.
+/// Runs up to `seeds` seeds with a seeded bug, starting at `first`. Returns `None` if none violates an invariant.
 #[must_use]
-pub fn caught(mistake: SeededBug, first: u64, seeds: u64) -> Option<Caught> {
+pub fn detect_bug(bug: SeededBug, first: u64, seeds: u64) -> Option<Detection> {
     let mut nanos = 0;
     for number in 0..seeds {
-        let verdict = run(&Scenario::of(first + number), Some(mistake), false);
-        nanos += verdict.virtual_nanos;
-        if let Some(violation) = verdict.violations.into_iter().next() {
-            return Some(Caught {
+        let report = run(&Scenario::from_seed(first + number), Some(bug), false);
+        nanos += report.virtual_nanos;
+        if let Some(violation) = report.violations.into_iter().next() {
+            return Some(Detection {
                 seeds: number + 1,
                 virtual_minutes: nanos as f64 / (60 * SECOND) as f64,
                 invariant: violation.invariant,
-                seen: violation.seen,
+                details: violation.details,
             });
         }
     }
     None
 }
 
-/// Counts how often groups were put to sleep, whatever becomes of the processes that did.
+/// Counts how often groups quiesced, across process restarts.
 #[derive(Default)]
-struct Naps {
+struct QuiescenceCounter {
     all: u64,
-    /// Of each machine: of which start of it, and how often.
+    /// The last seen generation and count of each host.
     seen: BTreeMap<usize, (u64, u64)>,
 }
 
-impl Naps {
-    fn note(&mut self, world: &World) {
+impl QuiescenceCounter {
+    fn update(&mut self, world: &World) {
         for (host, machine) in world.hosts.iter().enumerate() {
             let Some(process) = &machine.process else {
                 continue;
             };
-            let naps = process.node.quiesce_count();
-            let before = self.seen.insert(host, (machine.life, naps));
-            let known = before.filter(|(life, _)| *life == machine.life);
-            self.all += naps - known.map_or(0, |(_, naps)| naps);
+            let quiescences = process.node.quiesce_count();
+            let before = self.seen.insert(host, (machine.generation, quiescences));
+            let known = before.filter(|(generation, _)| *generation == machine.generation);
+            self.all += quiescences - known.map_or(0, |(_, quiescences)| quiescences);
         }
     }
 }
 
-/// Whether a group sleeps somewhere.
-fn are_asleep(world: &World) -> bool {
+/// Whether a group is quiescent on any host.
+fn is_any_quiescent(world: &World) -> bool {
     let processes = world.hosts.iter().filter_map(|machine| machine.process.as_ref());
     processes
         .into_iter()
@@ -143,164 +143,171 @@ struct Run {
     world: World,
     clients: Clients,
     faults: Faults,
-    told: usize,
+    events_processed: usize,
     snapshots: u64,
     switches: u64,
-    naps: Naps,
-    faults_asleep: u64,
-    /// How often the leader of all databases stayed away after it had stopped.
-    away: u64,
-    /// Where more was promised than given.
-    overstated: Option<String>,
-    /// Who trusts a clock that is wrong.
-    trusting: Option<String>,
+    quiescences: QuiescenceCounter,
+    faults_while_quiescent: u64,
+    leader_outages: u64,
+    /// The first violation of the published guarantee.
+    broken_guarantee: Option<String>,
+    /// The first case of a node that trusted a drifting clock.
+    trusted_drift: Option<String>,
 }
 
 impl Run {
-    fn new(scenario: &Scenario, mistake: Option<SeededBug>, is_loud: bool) -> Self {
+    fn new(scenario: &Scenario, bug: Option<SeededBug>, is_verbose: bool) -> Self {
         let mut world = World::new(scenario.seed, scenario.nodes, scenario.drift_ppm);
-        world.is_loud = is_loud;
+        world.is_verbose = is_verbose;
         if scenario.version != Version::Newest {
             world.max_apply_version = 1;
         }
-        if scenario.clocks == Clocks::Wild {
-            world.let_clocks_run_wild();
+        if scenario.clocks == Clocks::Drifting {
+            world.start_clock_drift();
         }
         Self {
             scenario: scenario.clone(),
             world,
             clients: Clients::new(0, Vec::new(), 1, scenario.duration),
-            faults: Faults::new(scenario.clone(), mistake),
-            told: 0,
+            faults: Faults::new(scenario.clone(), bug),
+            events_processed: 0,
             snapshots: 0,
             switches: 0,
-            naps: Naps::default(),
-            faults_asleep: 0,
-            away: 0,
-            overstated: None,
-            trusting: None,
+            quiescences: QuiescenceCounter::default(),
+            faults_while_quiescent: 0,
+            leader_outages: 0,
+            broken_guarantee: None,
+            trusted_drift: None,
         }
     }
 
-    fn run(mut self) -> Verdict {
-        let stuck = match self.form() {
+    fn run(mut self) -> RunReport {
+        let stuck = match self.bootstrap() {
             Ok(databases) => {
-                self.load(databases);
+                self.run_workload(databases);
                 self.heal()
             }
             Err(stuck) => Err(stuck),
         };
         let databases: Vec<&Database> = self.clients.databases().collect();
-        let (contents, replicas) = look(&self.world, &databases);
+        let (contents, replicas) = inspect(&self.world, &databases);
         let violations = check(&Evidence {
             history: &self.clients.history,
             clocks: self.scenario.clocks,
-            machines: &self.world.hosts,
+            hosts: &self.world.hosts,
             drifts: &self.world.drifts,
-            trusting: self.trusting.as_deref(),
-            is_automatic: self.scenario.is_automatic,
+            trusted_drift: self.trusted_drift.as_deref(),
+            has_automatic_failover: self.scenario.has_automatic_failover,
             stuck: stuck.as_ref().err(),
-            overstated: self.overstated.as_deref(),
-            owners: &self.faults.owners,
+            broken_guarantee: self.broken_guarantee.as_deref(),
+            force_requests: &self.faults.force_requests,
             decisions: self.world.decisions(),
             moves: &self.world.moves,
-            told: &self.world.told,
-            differing: &self.world.differing,
+            node_events: &self.world.node_events,
+            divergences: &self.world.divergences,
             contents: &contents,
             replicas: &replicas,
         });
         let operations = &self.clients.history.operations;
-        Verdict {
+        RunReport {
             seed: self.scenario.seed,
             violations,
-            faults: self.faults.struck,
+            faults: self.faults.injected,
             operations: operations.len() as u64,
-            answered: operations
+            completed: operations
                 .iter()
                 .filter(|operation| operation.ended.is_some())
                 .count() as u64,
             virtual_nanos: self.world.now(),
-            happened: self.world.happened,
+            events: self.world.events,
             digest: self.world.digest(),
             switches: self.switches,
             forced: self.clients.history.forced.values().map(Vec::len).sum::<usize>() as u64,
             snapshots: self.snapshots,
-            naps: self.naps.all,
-            faults_asleep: self.faults_asleep,
-            turned: self.faults.turned,
+            quiescences: self.quiescences.all,
+            faults_while_quiescent: self.faults_while_quiescent,
+            clock_faults: self.faults.clock_faults,
             drifts: self.world.drifts.len() as u64,
-            struck_after: self.faults.struck_after.clone(),
-            struck_in_moves: self.faults.struck_in_moves.clone(),
+            faults_after_step: self.faults.faults_after_step.clone(),
+            faults_in_moves: self.faults.faults_in_moves.clone(),
             moves: self.world.moves.events.clone(),
             apply_version: self.meta().map_or(0, |meta| meta.apply_version()),
             stops: self.faults.stops,
-            away: self.away,
+            leader_outages: self.leader_outages,
         }
     }
 
-    /// Lets the world go on until a moment, or until something is so.
-    fn go_on(&mut self, until: Time, mut is_enough: impl FnMut(&Self) -> bool) -> bool {
-        let mut looked = self.world.now();
+    /// Runs until `until` or until the predicate holds, and returns whether it holds.
+    fn run_until(&mut self, until: Time, mut is_done: impl FnMut(&Self) -> bool) -> bool {
+        let mut last_check = self.world.now();
         loop {
-            let Some(what) = self.world.next(until.min(looked + 200 * MS)) else {
-                self.hear();
-                if self.overstated.is_none() {
-                    self.overstated = guarantee::overstated(&self.world);
+            let Some(event) = self.world.next(until.min(last_check + 200 * MS)) else {
+                self.process_node_events();
+                if self.broken_guarantee.is_none() {
+                    self.broken_guarantee = guarantee::find_violation(&self.world);
                 }
-                if self.trusting.is_none() {
-                    self.trusting = clocks::trusting(&self.world);
+                if self.trusted_drift.is_none() {
+                    self.trusted_drift = clocks::find_trusted_drift(&self.world);
                 }
-                self.naps.note(&self.world);
-                looked = self.world.now();
-                if is_enough(self) {
+                self.quiescences.update(&self.world);
+                last_check = self.world.now();
+                if is_done(self) {
                     return true;
                 }
-                if looked >= until {
+                if last_check >= until {
                     return false;
                 }
                 continue;
             };
-            self.hear();
-            match what {
-                Happening::Client { client, turn } => self.clients.turn(&mut self.world, client, turn),
-                Happening::Answered { token, answer, from } => {
-                    self.faults.owners.answered(token, self.world.now(), &answer);
-                    self.faults.answered(&mut self.world, token, &answer);
-                    self.clients.answered(&mut self.world, token, *answer, from);
+            self.process_node_events();
+            match event {
+                SimEvent::Client { client, timer_id } => self.clients.step(&mut self.world, client, timer_id),
+                SimEvent::Response {
+                    token,
+                    response,
+                    from,
+                } => {
+                    self.faults
+                        .force_requests
+                        .handle_response(token, self.world.now(), &response);
+                    self.faults.handle_response(&mut self.world, token, &response);
+                    self.clients
+                        .handle_response(&mut self.world, token, *response, from);
                 }
-                Happening::Watch { watcher } => self.clients.watch_turn(&mut self.world, watcher),
-                Happening::Stepped(stepped) => {
-                    self.faults.stepped(&mut self.world, &mut self.clients, stepped);
+                SimEvent::Probe { probe } => self.clients.step_probe(&mut self.world, probe),
+                SimEvent::Step(stepped) => {
+                    self.faults
+                        .after_step(&mut self.world, &mut self.clients, stepped);
                 }
-                Happening::Fault => {
-                    self.faults_asleep += u64::from(are_asleep(&self.world));
-                    self.faults.strike(&mut self.world, &mut self.clients);
+                SimEvent::Fault => {
+                    self.faults_while_quiescent += u64::from(is_any_quiescent(&self.world));
+                    self.faults.inject(&mut self.world, &mut self.clients);
                 }
-                Happening::Mend(what) => self.faults.end(&mut self.world, what),
+                SimEvent::FaultAction(action) => self.faults.perform(&mut self.world, action),
                 _ => {}
             }
         }
     }
 
-    /// Takes note of what nodes tell of.
-    fn hear(&mut self) {
-        while let Some(told) = self.world.told.get(self.told) {
-            self.told += 1;
-            match &told.event {
+    /// Processes the events that nodes emitted since the last call.
+    fn process_node_events(&mut self) {
+        while let Some(emitted) = self.world.node_events.get(self.events_processed) {
+            self.events_processed += 1;
+            match &emitted.event {
                 Event::ForceConfirmed { group, incarnation } => {
                     let forced = self.clients.history.forced.entry(*group).or_default();
-                    let of_life = forced
+                    let of_incarnation = forced
                         .iter_mut()
                         .filter(|forced| forced.incarnation == *incarnation);
-                    of_life.for_each(|forced| forced.is_confirmed = true);
+                    of_incarnation.for_each(|forced| forced.is_confirmed = true);
                 }
                 Event::Forced {
                     group,
                     incarnation,
                     fork,
                 } => {
-                    let forced = ForcedGroup {
-                        at: told.at,
+                    let forced = ForcedFailover {
+                        at: emitted.at,
                         incarnation: *incarnation,
                         fork: *fork,
                         is_confirmed: false,
@@ -328,46 +335,49 @@ impl Run {
         Faults::meta(&self.world).map(|(_, meta)| meta)
     }
 
-    /// Brings the cluster to where the scenario begins.
-    fn form(&mut self) -> Result<Vec<Database>, Stuck> {
+    /// Bootstraps the cluster into the scenario's initial state.
+    fn bootstrap(&mut self) -> Result<Vec<Database>, Stuck> {
         self.world.start(0);
-        self.world.found(0);
-        let until = self.world.now() + healing::BOUND;
-        self.go_on(until, |run| run.meta().is_some());
+        self.world.bootstrap(0);
+        let until = self.world.now() + liveness::DEADLINE;
+        self.run_until(until, |run| run.meta().is_some());
         for host in 1..self.scenario.nodes {
             self.world.start(host);
             self.world.join(host);
         }
         let nodes = self.scenario.nodes;
-        let is_whole = |run: &Self| {
+        let is_formed = |run: &Self| {
             run.meta().is_some_and(|meta| {
                 meta.nodes().len() == nodes && meta.groups().values().all(|record| record.is_settled())
             })
         };
-        if !self.go_on(until, is_whole) {
-            return Err(Stuck::forming("the nodes did not come together", &self.world));
+        if !self.run_until(until, is_formed) {
+            return Err(Stuck::in_bootstrap(
+                "the nodes did not form a cluster",
+                &self.world,
+            ));
         }
         for number in 0..self.scenario.databases {
             self.faults
                 .create_database(&mut self.world, &format!("database-{number}"));
-            let made = number + 2;
-            let is_made = |run: &Self| run.meta().is_some_and(|meta| meta.groups().len() == made);
-            if !self.go_on(until, is_made) {
-                return Err(Stuck::forming("a database was not made", &self.world));
+            let expected = number + 2;
+            let is_created = |run: &Self| run.meta().is_some_and(|meta| meta.groups().len() == expected);
+            if !self.run_until(until, is_created) {
+                return Err(Stuck::in_bootstrap("a database was not created", &self.world));
             }
         }
         if self.scenario.begins_as_quorum {
             self.faults.switch(&mut self.world, Mode::Quorum);
             let is_quorum = |run: &Self| run.meta().is_some_and(|meta| meta.mode() == Mode::Quorum);
-            if !self.go_on(until, is_quorum) {
-                return Err(Stuck::forming(
-                    "the cluster did not become one of a quorum",
+            if !self.run_until(until, is_quorum) {
+                return Err(Stuck::in_bootstrap(
+                    "the cluster did not switch to quorum mode",
                     &self.world,
                 ));
             }
         }
-        if self.scenario.is_automatic {
-            self.faults.set_automatic(&mut self.world);
+        if self.scenario.has_automatic_failover {
+            self.faults.enable_automatic_failover(&mut self.world);
         }
         let meta = self.meta();
         let groups = meta.iter().flat_map(|meta| meta.groups());
@@ -378,8 +388,8 @@ impl Run {
         Ok(databases.collect())
     }
 
-    /// Clients ask, and faults strike.
-    fn load(&mut self, databases: Vec<Database>) {
+    /// Runs the workload while injecting faults.
+    fn run_workload(&mut self, databases: Vec<Database>) {
         let Scenario {
             clients: count,
             operations,
@@ -387,27 +397,27 @@ impl Run {
             ..
         } = self.scenario;
         self.clients = Clients::new(count, databases, operations, duration);
-        if self.scenario.has_lulls {
-            self.clients.take_lulls(&mut self.world, duration);
+        if self.scenario.has_idle_periods {
+            self.clients.add_idle_periods(&mut self.world, duration);
         }
         self.clients.begin(&mut self.world);
         self.faults.begin(&mut self.world);
         let until = self.world.now() + duration.as_nanos() as Time;
-        self.go_on(until, |_| false);
-        // Where hardly anybody was answered, all goes on until enough was asked.
-        let is_enough = |run: &Self| run.clients.begun() >= clients::LEAST;
-        self.go_on(until + 4 * duration.as_nanos() as Time, is_enough);
+        self.run_until(until, |_| false);
+        // If most operations timed out, continue until enough have started.
+        let is_done = |run: &Self| run.clients.started() >= clients::MIN_OPERATIONS;
+        self.run_until(until + 4 * duration.as_nanos() as Time, is_done);
     }
 
-    /// The leader of all databases stops in good order and stays away: where it is replaced by itself, writes go on.
-    fn go_on_without_leader(&mut self) -> Result<(), Stuck> {
+    /// Shuts the leader down gracefully and keeps it down. With automatic failover, writes must resume.
+    fn check_automatic_failover(&mut self) -> Result<(), Stuck> {
         let is_armed = |run: &Self| {
             let meta = run.meta();
             meta.is_some_and(|meta| meta.leased_leader().is_none() || meta.unarmed_since().is_none())
         };
-        let until = self.world.now() + healing::BOUND;
-        if self.scenario.clocks == Clocks::Wild || !self.go_on(until, is_armed) {
-            // Where a clock is wrong nobody may be replaced.
+        let until = self.world.now() + liveness::DEADLINE;
+        if self.scenario.clocks == Clocks::Drifting || !self.run_until(until, is_armed) {
+            // A drifting clock may legitimately prevent failover.
             return Ok(());
         }
         let leased = self.meta().and_then(|meta| meta.leased_leader());
@@ -415,56 +425,58 @@ impl Run {
         else {
             return Ok(());
         };
-        self.faults.stop_for_good(&mut self.world, host);
+        self.faults.keep_down(&mut self.world, host);
         let is_up = |run: &Self| run.world.hosts.get(host).is_some_and(crate::world::Host::is_up);
-        let until = self.world.now() + healing::BOUND;
-        self.go_on(until, |run| !is_up(run));
-        self.away += 1;
-        let until = self.world.now() + healing::AWAY;
-        for (database, object, asked) in self.clients.write_each() {
+        let until = self.world.now() + liveness::DEADLINE;
+        self.run_until(until, |run| !is_up(run));
+        self.leader_outages += 1;
+        let until = self.world.now() + liveness::FAILOVER_DEADLINE;
+        for (database, object, invocation) in self.clients.write_each() {
             let is_answered = |run: &Self| {
                 let last = run.clients.history.operations.last();
                 run.clients.is_idle(0) && last.is_some_and(|operation| operation.ended.is_some())
             };
             loop {
                 self.clients
-                    .start(&mut self.world, 0, &database, object, asked.clone());
-                self.go_on(until, |run| run.clients.is_idle(0));
+                    .start(&mut self.world, 0, &database, object, invocation.clone());
+                self.run_until(until, |run| run.clients.is_idle(0));
                 if is_answered(self) {
                     break;
                 }
                 if self.world.now() >= until {
-                    let what = format!("a write was not answered while node {leader} was away that had led");
-                    return Err(Stuck::healing(&what, &self.world));
+                    let problem =
+                        format!("a write got no response while the former leader, node {leader}, was down");
+                    return Err(Stuck::in_recovery(&problem, &self.world));
                 }
             }
         }
-        self.faults.come_back(&mut self.world);
-        let until = self.world.now() + healing::BOUND;
-        let is_at_rest = |run: &Self| healing::is_at_rest(&run.world, &run.clients, &run.faults);
-        match self.go_on(until, is_at_rest) {
+        self.faults.restart_kept_down(&mut self.world);
+        let until = self.world.now() + liveness::DEADLINE;
+        let is_settled = |run: &Self| liveness::is_cluster_settled(&run.world, &run.clients, &run.faults);
+        match self.run_until(until, is_settled) {
             true => Ok(()),
-            false => Err(Stuck::healing("the cluster did not come to rest", &self.world)),
+            false => Err(Stuck::in_recovery("the cluster did not settle", &self.world)),
         }
     }
 
-    /// No more faults: the cluster must come to rest, and answer.
+    /// Ends all faults. The cluster must then settle and serve requests.
     fn heal(&mut self) -> Result<(), Stuck> {
-        self.clients.is_open = false;
-        self.clients.watchers.close();
+        self.clients.is_running = false;
+        self.clients.probes.stop();
         self.faults.heal(&mut self.world);
-        let until = self.world.now() + healing::BOUND;
-        let is_at_rest = |run: &Self| healing::is_at_rest(&run.world, &run.clients, &run.faults);
-        if !self.go_on(until, is_at_rest) {
-            return Err(Stuck::healing("the cluster did not come to rest", &self.world));
+        let until = self.world.now() + liveness::DEADLINE;
+        let is_settled = |run: &Self| liveness::is_cluster_settled(&run.world, &run.clients, &run.faults);
+        if !self.run_until(until, is_settled) {
+            return Err(Stuck::in_recovery("the cluster did not settle", &self.world));
         }
-        self.go_on_without_leader()?;
-        // Everything is read once more, by the first client.
-        for (database, object, asked) in self.clients.read_all() {
-            self.clients.start(&mut self.world, 0, &database, object, asked);
-            let until = self.world.now() + healing::BOUND;
+        self.check_automatic_failover()?;
+        // The first client reads every object once more.
+        for (database, object, invocation) in self.clients.read_all() {
+            self.clients
+                .start(&mut self.world, 0, &database, object, invocation);
+            let until = self.world.now() + liveness::DEADLINE;
             let is_answered = |run: &Self| run.clients.is_idle(0);
-            let in_time = self.go_on(until, is_answered);
+            let in_time = self.run_until(until, is_answered);
             let was_answered = self
                 .clients
                 .history
@@ -472,17 +484,17 @@ impl Run {
                 .last()
                 .is_some_and(|operation| operation.ended.is_some());
             if !in_time || !was_answered {
-                return Err(Stuck::healing(
-                    "a read was not answered after all faults had ended",
+                return Err(Stuck::in_recovery(
+                    "a read got no response after all faults had ended",
                     &self.world,
                 ));
             }
         }
-        // Whoever is behind catches up.
-        let until = self.world.now() + healing::BOUND;
-        match self.go_on(until, |run| healing::have_caught_up(&states(&run.world))) {
+        // Lagging replicas must catch up.
+        let until = self.world.now() + liveness::DEADLINE;
+        match self.run_until(until, |run| liveness::have_caught_up(&states(&run.world))) {
             true => Ok(()),
-            false => Err(Stuck::healing(
+            false => Err(Stuck::in_recovery(
                 "a replica did not catch up after all faults had ended",
                 &self.world,
             )),

@@ -1,4 +1,4 @@
-//! What machines have of groups: how far they are, and what is in their states.
+//! Inspects the applied index and the contents of each replica.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::faults::Faults;
 use crate::invariants::Replica;
 use crate::world::World;
 
-/// What each machine has of each group.
+/// The applied index of every replica of every shard. Digests are left at 0.
 pub(crate) fn states(world: &World) -> BTreeMap<GroupId, Vec<Replica>> {
     let mut replicas: BTreeMap<GroupId, Vec<Replica>> = BTreeMap::new();
     let Some((_, meta)) = Faults::meta(world) else {
@@ -25,8 +25,11 @@ pub(crate) fn states(world: &World) -> BTreeMap<GroupId, Vec<Replica>> {
             if !record.replicas.contains_key(&node) {
                 continue;
             }
-            let is_of_this_life = process.node.incarnation(*group) == Some(record.incarnation);
-            let snapshot = process.applier.snapshot(*group).filter(|_| is_of_this_life);
+            let is_current_incarnation = process.node.incarnation(*group) == Some(record.incarnation);
+            let snapshot = process
+                .applier
+                .snapshot(*group)
+                .filter(|_| is_current_incarnation);
             let applied = snapshot.map(|snapshot| snapshot.position().index);
             replicas
                 .entry(*group)
@@ -37,8 +40,8 @@ pub(crate) fn states(world: &World) -> BTreeMap<GroupId, Vec<Replica>> {
     replicas
 }
 
-/// Prints what differs between two machines.
-fn tell_difference(world: &World, a: usize, b: usize) {
+/// Logs the keys whose values differ between two hosts.
+fn log_difference(world: &World, a: usize, b: usize) {
     use pliantdb_storage::store::{Cursor, KeyRange, OrderedStore, Snapshot};
     let all = |host: usize| {
         let mut all = BTreeMap::new();
@@ -63,13 +66,13 @@ fn tell_difference(world: &World, a: usize, b: usize) {
     {
         let (one, other) = (first.get(key), second.get(key));
         if one != other {
-            world.say(|| format!("{key:?}: {one:?} on {a} and {other:?} on {b}"));
+            world.log(|| format!("{key:?}: {one:?} on {a} and {other:?} on {b}"));
         }
     }
 }
 
-/// What is in each group on the machine that is furthest, and what each machine has, with digests.
-pub(crate) fn look(
+/// Returns each group's contents on its most advanced replica, and all replicas with their digests.
+pub(crate) fn inspect(
     world: &World,
     databases: &[&Database],
 ) -> (BTreeMap<GroupId, Contents>, BTreeMap<GroupId, Vec<Replica>>) {
@@ -83,9 +86,9 @@ pub(crate) fn look(
             .iter()
             .find(|(_, _, digest)| of_group.first().is_some_and(|first| first.2 != *digest));
         if let (Some((a, ..)), Some((b, ..))) = (of_group.first(), differs)
-            && world.is_loud
+            && world.is_verbose
         {
-            tell_difference(world, *a, *b);
+            log_difference(world, *a, *b);
         }
         let furthest = of_group.iter().max_by_key(|(_, applied, _)| *applied);
         let database = databases.iter().find(|database| database.group == *group);
@@ -98,7 +101,7 @@ pub(crate) fn look(
     (all, replicas)
 }
 
-/// A digest of the state that a machine has of a group.
+/// A digest of a host's replica of a group.
 fn digest_of(world: &World, host: usize, group: GroupId) -> Option<u64> {
     let process = world.hosts.get(host)?.process.as_ref()?;
     let snapshot = process.applier.snapshot(group)?;

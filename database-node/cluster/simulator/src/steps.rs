@@ -1,50 +1,50 @@
-//! The steps of switches, promotions, joining, leaving, snapshots and moves. A fault can strike directly after each.
+//! The steps of switches, failovers, membership changes, snapshots and moves. A fault can be injected after each.
 
 use pliantdb_cluster::Meta;
 use pliantdb_cluster::group::config::GroupConfig;
 use pliantdb_cluster::meta::NodeState;
 use pliantdb_core::GroupId;
 
-/// A step.
+/// A protocol step that the simulator observes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Step {
-    /// A node has applied that a switch is begun.
+    /// A node applied the start of a switch.
     SwitchBegun,
-    /// A node has applied that a switch is given up.
+    /// A node applied the abort of a switch.
     SwitchAborted,
-    /// A node has applied that a switch has ended.
+    /// A node applied the end of a switch.
     SwitchEnded,
-    /// A replica has heard that a fence is committed.
+    /// A replica learned that a fence was committed.
     Fenced,
-    /// A replica has heard that a learner is added.
+    /// A replica learned that a learner was added.
     LearnerAdded,
-    /// A replica has heard that a joint configuration is entered.
+    /// A replica entered a joint configuration.
     JointEntered,
-    /// A replica has heard that a joint configuration is left.
+    /// A replica left a joint configuration.
     JointLeft,
-    /// A replica has heard that another is removed.
+    /// A replica learned that another was removed.
     ReplicaRemoved,
-    /// A leader has asked another replica to take over.
+    /// A leader started a leadership transfer.
     HandedOver,
-    /// A node has applied that a group is settled.
+    /// A node learned that a group has settled.
     Settled,
-    /// A node has applied that groups are forced.
+    /// A node applied a forced failover.
     Forced,
-    /// A node has applied that a group goes on for good where it was forced.
+    /// A node applied the confirmation of a forced failover.
     ForceConfirmed,
-    /// A node has applied that another joins.
+    /// A node applied the addition of a node.
     NodeAdded,
-    /// A node has applied that one drains.
+    /// A node applied the start of a drain.
     NodeDrained,
-    /// A node has applied that one is removed.
+    /// A node applied the removal of a node.
     NodeRemoved,
     /// A leader has offered a snapshot.
     SnapshotOffered,
-    /// A replica has received a snapshot whole.
+    /// A replica has received a complete snapshot.
     SnapshotStaged,
-    /// A replica has noted that it is putting a snapshot in place.
+    /// A replica has written the marker that a snapshot installation is in progress.
     SnapshotMarked,
-    /// A replica has put a snapshot in place.
+    /// A replica has installed a snapshot.
     SnapshotInstalled,
     /// A move has started.
     MoveStarted,
@@ -52,7 +52,7 @@ pub enum Step {
     MoveCopying,
     /// A move's target has staged its snapshot, and begins to install it.
     MoveInstalling,
-    /// A move's target has become a wanted voter.
+    /// A move's target has become a desired voter.
     MovePromoted,
     /// A move's group has entered its joint configuration.
     MoveJoint,
@@ -63,7 +63,7 @@ pub enum Step {
 }
 
 impl Step {
-    /// Every one.
+    /// All steps.
     pub const ALL: [Self; 26] = [
         Self::SwitchBegun,
         Self::SwitchAborted,
@@ -94,7 +94,7 @@ impl Step {
     ];
 
     /// The phases of a move.
-    pub const OF_MOVES: [Self; 7] = [
+    pub const MOVE_PHASES: [Self; 7] = [
         Self::MoveStarted,
         Self::MoveCopying,
         Self::MoveInstalling,
@@ -105,48 +105,48 @@ impl Step {
     ];
 }
 
-/// A step that was taken.
+/// A step that a node has taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Stepped {
-    /// On which machine.
+pub struct ObservedStep {
+    /// The node's host.
     pub host: usize,
-    /// What.
+    /// The step.
     pub step: Step,
-    /// Of which group, if it is one group's.
+    /// The group, if the step concerns one.
     pub group: Option<GroupId>,
-    /// The machine that takes over, of [`Step::HandedOver`].
+    /// For [`Step::HandedOver`], the host that takes over.
     pub to: Option<usize>,
 }
 
-/// What has happened between two states of the meta group.
+/// The steps between two states of the meta group.
 #[must_use]
 pub fn between(before: &Meta, after: &Meta) -> Vec<(Step, Option<GroupId>)> {
     let mut steps = Vec::new();
-    let mut note = |is_so: bool, step: Step| {
-        if is_so {
+    let mut push_if = |occurred: bool, step: Step| {
+        if occurred {
             steps.push((step, None));
         }
     };
     let is_aborting = |meta: &Meta| meta.switch().is_some_and(|switch| switch.is_aborting);
-    note(
+    push_if(
         before.switch().is_none() && after.switch().is_some(),
         Step::SwitchBegun,
     );
-    note(!is_aborting(before) && is_aborting(after), Step::SwitchAborted);
-    note(
+    push_if(!is_aborting(before) && is_aborting(after), Step::SwitchAborted);
+    push_if(
         before.switch().is_some() && after.switch().is_none(),
         Step::SwitchEnded,
     );
     let is_new = |node| !before.nodes().contains_key(node);
-    note(after.nodes().keys().any(is_new), Step::NodeAdded);
+    push_if(after.nodes().keys().any(is_new), Step::NodeAdded);
     let is_gone = |node| !after.nodes().contains_key(node);
-    note(before.nodes().keys().any(is_gone), Step::NodeRemoved);
+    push_if(before.nodes().keys().any(is_gone), Step::NodeRemoved);
     let drains = |meta: &Meta, node| {
         let record = meta.nodes().get(node);
         record.is_some_and(|record| record.state == NodeState::Draining)
     };
     let mut nodes = after.nodes().keys();
-    note(
+    push_if(
         nodes.any(|node| drains(after, node) && !drains(before, node)),
         Step::NodeDrained,
     );
@@ -164,30 +164,27 @@ pub fn between(before: &Meta, after: &Meta) -> Vec<(Step, Option<GroupId>)> {
     steps
 }
 
-/// What has happened between two configurations of a group.
+/// The steps between two configurations of a group.
 #[must_use]
 pub fn between_configs(before: &GroupConfig, after: &GroupConfig) -> Vec<Step> {
-    let (of_before, of_after) = (&before.members, &after.members);
-    let is_fence = after.epoch > before.epoch && of_before == of_after;
+    let (old, new) = (&before.members, &after.members);
+    let is_fence = after.epoch > before.epoch && old == new;
     let changes = [
         (is_fence, Step::Fenced),
         (
-            of_after
-                .learners
-                .iter()
-                .any(|replica| !of_before.contains(*replica)),
+            new.learners.iter().any(|replica| !old.contains(*replica)),
             Step::LearnerAdded,
         ),
-        (!of_before.is_joint() && of_after.is_joint(), Step::JointEntered),
-        (of_before.is_joint() && !of_after.is_joint(), Step::JointLeft),
+        (!old.is_joint() && new.is_joint(), Step::JointEntered),
+        (old.is_joint() && !new.is_joint(), Step::JointLeft),
         (
-            of_before.all().any(|replica| !of_after.contains(replica)),
+            old.all().any(|replica| !new.contains(replica)),
             Step::ReplicaRemoved,
         ),
     ];
     changes
         .into_iter()
-        .filter(|(is_so, _)| *is_so)
+        .filter(|(occurred, _)| *occurred)
         .map(|(_, step)| step)
         .collect()
 }

@@ -1,7 +1,7 @@
-//! The protocols hold within bounds small enough for every run, and the checker finds each planted mistake.
+//! Checks that the protocols hold within the small bounds, and that the checker finds each seeded bug.
 
-mod holds;
-mod mistakes;
+mod invariants;
+mod seeded_bugs;
 
 use std::collections::BTreeSet;
 
@@ -9,8 +9,8 @@ use pliantdb_cluster_model::Cluster;
 use pliantdb_cluster_model::bound::Bound;
 use stateright::{Checker, HasDiscoveries, Model};
 
-/// What is found within a bound until `enough` is.
-fn found(bound: Bound, enough: HasDiscoveries) -> BTreeSet<&'static str> {
+/// The properties discovered within a bound, stopping once `enough` is met.
+fn discoveries(bound: Bound, enough: HasDiscoveries) -> BTreeSet<&'static str> {
     let checker = Cluster { bound }.checker().finish_when(enough).spawn_bfs().join();
     checker.discoveries().into_keys().collect()
 }

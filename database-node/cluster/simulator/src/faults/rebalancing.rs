@@ -1,4 +1,4 @@
-//! The owner of a cluster that rebalances: causes plans, and grants, shortens and revokes their permits.
+//! The admin of a rebalancing cluster: triggers plans, and grants, shortens and revokes their permits.
 
 use std::collections::BTreeSet;
 
@@ -10,18 +10,18 @@ use pliantdb_core::admin::rebalance::Approval;
 use rand::RngExt;
 use rand::seq::IteratorRandom;
 
-use super::{Faults, Mending};
+use super::{FaultAction, Faults};
 use crate::world::{MS, SECOND, World};
 
 impl Faults {
     fn command(&mut self, world: &mut World, command: RebalanceCommand) {
-        world.say(|| format!("the owner sends {command:?}"));
-        self.tell(world, NodeRequest::Change(MetaCommand::Rebalance(command)));
+        world.log(|| format!("the admin sends {command:?}"));
+        self.send_to_meta_leader(world, NodeRequest::Change(MetaCommand::Rebalance(command)));
     }
 
-    /// The owner's next action. It repeats about once per second.
+    /// Takes the admin's next action. Runs about once per second.
     pub(super) fn manage_rebalancing(&mut self, world: &mut World) {
-        self.mend(world, 500 * MS..1_500 * MS, Mending::Rebalance);
+        self.schedule_action(world, 500 * MS..1_500 * MS, FaultAction::Rebalance);
         let Some((_, meta)) = Self::meta(world).filter(|(_, meta)| meta.supports_rebalancing()) else {
             return;
         };
@@ -29,18 +29,18 @@ impl Faults {
         if self.stopped {
             return self.lift_limits(world, &meta);
         }
-        if rebalancing.limits == MoveLimits::default() || world.random.random_bool(0.02) {
+        if rebalancing.limits == MoveLimits::default() || world.rng.random_bool(0.02) {
             return self.configure(world);
         }
         if !meta.is_planner_active() {
-            if meta.switch().is_none() && world.random.random_bool(0.4) {
+            if meta.switch().is_none() && world.rng.random_bool(0.4) {
                 self.switch(world, Mode::Quorum);
             }
             return;
         }
         let is_satisfied = || databases(&meta).all(|(name, record)| is_satisfied(meta.policy(name), record));
         let is_idle = rebalancing.plan.is_none() && rebalancing.moves.is_empty() && is_satisfied();
-        if is_idle || world.random.random_bool(0.02) {
+        if is_idle || world.rng.random_bool(0.02) {
             return self.change_rules(world, &meta);
         }
         if let Some(plan) = &rebalancing.plan {
@@ -50,15 +50,15 @@ impl Faults {
 
     /// Sets a bandwidth at which transfers last seconds.
     fn configure(&mut self, world: &mut World) {
-        let approval = match world.random.random_bool(0.75) {
+        let approval = match world.rng.random_bool(0.75) {
             true => Approval::Manual,
             false => Approval::Automatic,
         };
         let command = RebalanceCommand::Configure {
             approval: Some(approval),
-            bandwidth: Some(world.random.random_range(1_024..4_096)),
-            max_concurrent_moves: Some(world.random.random_range(1..=3)),
-            repair_delay_seconds: Some(world.random.random_range(10..45)),
+            bandwidth: Some(world.rng.random_range(1_024..4_096)),
+            max_concurrent_moves: Some(world.rng.random_range(1..=3)),
+            repair_delay_seconds: Some(world.rng.random_range(10..45)),
         };
         self.command(world, command);
     }
@@ -107,9 +107,9 @@ impl Faults {
                 .chain(permit.closes_ms.map(|closes| closes - 5_000));
             ends.all(|end| now_ms < end)
         });
-        let permit = match (is_copying, world.random.random_range(0..100)) {
+        let permit = match (is_copying, world.rng.random_range(0..100)) {
             (true, 0..15) => Some(Permit {
-                closes_ms: Some(now_ms + world.random.random_range(0..1_500)),
+                closes_ms: Some(now_ms + world.rng.random_range(0..1_500)),
                 ..meta.permit().unwrap_or_default()
             }),
             (true, 15..18) => return self.command(world, RebalanceCommand::Cancel { plan }),
@@ -125,7 +125,7 @@ impl Faults {
     /// Gives some databases a rule that their replicas do not satisfy.
     pub(super) fn change_rules(&mut self, world: &mut World, meta: &Meta) {
         for (name, record) in databases(meta) {
-            let Some(avoided) = record.voters.iter().choose(&mut world.random) else {
+            let Some(avoided) = record.voters.iter().choose(&mut world.rng) else {
                 continue;
             };
             let others: BTreeSet<NodeId> = meta
@@ -136,7 +136,7 @@ impl Faults {
                 .collect();
             let expression = Some(format!("node.name != '{avoided}'"));
             let mut policy = Policy::default();
-            match world.random.random_range(0..100) {
+            match world.rng.random_range(0..100) {
                 0..30 => (policy.rule.filter, policy.eligible) = (expression, Some(others)),
                 30..60 => (policy.rule.prefer, policy.preferred) = (expression, others),
                 60..66 => {
@@ -171,7 +171,7 @@ impl Faults {
     pub(super) fn raise_version(&mut self, world: &mut World) {
         world.max_apply_version = u16::MAX;
         for host in 0..world.hosts.len() {
-            self.mend(world, MS..8 * SECOND, Mending::Blink(host));
+            self.schedule_action(world, MS..8 * SECOND, FaultAction::PowerCycle(host));
         }
     }
 }
@@ -189,14 +189,14 @@ fn is_satisfied(policy: &Policy, record: &GroupRecord) -> bool {
         .all(|node| policy.allows(*node) && is_preferred(node))
 }
 
-/// A permit that opens within a few seconds, by the true time.
+/// A permit that opens within a few seconds of true time.
 fn window(world: &mut World) -> Permit {
-    let opens_ms = world.true_wall_ms() - 1_000 + world.random.random_range(0..4_000);
-    let length_ms = world.random.random_range(5_000..60_000);
-    let cutoff_ms = opens_ms + world.random.random_range(1_000..length_ms);
+    let opens_ms = world.true_wall_ms() - 1_000 + world.rng.random_range(0..4_000);
+    let length_ms = world.rng.random_range(5_000..60_000);
+    let cutoff_ms = opens_ms + world.rng.random_range(1_000..length_ms);
     Permit {
         not_before_ms: Some(opens_ms),
-        start_cutoff_ms: world.random.random_bool(0.4).then_some(cutoff_ms),
-        closes_ms: world.random.random_bool(0.8).then_some(opens_ms + length_ms),
+        start_cutoff_ms: world.rng.random_bool(0.4).then_some(cutoff_ms),
+        closes_ms: world.rng.random_bool(0.8).then_some(opens_ms + length_ms),
     }
 }

@@ -1,83 +1,90 @@
-//! Faults that strike where and when it matters.
+//! Faults aimed at specific hosts at critical moments.
 
 use pliantdb_cluster::{META, NodeId};
 use pliantdb_core::GroupId;
 use pliantdb_storage::store::Fault;
 use rand::RngExt;
 
-use super::{Faults, Mending};
+use super::{FaultAction, Faults};
 use crate::clients::Clients;
-use crate::steps::{Step, Stepped};
+use crate::steps::{ObservedStep, Step};
 use crate::world::{MS, SECOND, Time, World};
 
 impl Faults {
-    /// A node has taken a step: now and then it is struck right there.
-    pub fn stepped(&mut self, world: &mut World, clients: &mut Clients, stepped: Stepped) {
-        let Stepped {
+    /// Randomly injects a fault directly after a step.
+    pub fn after_step(&mut self, world: &mut World, clients: &mut Clients, observed: ObservedStep) {
+        let ObservedStep {
             host,
             step,
             group,
             to,
-        } = stepped;
-        if self.stopped || !self.begun {
+        } = observed;
+        if self.stopped || !self.started {
             return;
         }
         if step == Step::SnapshotMarked {
-            // It is the disk that was to fail there.
+            // This step is only observed when the disk has already failed in it.
             return self.count(step);
         }
-        if !world.random.random_bool(chance(step)) {
+        if !world.rng.random_bool(fault_probability(step)) {
             return;
         }
         self.count(step);
-        world.say(|| format!("a fault strikes machine {host} after {step:?} of {group:?}"));
+        world.log(|| format!("injecting a fault on host {host} after {step:?} of {group:?}"));
         match (step, group, to) {
-            (_, Some(group), _) if Step::OF_MOVES.contains(&step) => {
-                self.strike_move(world, clients, step, group);
+            (_, Some(group), _) if Step::MOVE_PHASES.contains(&step) => {
+                self.inject_into_move(world, clients, step, group);
             }
-            (Step::HandedOver, Some(group), Some(to)) if world.random.random_bool(0.7) => {
-                self.deafen(world, clients, group, host, to);
+            (Step::HandedOver, Some(group), Some(to)) if world.rng.random_bool(0.7) => {
+                self.drop_incoming(world, clients, group, host, to);
             }
-            (Step::SnapshotStaged, ..) if world.random.random_bool(0.7) => self.fail_installing(world, host),
-            _ => match world.random.random_range(0..10) {
+            (Step::SnapshotStaged, ..) if world.rng.random_bool(0.7) => self.fail_installation(world, host),
+            _ => match world.rng.random_range(0..10) {
                 0..5 => self.crash(world, host),
-                5..9 => self.cut(world, host),
-                _ => self.slow(world, host),
+                5..9 => self.partition(world, host),
+                _ => self.slow_down_disk(world, host),
             },
         }
     }
 
     fn count(&mut self, step: Step) {
-        self.struck += 1;
-        *self.struck_after.entry(step).or_default() += 1;
+        self.injected += 1;
+        *self.faults_after_step.entry(step).or_default() += 1;
     }
 
-    /// A leader that has handed over hears nobody for a while, and not that another leads either.
-    fn deafen(&mut self, world: &mut World, clients: &mut Clients, group: GroupId, from: usize, to: usize) {
+    /// Drops all messages to a leader that has started a transfer, so that it does not learn of its successor.
+    fn drop_incoming(
+        &mut self,
+        world: &mut World,
+        clients: &mut Clients,
+        group: GroupId,
+        from: usize,
+        to: usize,
+    ) {
         let others = (0..world.hosts.len()).filter(|host| *host != from);
         world.network.cut.extend(others.map(|other| (other, from)));
-        world.say(|| format!("machine {from} hears nobody"));
-        self.mend(world, 600 * MS..1_500 * MS, Mending::Network);
-        let lasting = 1_200 * MS;
-        clients.watch(
+        world.log(|| format!("host {from} receives no messages"));
+        self.schedule_action(world, 600 * MS..1_500 * MS, FaultAction::Network);
+        let duration = 1_200 * MS;
+        clients.start_probes(
             world,
             group,
             &[(from, false), (to, true), (to, true)],
-            (0, lasting),
+            (0, duration),
         );
     }
 
-    /// The disk fails while a snapshot is put in place.
-    fn fail_installing(&mut self, world: &mut World, host: usize) {
-        let batches = world.random.random_range(1..5);
+    /// Fills the disk during a snapshot installation.
+    fn fail_installation(&mut self, world: &mut World, host: usize) {
+        let batches = world.rng.random_range(1..5);
         if let Some(machine) = world.hosts.get(host) {
             machine.state.set_fault(Fault::NoSpaceAfter { batches });
         }
-        world.say(|| format!("the disk of machine {host} is full after {batches} more batches"));
-        self.mend(world, SECOND..3 * SECOND, Mending::Room(host));
+        world.log(|| format!("the disk of host {host} will be full after {batches} more batches"));
+        self.schedule_action(world, SECOND..3 * SECOND, FaultAction::FreeSpace(host));
     }
 
-    /// A leader is alone for a while, as its clients go on asking it, and others those that are to come after it.
+    /// Isolates a leader for a while. Probes keep sending requests to it and to its possible successors.
     pub(super) fn isolate_leader(&mut self, world: &mut World, clients: &mut Clients) {
         let Some((group, leader, others)) = Self::led_by_quorum(world) else {
             return;
@@ -85,47 +92,55 @@ impl Faults {
         let all = (0..world.hosts.len()).filter(|host| *host != leader);
         let pairs = all.flat_map(|other| [(other, leader), (leader, other)]);
         world.network.cut.extend(pairs);
-        world.say(|| format!("machine {leader} is alone"));
-        self.mend(world, 2 * SECOND..4 * SECOND, Mending::Network);
-        let mut watchers = vec![(leader, false), (leader, false)];
-        watchers.extend(others.iter().map(|host| (*host, true)));
-        clients.watch(world, group, &watchers, (300 * MS, 2 * SECOND));
+        world.log(|| format!("host {leader} is isolated"));
+        self.schedule_action(world, 2 * SECOND..4 * SECOND, FaultAction::Network);
+        let mut probes = vec![(leader, false), (leader, false)];
+        probes.extend(others.iter().map(|host| (*host, true)));
+        clients.start_probes(world, group, &probes, (300 * MS, 2 * SECOND));
     }
 
-    /// A leader is heard by one voter only, and that one starts anew just when another looks for votes.
-    pub(super) fn cut_and_blink(&mut self, world: &mut World, clients: &mut Clients) {
+    /// Leaves a leader connected to one voter only, and restarts that voter just as another starts an election.
+    pub(super) fn partition_and_restart(&mut self, world: &mut World, clients: &mut Clients) {
         let Some((group, leader, others)) = Self::led_by_quorum(world) else {
             return;
         };
-        // Who starts has to learn from the leader of the meta group what was decided before it may vote.
-        let supervises = |host: usize| {
+        // A restarted node must catch up with the meta leader before it may vote.
+        let leads_meta = |host: usize| {
             let process = world.hosts.get(host).and_then(|machine| machine.process.as_ref());
             process.is_some_and(|process| process.node.leads(META))
         };
-        let turns = world.random.random_range(0..others.len());
-        let turned = others.iter().cycle().skip(turns).take(others.len());
-        let Some(blinking) = turned.copied().find(|host| !supervises(*host)) else {
+        let offset = world.rng.random_range(0..others.len());
+        let rotated = others.iter().cycle().skip(offset).take(others.len());
+        let Some(restarting) = rotated.copied().find(|host| !leads_meta(*host)) else {
             return;
         };
         let both = |other: usize| [(leader, other), (other, leader)];
-        let lonely: Vec<usize> = others.iter().copied().filter(|host| *host != blinking).collect();
-        world.say(|| format!("machine {leader} is not heard by {lonely:?}, and {blinking} is to blink"));
-        // Whoever has not all that is committed is not elected, so it helps when nobody writes.
-        clients.rest_from_writing(group, world.now() + 4 * SECOND);
-        let cut = lonely.iter().flat_map(|other| both(*other)).collect();
-        world.schedule(150 * MS, super::happening(Mending::Cut(cut)));
-        let at: Time = world.random.random_range(700 * MS..1_900 * MS);
-        world.schedule(at, super::happening(Mending::Blink(blinking)));
-        world.schedule(at, super::happening(Mending::Cut(both(blinking).to_vec())));
-        let lasting = 1_200 * MS;
-        let mut watchers = vec![(leader, false), (leader, false)];
-        watchers.extend(lonely.iter().map(|host| (*host, true)));
-        clients.watch(world, group, &watchers, (at, lasting));
-        self.mend(world, 3 * SECOND..5 * SECOND, Mending::Network);
+        let cut_off: Vec<usize> = others
+            .iter()
+            .copied()
+            .filter(|host| *host != restarting)
+            .collect();
+        world
+            .log(|| format!("host {leader} is cut off from {cut_off:?}, and host {restarting} will restart"));
+        // A voter that lacks committed entries cannot win an election, so pause writes.
+        clients.pause_writes(group, world.now() + 4 * SECOND);
+        let cut = cut_off.iter().flat_map(|other| both(*other)).collect();
+        world.schedule(150 * MS, super::action_event(FaultAction::Cut(cut)));
+        let at: Time = world.rng.random_range(700 * MS..1_900 * MS);
+        world.schedule(at, super::action_event(FaultAction::PowerCycle(restarting)));
+        world.schedule(
+            at,
+            super::action_event(FaultAction::Cut(both(restarting).to_vec())),
+        );
+        let duration = 1_200 * MS;
+        let mut probes = vec![(leader, false), (leader, false)];
+        probes.extend(cut_off.iter().map(|host| (*host, true)));
+        clients.start_probes(world, group, &probes, (at, duration));
+        self.schedule_action(world, 3 * SECOND..5 * SECOND, FaultAction::Network);
     }
 
-    /// A shard that is led by one of several voters: its leader's machine, which does not lead the meta group, and those
-    /// of the other voters.
+    /// A shard with at least three voters whose leader is not the meta leader. Returns it with the hosts of its leader
+    /// and of its other voters.
     pub(super) fn led_by_quorum(world: &mut World) -> Option<(GroupId, usize, Vec<usize>)> {
         let mut found = Vec::new();
         for (host, machine) in world.hosts.iter().enumerate() {
@@ -153,13 +168,13 @@ impl Faults {
         found.retain(|(_, _, others)| others.len() >= 2);
         match found.len() {
             0 => None,
-            count => Some(found.swap_remove(world.random.random_range(0..count))),
+            count => Some(found.swap_remove(world.rng.random_range(0..count))),
         }
     }
 }
 
-/// How often a step is struck: more often where it is rare.
-fn chance(step: Step) -> f64 {
+/// The probability of a fault after a step. It is higher for rare steps.
+fn fault_probability(step: Step) -> f64 {
     match step {
         Step::HandedOver => 0.2,
         Step::Fenced | Step::Settled | Step::LearnerAdded | Step::SnapshotOffered => 0.01,

@@ -1,4 +1,4 @@
-//! What is published is given: while a majority is promised, every group has one to lose a member of.
+//! The published guarantee holds: while it is `Majority`, every group can survive the loss of a voter.
 
 use pliantdb_cluster::META;
 use pliantdb_cluster::group::Role;
@@ -8,14 +8,14 @@ use super::Evidence;
 use crate::world::{MS, World};
 
 pub(super) fn check(evidence: &Evidence<'_>) -> Result<(), String> {
-    match evidence.overstated {
-        Some(overstated) => Err(overstated.to_owned()),
+    match evidence.broken_guarantee {
+        Some(violation) => Err(violation.to_owned()),
         None => Ok(()),
     }
 }
 
-/// Looks for a group that has less than is promised at this moment.
-pub(crate) fn overstated(world: &World) -> Option<String> {
+/// Finds a group that currently has too few voters for the published guarantee.
+pub(crate) fn find_violation(world: &World) -> Option<String> {
     let processes = || {
         let hosts = world.hosts.iter();
         hosts.filter_map(|machine| machine.process.as_ref())
@@ -32,7 +32,7 @@ pub(crate) fn overstated(world: &World) -> Option<String> {
     let (Some(process), None) = (leaders.next(), leaders.next()) else {
         return None;
     };
-    // One that slept and has not heard of its successor yet tells of what was.
+    // A stalled leader that has not learned of its successor has outdated state.
     let replicas = process.node.replicas().into_iter();
     let is_latest = replicas
         .filter(|report| report.group == META)
@@ -47,8 +47,8 @@ pub(crate) fn overstated(world: &World) -> Option<String> {
     meta.groups().iter().find_map(|(group, record)| {
         let reports = processes().flat_map(|process| process.node.replicas());
         let of_group = reports.filter(|report| report.group == *group && report.role == Role::Leader);
-        let of_life = of_group.filter(|report| report.incarnation == record.incarnation);
-        let leader = of_life.max_by_key(|report| report.term)?;
+        let of_incarnation = of_group.filter(|report| report.incarnation == record.incarnation);
+        let leader = of_incarnation.max_by_key(|report| report.term)?;
         let members = &leader.config.members;
         let is_too_small = members.voters.len() < 3 || (members.is_joint() && members.outgoing.len() < 3);
         is_too_small.then(|| format!("group {group} has {members:?} at {} ms", world.now() / MS))

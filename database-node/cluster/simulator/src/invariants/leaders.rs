@@ -1,4 +1,4 @@
-//! A term of a life of a group has one leader.
+//! Each term of a group's incarnation has at most one leader.
 
 use std::collections::BTreeMap;
 
@@ -8,18 +8,18 @@ use super::Evidence;
 
 pub(super) fn check(evidence: &Evidence<'_>) -> Result<(), String> {
     let mut leaders = BTreeMap::new();
-    for told in evidence.told {
+    for emitted in evidence.node_events {
         if let Event::BecameLeader {
             group,
             incarnation,
             term,
-        } = told.event
+        } = emitted.event
         {
-            let host = *leaders.entry((group, incarnation, term)).or_insert(told.host);
-            if host != told.host {
+            let host = *leaders.entry((group, incarnation, term)).or_insert(emitted.host);
+            if host != emitted.host {
                 return Err(format!(
-                    "machines {host} and {} both led group {group} in term {term} of {incarnation}",
-                    told.host
+                    "hosts {host} and {} both led group {group} in term {term} of {incarnation}",
+                    emitted.host
                 ));
             }
         }

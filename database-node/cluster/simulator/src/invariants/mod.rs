@@ -1,118 +1,112 @@
-//! What must hold, whatever happens.
+//! The invariants that every run must satisfy.
 
-mod atomic;
+mod atomicity;
 pub(crate) mod clocks;
-mod converged;
-mod durable;
-mod fenced;
-mod fresh;
+mod convergence;
+mod durability;
+mod failover;
+mod fencing;
 pub(crate) mod guarantee;
-pub(crate) mod healing;
+mod idempotency;
+mod isolation;
 mod leaders;
-mod linearizable;
-mod once;
-mod own;
+mod linearizability;
+pub(crate) mod liveness;
 pub(crate) mod panics;
 pub(crate) mod permits;
 pub(crate) mod redundancy;
-mod replaced;
 mod sessions;
+mod staleness;
 
 use std::collections::BTreeMap;
 
 use pliantdb_core::GroupId;
 
 use crate::clients::Contents;
-use crate::forcing::{Decisions, Owners};
+use crate::forced_failover::{Decisions, ForceRequests};
 use crate::history::History;
 use crate::scenario::Clocks;
-use crate::world::{Drift, Host, Moves, Told};
+use crate::world::{Drift, Host, Moves, NodeEvent};
 
-/// What a machine has of a group: the machine, how far it has applied the log, and a digest of its state.
+/// A replica's host, applied index and state digest.
 pub type Replica = (usize, u64, u64);
 
 type Check = fn(&Evidence<'_>) -> Result<(), String>;
 
-/// What was seen of a seed.
+/// The observations from one run.
 pub struct Evidence<'a> {
-    /// What clients asked and were answered.
+    /// The client operations and their results.
     pub history: &'a History,
-    /// How clocks run.
+    /// How the clocks behave.
     pub clocks: Clocks,
-    /// The machines, with how their clocks ran.
-    pub machines: &'a [Host],
-    /// Which clocks were found to be wrong.
+    /// The hosts, including the history of their clock rates.
+    pub hosts: &'a [Host],
+    /// The clock drifts that nodes reported.
     pub drifts: &'a [Drift],
-    /// Who trusts a clock that is wrong.
-    pub trusting: Option<&'a str>,
-    /// Whether a leader that is gone is replaced by itself.
-    pub is_automatic: bool,
-    /// What the cluster did not do in time when there were no faults.
-    pub stuck: Option<&'a healing::Stuck>,
-    /// A group that had less than was promised.
-    pub overstated: Option<&'a str>,
-    /// What owners asked to force.
-    pub owners: &'a Owners,
-    /// What was decided about groups that were forced.
+    /// The first case of a node that trusted a drifting clock.
+    pub trusted_drift: Option<&'a str>,
+    /// Whether automatic failover is enabled.
+    pub has_automatic_failover: bool,
+    /// What the cluster failed to do in time while there were no faults.
+    pub stuck: Option<&'a liveness::Stuck>,
+    /// The first violation of the published guarantee.
+    pub broken_guarantee: Option<&'a str>,
+    /// The forced failovers that the admin requested.
+    pub force_requests: &'a ForceRequests,
+    /// The forced failovers that were decided.
     pub decisions: &'a Decisions,
-    /// What was observed of moves.
+    /// The observations of moves.
     pub moves: &'a Moves,
-    /// What nodes told of.
-    pub told: &'a [Told],
-    /// Where replicas have applied different entries.
-    pub differing: &'a [String],
-    /// What is in each group at the end, on the machine that leads it.
+    /// The events that nodes emitted.
+    pub node_events: &'a [NodeEvent],
+    /// The log indexes at which replicas applied different entries.
+    pub divergences: &'a [String],
+    /// The final contents of each group, from its most advanced replica.
     pub contents: &'a BTreeMap<GroupId, Contents>,
-    /// What each machine has of each group at the end: how far it has applied the log, and a digest of its state.
+    /// The final state of each group's replicas.
     pub replicas: &'a BTreeMap<GroupId, Vec<Replica>>,
 }
 
-/// Something that does not hold.
+/// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// What should.
+    /// The invariant.
     pub invariant: &'static str,
-    /// What was seen instead.
-    pub seen: String,
+    /// What was observed.
+    pub details: String,
 }
 
-/// Everything that does not hold.
+/// Returns all violations.
 #[must_use]
 pub fn check(evidence: &Evidence<'_>) -> Vec<Violation> {
     let all: [(&'static str, Check); 16] = [
         (
-            "without faults a cluster comes to rest and answers",
-            healing::check,
+            "without faults the cluster settles and serves requests",
+            liveness::check,
         ),
         ("planned moves run only under a permit", permits::check),
-        ("a move never costs redundancy", redundancy::check),
-        ("what is published is given", guarantee::check),
+        ("a move never reduces redundancy", redundancy::check),
+        ("the published guarantee holds", guarantee::check),
+        ("no automatic failover happens during a switch", failover::check),
+        ("every object is linearizable", linearizability::check),
+        ("no acknowledged write is lost", durability::check),
+        ("transactions are atomic", atomicity::check),
+        ("a retried write is applied once", idempotency::check),
         (
-            "while a switch is open nobody is replaced by itself",
-            replaced::check,
+            "reads return only values written to the same database",
+            isolation::check,
         ),
-        (
-            "each object is as if there were one copy of it",
-            linearizable::check,
-        ),
-        ("nothing acknowledged is lost", durable::check),
-        ("a transaction is seen whole or not at all", atomic::check),
-        ("what is asked for twice is done once", once::check),
-        ("what is read of a database was written to it", own::check),
-        ("whoever wrote reads what was written", sessions::check),
-        ("what may be old is not older than was allowed", fresh::check),
-        ("a term of a life has one leader", leaders::check),
-        ("a life that is over acknowledges nothing", fenced::check),
-        ("all replicas have the same state", converged::check),
-        (
-            "a clock that is wrong is found out, and one that is right is not taken for wrong",
-            clocks::check,
-        ),
+        ("clients read their own writes", sessions::check),
+        ("stale reads stay within their bound", staleness::check),
+        ("each term has at most one leader", leaders::check),
+        ("a superseded incarnation acknowledges no writes", fencing::check),
+        ("replicas converge", convergence::check),
+        ("clock drift is detected, with no false positives", clocks::check),
     ];
     all.into_iter()
         .filter_map(|(invariant, check)| {
-            let seen = check(evidence).err()?;
-            Some(Violation { invariant, seen })
+            let details = check(evidence).err()?;
+            Some(Violation { invariant, details })
         })
         .collect()
 }

@@ -54,7 +54,7 @@ pub(crate) struct PermitMonitor {
     violation: Option<String>,
     /// The wall clocks of the meta leaders that have proposed an entry at each log index.
     proposed_at: BTreeMap<u64, Vec<u64>>,
-    /// The replicas that have only ever been wanted as targets of planned moves.
+    /// The replicas that exist only as targets of planned moves.
     targets: BTreeSet<(GroupId, ReplicaId)>,
     /// The close on a target's monotonic clock, by move id, the target's process and the closing time.
     deadlines: BTreeMap<(u64, u64, u64), Instant>,
@@ -108,7 +108,7 @@ impl PermitMonitor {
         });
     }
 
-    /// A machine has requested a chunk of a snapshot.
+    /// A host has requested a chunk of a snapshot.
     pub(crate) fn fetched(&mut self, machine: &Host, fetch: &Fetch, now: Time) {
         let Some(meta) = machine.process.as_ref().and_then(|process| process.node.meta()) else {
             return;
@@ -153,7 +153,7 @@ impl PermitMonitor {
                 .after(Duration::from_millis(closes_ms.saturating_sub(wall_ms)));
             let earliest = self
                 .deadlines
-                .entry((running.id, machine.life, closes_ms))
+                .entry((running.id, machine.generation, closes_ms))
                 .or_insert(deadline);
             *earliest = deadline.min(*earliest);
             local.monotonic >= *earliest
@@ -161,7 +161,7 @@ impl PermitMonitor {
         wall_ms >= permit.not_before_ms.unwrap_or(0) && !has_closed
     }
 
-    /// A machine has taken a tick. If it leads the meta group, it must roll back the moves whose permit has closed.
+    /// A host has ticked. If it leads the meta group, it must roll back the moves whose permit has closed.
     pub(crate) fn ticked(&mut self, machine: &Host, now: Time) {
         let Some(node) = machine.process.as_ref().map(|process| &process.node) else {
             return;

@@ -1,4 +1,4 @@
-//! A move never costs redundancy: its target votes only once it has data, the number of wanted voters does not fall
+//! A move never reduces redundancy: its target votes only once it has data, the number of desired voters does not fall
 //! below the replication factor, and the source keeps its replica for as long as it votes.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,23 +18,23 @@ pub(super) fn check(evidence: &Evidence<'_>) -> Result<(), String> {
     evidence.moves.redundancy.violation.clone().map_or(Ok(()), Err)
 }
 
-/// Watches the wanted voters and the replicas on disk as they change.
+/// Watches the desired voters and the replicas on disk as they change.
 #[derive(Default)]
 pub(crate) struct RedundancyMonitor {
     violation: Option<String>,
     /// The replicas that have held data.
     filled: BTreeSet<Replica>,
-    /// The replicas that a move has taken out of the wanted voters.
+    /// The replicas that a move has removed from the desired voters.
     sources: BTreeSet<Replica>,
-    /// The replica that each machine was last seen to have of each group.
+    /// The last seen replica of each group on each host.
     held: BTreeMap<(usize, GroupId), Replica>,
     /// The newest configuration that any replica has applied.
     configs: BTreeMap<(GroupId, Incarnation), GroupConfig>,
 }
 
 impl RedundancyMonitor {
-    /// These are the replicas on a machine now.
-    pub(crate) fn saw(&mut self, host: usize, replicas: &[ReplicaReport]) {
+    /// Records a host's current replicas.
+    pub(crate) fn observe(&mut self, host: usize, replicas: &[ReplicaReport]) {
         for report in replicas.iter().filter(|report| report.group != META) {
             let replica = (report.group, report.incarnation, report.replica);
             self.held.insert((host, report.group), replica);
@@ -72,11 +72,11 @@ impl RedundancyMonitor {
             let mut added = new.voters.difference(&old.voters);
             let problem = match added.find(|node| !replica(node).is_some_and(is_usable)) {
                 Some(node) => format!("the replica on node {node} is empty"),
-                None if is_short(*group, (before, old), (after, new)) => "they are too few".to_owned(),
+                None if is_short(*group, (before, old), (after, new)) => "too few remain".to_owned(),
                 None => continue,
             };
             self.violation.get_or_insert(format!(
-                "the wanted voters of group {group} changed from {:?} to {:?} at {} ms, but {problem}",
+                "the desired voters of group {group} changed from {:?} to {:?} at {} ms, but {problem}",
                 old.voters,
                 new.voters,
                 now / MS
@@ -84,7 +84,7 @@ impl RedundancyMonitor {
         }
     }
 
-    /// A machine deletes its replica of a group. `meta` is that machine's state of the meta group.
+    /// A host deletes its replica of a group. `meta` is that host's state of the meta group.
     pub(crate) fn destroyed(&mut self, host: usize, group: GroupId, meta: &Meta, now: Time) {
         let Some(held @ (_, incarnation, replica)) = self.held.remove(&(host, group)) else {
             return;
@@ -102,14 +102,14 @@ impl RedundancyMonitor {
             .filter(|members| members.voters.contains(&replica) || members.outgoing.contains(&replica));
         if let Some(members) = members.filter(|_| is_moved_away) {
             self.violation.get_or_insert(format!(
-                "machine {host} deleted replica {replica} of group {group} at {} ms, although it votes in {members:?}",
+                "host {host} deleted replica {replica} of group {group} at {} ms, although it votes in {members:?}",
                 now / MS
             ));
         }
     }
 }
 
-/// Whether a group has lost a wanted voter that it needs. Removing a lost node and undoing a promotion do not count.
+/// Whether a group has lost a desired voter that it needs. Removing a lost node and undoing a promotion do not count.
 fn is_short(
     group: GroupId,
     (before, old): (&Meta, &GroupRecord),

@@ -1,33 +1,38 @@
-//! Whoever wrote reads what was written, or something later, on any machine.
+//! Read-your-writes: on any host, a client reads its own write or a later one.
 
 use std::collections::BTreeMap;
 
 use super::Evidence;
-use crate::history::{Asked, Came, Object, Value};
+use crate::history::{Completion, Invocation, Object, Value};
 
 pub(super) fn check(evidence: &Evidence<'_>) -> Result<(), String> {
     let history = evidence.history;
-    // Where in the log each value was written, as far as is known.
+    // The log index at which each value was written, if known.
     let mut written: BTreeMap<(Object, Value), u64> = BTreeMap::new();
     for operation in &history.operations {
-        if let (Asked::Write(value) | Asked::Exchange { to: value, .. }, Came::Done, Some(at)) =
-            (&operation.asked, &operation.came, operation.at)
+        if let (
+            Invocation::Write(value) | Invocation::CompareAndSwap { to: value, .. },
+            Completion::Done,
+            Some(at),
+        ) = (&operation.invocation, &operation.completion, operation.at)
         {
             written.insert((operation.object, *value), at.index);
         }
     }
-    // What each client has written last.
+    // The index of each client's last write.
     let mut own = BTreeMap::new();
     for operation in &history.operations {
         let Some(at) = operation.at else {
             continue;
         };
         let key = (operation.client, operation.object, at.incarnation);
-        match (&operation.asked, &operation.came) {
-            (Asked::Write(_) | Asked::Exchange { .. }, Came::Done) if !operation.is_asked_again => {
+        match (&operation.invocation, &operation.completion) {
+            (Invocation::Write(_) | Invocation::CompareAndSwap { .. }, Completion::Done)
+                if !operation.is_retried =>
+            {
                 own.insert(key, at.index);
             }
-            (Asked::ReadAtLeast { .. }, Came::Value(value)) => {
+            (Invocation::ReadAtLeast { .. }, Completion::Value(value)) => {
                 let found = match value {
                     0 => Some(0),
                     value => written.get(&(operation.object, *value)).copied(),
@@ -36,7 +41,7 @@ pub(super) fn check(evidence: &Evidence<'_>) -> Result<(), String> {
                     && found < *own
                 {
                     return Err(format!(
-                        "a client wrote at {own} and then read what was written at {found}: {operation:?}"
+                        "a client wrote at index {own} and then read the value from index {found}: {operation:?}"
                     ));
                 }
             }

@@ -1,4 +1,4 @@
-//! A machine's clocks, which run as they like.
+//! A host's monotonic clock and wall clock, which may drift and jump.
 
 use pliantdb_cluster::{Instant, Now};
 use rand::RngExt;
@@ -6,94 +6,94 @@ use rand::rngs::StdRng;
 
 use super::{MS, Time};
 
-/// When the world begins, in milliseconds since the Unix epoch.
-pub(super) const BEGINNING_MS: i64 = 1_800_000_000_000;
-/// The rate of a clock that is right.
+/// The start of the simulation, in milliseconds since the Unix epoch.
+pub(super) const START_MS: i64 = 1_800_000_000_000;
+/// The rate of an exact clock.
 pub(super) const MILLION: u64 = 1_000_000;
 
-/// A machine's clocks.
+/// A host's clocks.
 #[derive(Debug, Clone)]
 pub struct Clock {
-    /// Since when the steady clock runs how fast, in parts per million of true time; from the first to the last change.
+    /// Each rate of the monotonic clock with its start time, oldest first. Rates are in parts per million of true time.
     rates: Vec<(Time, u64)>,
-    /// What it showed at the last change.
-    shown: u64,
-    /// By how much the wall is wrong, in milliseconds.
+    /// The monotonic clock's reading at the last rate change.
+    last_reading: u64,
+    /// The wall clock's error, in milliseconds.
     pub wall_error_ms: i64,
 }
 
 impl Clock {
-    /// Clocks that run wrong by up to `drift_ppm`.
-    pub fn new(random: &mut StdRng, drift_ppm: u32) -> Self {
-        let rate = rate_within(random, drift_ppm);
+    /// Creates clocks that drift by up to `drift_ppm`.
+    pub fn new(rng: &mut StdRng, drift_ppm: u32) -> Self {
+        let rate = rate_within(rng, drift_ppm);
         Self {
             rates: vec![(0, rate)],
-            shown: random.random_range(0..1 << 50),
-            wall_error_ms: random.random_range(-200..200),
+            last_reading: rng.random_range(0..1 << 50),
+            wall_error_ms: rng.random_range(-200..200),
         }
     }
 
-    /// Lets the steady clock run otherwise from now on.
+    /// Changes the rate of the monotonic clock.
     pub fn set_rate(&mut self, now: Time, rate: u64) {
-        self.shown = self.now(now).monotonic.nanos();
+        self.last_reading = self.now(now).monotonic.nanos();
         match self.rates.last_mut().filter(|(since, _)| *since == now) {
             Some(last) => last.1 = rate,
             None => self.rates.push((now, rate)),
         }
     }
 
-    /// Since when it runs how fast, in parts per million of true time; from the first to the last change.
+    /// Each rate with its start time, oldest first. Rates are in parts per million of true time.
     #[must_use]
     pub fn rates(&self) -> &[(Time, u64)] {
         &self.rates
     }
 
-    /// Since when it runs as it does, and how fast.
+    /// The start time and value of the current rate.
     #[must_use]
     pub fn rate(&self) -> (Time, u64) {
         self.rates.last().copied().unwrap_or((0, MILLION))
     }
 
-    /// What they show.
+    /// Reads both clocks at a true time.
     #[must_use]
     pub fn now(&self, now: Time) -> Now {
-        let wall = BEGINNING_MS + (now / MS) as i64 + self.wall_error_ms;
+        let wall = START_MS + (now / MS) as i64 + self.wall_error_ms;
         let (since, rate) = self.rate();
-        let passed = u128::from(now - since) * u128::from(rate) / u128::from(MILLION);
+        let elapsed = u128::from(now - since) * u128::from(rate) / u128::from(MILLION);
         Now {
-            monotonic: Instant::from_nanos(self.shown + passed as u64),
+            monotonic: Instant::from_nanos(self.last_reading + elapsed as u64),
             wall_ms: wall.max(0) as u64,
         }
     }
 
-    /// How long it truly is until the steady clock has counted so many nanoseconds.
+    /// The true time that it takes the monotonic clock to advance by `nanos`.
     #[must_use]
     pub fn true_duration(&self, nanos: u64) -> Time {
         (u128::from(nanos) * u128::from(MILLION) / u128::from(self.rate().1)) as u64 + 1
     }
 }
 
-/// How a clock begins to run.
+/// The kind of rate to give a clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Turn {
-    /// Not more wrong than it may be.
-    Right,
-    /// Slower than it may be.
+pub enum ClockRate {
+    /// Within the drift bound.
+    Normal,
+    /// Slower than the bound allows.
     Slow,
-    /// Faster than it may be.
+    /// Faster than the bound allows.
     Fast,
 }
 
-/// How fast a clock runs that is wrong by up to `drift_ppm`.
-pub fn rate_within(random: &mut StdRng, drift_ppm: u32) -> u64 {
+/// A random rate that drifts by at most `drift_ppm`.
+pub fn rate_within(rng: &mut StdRng, drift_ppm: u32) -> u64 {
     let drift = u64::from(drift_ppm);
-    random.random_range(MILLION - drift..=MILLION + drift)
+    rng.random_range(MILLION - drift..=MILLION + drift)
 }
 
-/// By how much one runs wrong that is out of bound: 3 to 35 %.
-pub fn wild_drift(random: &mut StdRng) -> u64 {
-    match random.random_bool(0.5) {
-        true => random.random_range(30_000..200_000),
-        false => random.random_range(200_000..350_000),
+/// A random out-of-bounds drift of 3 to 35 %.
+pub fn excessive_drift(rng: &mut StdRng) -> u64 {
+    match rng.random_bool(0.5) {
+        true => rng.random_range(30_000..200_000),
+        false => rng.random_range(200_000..350_000),
     }
 }

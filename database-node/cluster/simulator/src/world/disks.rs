@@ -1,19 +1,19 @@
-//! What disks and appliers do, and how long it takes them.
+//! Simulates the work and latency of disks and appliers.
 
 use pliantdb_cluster::Input;
 use pliantdb_cluster::applier::Task;
 use rand::RngExt;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Happening, MS, World};
+use super::{MS, SimEvent, World};
 
 impl World {
-    /// Gives the disk what waits, if it is idle.
+    /// Starts writing the pending batches, if the disk is idle.
     pub(super) fn write(&mut self, host: usize) {
         let Some(machine) = self.hosts.get_mut(host) else {
             return;
         };
-        let (log, slowness, life) = (machine.log.clone(), machine.disk_slowness, machine.life);
+        let (log, slowness, generation) = (machine.log.clone(), machine.disk_slowness, machine.generation);
         let Some(process) = machine.process.as_mut() else {
             return;
         };
@@ -22,18 +22,29 @@ impl World {
         }
         match process.begin_write(&log) {
             Ok(number) => {
-                let delay = self.random.random_range(200_000..3 * MS) * slowness;
-                self.schedule(delay, Happening::DiskDone { host, life, number });
+                let delay = self.rng.random_range(200_000..3 * MS) * slowness;
+                self.schedule(
+                    delay,
+                    SimEvent::DiskDone {
+                        host,
+                        generation,
+                        number,
+                    },
+                );
             }
             Err(error) => {
-                self.say(|| format!("machine {host} cannot write its log: {error}"));
+                self.log(|| format!("host {host} cannot write its log: {error}"));
                 self.crash(host);
             }
         }
     }
 
-    pub(super) fn disk_done(&mut self, host: usize, life: u64, number: u64) {
-        let Some(machine) = self.hosts.get_mut(host).filter(|machine| machine.life == life) else {
+    pub(super) fn disk_done(&mut self, host: usize, generation: u64, number: u64) {
+        let Some(machine) = self
+            .hosts
+            .get_mut(host)
+            .filter(|machine| machine.generation == generation)
+        else {
             return;
         };
         let log = machine.log.clone();
@@ -44,7 +55,14 @@ impl World {
             return self.crash(host);
         }
         if self
-            .waits(host, Happening::DiskDone { host, life, number })
+            .unless_stalled(
+                host,
+                SimEvent::DiskDone {
+                    host,
+                    generation,
+                    number,
+                },
+            )
             .is_none()
         {
             if let Some(process) = self.process(host) {
@@ -56,12 +74,12 @@ impl World {
         self.write(host);
     }
 
-    /// Lets the applier begin its next task, if it is idle.
-    pub(super) fn work(&mut self, host: usize) {
+    /// Starts the applier's next task, if the applier is idle.
+    pub(super) fn start_next_task(&mut self, host: usize) {
         let Some(machine) = self.hosts.get_mut(host) else {
             return;
         };
-        let life = machine.life;
+        let generation = machine.generation;
         let Some(process) = machine.process.as_mut() else {
             return;
         };
@@ -69,20 +87,24 @@ impl World {
             return;
         }
         process.is_applying = true;
-        let slow = self.random.random_bool(self.slow_tasks);
+        let slow = self.rng.random_bool(self.slow_tasks);
         let delay = match slow {
-            true => self.random.random_range(MS..200 * MS),
-            false => self.random.random_range(10_000..500_000),
+            true => self.rng.random_range(MS..200 * MS),
+            false => self.rng.random_range(10_000..500_000),
         };
-        self.schedule(delay, Happening::Apply { host, life });
+        self.schedule(delay, SimEvent::Apply { host, generation });
     }
 
-    pub(super) fn apply(&mut self, host: usize, life: u64) {
+    pub(super) fn apply(&mut self, host: usize, generation: u64) {
         let is_alive = self
             .hosts
             .get(host)
-            .is_some_and(|machine| machine.life == life && machine.process.is_some());
-        if !is_alive || self.waits(host, Happening::Apply { host, life }).is_none() {
+            .is_some_and(|machine| machine.generation == generation && machine.process.is_some());
+        if !is_alive
+            || self
+                .unless_stalled(host, SimEvent::Apply { host, generation })
+                .is_none()
+        {
             return;
         }
         let Some(process) = self.process(host) else {
@@ -92,7 +114,7 @@ impl World {
         let Some(task) = process.tasks.pop_front() else {
             return;
         };
-        self.note_applied(host, &task);
+        self.record_applied(host, &task);
         let Some(process) = self.process(host) else {
             return;
         };
@@ -106,20 +128,20 @@ impl World {
         if let Some(pliantdb_cluster::applier::TaskResult::Failed { error, .. }) = &done
             && matches!(error, pliantdb_storage::StorageError::Commit(_))
         {
-            // What a store that cannot write has done only recovery can tell.
-            self.say(|| format!("machine {host} cannot write its state: {error}"));
-            self.notice_failed(host, installing);
+            // After a failed commit, only recovery can determine the store's state.
+            self.log(|| format!("host {host} cannot write its state: {error}"));
+            self.observe_disk_failure(host, installing);
             return self.crash(host);
         }
         if let Some(done) = done {
-            self.notice_done(host, &done);
+            self.observe_done(host, &done);
             self.step(host, Input::Done(done));
         }
-        self.work(host);
+        self.start_next_task(host);
     }
 
-    /// Notes which entry each replica applies where.
-    fn note_applied(&mut self, host: usize, task: &Task) {
+    /// Records the entries that a replica applies, and detects divergence.
+    fn record_applied(&mut self, host: usize, task: &Task) {
         let Task::Apply { group, entries } = task else {
             return;
         };
@@ -128,9 +150,9 @@ impl World {
             return;
         };
         for entry in entries {
-            self.say(|| {
+            self.log(|| {
                 format!(
-                    "machine {host} applies {group} {} {} {:?} {:?}",
+                    "host {host} applies {group} {} {} {:?} {:?}",
                     entry.index,
                     entry.term,
                     entry.command.as_ref().map(|command| command.timestamp),
@@ -141,13 +163,13 @@ impl World {
             let key = (*group, incarnation, entry.index);
             let (term, other, known) = *self.applied.entry(key).or_insert((entry.term, host, digest));
             if (term, known) != (entry.term, digest) {
-                let differs = format!(
-                    "machines {other} and {host} apply different entries {} of group {group} in {incarnation}, of \
-                     terms {term} and {}",
+                let divergence = format!(
+                    "hosts {other} and {host} applied different entries at index {} of group {group} in \
+                     {incarnation}, with terms {term} and {}",
                     entry.index, entry.term
                 );
-                self.say(|| differs.clone());
-                self.differing.push(differs);
+                self.log(|| divergence.clone());
+                self.divergences.push(divergence);
             }
         }
     }

@@ -1,4 +1,4 @@
-//! A machine: its disks and clocks, and the process that runs on it.
+//! A host: its disks, its clocks and its process.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -15,32 +15,32 @@ use rand::rngs::StdRng;
 
 use super::{Clock, Time};
 
-/// A machine.
+/// A simulated host.
 pub struct Host {
     index: usize,
-    /// The disk that has the log.
+    /// The disk that stores the log.
     pub log: Arc<MemoryStore>,
-    /// The disk that has the state.
+    /// The disk that stores the state.
     pub state: Arc<MemoryStore>,
     /// Its clocks.
     pub clock: Clock,
-    /// The node that it is.
+    /// Its node ID, once it has joined.
     pub node: Option<NodeId>,
-    /// What it asks to join with.
+    /// The token of its join request.
     pub token: Option<u128>,
-    /// Counts its starts, so that what was meant for a process does not reach the next.
-    pub life: u64,
+    /// Changes with every start and crash, so that events for one process do not reach the next.
+    pub generation: u64,
     /// When its process was started.
     pub started: Time,
-    /// What runs on it.
+    /// Its process, if it is up.
     pub process: Option<Process>,
-    /// Until when its process stands still.
-    pub stands_until: Time,
-    /// Whether there is little room on its disks.
-    pub is_space_short: bool,
+    /// The time until which its process is stalled.
+    pub stalled_until: Time,
+    /// Whether its disks are low on space.
+    pub is_low_on_space: bool,
     /// How many times slower than usual its disk is.
     pub disk_slowness: u64,
-    /// How many disks it had.
+    /// The number of disks that it has had.
     disks: u64,
 }
 
@@ -50,52 +50,54 @@ pub struct Process {
     pub node: Node<MemoryStore>,
     /// Its applier.
     pub applier: Applier<MemoryStore>,
-    /// What the disk is to write next.
+    /// The batches waiting to be written.
     pub to_write: VecDeque<(u64, Batch, bool)>,
     /// Whether the disk is writing.
     pub is_writing: bool,
     must_sync: bool,
-    /// What the applier is to do next.
+    /// The applier's pending tasks.
     pub tasks: VecDeque<Task>,
-    /// Whether the applier is at work.
+    /// Whether the applier is busy.
     pub is_applying: bool,
-    /// Whether it has taken something of which it has yet to look at what follows.
-    pub is_gathering: bool,
+    /// Whether it has batched inputs whose outputs have not been collected.
+    pub is_batching: bool,
     /// When its sizes and free space are next measured.
     pub(super) next_measurement: Time,
-    /// What it has published for readers who do not ask it.
-    standings: BTreeMap<GroupId, LeaseState>,
+    /// The lease states that it has published for readers that bypass the node.
+    lease_states: BTreeMap<GroupId, LeaseState>,
 }
 
 impl Process {
-    /// What the node gives, once what it has published is up to date.
-    pub fn give(&mut self, now: Now) -> Vec<Output> {
+    /// Collects the node's outputs, and updates the published lease states.
+    pub fn take_outputs(&mut self, now: Now) -> Vec<Output> {
         let outputs = self.node.take_outputs(now);
-        for (group, standing) in self.node.take_lease_states(now) {
-            match standing {
-                Some(standing) => self.standings.insert(group, standing),
-                None => self.standings.remove(&group),
+        for (group, lease_state) in self.node.take_lease_states(now) {
+            match lease_state {
+                Some(lease_state) => self.lease_states.insert(group, lease_state),
+                None => self.lease_states.remove(&group),
             };
         }
         outputs
     }
 
-    /// The answer that can be had without asking the node.
+    /// Responds from the published lease state, if possible.
     #[must_use]
-    pub fn published(&self, now: Now, ask: &NodeRequest) -> Option<NodeResponse> {
-        let NodeRequest::ReadBarrier { group, freshness } = ask else {
+    pub fn respond_from_lease(&self, now: Now, request: &NodeRequest) -> Option<NodeResponse> {
+        let NodeRequest::ReadBarrier { group, freshness } = request else {
             return None;
         };
-        let standing = self.standings.get(group)?;
+        let lease_state = self.lease_states.get(group)?;
         let at = match freshness {
-            Freshness::Linearizable => standing.applied_read_index(now.monotonic),
-            Freshness::AtLeast(mark) => Some(*mark).filter(|mark| standing.has_applied(*mark)),
+            Freshness::Linearizable => lease_state.applied_read_index(now.monotonic),
+            Freshness::AtLeast(position) => {
+                Some(*position).filter(|position| lease_state.has_applied(*position))
+            }
             _ => None,
         };
         at.map(|at| NodeResponse::Ready { at })
     }
 
-    /// Gives the disk all that waits, as one sync.
+    /// Writes all pending batches, to be covered by one sync.
     pub fn begin_write(&mut self, log: &MemoryStore) -> Result<u64, StoreError> {
         let mut last = 0;
         self.must_sync = false;
@@ -108,7 +110,7 @@ impl Process {
         Ok(last)
     }
 
-    /// The disk is done.
+    /// Completes the write, and syncs if a batch requires it.
     pub fn end_write(&mut self, log: &MemoryStore) -> Result<(), StoreError> {
         self.is_writing = false;
         match self.must_sync {
@@ -119,19 +121,19 @@ impl Process {
 }
 
 impl Host {
-    pub(super) fn new(index: usize, random: &mut StdRng, drift_ppm: u32) -> Self {
+    pub(super) fn new(index: usize, rng: &mut StdRng, drift_ppm: u32) -> Self {
         Self {
             index,
             log: Arc::default(),
             state: Arc::default(),
-            clock: Clock::new(random, drift_ppm),
+            clock: Clock::new(rng, drift_ppm),
             node: None,
             token: None,
-            life: 0,
+            generation: 0,
             started: 0,
             process: None,
-            stands_until: 0,
-            is_space_short: false,
+            stalled_until: 0,
+            is_low_on_space: false,
             disk_slowness: 1,
             disks: 1,
         }
@@ -143,7 +145,7 @@ impl Host {
         self.process.is_some()
     }
 
-    /// What the node on it would be called.
+    /// The name of the node on this host.
     fn name(&self) -> String {
         format!("machine-{}-disk-{}", self.index, self.disks)
     }
@@ -155,8 +157,8 @@ impl Host {
         timing: Timing,
         limits: Limits,
     ) -> anyhow::Result<()> {
-        self.life += 1;
-        self.stands_until = 0;
+        self.generation += 1;
+        self.stalled_until = 0;
         self.started = now;
         let settings = Settings {
             name: self.name(),
@@ -167,7 +169,7 @@ impl Host {
             limits,
         };
         let (applier, found) = Applier::open(Arc::clone(&self.state), settings.apply_version, ())?;
-        #[allow(unused_mut, reason = "only a planted mistake changes it")]
+        #[allow(unused_mut, reason = "only a seeded bug mutates it")]
         let mut applier = applier;
         applier.skew_ms = self.index as u64;
         let node = Node::open(settings, Arc::clone(&self.log), found, self.clock.now(now))?;
@@ -179,24 +181,24 @@ impl Host {
             must_sync: false,
             tasks: VecDeque::new(),
             is_applying: false,
-            is_gathering: false,
+            is_batching: false,
             next_measurement: now,
-            standings: BTreeMap::new(),
+            lease_states: BTreeMap::new(),
         });
         Ok(())
     }
 
-    /// The power goes: of what was not synced about this share survives, from its beginning.
+    /// Simulates a power loss. About the first `share` of the unsynced writes survives.
     pub(super) fn crash(&mut self, share: f64) {
         self.process = None;
-        self.life += 1;
+        self.generation += 1;
         for disk in [&self.log, &self.state] {
             let kept = (disk.unsynced() as f64 * share).floor() as usize;
             disk.crash_keeping(kept);
         }
     }
 
-    /// Leaves the identity and what is known of the meta group.
+    /// Wipes the disks, except for the node's identity and its state of the meta group.
     pub(super) fn wipe_groups(&mut self) {
         let kept = Arc::new(MemoryStore::default());
         let mut batch = Batch::default();
@@ -214,7 +216,7 @@ impl Host {
                 }
             }
         }
-        // A store in memory that is not full takes everything.
+        // A write to an in-memory store without an injected fault cannot fail.
         let _ = kept.write(&batch, Durability::Synced);
         (self.log, self.state) = (kept, Arc::default());
     }

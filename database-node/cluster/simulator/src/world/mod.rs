@@ -1,14 +1,14 @@
-//! Machines, the network between them, and time.
+//! Hosts, the network between them, and virtual time.
 
 mod clock;
-mod deciding;
+mod decisions;
 mod disks;
-mod happening;
+mod event;
 mod host;
-mod machines;
+mod lifecycle;
 mod moves;
 mod network;
-mod noticing;
+mod observations;
 mod usage;
 
 use std::cmp::Reverse;
@@ -23,17 +23,17 @@ use rand::{RngExt, SeedableRng};
 use xxhash_rust::xxh3::Xxh3;
 
 use clock::MILLION;
-pub use clock::{Clock, Turn};
-use deciding::Deciding;
-pub use happening::Happening;
-use happening::Scheduled;
+pub use clock::{Clock, ClockRate};
+use decisions::DecisionTracker;
+use event::Scheduled;
+pub use event::SimEvent;
 pub use host::{Host, Process};
 pub(crate) use moves::started;
 pub use moves::{MoveEvent, Moves};
 pub use network::Network;
-use noticing::Noticed;
+use observations::Observations;
 
-/// Nanoseconds of true time since the world began.
+/// Nanoseconds of true time since the start of the simulation.
 pub type Time = u64;
 
 /// A millisecond.
@@ -41,82 +41,82 @@ pub const MS: Time = 1_000_000;
 /// A second.
 pub const SECOND: Time = 1_000 * MS;
 
-/// Something that a node told of.
+/// An event that a node emitted.
 #[derive(Debug, Clone)]
-pub struct Told {
-    /// When.
+pub struct NodeEvent {
+    /// The true time.
     pub at: Time,
-    /// On which machine.
+    /// The node's host.
     pub host: usize,
-    /// What.
+    /// The event.
     pub event: Event,
 }
 
-/// A node has found the clock of another to run out of bound.
+/// A node's report that another node's clock drifts out of bounds.
 #[derive(Debug, Clone)]
 pub struct Drift {
-    /// When.
+    /// The true time.
     pub at: Time,
-    /// On which machine.
+    /// The reporting host.
     pub by: usize,
-    /// That of which machine.
+    /// The host whose clock drifts.
     pub of: usize,
-    /// By how much, in parts per million.
+    /// The drift, in parts per million.
     pub ppm: i64,
 }
 
-/// Everything there is.
+/// The complete simulated environment.
 pub struct World {
     now: Time,
     queue: BinaryHeap<Reverse<Scheduled>>,
     scheduled: u64,
-    /// The machines.
+    /// The hosts.
     pub hosts: Vec<Host>,
     /// The network between them.
     pub network: Network,
-    /// The share of all tasks that take an applier long, up to 200 ms.
+    /// The fraction of applier tasks that are slow, taking up to 200 ms.
     pub slow_tasks: f64,
-    /// Chance.
-    pub random: StdRng,
-    /// Who has which node.
+    /// The seeded RNG.
+    pub rng: StdRng,
+    /// The host of each node.
     nodes: BTreeMap<NodeId, usize>,
     joiners: BTreeMap<u128, usize>,
-    /// What nodes told of.
-    pub told: Vec<Told>,
-    /// Which clocks were found to be wrong.
+    /// The events that nodes emitted.
+    pub node_events: Vec<NodeEvent>,
+    /// The clock drifts that nodes reported.
     pub drifts: Vec<Drift>,
-    /// By group, life and index: which entry was applied, and by whom first.
+    /// By group, incarnation and index: the term, host and digest of the entry that was applied first.
     applied: BTreeMap<(GroupId, Incarnation, u64), (u64, usize, u64)>,
-    /// Where replicas have applied different entries.
-    pub differing: Vec<String>,
-    /// What has been observed of moves.
+    /// The log indexes at which replicas applied different entries.
+    pub divergences: Vec<String>,
+    /// The observations of moves.
     pub moves: Moves,
     /// The highest apply version that processes announce from their next start.
     pub max_apply_version: u16,
-    noticed: Noticed,
-    deciding: Deciding,
+    observations: Observations,
+    decision_tracker: DecisionTracker,
     drift_ppm: u32,
     timing: Timing,
-    /// How many of a thousand inputs wait for others that are taken with them, and chance of its own for that.
-    gathered: (u32, StdRng),
+    /// How many of a thousand inputs are batched with later ones, and a separate RNG for that choice.
+    batching: (u32, StdRng),
     hash: Xxh3,
-    /// How much has happened.
-    pub happened: u64,
-    /// Whether to print what happens.
-    pub is_loud: bool,
+    /// The number of events processed.
+    pub events: u64,
+    /// Whether to print every event.
+    pub is_verbose: bool,
 }
 
 impl World {
-    /// Machines that are switched off.
+    /// Creates a world whose hosts are all down.
     #[must_use]
     pub fn new(seed: u64, hosts: usize, drift_ppm: u32) -> Self {
-        let mut random = StdRng::seed_from_u64(seed ^ 0x5eed_0000);
+        let mut rng = StdRng::seed_from_u64(seed ^ 0x5eed_0000);
         let timing = Timing::default();
-        // In two of three seeds each is looked at alone.
-        let mut gathering = StdRng::seed_from_u64(seed ^ 0x6a74_6e67);
-        let gathered = [0, 0, 700][gathering.random_range(0..3)];
+        // Two of three seeds process each input on its own.
+        let mut batching_rng = StdRng::seed_from_u64(seed ^ 0x6a74_6e67);
+        let batching = [0, 0, 700][batching_rng.random_range(0..3)];
         let hosts = (0..hosts)
-            .map(|index| Host::new(index, &mut random, drift_ppm))
+            .map(|index| Host::new(index, &mut rng, drift_ppm))
             .collect();
         Self {
             now: 0,
@@ -125,33 +125,33 @@ impl World {
             hosts,
             network: Network::default(),
             slow_tasks: 0.02,
-            random,
+            rng,
             nodes: BTreeMap::new(),
             joiners: BTreeMap::new(),
-            told: Vec::new(),
+            node_events: Vec::new(),
             drifts: Vec::new(),
             applied: BTreeMap::new(),
-            differing: Vec::new(),
+            divergences: Vec::new(),
             moves: Moves::default(),
             max_apply_version: u16::MAX,
-            noticed: Noticed::default(),
-            deciding: Deciding::default(),
+            observations: Observations::default(),
+            decision_tracker: DecisionTracker::default(),
             drift_ppm,
             timing,
-            gathered: (gathered, gathering),
+            batching: (batching, batching_rng),
             hash: Xxh3::new(),
-            happened: 0,
-            is_loud: false,
+            events: 0,
+            is_verbose: false,
         }
     }
 
-    /// Lets the clocks of one machine, or of some, run wrong by more than leases allow for.
-    pub fn let_clocks_run_wild(&mut self) {
-        let one = self.random.random_range(0..self.hosts.len());
+    /// Makes the clocks of one or more hosts drift more than leases tolerate.
+    pub fn start_clock_drift(&mut self) {
+        let one = self.rng.random_range(0..self.hosts.len());
         for (host, machine) in self.hosts.iter_mut().enumerate() {
-            if host == one || self.random.random_bool(0.3) {
-                let drift = clock::wild_drift(&mut self.random);
-                let rate = match self.random.random_bool(0.5) {
+            if host == one || self.rng.random_bool(0.3) {
+                let drift = clock::excessive_drift(&mut self.rng);
+                let rate = match self.rng.random_bool(0.5) {
                     true => MILLION + drift,
                     false => MILLION - drift,
                 };
@@ -160,17 +160,17 @@ impl World {
         }
     }
 
-    /// Lets the steady clock of a machine run otherwise from now on.
-    pub fn turn_clock(&mut self, host: usize, turn: Turn) {
-        let rate = match turn {
-            Turn::Right => clock::rate_within(&mut self.random, self.drift_ppm),
-            Turn::Slow => MILLION - clock::wild_drift(&mut self.random),
-            Turn::Fast => MILLION + clock::wild_drift(&mut self.random),
+    /// Changes the rate of a host's monotonic clock.
+    pub fn set_clock_rate(&mut self, host: usize, kind: ClockRate) {
+        let rate = match kind {
+            ClockRate::Normal => clock::rate_within(&mut self.rng, self.drift_ppm),
+            ClockRate::Slow => MILLION - clock::excessive_drift(&mut self.rng),
+            ClockRate::Fast => MILLION + clock::excessive_drift(&mut self.rng),
         };
         if let Some(machine) = self.hosts.get_mut(host) {
             machine.clock.set_rate(self.now, rate);
         }
-        self.say(|| format!("the steady clock of machine {host} runs at {rate} ppm from now on"));
+        self.log(|| format!("the monotonic clock of host {host} now runs at {rate} ppm of true time"));
     }
 
     /// The true time.
@@ -182,105 +182,115 @@ impl World {
     /// What a correct wall clock shows.
     #[must_use]
     pub fn true_wall_ms(&self) -> u64 {
-        clock::BEGINNING_MS as u64 + self.now / MS
+        clock::START_MS as u64 + self.now / MS
     }
 
-    /// A digest of all that has happened.
+    /// A digest of all events so far.
     #[must_use]
     pub fn digest(&self) -> u64 {
         self.hash.digest()
     }
 
-    /// Says something, if anybody wants to hear it.
-    pub fn say(&self, what: impl FnOnce() -> String) {
-        if self.is_loud {
-            #[allow(clippy::print_stderr, reason = "asked for, to understand a seed")]
+    /// Prints a message in verbose mode.
+    pub fn log(&self, message: impl FnOnce() -> String) {
+        if self.is_verbose {
+            #[allow(clippy::print_stderr, reason = "verbose output for debugging a seed")]
             {
-                eprintln!("{:>9.3} ms  {}", self.now as f64 / MS as f64, what());
+                eprintln!("{:>9.3} ms  {}", self.now as f64 / MS as f64, message());
             }
         }
     }
 
-    /// Lets something happen after a while.
-    pub fn schedule(&mut self, after: Time, what: Happening) {
+    /// Schedules an event after a delay.
+    pub fn schedule(&mut self, after: Time, event: SimEvent) {
         self.scheduled += 1;
         self.queue.push(Reverse(Scheduled {
             at: self.now + after,
             number: self.scheduled,
-            what,
+            event,
         }));
     }
 
-    /// What happens next: what concerns nobody else than a machine has happened already.
-    pub fn next(&mut self, until: Time) -> Option<Happening> {
+    /// Processes host-internal events up to `until`, and returns the first event that the caller must handle.
+    pub fn next(&mut self, until: Time) -> Option<SimEvent> {
         loop {
-            if let Some(stepped) = self.noticed.steps.pop_front() {
-                return Some(Happening::Stepped(stepped));
+            if let Some(observed) = self.observations.steps.pop_front() {
+                return Some(SimEvent::Step(observed));
             }
             if self.queue.peek().is_none_or(|next| next.0.at > until) {
                 self.now = self.now.max(until);
                 return None;
             }
-            let Reverse(Scheduled { at, what, .. }) = self.queue.pop()?;
+            let Reverse(Scheduled { at, event, .. }) = self.queue.pop()?;
             self.now = at;
-            self.happened += 1;
-            self.note(&what);
-            match what {
-                Happening::Tick { host, life } => self.tick(host, life),
-                Happening::Deliver { to, envelope } => self.deliver(to, &envelope),
-                Happening::DiskDone { host, life, number } => self.disk_done(host, life, number),
-                Happening::Apply { host, life } => self.apply(host, life),
-                Happening::Give { host, life } => self.give(host, life),
-                Happening::Asked { host, token, ask } => {
-                    self.step(host, Input::Request { token, request: *ask });
+            self.events += 1;
+            self.hash_event(&event);
+            match event {
+                SimEvent::Tick { host, generation } => self.tick(host, generation),
+                SimEvent::Deliver { to, envelope } => self.deliver(to, &envelope),
+                SimEvent::DiskDone {
+                    host,
+                    generation,
+                    number,
+                } => self.disk_done(host, generation, number),
+                SimEvent::Apply { host, generation } => self.apply(host, generation),
+                SimEvent::FlushOutputs { host, generation } => self.flush_outputs(host, generation),
+                SimEvent::Request { host, token, request } => {
+                    self.step(
+                        host,
+                        Input::Request {
+                            token,
+                            request: *request,
+                        },
+                    );
                 }
-                what => return Some(what),
+                event => return Some(event),
             }
         }
     }
 
-    fn note(&mut self, what: &Happening) {
-        let (kind, host): (u8, usize) = match what {
-            Happening::Tick { host, .. } => (1, *host),
-            Happening::Deliver { to, envelope } => {
+    fn hash_event(&mut self, event: &SimEvent) {
+        let (kind, host): (u8, usize) = match event {
+            SimEvent::Tick { host, .. } => (1, *host),
+            SimEvent::Deliver { to, envelope } => {
                 self.hash.update(envelope);
                 (2, *to)
             }
-            Happening::DiskDone { host, .. } => (3, *host),
-            Happening::Apply { host, .. } => (4, *host),
-            Happening::Asked { host, .. } => (5, *host),
-            Happening::Answered { from, .. } => (6, *from),
-            Happening::Client { client, .. } => (7, *client),
-            Happening::Fault => (8, 0),
-            Happening::Mend(_) => (9, 0),
-            Happening::Watch { watcher } => (10, *watcher),
-            Happening::Stepped(stepped) => (11, stepped.host),
-            Happening::Give { host, .. } => (12, *host),
+            SimEvent::DiskDone { host, .. } => (3, *host),
+            SimEvent::Apply { host, .. } => (4, *host),
+            SimEvent::Request { host, .. } => (5, *host),
+            SimEvent::Response { from, .. } => (6, *from),
+            SimEvent::Client { client, .. } => (7, *client),
+            SimEvent::Fault => (8, 0),
+            SimEvent::FaultAction(_) => (9, 0),
+            SimEvent::Probe { probe } => (10, *probe),
+            SimEvent::Step(observed) => (11, observed.host),
+            SimEvent::FlushOutputs { host, .. } => (12, *host),
         };
         self.hash.update(&self.now.to_be_bytes());
         self.hash.update(&[kind, host as u8]);
     }
 
-    /// The machine of a node.
+    /// The host of a node.
     #[must_use]
     pub fn host_of(&self, node: NodeId) -> Option<usize> {
         self.nodes.get(&node).copied()
     }
 
-    /// Asks a node something.
-    pub fn ask(&mut self, host: usize, token: u64, ask: NodeRequest) {
-        let delay = self.random.random_range(100_000..2 * MS);
+    /// Sends a client request to a host.
+    pub fn request(&mut self, host: usize, token: u64, request: NodeRequest) {
+        let delay = self.rng.random_range(100_000..2 * MS);
         self.schedule(
             delay,
-            Happening::Asked {
+            SimEvent::Request {
                 host,
                 token,
-                ask: Box::new(ask),
+                request: Box::new(request),
             },
         );
     }
 
-    /// Reads what a machine's replica has applied by now.
+    /// Reads the applied state of a host's replica.
     pub fn read(
         &self,
         host: usize,
@@ -291,17 +301,24 @@ impl World {
         process.applier.query(group, request)
     }
 
-    fn tick(&mut self, host: usize, life: u64) {
-        let Some(machine) = self.hosts.get(host).filter(|machine| machine.life == life) else {
+    fn tick(&mut self, host: usize, generation: u64) {
+        let Some(machine) = self
+            .hosts
+            .get(host)
+            .filter(|machine| machine.generation == generation)
+        else {
             return;
         };
         if machine.process.is_none() {
             return;
         }
         let tick = self.timing.tick.as_nanos() as Time;
-        // By its own clock.
+        // The tick interval is measured by the host's own clock.
         let wait = machine.clock.true_duration(tick);
-        if self.waits(host, Happening::Tick { host, life }).is_none() {
+        if self
+            .unless_stalled(host, SimEvent::Tick { host, generation })
+            .is_none()
+        {
             return;
         }
         self.measure(host);
@@ -309,33 +326,33 @@ impl World {
         if let Some(machine) = self.hosts.get(host) {
             self.moves.permits.ticked(machine, self.now);
         }
-        self.schedule(wait, Happening::Tick { host, life });
+        self.schedule(wait, SimEvent::Tick { host, generation });
     }
 
-    /// Of a process that stands still, what happens waits until it goes on.
-    fn waits(&mut self, host: usize, what: Happening) -> Option<Happening> {
-        let stands_until = self.hosts.get(host).map_or(0, |machine| machine.stands_until);
-        if stands_until > self.now {
-            let after = stands_until - self.now;
-            self.schedule(after, what);
+    /// Returns the event, or reschedules it for the end of the stall if the host is stalled.
+    fn unless_stalled(&mut self, host: usize, event: SimEvent) -> Option<SimEvent> {
+        let stalled_until = self.hosts.get(host).map_or(0, |machine| machine.stalled_until);
+        if stalled_until > self.now {
+            let after = stalled_until - self.now;
+            self.schedule(after, event);
             return None;
         }
-        Some(what)
+        Some(event)
     }
 
     fn deliver(&mut self, to: usize, bytes: &[u8]) {
-        if let Some(Happening::Deliver { .. }) = self.waits(
+        if let Some(SimEvent::Deliver { .. }) = self.unless_stalled(
             to,
-            Happening::Deliver {
+            SimEvent::Deliver {
                 to,
                 envelope: bytes.to_vec(),
             },
         ) && let Ok(envelope) = Envelope::decode(bytes)
         {
-            if self.is_loud {
+            if self.is_verbose {
                 for message in &envelope.messages {
                     if let pliantdb_cluster::wire::Message::Raft(raft) = message {
-                        self.say(|| format!("to {to}: {raft:?}"));
+                        self.log(|| format!("to {to}: {raft:?}"));
                     }
                 }
             }
@@ -345,7 +362,7 @@ impl World {
             };
             let is_up = self.hosts.get(to).is_some_and(Host::is_up);
             if let Some(from) = from.filter(|_| is_up) {
-                self.deciding.delivered(from, to, &envelope, self.now);
+                self.decision_tracker.delivered(from, to, &envelope, self.now);
             }
             self.step(to, Input::Receive(envelope));
         }
@@ -355,15 +372,15 @@ impl World {
         if self
             .hosts
             .get(host)
-            .is_some_and(|machine| machine.stands_until > self.now)
-            && let Input::Request { token, request: ask } = input
+            .is_some_and(|machine| machine.stalled_until > self.now)
+            && let Input::Request { token, request } = input
         {
             let after = self
                 .hosts
                 .get(host)
-                .map_or(0, |machine| machine.stands_until - self.now);
-            let ask = Box::new(ask);
-            return self.schedule(after, Happening::Asked { host, token, ask });
+                .map_or(0, |machine| machine.stalled_until - self.now);
+            let request = Box::new(request);
+            return self.schedule(after, SimEvent::Request { host, token, request });
         }
         let now = self.now;
         let Some(machine) = self.hosts.get_mut(host) else {
@@ -373,12 +390,12 @@ impl World {
         let Some(process) = machine.process.as_mut() else {
             return;
         };
-        // A reader looks at what is published first.
-        if let Input::Request { token, request: ask } = &input
-            && let Some(answer) = process.published(local, ask)
+        // Readers check the published lease state first.
+        if let Input::Request { token, request } = &input
+            && let Some(response) = process.respond_from_lease(local, request)
         {
             let token = *token;
-            return self.answer(host, token, answer);
+            return self.respond(host, token, response);
         }
         let written = process.node.meta_last_index();
         process.node.handle_input(local, input);
@@ -386,31 +403,38 @@ impl World {
             let appended = written + 1..=process.node.meta_last_index();
             self.moves.permits.proposed(appended, local.wall_ms);
         }
-        let (share, random) = &mut self.gathered;
-        if *share > 0 && random.random_range(0..1000) < *share {
-            if !std::mem::replace(&mut process.is_gathering, true) {
-                let (delay, life) = (random.random_range(0..3 * MS), machine.life);
-                self.schedule(delay, Happening::Give { host, life });
+        let (share, rng) = &mut self.batching;
+        if *share > 0 && rng.random_range(0..1000) < *share {
+            if !std::mem::replace(&mut process.is_batching, true) {
+                let (delay, generation) = (rng.random_range(0..3 * MS), machine.generation);
+                self.schedule(delay, SimEvent::FlushOutputs { host, generation });
             }
             return;
         }
-        let outputs = process.give(local);
-        self.notice(host, &outputs);
+        let outputs = process.take_outputs(local);
+        self.observe(host, &outputs);
         self.handle(host, outputs);
     }
 
-    fn give(&mut self, host: usize, life: u64) {
-        let Some(machine) = self.hosts.get(host).filter(|machine| machine.life == life) else {
+    fn flush_outputs(&mut self, host: usize, generation: u64) {
+        let Some(machine) = self
+            .hosts
+            .get(host)
+            .filter(|machine| machine.generation == generation)
+        else {
             return;
         };
         let local = machine.clock.now(self.now);
-        if self.waits(host, Happening::Give { host, life }).is_none() {
+        if self
+            .unless_stalled(host, SimEvent::FlushOutputs { host, generation })
+            .is_none()
+        {
             return;
         }
         if let Some(process) = self.process(host) {
-            process.is_gathering = false;
-            let outputs = process.give(local);
-            self.notice(host, &outputs);
+            process.is_batching = false;
+            let outputs = process.take_outputs(local);
+            self.observe(host, &outputs);
             self.handle(host, outputs);
         }
     }
@@ -433,32 +457,36 @@ impl World {
                     }
                 }
                 Output::Send { to, envelope } => self.send(host, to, &envelope),
-                Output::Reply {
-                    token,
-                    response: answer,
-                } => self.answer(host, token, answer),
-                Output::Event(event) => self.hear(host, event),
+                Output::Reply { token, response } => self.respond(host, token, response),
+                Output::Event(event) => self.record_node_event(host, event),
             }
         }
         self.write(host);
-        self.work(host);
+        self.start_next_task(host);
     }
 
-    fn answer(&mut self, from: usize, token: u64, answer: NodeResponse) {
-        let delay = self.random.random_range(100_000..2 * MS);
-        let answer = Box::new(answer);
-        self.schedule(delay, Happening::Answered { token, answer, from });
+    fn respond(&mut self, from: usize, token: u64, response: NodeResponse) {
+        let delay = self.rng.random_range(100_000..2 * MS);
+        let response = Box::new(response);
+        self.schedule(
+            delay,
+            SimEvent::Response {
+                token,
+                response,
+                from,
+            },
+        );
     }
 
-    fn hear(&mut self, host: usize, event: Event) {
-        self.say(|| format!("machine {host}: {event:?}"));
+    fn record_node_event(&mut self, host: usize, event: Event) {
+        self.log(|| format!("host {host}: {event:?}"));
         if let Event::Joined(node) = &event {
             self.nodes.insert(*node, host);
             if let Some(machine) = self.hosts.get_mut(host) {
                 machine.node = Some(*node);
             }
         }
-        self.notice_told(host, &event);
+        self.observe_event(host, &event);
         let at = self.now;
         if let Event::ClockDrift { node, ppm } = &event
             && let Some(of) = self.host_of(*node)
@@ -466,7 +494,7 @@ impl World {
             let (by, ppm) = (host, *ppm);
             self.drifts.push(Drift { at, by, of, ppm });
         }
-        self.told.push(Told { at, host, event });
+        self.node_events.push(NodeEvent { at, host, event });
     }
 
     fn process(&mut self, host: usize) -> Option<&mut Process> {
@@ -484,10 +512,10 @@ impl World {
         let Ok(bytes) = envelope.encode() else {
             return;
         };
-        self.notice_sent(from, to, envelope);
-        for delay in self.network.deliveries(from, to, &mut self.random) {
+        self.observe_sent(from, to, envelope);
+        for delay in self.network.deliveries(from, to, &mut self.rng) {
             let envelope = bytes.clone();
-            self.schedule(delay, Happening::Deliver { to, envelope });
+            self.schedule(delay, SimEvent::Deliver { to, envelope });
         }
     }
 }

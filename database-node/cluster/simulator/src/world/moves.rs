@@ -48,7 +48,7 @@ impl MoveEvent {
     ];
 }
 
-/// What has been observed of moves.
+/// The observations of moves.
 #[derive(Default)]
 pub struct Moves {
     /// How often each event occurred.
@@ -141,7 +141,7 @@ pub(crate) fn started<'a>(before: &'a Meta, after: &'a Meta) -> impl Iterator<It
 
 impl World {
     /// Examines a node's copy of the meta group, if no node has applied as much before.
-    pub(super) fn notice_moves(&mut self, host: usize) {
+    pub(super) fn observe_moves(&mut self, host: usize) {
         let Some(process) = self.hosts.get(host).and_then(|machine| machine.process.as_ref()) else {
             return;
         };
@@ -160,16 +160,16 @@ impl World {
             .applied((previous, &before), (index, &after), self.now);
         moves.redundancy.applied(&before, &after, self.now);
         for (step, group) in moves.compare(&before, &after) {
-            self.say(|| {
+            self.log(|| {
                 let running = self.moves.latest.get(&group);
                 format!("{step:?}: {running:?} under {:?}", after.permit())
             });
-            self.noticed.note(host, step, Some(group), None);
+            self.observations.record(host, step, Some(group), None);
         }
     }
 
     /// Examines a message if it requests a chunk of a database's snapshot.
-    pub(super) fn notice_fetch(&mut self, host: usize, message: &Message) {
+    pub(super) fn observe_fetch(&mut self, host: usize, message: &Message) {
         let (Message::Fetch(fetch) | Message::FetchUpTo { fetch, bytes: 1.. }) = message else {
             return;
         };
@@ -182,20 +182,21 @@ impl World {
             && number >= COPYING_CHUNK
             && self.moves.transferring.insert(id)
         {
-            self.noticed.note(host, Step::MoveCopying, Some(group), None);
+            self.observations
+                .record(host, Step::MoveCopying, Some(group), None);
         }
     }
 
-    /// The id of the move that is copying a group to a machine.
+    /// The id of the move that is copying a group to a host.
     pub(super) fn incoming_move(&self, host: usize, group: GroupId) -> Option<u64> {
         let running = self.moves.running(group).filter(|running| running.is_copying())?;
         (self.host_of(running.change.to?)? == host).then_some(running.id)
     }
 
-    /// Records which of a machine's replicas hold data.
-    pub(super) fn notice_replicas(&mut self, host: usize) {
+    /// Records which of a host's replicas hold data.
+    pub(super) fn observe_replicas(&mut self, host: usize) {
         if let Some(process) = self.hosts.get(host).and_then(|machine| machine.process.as_ref()) {
-            self.moves.redundancy.saw(host, &process.node.replicas());
+            self.moves.redundancy.observe(host, &process.node.replicas());
         }
     }
 }

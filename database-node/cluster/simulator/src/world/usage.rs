@@ -17,7 +17,7 @@ impl World {
         let Some(machine) = self.hosts.get_mut(host) else {
             return;
         };
-        let free_bytes = Some(if machine.is_space_short { 1_000 } else { 1 << 30 });
+        let free_bytes = Some(if machine.is_low_on_space { 1_000 } else { 1 << 30 });
         let Some(process) = machine
             .process
             .as_mut()

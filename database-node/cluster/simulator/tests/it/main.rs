@@ -1,8 +1,8 @@
-//! Seeds, their repetition, and the known mistakes.
+//! Simulator tests: random seeds, deterministic replay, seeded bugs and mode switches.
 
 #![allow(clippy::panic, clippy::print_stdout, clippy::unwrap_used, reason = "tests")]
 
-mod mistakes;
 mod replay;
+mod seeded_bugs;
 mod seeds;
 mod switching;

@@ -1,4 +1,4 @@
-//! A seed is the same whenever it is run.
+//! A seed always produces the same run.
 
 use pliantdb_simulator::{Scenario, run};
 
@@ -6,10 +6,10 @@ use pliantdb_simulator::{Scenario, run};
 fn a_seed_replays_bit_for_bit() {
     let mut digests = Vec::new();
     for seed in 1..=12 {
-        let [first, again] = [(); 2].map(|()| run(&Scenario::of(seed), None, false));
+        let [first, again] = [(); 2].map(|()| run(&Scenario::from_seed(seed), None, false));
         assert_eq!(
-            (first.digest, first.happened),
-            (again.digest, again.happened),
+            (first.digest, first.events),
+            (again.digest, again.events),
             "seed {seed}"
         );
         assert_eq!(first.operations, again.operations);
@@ -17,5 +17,5 @@ fn a_seed_replays_bit_for_bit() {
     }
     digests.sort_unstable();
     digests.dedup();
-    assert_eq!(digests.len(), 12, "seeds differ");
+    assert_eq!(digests.len(), 12, "different seeds must produce different runs");
 }

@@ -1,20 +1,20 @@
-//! What is asked for twice is done once: no two that count get the same number.
+//! A retried write is applied once: no two increments return the same value.
 
 use std::collections::BTreeMap;
 
 use super::Evidence;
-use crate::history::Came;
+use crate::history::Completion;
 
 pub(super) fn check(evidence: &Evidence<'_>) -> Result<(), String> {
     let mut counted = BTreeMap::new();
     for operation in &evidence.history.operations {
-        let (Came::Counted(number), Some(at)) = (&operation.came, operation.at) else {
+        let (Completion::Incremented(number), Some(at)) = (&operation.completion, operation.at) else {
             continue;
         };
         let key = (operation.object.group, at.incarnation, *number);
         if let Some(other) = counted.insert(key, operation) {
             return Err(format!(
-                "two have counted to {number}: {other:?} and {operation:?}"
+                "two increments returned {number}: {other:?} and {operation:?}"
             ));
         }
     }

@@ -1,12 +1,12 @@
-//! Replicas apply the same entries in the same places, and those that have applied as much have the same state.
+//! Replicas apply the same entry at each index, and replicas with the same applied index have the same state.
 
 use std::collections::BTreeMap;
 
 use super::Evidence;
 
 pub(super) fn check(evidence: &Evidence<'_>) -> Result<(), String> {
-    if let Some(differing) = evidence.differing.first() {
-        return Err(differing.clone());
+    if let Some(divergence) = evidence.divergences.first() {
+        return Err(divergence.clone());
     }
     for (group, replicas) in evidence.replicas {
         let mut by_index: BTreeMap<u64, (usize, u64)> = BTreeMap::new();
@@ -14,7 +14,7 @@ pub(super) fn check(evidence: &Evidence<'_>) -> Result<(), String> {
             let (other, expected) = *by_index.entry(*applied).or_insert((*host, *digest));
             if expected != *digest {
                 return Err(format!(
-                    "machines {other} and {host} have applied the log of group {group} up to {applied}, and their \
+                    "hosts {other} and {host} both applied group {group} up to index {applied}, but their \
                      states differ"
                 ));
             }

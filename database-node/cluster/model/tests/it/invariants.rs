@@ -2,12 +2,12 @@ use pliantdb_cluster_model::bound::{Bound, Mode};
 use pliantdb_cluster_model::{Cluster, scenarios};
 use stateright::{Expectation, HasDiscoveries, Model};
 
-use crate::found;
+use crate::discoveries;
 
-/// Everything that must hold does, and what is named is reached.
+/// Asserts that all invariants hold and that the named properties are reached.
 #[track_caller]
-fn holds(bound: Bound, reached: &[&str]) {
-    let found = found(bound, HasDiscoveries::AnyFailures);
+fn assert_holds(bound: Bound, reached: &[&str]) {
+    let found = discoveries(bound, HasDiscoveries::AnyFailures);
     let properties = Cluster { bound }.properties();
     let failures: Vec<_> = properties
         .iter()
@@ -22,50 +22,50 @@ fn holds(bound: Bound, reached: &[&str]) {
 }
 
 #[test]
-fn growing_ends_with_quorum_or_without_a_trace() {
+fn switch_to_quorum_completes_or_aborts_cleanly() {
     let reached = [
         "a switch to Quorum is published",
-        "an abort ends where the switch began",
+        "an abort restores the original mode",
         "a restarted node leads again",
     ];
-    holds(scenarios::GROW, &reached);
+    assert_holds(scenarios::GROW, &reached);
 }
 
 #[test]
-fn shrinking_ends_with_one_leader_or_without_a_trace() {
+fn switch_to_one_leader_completes_or_aborts_cleanly() {
     let reached = [
         "a switch to OneLeader is published",
-        "an abort ends where the switch began",
+        "an abort restores the original mode",
         "a restarted node leads again",
     ];
-    holds(scenarios::SHRINK, &reached);
+    assert_holds(scenarios::SHRINK, &reached);
 }
 
 #[test]
-fn a_promotion_ends_a_switch_to_quorum() {
+fn promotion_interrupts_a_switch_to_quorum() {
     let reached = [
-        "a promotion ends a switch to Quorum",
+        "a promotion interrupts a switch to Quorum",
         "a promotion declares a loss",
     ];
-    holds(scenarios::GROW_PROMOTE, &reached);
+    assert_holds(scenarios::GROW_PROMOTE, &reached);
 }
 
 #[test]
-fn a_promotion_while_a_shard_shrinks() {
+fn promotion_during_a_switch_to_one_leader() {
     let reached = [
         "a switch to OneLeader is published",
         "a promotion declares a loss",
     ];
-    holds(scenarios::SHRINK_PROMOTE, &reached);
+    assert_holds(scenarios::SHRINK_PROMOTE, &reached);
 }
 
 #[test]
-fn a_lease_ends_before_its_node_has_a_successor() {
+fn lease_expires_before_automatic_promotion() {
     let reached = [
-        "a lease expires and its node gets a successor",
+        "a lease expires and another node is promoted",
         "a promotion declares a loss",
     ];
-    holds(
+    assert_holds(
         Bound {
             terms: 1,
             ..scenarios::GROW_AUTOMATIC
@@ -75,8 +75,8 @@ fn a_lease_ends_before_its_node_has_a_successor() {
 }
 
 #[test]
-fn an_accepted_split_brain_loses_what_was_declared() {
-    holds(
+fn accepted_split_brain_loses_only_declared_writes() {
+    assert_holds(
         Bound {
             terms: 1,
             ..scenarios::SPLIT_BRAIN
@@ -86,61 +86,61 @@ fn an_accepted_split_brain_loses_what_was_declared() {
 }
 
 #[test]
-fn a_forced_replica_that_is_gone_gives_way_to_another() {
+fn lost_forced_replica_is_replaced() {
     let reached = [
         "a promotion declares a loss",
-        "another is confirmed instead of the one that was forced",
-        "one that was given up comes back in the life that was confirmed",
+        "a replacement for the forced replica is confirmed",
+        "an abandoned replica rejoins the confirmed incarnation",
     ];
-    holds(scenarios::FORCE, &reached);
+    assert_holds(scenarios::FORCE, &reached);
 }
 
 #[test]
-fn the_one_that_was_forced_first_may_be_taken_again() {
+fn first_forced_replica_can_be_chosen_again() {
     let bound = Bound {
-        others: 2,
+        replacements: 2,
         liveness: false,
         ..scenarios::FORCE
     };
     let reached = [
-        "another is confirmed instead of the one that was forced",
-        "the one that was forced first is taken again",
+        "a replacement for the forced replica is confirmed",
+        "the first forced replica is chosen again",
     ];
-    holds(bound, &reached);
+    assert_holds(bound, &reached);
 }
 
 #[test]
-fn another_is_forced_while_the_old_leader_lives() {
+fn forced_replica_is_replaced_while_the_old_leader_runs() {
     let bound = Bound {
         terms: 1,
         crashes: 0,
         ..scenarios::FORCE_AUTOMATIC
     };
     let reached = [
-        "another is confirmed instead of the one that was forced",
+        "a replacement for the forced replica is confirmed",
         "a promotion declares a loss",
     ];
-    holds(bound, &reached);
+    assert_holds(bound, &reached);
 }
 
 #[test]
-fn reads_under_leases_are_fresh() {
-    holds(
+fn lease_reads_are_fresh() {
+    assert_holds(
         scenarios::READS,
         &[
-            "a lease of several voters answers",
+            "a leader with several voters serves a lease read",
             "a restarted node leads again",
         ],
     );
 }
 
 #[test]
-fn a_lost_disk_loses_nothing_in_quorum() {
-    holds(scenarios::DISK, &["a restarted node leads again"]);
+fn disk_loss_loses_no_writes_in_quorum_mode() {
+    assert_holds(scenarios::DISK, &["a restarted node leads again"]);
 }
 
 #[test]
-fn of_two_shards_a_promotion_forces_the_one_that_cannot_elect() {
+fn promotion_forces_only_the_shard_that_cannot_elect() {
     let bound = Bound {
         start: Mode::OneLeader,
         ..scenarios::TWO
@@ -148,25 +148,25 @@ fn of_two_shards_a_promotion_forces_the_one_that_cannot_elect() {
     let reached = [
         "a promotion forces one shard and elects in the other",
         "a switch to Quorum is published",
-        "a promotion ends a switch to Quorum",
+        "a promotion interrupts a switch to Quorum",
     ];
-    holds(bound, &reached);
+    assert_holds(bound, &reached);
 }
 
 #[test]
-fn a_promotion_while_two_shards_shrink() {
+fn promotion_while_two_shards_shrink() {
     let reached = [
         "a switch to OneLeader is published",
         "a promotion declares a loss",
     ];
-    holds(scenarios::TWO_SHRINK, &reached);
+    assert_holds(scenarios::TWO_SHRINK, &reached);
 }
 
 #[test]
-fn a_lease_ends_while_a_shard_has_shrunk() {
+fn lease_expires_while_a_shard_shrinks() {
     let reached = [
         "a switch to OneLeader is published",
-        "a lease expires and its node gets a successor",
+        "a lease expires and another node is promoted",
     ];
-    holds(scenarios::SHRINK_AUTOMATIC, &reached);
+    assert_holds(scenarios::SHRINK_AUTOMATIC, &reached);
 }

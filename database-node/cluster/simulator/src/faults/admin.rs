@@ -1,4 +1,4 @@
-//! What owners do, whatever is under way.
+//! Admin operations, issued regardless of what is in progress.
 
 use pliantdb_cluster::meta::{Consent, Failover, MetaCommand, NodeState};
 use pliantdb_cluster::node::NodeRequest;
@@ -6,22 +6,22 @@ use pliantdb_cluster::{Mode, NodeId};
 use pliantdb_core::GroupId;
 use rand::RngExt;
 
-use super::{Faults, Mending};
+use super::{FaultAction, Faults};
 use crate::clients::{Clients, Database};
 use crate::world::{MS, SECOND, World};
 
-/// The name of a database that is deleted and made again.
-const PASSING: &str = "passing";
+/// The name of the database that is repeatedly deleted and recreated.
+const TEMPORARY_DATABASE: &str = "passing";
 
 impl Faults {
-    /// Changes the mode, the leader, or what was asked for before.
-    pub(super) fn change(&mut self, world: &mut World) {
+    /// Switches the mode or the leader, or aborts the switch in progress.
+    pub(super) fn switch_randomly(&mut self, world: &mut World) {
         let Some((_, meta)) = Self::meta(world) else {
             return;
         };
         if let Some(switch) = meta.switch() {
-            if world.random.random_bool(0.4) {
-                self.tell(
+            if world.rng.random_bool(0.4) {
+                self.send_to_meta_leader(
                     world,
                     NodeRequest::Change(MetaCommand::AbortSwitch { switch: switch.id }),
                 );
@@ -37,21 +37,21 @@ impl Faults {
         if active.is_empty() {
             return;
         }
-        let leader = active[world.random.random_range(0..active.len())];
+        let leader = active[world.rng.random_range(0..active.len())];
         let to = match meta.mode() {
             Mode::Quorum => Mode::OneLeader { leader },
-            Mode::OneLeader { .. } if world.random.random_bool(0.6) => Mode::Quorum,
+            Mode::OneLeader { .. } if world.rng.random_bool(0.6) => Mode::Quorum,
             Mode::OneLeader { .. } => Mode::OneLeader { leader },
         };
         self.changes += 1;
-        world.say(|| format!("the owner wants {to:?}"));
-        self.tell(world, NodeRequest::Change(MetaCommand::Switch { to }));
-        if world.random.random_bool(0.2) {
-            self.mend(world, 10 * MS..2 * SECOND, Mending::Abort);
+        world.log(|| format!("the admin switches to {to:?}"));
+        self.send_to_meta_leader(world, NodeRequest::Change(MetaCommand::Switch { to }));
+        if world.rng.random_bool(0.2) {
+            self.schedule_action(world, 10 * MS..2 * SECOND, FaultAction::Abort);
         }
     }
 
-    pub(super) fn drain_or_keep(&mut self, world: &mut World) {
+    pub(super) fn drain_random_node(&mut self, world: &mut World) {
         let Some((_, meta)) = Self::meta(world) else {
             return;
         };
@@ -59,38 +59,38 @@ impl Faults {
         if nodes.is_empty() {
             return;
         }
-        let node = nodes[world.random.random_range(0..nodes.len())];
+        let node = nodes[world.rng.random_range(0..nodes.len())];
         self.drain(world, node);
     }
 
-    /// Drains a node, and takes that back after a while.
+    /// Drains a node, and cancels the drain after a while.
     pub(super) fn drain(&mut self, world: &mut World, node: NodeId) {
-        world.say(|| format!("the owner drains {node}"));
+        world.log(|| format!("the admin drains node {node}"));
         let is_draining = true;
-        self.tell(
+        self.send_to_meta_leader(
             world,
             NodeRequest::Change(MetaCommand::SetDraining { node, is_draining }),
         );
-        self.mend(world, SECOND..15 * SECOND, Mending::Keep(node));
+        self.schedule_action(world, SECOND..15 * SECOND, FaultAction::CancelDrain(node));
     }
 
-    /// What an owner does when a group cannot go on.
-    pub(super) fn look_after(&mut self, world: &mut World, clients: &mut Clients) {
-        // Who forces the meta group of two nodes may lose what it knew of a database, and its group is another's then.
-        let is_used = self.scenario.nodes > 2 || !self.scenario.is_forced_by_hand;
-        if let Some(database) = Self::passing(world).filter(|_| is_used) {
-            clients.enter(database);
+    /// Runs after each fault: may create or delete the temporary database, and may force a failover.
+    pub(super) fn administer(&mut self, world: &mut World, clients: &mut Clients) {
+        // Forcing the meta group of a two-node cluster may lose a database's record, and its group ID is then reused.
+        let is_used = self.scenario.nodes > 2 || !self.scenario.has_manual_failover;
+        if let Some(database) = Self::temporary_database(world).filter(|_| is_used) {
+            clients.add_temporary(database);
         }
-        if world.random.random_bool(0.1) {
-            self.make_or_delete_database(world, clients);
+        if world.rng.random_bool(0.1) {
+            self.toggle_temporary_database(world, clients);
         }
-        if !self.scenario.is_forced_by_hand || !world.random.random_bool(0.3) {
+        if !self.scenario.has_manual_failover || !world.rng.random_bool(0.3) {
             return;
         }
         self.force(world);
     }
 
-    /// Forces groups that cannot go on, by somebody who saw the process of the leader end, or takes the risk.
+    /// Forces a failover. The admin declares the processes gone, or accepts split brain if all voters are up.
     pub fn force(&mut self, world: &mut World) {
         let Some((_, meta)) = Self::meta(world) else {
             return;
@@ -100,21 +100,21 @@ impl Faults {
             host.is_some_and(crate::world::Host::is_up)
         };
         let voters = |group: &pliantdb_cluster::meta::GroupRecord| group.voters.clone();
-        let are_gone = meta
+        let voters_down = meta
             .groups()
             .values()
             .flat_map(voters)
             .filter(|node| !is_up(*node))
             .count();
-        let consent = match are_gone {
+        let consent = match voters_down {
             0 => Consent::AcceptSplitBrain,
             _ => Consent::ProcessGone,
         };
-        world.say(|| format!("the owner forces what cannot go on: {consent:?}"));
-        if let Some(host) = Self::supervising(world) {
+        world.log(|| format!("the admin forces a failover: {consent:?}"));
+        if let Some(host) = Self::meta_leader_host(world) {
             let (token, now) = (self.next_token + 1, world.now());
-            self.owners.ask(token, now, host, consent, false);
-            return self.tell(
+            self.force_requests.record(token, now, host, consent, false);
+            return self.send_to_meta_leader(
                 world,
                 NodeRequest::ForceFailover {
                     leader: None,
@@ -122,9 +122,9 @@ impl Faults {
                 },
             );
         }
-        // Of two nodes one can go on. Of more, a majority that was only away could come back and go on too: whoever
-        // forces one of them has to see to it that the others are gone for good.
-        // And who lets two go on apart, each in its turn, has two clusters.
+        // Force the meta group only in a two-node cluster. In a larger one, an unreachable majority could return and
+        // continue too, which the admin must rule out. Force it only once: forcing each node in turn creates two
+        // clusters.
         if self.scenario.nodes != 2 || self.has_forced_meta {
             return;
         }
@@ -136,87 +136,90 @@ impl Faults {
         });
         if let Some((_, host)) = known.max() {
             self.next_token += 1;
-            self.owners.ask(self.next_token, world.now(), host, consent, true);
-            world.ask(host, self.next_token, NodeRequest::UnsafeRecover { consent });
+            self.force_requests
+                .record(self.next_token, world.now(), host, consent, true);
+            world.request(host, self.next_token, NodeRequest::UnsafeRecover { consent });
         }
     }
 
-    /// Declares a node lost, and lets its machine join as another when that is known.
+    /// Declares a node lost. Once it is removed, its host joins as a new node.
     pub(super) fn replace(&mut self, world: &mut World, host: usize, lost: NodeId) {
         let is_known = Self::meta(world).is_none_or(|(_, meta)| meta.nodes().contains_key(&lost));
-        if let Some(database) = Self::passing(world).filter(|found| rests_on(world, found.group, lost)) {
-            // It was made when the node that was to lead it was gone already: nobody has anything of it.
+        if let Some(database) =
+            Self::temporary_database(world).filter(|found| is_only_voter(world, found.group, lost))
+        {
+            // The database was created after its only voter was lost, so it has no replica anywhere.
             let name = database.name;
-            self.tell(world, NodeRequest::Change(MetaCommand::DeleteDatabase { name }));
+            self.send_to_meta_leader(world, NodeRequest::Change(MetaCommand::DeleteDatabase { name }));
         }
         if is_known {
             let is_lost = true;
-            // Nothing can lead there any more.
+            // A switch to the lost node could never complete.
             if let Some(switch) = Self::meta(world).and_then(|(_, meta)| meta.switch()) {
-                self.tell(
+                self.send_to_meta_leader(
                     world,
                     NodeRequest::Change(MetaCommand::AbortSwitch { switch: switch.id }),
                 );
             }
-            self.tell(
+            self.send_to_meta_leader(
                 world,
                 NodeRequest::Change(MetaCommand::RemoveNode { node: lost, is_lost }),
             );
-            return self.mend(world, SECOND..2 * SECOND, Mending::Replace { host, lost });
+            return self.schedule_action(world, SECOND..2 * SECOND, FaultAction::Replace { host, lost });
         }
         self.lost.retain(|(node, _)| *node != lost);
-        self.end(world, Mending::Join(host));
+        self.perform(world, FaultAction::Join(host));
     }
 
-    /// Makes leaders that are gone be replaced by themselves.
-    pub fn set_automatic(&mut self, world: &mut World) {
+    /// Enables automatic failover.
+    pub fn enable_automatic_failover(&mut self, world: &mut World) {
         let delay = std::time::Duration::from_secs(4);
-        self.tell(
+        self.send_to_meta_leader(
             world,
             NodeRequest::Change(MetaCommand::SetFailover(Failover::Automatic { delay })),
         );
     }
 
-    /// Makes a database.
+    /// Creates a database.
     pub fn create_database(&mut self, world: &mut World, name: &str) {
         if let (Ok(name), Ok(slots)) = (name.parse(), pliantdb_core::SlotCount::try_from(4)) {
-            self.tell(
+            self.send_to_meta_leader(
                 world,
                 NodeRequest::Change(MetaCommand::CreateDatabase { name, slots }),
             );
         }
     }
 
-    /// The database that does not stay, when it is there.
-    fn passing(world: &World) -> Option<Database> {
+    /// The temporary database, if it exists.
+    fn temporary_database(world: &World) -> Option<Database> {
         let (_, meta) = Self::meta(world)?;
         let mut groups = meta.groups().iter();
         groups.find_map(|(group, record)| {
             let name = record.shard.as_ref()?.database.clone();
-            (name.as_str() == PASSING).then_some(Database { name, group: *group })
+            (name.as_str() == TEMPORARY_DATABASE).then_some(Database { name, group: *group })
         })
     }
 
-    /// Makes the database that does not stay, or deletes it.
-    pub(super) fn make_or_delete_database(&mut self, world: &mut World, clients: &mut Clients) {
-        match Self::passing(world) {
+    /// Creates the temporary database, or deletes it if it exists.
+    pub(super) fn toggle_temporary_database(&mut self, world: &mut World, clients: &mut Clients) {
+        match Self::temporary_database(world) {
             Some(Database { name, group }) => {
-                world.say(|| format!("the owner deletes the database {name}, which is group {group}"));
-                clients.leave(group);
-                self.tell(world, NodeRequest::Change(MetaCommand::DeleteDatabase { name }));
+                world.log(|| format!("the admin deletes database {name} (group {group})"));
+                clients.mark_deleting(group);
+                self.send_to_meta_leader(world, NodeRequest::Change(MetaCommand::DeleteDatabase { name }));
             }
-            None => self.create_database(world, PASSING),
+            None => self.create_database(world, TEMPORARY_DATABASE),
         }
     }
 
-    /// Wants a mode.
+    /// Requests a mode switch.
     pub fn switch(&mut self, world: &mut World, to: Mode) {
-        self.tell(world, NodeRequest::Change(MetaCommand::Switch { to }));
+        self.send_to_meta_leader(world, NodeRequest::Change(MetaCommand::Switch { to }));
     }
 }
 
-/// Whether a group has no voters but on one node, as those know it that are there.
-fn rests_on(world: &World, group: GroupId, node: NodeId) -> bool {
+/// Whether `node` has the group's only voter, according to the newest configuration on a running host.
+fn is_only_voter(world: &World, group: GroupId, node: NodeId) -> bool {
     let processes = world.hosts.iter().filter_map(|host| host.process.as_ref());
     let replicas = processes.flat_map(|process| process.node.replicas());
     let known = replicas

@@ -1,5 +1,5 @@
-//! Without faults a cluster comes together, and after them it comes to rest, ends its switch and its plans, answers, and has all its
-//! replicas equally far; each in time.
+//! Liveness. Without faults a cluster bootstraps. After faults it settles, completes its switch and its plans, serves
+//! requests, and its replicas catch up. Each of these has a deadline.
 
 use std::collections::BTreeMap;
 
@@ -15,32 +15,32 @@ use crate::faults::Faults;
 use crate::scenario::Clocks;
 use crate::world::{SECOND, Time, World};
 
-/// How long each of these may take.
-pub(crate) const BOUND: Time = 60 * SECOND;
+/// The time allowed for each of these.
+pub(crate) const DEADLINE: Time = 60 * SECOND;
 
-/// How long a leader that has stopped and is replaced by itself is away at most before all are written to again.
-pub(crate) const AWAY: Time = 34 * SECOND;
+/// The time allowed for all databases to accept writes again after the leader stops, under automatic failover.
+pub(crate) const FAILOVER_DEADLINE: Time = 34 * SECOND;
 
-/// What did not come about in time.
+/// A missed deadline.
 #[derive(Debug, Clone)]
 pub struct Stuck {
-    /// Whether the cluster had come together.
-    has_formed: bool,
-    /// What, with how everything stood.
-    seen: String,
+    /// Whether the cluster had finished bootstrapping.
+    is_bootstrapped: bool,
+    /// What failed, with a dump of the cluster's state.
+    details: String,
 }
 
 pub(super) fn check(evidence: &Evidence<'_>) -> Result<(), String> {
-    // Where a leader needs a lease, one whose clock is wrong does not act.
-    let need_not_act = evidence.clocks == Clocks::Wild && evidence.is_automatic;
+    // A leader that needs a lease may legitimately refuse to serve while its clock drifts.
+    let is_excused = evidence.clocks == Clocks::Drifting && evidence.has_automatic_failover;
     match evidence.stuck {
-        Some(stuck) if !(stuck.has_formed && need_not_act) => Err(stuck.seen.clone()),
+        Some(stuck) if !(stuck.is_bootstrapped && is_excused) => Err(stuck.details.clone()),
         _ => Ok(()),
     }
 }
 
-/// Whether nothing is under way any more.
-pub(crate) fn is_at_rest(world: &World, clients: &Clients, faults: &Faults) -> bool {
+/// Whether nothing is in progress.
+pub(crate) fn is_cluster_settled(world: &World, clients: &Clients, faults: &Faults) -> bool {
     let is_settled = Faults::meta(world).is_some_and(|(_, meta)| {
         let is_in_place = meta
             .groups()
@@ -51,7 +51,7 @@ pub(crate) fn is_at_rest(world: &World, clients: &Clients, faults: &Faults) -> b
     is_settled && clients.are_idle() && !faults.is_replacing()
 }
 
-/// Whether the last plan has ended, the planner finds no further move, and every rule holds that can hold.
+/// Whether the last plan has ended, the planner finds no further move, and every satisfiable rule is satisfied.
 fn has_finished_rebalancing(world: &World, meta: &Meta) -> bool {
     let rebalancing = meta.rebalancing();
     if rebalancing.plan.is_some() || !rebalancing.moves.is_empty() {
@@ -79,7 +79,7 @@ fn progress(world: &World) -> Option<RebalanceProgress> {
     })
 }
 
-/// Whether nobody is behind.
+/// Whether all replicas of each group have the same applied index.
 pub(crate) fn have_caught_up(states: &BTreeMap<GroupId, Vec<Replica>>) -> bool {
     states.values().all(|replicas| {
         replicas
@@ -89,39 +89,40 @@ pub(crate) fn have_caught_up(states: &BTreeMap<GroupId, Vec<Replica>>) -> bool {
 }
 
 impl Stuck {
-    /// The cluster does not come together.
-    pub(crate) fn forming(what: &str, world: &World) -> Self {
-        let has_formed = false;
+    /// A deadline missed during bootstrap.
+    pub(crate) fn in_bootstrap(problem: &str, world: &World) -> Self {
+        let is_bootstrapped = false;
         Self {
-            has_formed,
-            seen: describe(what, world),
+            is_bootstrapped,
+            details: describe(problem, world),
         }
     }
 
-    /// The cluster does not become as it should be without faults.
-    pub(crate) fn healing(what: &str, world: &World) -> Self {
-        let has_formed = true;
+    /// A deadline missed after all faults have ended.
+    pub(crate) fn in_recovery(problem: &str, world: &World) -> Self {
+        let is_bootstrapped = true;
         Self {
-            has_formed,
-            seen: describe(what, world),
+            is_bootstrapped,
+            details: describe(problem, world),
         }
     }
 }
 
-/// What did not come about, with how everything stands.
-fn describe(what: &str, world: &World) -> String {
-    let mut seen = vec![what.to_owned()];
+/// Appends a dump of the cluster's state to a failure message.
+fn describe(problem: &str, world: &World) -> String {
+    let mut details = vec![problem.to_owned()];
     if let Some((_, meta)) = Faults::meta(world) {
         let (mode, switch, epoch, failover) = (meta.mode(), meta.switch(), meta.epoch(), meta.failover());
-        seen.push(format!("{mode:?} {switch:?} {epoch} {failover:?}"));
+        details.push(format!("{mode:?} {switch:?} {epoch} {failover:?}"));
         let rebalancing = meta.rebalancing();
-        seen.push(format!("{:?} {:?}", rebalancing.plan, rebalancing.moves));
-        seen.push(format!("{:?}", progress(world)));
+        details.push(format!("{:?} {:?}", rebalancing.plan, rebalancing.moves));
+        details.push(format!("{:?}", progress(world)));
         for (group, record) in meta.groups() {
             let (voters, learners) = (record.voter_replicas(), record.learner_replicas());
             let (leader, epoch, settled) = (record.leader, record.epoch, record.settled);
-            seen.push(format!(
-                "group {group} {} is to be led by {leader} with {voters:?} and {learners:?} as of {epoch}, settled {settled}",
+            details.push(format!(
+                "group {group} {} wants leader {leader}, voters {voters:?} and learners {learners:?} as of \
+                 epoch {epoch}, settled {settled}",
                 record.incarnation
             ));
         }
@@ -129,16 +130,16 @@ fn describe(what: &str, world: &World) -> String {
     for (host, machine) in world.hosts.iter().enumerate() {
         let node = machine.node;
         let Some(process) = &machine.process else {
-            seen.push(format!("machine {host} {node:?} is off"));
+            details.push(format!("host {host} {node:?} is down"));
             continue;
         };
-        seen.push(format!(
-            "machine {host} {node:?} knows meta up to {}",
+        details.push(format!(
+            "host {host} {node:?} applied meta up to {}",
             process.node.meta_applied()
         ));
         for report in process.node.replicas() {
             let (members, epoch) = (&report.config.members, report.config.epoch);
-            seen.push(format!(
+            details.push(format!(
                 "  {} {} {} {:?} term {} last {:?} applied {} voters {:?} outgoing {:?} learners {:?} by {epoch} {}",
                 report.group,
                 report.replica,
@@ -154,5 +155,5 @@ fn describe(what: &str, world: &World) -> String {
             ));
         }
     }
-    seen.join("\n    ")
+    details.join("\n    ")
 }

@@ -1,4 +1,4 @@
-//! What clients write and read, in the words of a database.
+//! Translates workload operations into database requests.
 
 use std::time::Duration;
 
@@ -10,69 +10,69 @@ use pliantdb_core::{
 use rand::RngExt;
 
 use super::Database;
-use crate::history::{Asked, Object, Value};
+use crate::history::{Invocation, Object, Value};
 use crate::world::World;
 
-/// Documents that are written one at a time.
+/// The number of documents that are written one at a time.
 pub(super) const REGISTERS: u32 = 4;
-/// Pairs of documents that are written together.
+/// The number of document pairs that are written together.
 pub(super) const PAIRS: u32 = 2;
-/// The object that counts.
+/// The object number of the counter.
 pub(super) const COUNTER: u32 = 100;
-/// The object to which documents are added.
+/// The object number of the set that documents are inserted into.
 pub(super) const SET: u32 = 101;
 
-/// What a node is asked.
+/// A request to a node.
 #[derive(Clone)]
-pub(super) enum Requested {
+pub(super) enum PreparedRequest {
     Write(Command),
     Read(Request, Freshness),
 }
 
-pub(super) fn requested(
+pub(super) fn prepare_request(
     world: &mut World,
     database: &Database,
     object: Object,
-    asked: &Asked,
+    invocation: &Invocation,
     id: RequestId,
     revision: Option<Revision>,
-) -> Requested {
+) -> PreparedRequest {
     let name = database.name.clone();
     let ids = documents_of(object);
-    let write = |action| Requested::Write(Command::write(name.clone(), action, Some(id)));
-    match asked {
-        Asked::Write(value) => {
+    let write = |action| PreparedRequest::Write(Command::write(name.clone(), action, Some(id)));
+    match invocation {
+        Invocation::Write(value) => {
             let changes = ids.into_iter().map(|id| put(id, Precondition::None, *value));
             write(WriteAction::Transact(changes.collect()))
         }
-        Asked::Exchange { to, .. } => {
+        Invocation::CompareAndSwap { to, .. } => {
             let precondition = revision.map_or(Precondition::Absent, Precondition::Revision);
             let changes = ids.into_iter().map(|id| put(id, precondition, *to));
             write(WriteAction::Transact(changes.collect()))
         }
-        Asked::Insert(value) => {
+        Invocation::Insert(value) => {
             let id = document(&format!("insert-{value}"));
             write(WriteAction::Transact(vec![put(id, Precondition::None, *value)]))
         }
-        Asked::Count => write(WriteAction::ChangeKey {
+        Invocation::Increment => write(WriteAction::ChangeKey {
             namespace: namespace(),
             key: key(),
             action: KeyAction::Increment {
                 by: Number::Integer(1),
             },
         }),
-        Asked::Read | Asked::ReadAtLeast { .. } | Asked::ReadWithin(_) => {
+        Invocation::Read | Invocation::ReadAtLeast { .. } | Invocation::ReadWithin(_) => {
             let request = Request::Get {
                 collection: collection(),
                 ids,
             };
-            let freshness = match asked {
-                Asked::ReadWithin(millis) => Freshness::Within(Duration::from_millis(*millis)),
-                Asked::ReadAtLeast { seen: Some(mark) } => Freshness::AtLeast(*mark),
-                _ if world.random.random_bool(0.2) => Freshness::Quorum,
+            let freshness = match invocation {
+                Invocation::ReadWithin(millis) => Freshness::Within(Duration::from_millis(*millis)),
+                Invocation::ReadAtLeast { seen: Some(position) } => Freshness::AtLeast(*position),
+                _ if world.rng.random_bool(0.2) => Freshness::Quorum,
                 _ => Freshness::Linearizable,
             };
-            Requested::Read(request, freshness)
+            PreparedRequest::Read(request, freshness)
         }
     }
 }
@@ -99,41 +99,41 @@ fn documents_of(object: Object) -> Vec<DocumentId> {
     }
 }
 
-#[allow(clippy::expect_used, reason = "the names here are right")]
+#[allow(clippy::expect_used, reason = "the names are valid")]
 pub(crate) fn document(id: &str) -> DocumentId {
-    id.parse().expect("an id")
+    id.parse().expect("valid document ID")
 }
 
-#[allow(clippy::expect_used, reason = "the names here are right")]
+#[allow(clippy::expect_used, reason = "the name is valid")]
 pub(crate) fn collection() -> pliantdb_core::CollectionName {
-    "things".parse().expect("a name")
+    "things".parse().expect("valid collection name")
 }
 
-#[allow(clippy::expect_used, reason = "the names here are right")]
+#[allow(clippy::expect_used, reason = "the name is valid")]
 fn namespace() -> pliantdb_core::NamespaceName {
-    "numbers".parse().expect("a name")
+    "numbers".parse().expect("valid namespace")
 }
 
-#[allow(clippy::expect_used, reason = "the names here are right")]
+#[allow(clippy::expect_used, reason = "the name is valid")]
 fn key() -> pliantdb_core::KeyName {
-    "count".parse().expect("a key")
+    "count".parse().expect("valid key")
 }
 
-#[allow(clippy::expect_used, reason = "a number is JSON")]
+#[allow(clippy::expect_used, reason = "a number is valid JSON")]
 fn number(value: Value) -> Body {
-    Body::parse(value.to_string().into_bytes()).expect("a number")
+    Body::parse(value.to_string().into_bytes()).expect("valid JSON")
 }
 
-/// What the applier of a node says of everything that clients wrote to a group.
+/// Reads the set and the counter from a host's replica of a database.
 #[must_use]
 pub fn contents(world: &World, host: usize, database: &Database) -> Option<Contents> {
     let process = world.hosts.get(host)?.process.as_ref()?;
-    let answer = |request: &Request| process.applier.query(database.group, request);
+    let read = |request: &Request| process.applier.query(database.group, request);
     let listing = pliantdb_core::Listing {
         limit: 100_000,
         ..pliantdb_core::Listing::default()
     };
-    let Ok(Response::Page(page)) = answer(&Request::List {
+    let Ok(Response::Page(page)) = read(&Request::List {
         collection: collection(),
         listing,
     })?
@@ -147,7 +147,7 @@ pub fn contents(world: &World, host: usize, database: &Database) -> Option<Conte
     let inserted = inserted
         .filter_map(|document| document.body.as_str().parse().ok())
         .collect();
-    let Ok(Response::Value(count)) = answer(&Request::GetKey {
+    let Ok(Response::Value(count)) = read(&Request::GetKey {
         namespace: namespace(),
         key: key(),
     })?
@@ -160,11 +160,11 @@ pub fn contents(world: &World, host: usize, database: &Database) -> Option<Conte
     Some(Contents { inserted, count })
 }
 
-/// What clients added and counted.
+/// The contents of a database's set and counter.
 #[derive(Debug, Clone)]
 pub struct Contents {
-    /// The documents that were added.
+    /// The values of the inserted documents.
     pub inserted: std::collections::BTreeSet<Value>,
-    /// What was counted.
+    /// The counter's value.
     pub count: u64,
 }

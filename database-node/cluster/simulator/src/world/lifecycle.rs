@@ -1,16 +1,16 @@
-//! Machines are switched on and off, lose what is on their disks, and become part of the cluster.
+//! Starts, stops and wipes hosts, and joins them to the cluster.
 
 use pliantdb_cluster::Input;
 use pliantdb_cluster::node::{FreeSpaceLevel, Limits};
 use pliantdb_cluster::wire::Peer;
 use rand::RngExt;
 
-use super::{Happening, Host, World};
+use super::{Host, SimEvent, World};
 
 impl World {
-    /// Switches a machine on.
+    /// Starts a host.
     pub fn start(&mut self, host: usize) {
-        let seed = self.random.random();
+        let seed = self.rng.random();
         let now = self.now;
         let Some(machine) = self.hosts.get_mut(host) else {
             return;
@@ -19,100 +19,104 @@ impl World {
             return;
         }
         if let Err(error) = machine.start(now, seed, self.timing.clone(), limits(self.max_apply_version)) {
-            self.say(|| format!("machine {host} does not start: {error}"));
+            self.log(|| format!("host {host} failed to start: {error}"));
             return;
         }
-        let life = machine.life;
-        // Whoever starts a node that has not joined yet lets it ask again, as the same.
+        let generation = machine.generation;
+        // A node that restarts before it has joined repeats its request with the same token.
         let is_member = machine
             .process
             .as_ref()
             .is_some_and(|process| process.node.id().is_some());
         if let (Some(token), false) = (machine.token, is_member) {
-            self.ask_to_join(host, token);
+            self.request_join(host, token);
         }
-        self.say(|| format!("machine {host} starts"));
-        self.notice_replicas(host);
-        if self.hosts.get(host).is_some_and(|machine| machine.is_space_short) {
+        self.log(|| format!("host {host} starts"));
+        self.observe_replicas(host);
+        if self
+            .hosts
+            .get(host)
+            .is_some_and(|machine| machine.is_low_on_space)
+        {
             self.step(host, Input::Space(FreeSpaceLevel::Low));
         }
-        self.schedule(0, Happening::Tick { host, life });
+        self.schedule(0, SimEvent::Tick { host, generation });
     }
 
-    /// Lets the room on a machine's disks become little, or enough again. Its process sees that before they are full.
-    pub fn set_space(&mut self, host: usize, is_short: bool) {
+    /// Sets whether a host is low on disk space. Its process is notified before the disks are full.
+    pub fn set_low_on_space(&mut self, host: usize, is_low: bool) {
         if let Some(machine) = self.hosts.get_mut(host) {
-            machine.is_space_short = is_short;
+            machine.is_low_on_space = is_low;
         }
-        self.say(|| format!("machine {host} is short of room: {is_short}"));
-        let room = match is_short {
+        self.log(|| format!("host {host} is low on disk space: {is_low}"));
+        let space = match is_low {
             true => FreeSpaceLevel::Low,
             false => FreeSpaceLevel::Sufficient,
         };
-        self.step(host, Input::Space(room));
+        self.step(host, Input::Space(space));
     }
 
-    /// Switches a machine off: what was not synced is lost, or a part of it.
+    /// Crashes a host. Some or all of its unsynced writes are lost.
     pub fn crash(&mut self, host: usize) {
-        let share = self.random.random_range(0.0..=1.0);
+        let share = self.rng.random_range(0.0..=1.0);
         if let Some(machine) = self.hosts.get_mut(host) {
             machine.crash(share);
         }
-        self.deciding.crashed(host, self.now);
-        self.say(|| format!("machine {host} crashes, keeping {share:.2} of what was not synced"));
+        self.decision_tracker.crashed(host, self.now);
+        self.log(|| format!("host {host} crashes, keeping {share:.2} of its unsynced writes"));
     }
 
-    /// Ends the process of a machine when all that it has written is on the disks.
+    /// Ends a host's process without losing any writes.
     pub fn stop(&mut self, host: usize) {
         if let Some(machine) = self.hosts.get_mut(host) {
             machine.crash(1.0);
         }
-        self.deciding.crashed(host, self.now);
-        self.say(|| format!("machine {host} stops"));
+        self.decision_tracker.crashed(host, self.now);
+        self.log(|| format!("host {host} stops"));
     }
 
-    /// Gives a machine an empty disk. It must be off.
+    /// Replaces a host's disks with empty ones. The host must be down.
     pub fn wipe(&mut self, host: usize) {
         if let Some(node) = self.hosts.get_mut(host).and_then(Host::wipe) {
             self.nodes.remove(&node);
         }
-        self.noticed.forget(host);
-        self.deciding.wiped(host, self.now);
-        self.say(|| format!("machine {host} gets an empty disk"));
+        self.observations.forget(host);
+        self.decision_tracker.wiped(host, self.now);
+        self.log(|| format!("host {host} is wiped"));
     }
 
-    /// Takes from a machine all that it has of groups, and leaves it who it is: nobody should do that.
+    /// Wipes a host's groups but keeps its node ID. This is unsafe, and is used only for a seeded bug.
     pub fn wipe_groups(&mut self, host: usize) {
         if let Some(machine) = self.hosts.get_mut(host) {
             machine.wipe_groups();
         }
-        self.say(|| format!("machine {host} loses its logs and state, and stays who it is"));
+        self.log(|| format!("host {host} loses its logs and state but keeps its node ID"));
     }
 
-    /// Founds the cluster on a machine.
-    pub fn found(&mut self, host: usize) {
-        let token = self.random.random();
+    /// Bootstraps the cluster on a host.
+    pub fn bootstrap(&mut self, host: usize) {
+        let token = self.rng.random();
         let now = self.hosts.get(host).map(|machine| machine.clock.now(self.now));
         let process = self
             .hosts
             .get_mut(host)
             .and_then(|machine| machine.process.as_mut());
         if let (Some(process), Some(now)) = (process, now) {
-            // A store in memory that is not full takes everything.
+            // A write to an in-memory store without an injected fault cannot fail.
             let _ = process.node.bootstrap(7, token, now);
         }
     }
 
-    /// Lets a machine ask all others to join.
+    /// Makes a host join the cluster, with all other nodes as seeds.
     pub fn join(&mut self, host: usize) {
-        let token = self.random.random();
+        let token = self.rng.random();
         if let Some(machine) = self.hosts.get_mut(host) {
             machine.token = Some(token);
         }
-        self.ask_to_join(host, token);
+        self.request_join(host, token);
     }
 
-    fn ask_to_join(&mut self, host: usize, token: u128) {
+    fn request_join(&mut self, host: usize, token: u128) {
         let others = self.nodes.iter().filter(|(_, at)| **at != host);
         let seeds: Vec<Peer> = others.map(|(node, _)| Peer::Node(*node)).collect();
         let Some(machine) = self.hosts.get_mut(host) else {
@@ -125,7 +129,7 @@ impl World {
     }
 }
 
-/// Small, so that snapshots are met.
+/// Small limits, so that runs exercise snapshots.
 fn limits(max_apply_version: u16) -> Limits {
     Limits {
         flush_entries: 40,
