@@ -1,8 +1,8 @@
-//! The server inside an axum application: its routes beside one's own, and the same data behind both.
+//! Embeds the server in an axum application, so that both sets of routes share one listener and the same data.
 //!
-//! `cargo run -p pliantdb-server --example in_axum` starts it, asks both, and ends.
+//! `cargo run -p pliantdb-server --example in_axum` starts it, sends one request to each set of routes, and exits.
 
-#![allow(clippy::print_stdout, reason = "it is a program to look at")]
+#![allow(clippy::print_stdout, reason = "an example prints its results")]
 
 use std::error::Error;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ struct Visit {
     page: String,
 }
 
-/// A page of the application itself, which writes to the database without a detour.
+/// An application route that writes to the database in process.
 async fn home(State(database): State<Arc<LocalDatabase>>) -> String {
     let visit = Visit {
         page: "home".to_owned(),
@@ -60,8 +60,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
             .await
     });
 
-    println!("{}", ask(address, "/").await?);
-    let visits = ask(address, "/v1/default/visits").await?;
+    println!("{}", http_get(address, "/").await?);
+    let visits = http_get(address, "/v1/default/visits").await?;
     assert!(visits.contains("home"), "{visits}");
 
     let _ = stop.send(());
@@ -70,12 +70,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// What a browser would do.
-async fn ask(address: std::net::SocketAddr, path: &str) -> Result<String, std::io::Error> {
+/// Sends a GET request and returns the raw response.
+async fn http_get(address: std::net::SocketAddr, path: &str) -> Result<String, std::io::Error> {
     let mut stream = TcpStream::connect(address).await?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await?;
-    Ok(answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await?;
+    Ok(response)
 }

@@ -1,7 +1,7 @@
-//! `pliant-node` with a schema and an API of one's own: the same commands, settings and doors, also as the image of a
-//! database on Kubernetes.
+//! `pliant-node` with a custom schema and API. It has the same commands, settings and protocols, and can be used as a
+//! database image on Kubernetes.
 //!
-//! `cargo run -p pliantdb-server --example shop_node -- serve --data ./data` serves until it is told to stop.
+//! `cargo run -p pliantdb-server --example shop_node -- serve --data ./data` serves until it receives a signal.
 
 use std::process::ExitCode;
 
@@ -10,7 +10,7 @@ use pliantdb_server::{
 };
 use serde::{Deserialize, Serialize};
 
-/// glibc's allocator keeps much more memory under load.
+/// glibc's allocator retains much more memory under load.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
@@ -25,7 +25,7 @@ struct Order {
     cents: u64,
 }
 
-/// What was sold where.
+/// Sales per country.
 #[derive(View)]
 #[view(collection = Order, name = "by-country", key = String, value = u64, reduce)]
 struct ByCountry;
@@ -42,7 +42,7 @@ impl Reduce for ByCountry {
     }
 }
 
-/// Sells something: `curl --json '{"country": "FR", "cents": 700}' localhost:6480/api/shop/sell`.
+/// Records a sale: `curl --json '{"country": "FR", "cents": 700}' localhost:6480/api/shop/sell`.
 #[derive(Debug, Serialize, Deserialize, Api)]
 #[api(name = "sell", response = u64, error = String)]
 struct Sell {
@@ -50,7 +50,7 @@ struct Sell {
     cents: u64,
 }
 
-/// Keeps the order, tells of it on the topic `sales`, and answers what was sold in the country by then.
+/// Stores the order, publishes it on the topic `sales`, and returns the country's total sales.
 fn sell(database: &Database, Sell { country, cents }: Sell) -> Result<u64, String> {
     let sell = || {
         let order = Order {

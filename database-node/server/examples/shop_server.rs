@@ -1,8 +1,8 @@
-//! A server of one's own: a schema, a view and an API in Rust, and a program that talks to it.
+//! A custom server with a schema, a view and an API written in Rust, and a client that calls it.
 //!
-//! `cargo run -p pliantdb-server --example shop_server` starts it, lets a client do its work, and ends.
+//! `cargo run -p pliantdb-server --example shop_server` starts the server, runs the client, and exits.
 
-#![allow(clippy::print_stdout, reason = "it is a program to look at")]
+#![allow(clippy::print_stdout, reason = "an example prints its results")]
 
 use std::error::Error;
 
@@ -24,7 +24,7 @@ struct Order {
     cents: u64,
 }
 
-/// What was sold where: the server runs it, for every client.
+/// Sales per country. The server maintains this view for all clients.
 #[derive(View)]
 #[view(collection = Order, name = "by-country", key = String, value = u64, reduce)]
 struct ByCountry;
@@ -41,7 +41,7 @@ impl Reduce for ByCountry {
     }
 }
 
-/// Asks for a discount. What decides is on the server, where nobody can change it.
+/// Requests a discount. The rule runs on the server, where clients cannot change it.
 #[derive(Debug, Serialize, Deserialize, Api)]
 #[api(name = "discount", response = u64, error = String)]
 struct Discount {
@@ -51,14 +51,14 @@ struct Discount {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let directory = tempfile::tempdir()?;
-    // A program that runs for long takes its settings from flags and variables, as pliant-node does.
-    let any = || Some("127.0.0.1:0".to_owned());
+    // A long-running program would read its settings from flags and environment variables, as pliant-node does.
+    let any_port = || Some("127.0.0.1:0".to_owned());
     let settings = Settings::load(
         Inputs {
             data: Some(directory.path().join("data")),
-            listen: any(),
-            quic_listen: any(),
-            admin_listen: any(),
+            listen: any_port(),
+            quic_listen: any_port(),
+            admin_listen: any_port(),
             ..Inputs::default()
         },
         None,

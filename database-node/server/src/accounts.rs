@@ -1,4 +1,4 @@
-//! Carrying out what is asked about users, roles and API keys.
+//! Executes requests about users, roles and API keys.
 
 use std::collections::BTreeSet;
 
@@ -11,31 +11,27 @@ use pliantdb_core::{Error, RoleName, UserName};
 use crate::access::Caller;
 use crate::databases::Databases;
 
-/// The most permissions of a role.
 const MAX_PERMISSIONS: usize = 1000;
-/// The most roles of a user or an API key.
+/// Per user or API key.
 const MAX_ROLES: usize = 100;
 
-/// Answers what was asked by somebody who may ask it.
-///
-/// # Errors
-/// Any [`Error`].
-pub(crate) async fn carry_out(
+/// Executes a request that has already been authorized.
+pub(crate) async fn execute(
     databases: &Databases,
     caller: &Caller,
-    ask: AccountsRequest,
+    request: AccountsRequest,
 ) -> Result<Reply, Error> {
     let access = caller.access();
-    match ask {
+    match request {
         AccountsRequest::WhoAmI => Ok(Reply::Accounts(AccountsReply::WhoAmI(caller.who_am_i()?))),
         AccountsRequest::LogOut => caller.log_out().await.map(|()| Reply::Done),
         AccountsRequest::ChangePassword { old, new } => {
             let name = caller.user().ok_or_else(|| {
-                Error::invalid("only users have a password, and these credentials are not those of a user")
+                Error::invalid("these credentials do not belong to a user, so there is no password to change")
             })?;
             access.check_password(&name, &old, caller.peer()).await?;
             let change = UserChange {
-                password: Some(access.hash(&new).await?),
+                password: Some(access.hash_password(&new).await?),
                 ..UserChange::default()
             };
             let must_exist = true;
@@ -122,19 +118,19 @@ async fn set_user(
     let access = caller.access();
     roles.as_ref().map(check_roles).transpose()?;
     let hashed = match &password {
-        Some(password) => Some(access.hash(password).await?),
+        Some(password) => Some(access.hash_password(password).await?),
         None => None,
     };
-    // One at a time, so that the first is an administrator.
-    let _first = access.first_user().await;
+    // Serializes user creation, so that the first user is always an administrator.
+    let _first = access.lock_first_user().await;
     if access.is_open() {
-        let administers = roles
+        let is_administrator = roles
             .as_ref()
             .is_some_and(|roles| roles.contains(&administrator()));
-        if hashed.is_none() || !administers || is_disabled == Some(true) {
+        if hashed.is_none() || !is_administrator || is_disabled == Some(true) {
             return Err(Error::Invalid(format!(
-                "{name:?} would be the first user, and from then on credentials are needed: give them a password and the role \
-                 administrator"
+                "{name:?} would be the first user, which turns on authentication: give this user a password \
+                 and the role administrator"
             )));
         }
     }
@@ -163,7 +159,7 @@ async fn set_role(
     match permissions.len() <= MAX_PERMISSIONS {
         true => apply(databases, AccountsChange::SetRole { name, permissions }).await,
         false => Err(Error::Invalid(format!(
-            "the role has {} permissions, and {MAX_PERMISSIONS} is the most",
+            "the role has {} permissions; the limit is {MAX_PERMISSIONS}",
             permissions.len()
         ))),
     }
@@ -173,7 +169,7 @@ fn check_roles(roles: &BTreeSet<RoleName>) -> Result<(), Error> {
     match roles.len() <= MAX_ROLES {
         true => Ok(()),
         false => Err(Error::Invalid(format!(
-            "there are {} roles, and {MAX_ROLES} is the most",
+            "{} roles were given; the limit is {MAX_ROLES}",
             roles.len()
         ))),
     }

@@ -1,4 +1,4 @@
-//! The admin listener: it answers from the moment at which it listens to the last, whatever the server does meanwhile.
+//! The admin listener. It serves during startup, normal operation and shutdown.
 
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
@@ -15,26 +15,23 @@ use crate::certificate::{self, Certificate, CertificateError};
 use crate::config::Settings;
 use crate::connections::{self, Limits};
 
-/// How many connections it serves at once.
-pub(crate) const CONNECTIONS: usize = 64;
+/// The maximum number of concurrent admin connections.
+pub(crate) const MAX_CONNECTIONS: usize = 64;
 
-/// How long they may take to finish once everything else has.
+/// How long admin connections get to finish at the end of a shutdown.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// The admin listener, until this is dropped.
+/// The running admin listener. Dropping it stops the listener.
 pub(crate) struct Admin {
     routes: Arc<RwLock<Router>>,
     stop: CancellationToken,
     serving: AbortOnDropHandle<()>,
-    /// Reads the files of its certificate again.
-    _following: Option<AbortOnDropHandle<()>>,
+    /// The task that reloads the certificate files.
+    _certificate_watcher: Option<AbortOnDropHandle<()>>,
 }
 
 impl Admin {
-    /// Serves what is asked by these routes, until others take their place.
-    ///
-    /// # Errors
-    /// [`CertificateError`] of the certificate that it is to be served with.
+    /// Serves `routes` until [`Self::set_routes`] replaces them. Fails if the admin certificate is unusable.
     pub(crate) fn serve(
         listener: TcpListener,
         settings: &Settings,
@@ -47,7 +44,7 @@ impl Admin {
             .transpose()?;
         let tls = certificate.as_ref().map(certificate::https).transpose()?;
         let limits = Limits {
-            connections: CONNECTIONS,
+            connections: MAX_CONNECTIONS,
             header_timeout: settings.header_timeout,
             send_timeout: settings.request_timeout,
             linger: Duration::ZERO,
@@ -59,25 +56,25 @@ impl Admin {
             routes,
             stop,
             serving: AbortOnDropHandle::new(tokio::spawn(serving)),
-            _following: certificate
-                .map(|certificate| AbortOnDropHandle::new(tokio::spawn(certificate.follow()))),
+            _certificate_watcher: certificate
+                .map(|certificate| AbortOnDropHandle::new(tokio::spawn(certificate.watch()))),
         })
     }
 
-    /// From now on requests go by these routes, also on connections that are there.
+    /// Replaces the routes, for existing connections too.
     pub(crate) fn set_routes(&self, routes: Router) {
         *self.routes.write().unwrap_or_else(PoisonError::into_inner) = routes;
     }
 
-    /// Ends it, after a moment for who is being answered.
-    pub(crate) async fn end(self) {
+    /// Stops the listener, with a grace period for requests in flight.
+    pub(crate) async fn shutdown(self) {
         self.stop.cancel();
-        // Whoever is not done by then is cut off.
+        // Connections that are still open after the timeout are aborted.
         let _ = tokio::time::timeout(GRACE, self.serving).await;
     }
 }
 
-/// Hands each request to the routes as they are then.
+/// Delegates each request to the routes that are current when it arrives.
 fn current(routes: Arc<RwLock<Router>>) -> Router {
     Router::new().fallback(move |request: Request| {
         let routes = routes.read().unwrap_or_else(PoisonError::into_inner).clone();

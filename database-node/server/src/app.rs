@@ -1,4 +1,4 @@
-//! What all requests share.
+//! State shared by all requests.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,26 +20,25 @@ use crate::metrics::Metrics;
 use crate::request_memory::{RequestMemory, Reserved};
 use crate::schemas::Schemas;
 
-/// The state behind every door.
+/// The state that all protocols share.
 pub(crate) struct App {
     pub(crate) databases: Databases,
-    /// The cluster that the node is of; `None` for one that is alone.
+    /// `None` on a standalone node.
     pub(crate) cluster: Option<Arc<Cluster>>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) max_body_size: usize,
     pub(crate) max_in_flight: usize,
     pub(crate) request_timeout: Duration,
-    /// How long a snapshot may live.
     pub(crate) snapshot_lifetime: Duration,
-    /// How long a client may take to say who it is.
+    /// How long a client may take to send its headers or its handshake.
     pub(crate) header_timeout: Duration,
-    /// Whether the admin listener, too, asks for the token.
+    /// Whether the admin listener requires authentication.
     pub(crate) protect_admin: bool,
     pub(crate) websockets: WebSockets,
     access: Access,
     dispatcher: Arc<Dispatcher>,
-    /// Whether others are to be asked, for it is about to stop.
-    is_leaving: AtomicBool,
+    /// Set when shutdown begins, so that clients move to other nodes.
+    is_draining: AtomicBool,
     stopping: CancellationToken,
     memory: RequestMemory,
 }
@@ -49,48 +48,48 @@ pub(crate) struct App {
 pub(crate) struct Capacity {
     /// In bytes.
     pub(crate) memory: u64,
-    /// HTTP connections, and as many WebSockets.
+    /// The limit for HTTP connections and, separately, for WebSockets.
     pub(crate) connections: usize,
 }
 
-/// The WebSocket connections, which HTTP no longer knows of.
+/// Tracks WebSocket connections, which the HTTP listener stops tracking after the upgrade.
 pub(crate) struct WebSockets {
     open: TaskTracker,
-    /// For the place that its listener had for a connection is free once it is a WebSocket.
-    places: Arc<Semaphore>,
+    /// A separate limit, because the upgrade releases the HTTP listener's connection permit.
+    permits: Arc<Semaphore>,
     stop: CancellationToken,
 }
 
-/// One that is open, until this is dropped.
+/// Counts a WebSocket as open until dropped.
 pub(crate) struct OpenWebSocket {
     _counted: TaskTrackerToken,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl WebSockets {
-    fn new(most: usize) -> Self {
+    fn new(limit: usize) -> Self {
         Self {
             open: TaskTracker::new(),
-            places: Arc::new(Semaphore::new(most)),
+            permits: Arc::new(Semaphore::new(limit)),
             stop: CancellationToken::new(),
         }
     }
 
-    /// Counts one more as open; `None` when there are as many as there may be.
+    /// Registers a connection. Returns `None` at the connection limit.
     pub(crate) fn open(&self) -> Option<OpenWebSocket> {
         Some(OpenWebSocket {
-            _place: Arc::clone(&self.places).try_acquire_owned().ok()?,
+            _permit: Arc::clone(&self.permits).try_acquire_owned().ok()?,
             _counted: self.open.token(),
         })
     }
 
-    /// Cancelled when they are to end.
+    /// Returns a token that is cancelled when the connections must close.
     pub(crate) fn stopped(&self) -> CancellationToken {
         self.stop.clone()
     }
 
-    /// Ends them, and waits until they have.
-    pub(crate) async fn end(&self) {
+    /// Signals all connections to close and waits for them.
+    pub(crate) async fn shutdown(&self) {
         self.stop.cancel();
         self.open.close();
         self.open.wait().await;
@@ -124,35 +123,32 @@ impl App {
             header_timeout: settings.header_timeout,
             protect_admin: !settings.admin_listen.ip().is_loopback(),
             websockets: WebSockets::new(capacity.connections),
-            is_leaving: AtomicBool::new(false),
+            is_draining: AtomicBool::new(false),
             stopping,
             memory: RequestMemory::new(capacity.memory),
         }
     }
 
-    /// Who may do what.
     pub(crate) fn access(&self) -> &Access {
         &self.access
     }
 
-    /// Who carries out what is asked.
     pub(crate) fn dispatcher(&self) -> &Arc<Dispatcher> {
         &self.dispatcher
     }
 
-    /// From now on the server is not ready: others are to be asked, and whoever asks this one is still answered.
-    pub(crate) fn leave(&self) {
-        self.is_leaving.store(true, Ordering::Relaxed);
+    /// Marks the server as not ready. It continues to serve requests.
+    pub(crate) fn start_draining(&self) {
+        self.is_draining.store(true, Ordering::Relaxed);
     }
 
-    /// Whether others are to be asked.
-    pub(crate) fn is_leaving(&self) -> bool {
-        self.is_leaving.load(Ordering::Relaxed)
+    pub(crate) fn is_draining(&self) -> bool {
+        self.is_draining.load(Ordering::Relaxed)
     }
 
-    /// From now on nothing new is begun.
+    /// Stops accepting new work.
     pub(crate) fn stop(&self) {
-        self.leave();
+        self.start_draining();
         self.stopping.cancel();
     }
 
@@ -170,10 +166,8 @@ impl App {
         self.databases.now_ms()
     }
 
-    /// Reserves memory for `copies` of a body or an answer. Waits in line when requests take all they may.
-    ///
-    /// # Errors
-    /// [`Error::Busy`] when it waited too long.
+    /// Reserves memory for `copies` copies of a request or response body, queueing while the pool is exhausted. Fails
+    /// with [`Error::Busy`] after the request timeout.
     pub(crate) async fn reserve_memory(&self, bytes: usize, copies: usize) -> Result<Reserved, Error> {
         match tokio::time::timeout(self.request_timeout, self.memory.reserve(bytes, copies)).await {
             Ok(reserved) => reserved.map_err(|AcquireError { .. }| Error::Closed),
@@ -181,22 +175,19 @@ impl App {
         }
     }
 
-    /// As [`App::reserve_memory`], for who can wait as long as it takes.
-    ///
-    /// # Errors
-    /// [`Error::Closed`].
+    /// Like [`App::reserve_memory`], without a timeout.
     pub(crate) async fn wait_for_memory(&self, bytes: usize, copies: usize) -> Result<Reserved, Error> {
         let reserved = self.memory.reserve(bytes, copies).await;
         reserved.map_err(|AcquireError { .. }| Error::Closed)
     }
 
-    /// As [`App::reserve_memory`], for HTTP.
+    /// Like [`App::reserve_memory`], with an HTTP error.
     pub(crate) async fn reserve(&self, bytes: usize, copies: usize) -> Result<Reserved, Problem> {
         self.reserve_memory(bytes, copies)
             .await
             .map_err(|error| match error {
                 Error::Busy => {
-                    Problem::busy("requests in flight take all the memory they may; try again in a moment")
+                    Problem::busy("the memory limit for in-flight requests is reached; retry shortly")
                 }
                 error => error.into(),
             })

@@ -1,5 +1,5 @@
-//! The audit log: who came, who was not let, and who changed databases, users, roles and API keys. It never has a body or
-//! a secret.
+//! The audit log: logins, denied requests, and changes to databases, users, roles and API keys. It never contains a
+//! request body or a secret.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -15,17 +15,17 @@ use serde::Serialize;
 use crate::access::Caller;
 use crate::backup_place;
 
-/// Why the audit log cannot be written.
+/// The audit log cannot be opened.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot write the audit log {} (auditLog): {reason}", .path.display())]
 pub struct AuditError {
-    /// The file.
+    /// The path of the audit log.
     pub path: PathBuf,
-    /// Why.
+    /// The underlying error.
     pub reason: std::io::Error,
 }
 
-/// Where entries go: to the log, as those of the target `audit`, and to a file if there is one.
+/// Writes entries to the log with the target `audit`, and to the audit file if one is configured.
 #[derive(Debug, Default)]
 pub(crate) struct Audit {
     file: Option<Mutex<AuditFile>>,
@@ -38,50 +38,43 @@ struct AuditFile {
     is_failing: bool,
 }
 
-/// What came of something.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Verdict {
-    /// It was allowed, and done.
+pub(crate) enum Outcome {
+    /// Authorized and successful.
     Allowed,
-    /// It was not allowed.
     Denied,
-    /// It was allowed, and could not be done.
+    /// Authorized, but the operation failed.
     Failed,
 }
 
-/// Something to remember.
 #[derive(Debug, Serialize)]
 pub(crate) struct Entry<'a> {
-    /// Who.
     pub(crate) caller: &'a str,
-    /// From where.
     pub(crate) peer: SocketAddr,
-    /// What they did, such as "login".
+    /// For example "login".
     pub(crate) action: &'a str,
-    /// In which database.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) database: Option<&'a str>,
-    /// To what, such as "user ada", or what permission they lack.
+    /// The affected object, such as "user ada", or the missing permission.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) resource: Option<&'a str>,
-    /// What came of it.
-    pub(crate) result: Verdict,
-    /// Why it failed.
+    pub(crate) result: Outcome,
+    /// The error, if the action failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<&'a str>,
 }
 
-/// What an ask changes that is to be remembered.
-pub(crate) struct Change {
+/// An operation that must be audited.
+pub(crate) struct AuditedAction {
     action: &'static str,
     database: Option<DatabaseName>,
     resource: Option<String>,
 }
 
-impl Change {
-    /// What it changes of databases, users, roles and API keys, or takes out of the server; `None` when nothing.
-    pub(crate) fn of(ask: &ServerRequest) -> Option<Self> {
+impl AuditedAction {
+    /// Returns `None` unless the request changes databases, users, roles or API keys, or takes a backup.
+    pub(crate) fn of(request: &ServerRequest) -> Option<Self> {
         let database = |action, name: &DatabaseName| Self {
             action,
             database: Some(name.clone()),
@@ -92,14 +85,14 @@ impl Change {
             database: None,
             resource: Some(resource),
         };
-        Some(match ask {
+        Some(match request {
             ServerRequest::CreateDatabase { name, .. } => database("create database", name),
             ServerRequest::OpenDatabase {
                 name,
                 schema: Some(_),
             } => database("define schema", name),
             ServerRequest::DeleteDatabase { name } => database("delete database", name),
-            ServerRequest::Accounts(ask) => match ask {
+            ServerRequest::Accounts(request) => match request {
                 AccountsRequest::LogOut => account("logout", "session".to_owned()),
                 AccountsRequest::ChangePassword { .. } => account("change password", "own".to_owned()),
                 AccountsRequest::SetUser { name, .. } => account("set user", format!("user {name}")),
@@ -115,7 +108,7 @@ impl Change {
                     return None;
                 }
             },
-            ServerRequest::Backup { to } => account("backup", backup_place::shown(to)),
+            ServerRequest::Backup { to } => account("backup", backup_place::redact(to)),
             ServerRequest::Databases
             | ServerRequest::Nodes { .. }
             | ServerRequest::OpenDatabase { schema: None, .. }
@@ -126,14 +119,12 @@ impl Change {
         })
     }
 
-    /// Remembers it.
-    pub(crate) fn record(&self, caller: &Caller, failed: Option<&Error>) {
+    pub(crate) fn record(&self, caller: &Caller, error: Option<&Error>) {
         let database = self.database.as_ref().map(DatabaseName::as_str);
-        caller.record(self.action, database, self.resource.as_deref(), failed);
+        caller.record(self.action, database, self.resource.as_deref(), error);
     }
 }
 
-/// An entry with its time.
 #[derive(Serialize)]
 struct Line<'a> {
     time: jiff::Timestamp,
@@ -142,10 +133,7 @@ struct Line<'a> {
 }
 
 impl Audit {
-    /// Opens the file, or makes it, for its owner only.
-    ///
-    /// # Errors
-    /// [`AuditError`].
+    /// Opens the file for appending. A new file is accessible to its owner only.
     pub(crate) fn open(path: Option<&Path>) -> Result<Self, AuditError> {
         let open = |path: &Path| {
             let file = append(path).map_err(|reason| AuditError {
@@ -163,19 +151,17 @@ impl Audit {
         })
     }
 
-    /// Whether there is a file.
     pub(crate) fn has_file(&self) -> bool {
         self.file.is_some()
     }
 
-    /// Opens the file anew, wherever the one before has gone.
+    /// Reopens the file, for example after log rotation.
     pub(crate) fn reopen(&self) {
         if let Some(file) = &self.file {
             lock(file).reopen();
         }
     }
 
-    /// Takes an entry.
     pub(crate) fn record(&self, entry: &Entry<'_>) {
         let Entry {
             caller,
@@ -197,13 +183,13 @@ impl Audit {
                 line.push(b'\n');
                 lock(file).write(&line);
             }
-            Err(error) => tracing::error!(%error, "an entry of the audit log cannot be written"),
+            Err(error) => tracing::error!(%error, "Failed to serialize an audit log entry"),
         }
     }
 }
 
 impl AuditFile {
-    /// One write for each line, so that none is torn.
+    /// Uses one write per line, so that lines are not torn.
     fn write(&mut self, line: &[u8]) {
         if !self.is_in_place() {
             self.reopen();
@@ -212,12 +198,12 @@ impl AuditFile {
         if let Err(error) = &written
             && !self.is_failing
         {
-            tracing::error!(%error, path = %self.path.display(), "the audit log cannot be written");
+            tracing::error!(%error, path = %self.path.display(), "Failed to write the audit log");
         }
         self.is_failing = written.is_err();
     }
 
-    /// Whether the path still leads to the file.
+    /// Whether the path still refers to the open file.
     fn is_in_place(&self) -> bool {
         let id =
             |found: std::io::Result<std::fs::Metadata>| found.ok().map(|found| (found.dev(), found.ino()));
@@ -228,7 +214,7 @@ impl AuditFile {
         match append(&self.path) {
             Ok(file) => self.file = file,
             Err(error) => {
-                tracing::error!(%error, path = %self.path.display(), "the audit log cannot be opened anew; the file before is written on");
+                tracing::error!(%error, path = %self.path.display(), "Failed to reopen the audit log; continuing with the previous file");
             }
         }
     }
@@ -257,13 +243,13 @@ mod tests {
             action,
             database: Some("shop"),
             resource: None,
-            result: Verdict::Denied,
+            result: Outcome::Denied,
             reason: None,
         }
     }
 
     #[test]
-    fn lines_go_where_the_path_leads() {
+    fn follows_log_rotation() {
         let folder = tempfile::tempdir().unwrap();
         let (path, old) = (folder.path().join("audit"), folder.path().join("audit.1"));
         let audit = Audit::open(Some(&path)).unwrap();

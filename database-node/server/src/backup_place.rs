@@ -1,22 +1,22 @@
-//! Places for backups.
+//! Backup destinations.
 
 use pliantdb_core::protocol::BackupSummary;
 use pliantdb_core::{Error, shorten};
 use pliantdb_storage::backup::{BackupError, BackupReport, BackupTarget};
 
-/// Opens a place for backups. Only variables of the object stores are handed to them.
+/// Opens a backup destination. Only the `AWS_*` environment variables are passed to the object store.
 ///
 /// # Errors
 /// [`BackupError::InvalidTarget`].
-pub fn open(place: &str) -> Result<BackupTarget, BackupError> {
+pub fn open(destination: &str) -> Result<BackupTarget, BackupError> {
     let settings = std::env::vars_os().filter_map(|(name, value)| {
         let name = name.into_string().ok().filter(|name| name.starts_with("AWS_"))?;
         Some((name, value.into_string().ok()?))
     });
-    BackupTarget::open(place, settings)
+    BackupTarget::open(destination, settings)
 }
 
-/// What a backup came to, in short.
+/// Summarizes a backup report.
 #[must_use]
 pub fn summary(report: &BackupReport) -> BackupSummary {
     BackupSummary {
@@ -28,33 +28,35 @@ pub fn summary(report: &BackupReport) -> BackupSummary {
     }
 }
 
-/// A place, for logs and errors: shortened, and without what may be a password.
-pub(crate) fn shown(place: &str) -> String {
-    match place.split_once("://") {
+/// Formats a destination for logs and errors: shortened, and without any embedded credentials.
+pub(crate) fn redact(destination: &str) -> String {
+    match destination.split_once("://") {
         Some((scheme, rest)) if rest.contains('@') => format!("{scheme}://…"),
-        _ => shorten(place).into_owned(),
+        _ => shorten(destination).into_owned(),
     }
 }
 
-/// Whether backups may go to a place: it is one of those allowed, or below one.
-///
-/// # Errors
-/// [`Error::Invalid`], which says what to set.
-pub(crate) fn check(allowed: &[String], place: &str) -> Result<(), Error> {
+/// Checks that `destination` is at or below one of the allowed destinations.
+pub(crate) fn check(allowed: &[String], destination: &str) -> Result<(), Error> {
     let is_below = |allowed: &String| {
-        let rest = place.strip_prefix(allowed.trim_end_matches('/'));
+        let rest = destination.strip_prefix(allowed.trim_end_matches('/'));
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
-    // What leads out of a place is in none. The same for what object stores would read as such.
-    let climbs = place.split(['/', '\\']).any(|part| part == "..") || place.contains(['%', '?', '#']);
-    match allowed.iter().any(is_below) && !climbs {
+    // Reject path traversal, and URL syntax that an object store could decode into it.
+    let has_traversal =
+        destination.split(['/', '\\']).any(|part| part == "..") || destination.contains(['%', '?', '#']);
+    match allowed.iter().any(is_below) && !has_traversal {
         true => Ok(()),
         false => Err(Error::Invalid(format!(
-            "this node makes no backups to {:?}: its setting backupPlaces (--backup-places, PLIANT_BACKUP_PLACES) {}",
-            shown(place),
+            "backups to {:?} are not allowed: this node's setting backupPlaces (--backup-places, \
+             PLIANT_BACKUP_PLACES) {}",
+            redact(destination),
             match allowed {
-                [] => "allows none; list the places that backups may go to".to_owned(),
-                allowed => format!("allows {}, and what is below", allowed.join(", ")),
+                [] => "allows none; add the destination to it".to_owned(),
+                allowed => format!(
+                    "allows only these destinations and their subpaths: {}",
+                    allowed.join(", ")
+                ),
             }
         ))),
     }
@@ -65,18 +67,18 @@ mod tests {
     use super::check;
 
     #[test]
-    fn allows_places_and_what_is_below() {
+    fn allows_only_listed_destinations_and_subpaths() {
         let allowed = ["/backups/".to_owned(), "s3://bucket/db".to_owned()];
-        for place in [
+        for destination in [
             "/backups",
             "/backups/",
             "/backups/a",
             "s3://bucket/db",
             "s3://bucket/db/x",
         ] {
-            assert!(check(&allowed, place).is_ok(), "{place}");
+            assert!(check(&allowed, destination).is_ok(), "{destination}");
         }
-        for place in [
+        for destination in [
             "/",
             "",
             "/backups2",
@@ -87,7 +89,7 @@ mod tests {
             "s3://bucket/db/%2e%2e/x",
             "s3://bucket/db/..",
         ] {
-            let error = check(&allowed, place).unwrap_err().to_string();
+            let error = check(&allowed, destination).unwrap_err().to_string();
             assert!(
                 error.contains("backupPlaces allows") || error.contains("PLIANT_BACKUP_PLACES) allows"),
                 "{error}"

@@ -1,4 +1,4 @@
-//! The certificate that the server shows: from files that are read again when they change, or one of its own.
+//! The server's TLS certificate: self-signed, or loaded from files that are reloaded when they change.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -17,41 +17,40 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::config::CertificateFiles;
 
-/// How often the files are looked at.
-pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Where a certificate of the server's own is kept, in the data directory.
+/// The subdirectory of the data directory that holds the self-signed certificate.
 const FOLDER: &str = "tls";
 
-/// Why a certificate cannot be used. Says nothing of the key.
+/// A certificate cannot be used. The message never contains key material.
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateError {
     /// A file cannot be read or written.
     #[error("cannot {action} {}: {reason}", .path.display())]
     File {
-        /// What was tried, as a verb.
+        /// The attempted operation, as a verb.
         action: &'static str,
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         reason: String,
     },
-    /// The two do not belong together, or are of a kind that cannot be used.
+    /// The certificate and the key do not match, or their algorithm is unsupported.
     #[error("the certificate {} with the key {} cannot be used: {reason}", .certificate.display(), .key.display())]
     Unusable {
-        /// The certificate.
+        /// The certificate file.
         certificate: PathBuf,
-        /// The key.
+        /// The key file.
         key: PathBuf,
-        /// What is wrong.
+        /// The underlying error.
         reason: String,
     },
-    /// A certificate could not be made.
-    #[error("no certificate can be made: {0}")]
+    /// A certificate or TLS configuration could not be generated.
+    #[error("cannot generate a certificate: {0}")]
     Making(String),
 }
 
-/// The certificate as the files have it now. Clones share it.
+/// The most recently loaded certificate. Clones share it.
 #[derive(Debug, Clone)]
 pub(crate) struct Certificate {
     files: CertificateFiles,
@@ -61,15 +60,11 @@ pub(crate) struct Certificate {
 #[derive(Debug, Clone)]
 struct Loaded {
     key: Arc<CertifiedKey>,
-    /// What the files held.
+    /// The contents of the certificate file and the key file.
     pem: Arc<(Vec<u8>, Vec<u8>)>,
 }
 
 impl Certificate {
-    /// Reads the files for the first time.
-    ///
-    /// # Errors
-    /// [`CertificateError`], which names the file.
     pub(crate) fn open(files: CertificateFiles) -> Result<Self, CertificateError> {
         let loaded = load(&files)?;
         Ok(Self {
@@ -78,19 +73,16 @@ impl Certificate {
         })
     }
 
-    /// The certificate that the server has made for itself, in its data directory; it is made when there is none.
-    ///
-    /// # Errors
-    /// [`CertificateError`], which names the file.
-    pub(crate) fn own(data: &Path) -> Result<Self, CertificateError> {
+    /// Loads the self-signed certificate from the data directory, generating it on first use.
+    pub(crate) fn self_signed(data: &Path) -> Result<Self, CertificateError> {
         let files = own_files(data);
         if !files.certificate.exists() {
-            make(&data.join(FOLDER), &files)?;
+            generate(&data.join(FOLDER), &files)?;
         }
         Self::open(files)
     }
 
-    /// What clients can know it by: the SHA-256 of the certificate, in hexadecimal digits.
+    /// The SHA-256 of the certificate in hex, which clients can pin.
     pub(crate) fn fingerprint(&self) -> String {
         let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
         current
@@ -101,7 +93,7 @@ impl Certificate {
             .unwrap_or_default()
     }
 
-    /// Bytes that only who has the key knows, and that stay as long as the key does.
+    /// Derives a secret from the private key. It is stable until the key changes.
     pub(crate) fn secret(&self, purpose: &str) -> [u8; 32] {
         let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
         let key = aws_lc_rs::hmac::Key::new(aws_lc_rs::hmac::HMAC_SHA256, &current.pem.1);
@@ -114,16 +106,16 @@ impl Certificate {
         secret
     }
 
-    /// Reads the files again every few seconds, for ever. While they are missing or wrong, or only one of them was
-    /// changed yet, the last good certificate stays.
-    pub(crate) async fn follow(self) {
-        let mut was_wrong = false;
+    /// Reloads the files periodically and never returns. The last valid certificate stays in use while the files are
+    /// missing, invalid or half updated.
+    pub(crate) async fn watch(self) {
+        let mut is_failing = false;
         loop {
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(RELOAD_INTERVAL).await;
             let files = self.files.clone();
             match tokio::task::spawn_blocking(move || load(&files)).await {
                 Ok(Ok(loaded)) => {
-                    was_wrong = false;
+                    is_failing = false;
                     let changed = {
                         let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
                         let changed = current.pem != loaded.pem;
@@ -132,15 +124,12 @@ impl Certificate {
                     };
                     if changed {
                         let fingerprint = self.fingerprint();
-                        tracing::info!(
-                            fingerprint,
-                            "the certificate has changed; new connections get the new one"
-                        );
+                        tracing::info!(fingerprint, "Reloaded the certificate; new connections use it");
                     }
                 }
-                Ok(Err(error)) if !was_wrong => {
-                    was_wrong = true;
-                    tracing::error!(%error, "the last good certificate stays in use");
+                Ok(Err(error)) if !is_failing => {
+                    is_failing = true;
+                    tracing::error!(%error, "Failed to reload the certificate; keeping the previous one");
                 }
                 _ => {}
             }
@@ -155,7 +144,7 @@ impl ResolvesServerCert for Certificate {
     }
 }
 
-/// Where a node keeps the certificate that it makes for itself.
+/// Returns the paths of the node's self-signed certificate and its key.
 #[must_use]
 pub fn own_files(data: &Path) -> CertificateFiles {
     let folder = data.join(FOLDER);
@@ -165,35 +154,31 @@ pub fn own_files(data: &Path) -> CertificateFiles {
     }
 }
 
-/// Makes a new certificate with a new key in place of the one that the node has made for itself. A node that runs takes
-/// it within seconds.
+/// Replaces the node's self-signed certificate and key. A running node loads them within seconds.
 ///
 /// # Errors
-/// [`CertificateError`], which names the file. It is also one if there is no such directory.
+/// [`CertificateError`] if the data directory does not exist or a file cannot be written.
 pub fn renew(data: &Path) -> Result<(), CertificateError> {
-    fs::metadata(data).map_err(|error| failed("use the data directory", data, error))?;
-    make(&data.join(FOLDER), &own_files(data))
+    fs::metadata(data).map_err(|error| file_error("use the data directory", data, error))?;
+    generate(&data.join(FOLDER), &own_files(data))
 }
 
-/// The SHA-256 of the certificate in a PEM file, in hexadecimal digits.
+/// Returns the SHA-256, in hex, of the certificate in a PEM file.
 ///
 /// # Errors
-/// [`CertificateError::File`] when there is none in it.
+/// [`CertificateError::File`] if the file contains no certificate.
 pub fn fingerprint_of(file: &Path) -> Result<String, CertificateError> {
-    let certificate = CertificateDer::from_pem_file(file).map_err(|error| failed("use", file, error))?;
+    let certificate = CertificateDer::from_pem_file(file).map_err(|error| file_error("use", file, error))?;
     Ok(fingerprint(&certificate))
 }
 
-/// What `alpn` is to be agreed on with, and this certificate. TLS 1.3, and 1.2 where `old` clients are to be served too.
-///
-/// # Errors
-/// [`CertificateError::Making`], which the versions named here do not come to.
+/// Builds a TLS 1.3 server configuration that negotiates one of the `alpn` protocols.
 pub(crate) fn tls(
     certificate: &Certificate,
     alpn: &[&[u8]],
-    old: bool,
+    allow_tls12: bool,
 ) -> Result<rustls::ServerConfig, CertificateError> {
-    let versions: &[_] = match old {
+    let versions: &[_] = match allow_tls12 {
         true => &[&rustls::version::TLS13, &rustls::version::TLS12],
         false => &[&rustls::version::TLS13],
     };
@@ -204,20 +189,16 @@ pub(crate) fn tls(
         .with_no_client_auth()
         .with_cert_resolver(Arc::new(certificate.clone()));
     config.alpn_protocols = alpn.iter().map(|protocol| protocol.to_vec()).collect();
-    // What is sent in the first flight could be sent again by somebody else.
+    // 0-RTT data can be replayed.
     config.max_early_data_size = 0;
     Ok(config)
 }
 
-/// TLS for HTTP with this certificate.
-///
-/// # Errors
-/// As [`tls`].
 pub(crate) fn https(certificate: &Certificate) -> Result<TlsAcceptor, CertificateError> {
     tls(certificate, &[b"http/1.1"], true).map(|config| TlsAcceptor::from(Arc::new(config)))
 }
 
-/// The SHA-256 of a certificate, or of anything else, in hexadecimal digits.
+/// The SHA-256 of `bytes` in hex.
 pub(crate) fn fingerprint(bytes: &[u8]) -> String {
     let digest = digest::digest(&digest::SHA256, bytes);
     digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
@@ -225,7 +206,7 @@ pub(crate) fn fingerprint(bytes: &[u8]) -> String {
 
 fn load(files: &CertificateFiles) -> Result<Loaded, CertificateError> {
     let CertificateFiles { certificate, key } = files;
-    let read = |path: &Path| fs::read(path).map_err(|error| failed("read", path, error));
+    let read = |path: &Path| fs::read(path).map_err(|error| file_error("read", path, error));
     let pem = (read(certificate)?, read(key)?);
     let unusable = |reason: String| CertificateError::Unusable {
         certificate: certificate.clone(),
@@ -234,13 +215,17 @@ fn load(files: &CertificateFiles) -> Result<Loaded, CertificateError> {
     };
     let chain: Vec<_> = CertificateDer::pem_slice_iter(&pem.0)
         .collect::<Result<_, _>>()
-        .map_err(|error| failed("use", certificate, error))?;
+        .map_err(|error| file_error("use", certificate, error))?;
     if chain.is_empty() {
-        return Err(failed("use", certificate, "there is no certificate in PEM in it"));
+        return Err(file_error(
+            "use",
+            certificate,
+            "it contains no certificate in PEM format",
+        ));
     }
-    // The error of the library would not hold the key, and yet: what is read from a key file is not repeated.
+    // Discard the library's error, so that no part of the key file can end up in a message.
     let private = PrivateKeyDer::from_pem_slice(&pem.1)
-        .map_err(|_| failed("use", key, "there is no private key in PEM in it"))?;
+        .map_err(|_| file_error("use", key, "it contains no private key in PEM format"))?;
     let certified = CertifiedKey::from_der(chain, private, &provider::default_provider())
         .map_err(|error| unusable(error.to_string()))?;
     certified
@@ -252,48 +237,48 @@ fn load(files: &CertificateFiles) -> Result<Loaded, CertificateError> {
     })
 }
 
-/// Makes a certificate for this machine's names, and a key that nobody else may read.
-fn make(folder: &Path, files: &CertificateFiles) -> Result<(), CertificateError> {
-    let making = |error: rcgen::Error| CertificateError::Making(error.to_string());
+/// Generates a self-signed certificate for this host's names. Only the owner can read the key.
+fn generate(folder: &Path, files: &CertificateFiles) -> Result<(), CertificateError> {
+    let generation_error = |error: rcgen::Error| CertificateError::Making(error.to_string());
     let mut names = vec!["localhost".to_owned(), "127.0.0.1".to_owned(), "::1".to_owned()];
     let host = rustix::system::uname();
     let host = host.nodename().to_string_lossy();
     if !host.is_empty() && !names.contains(&host.to_string()) {
         names.push(host.into_owned());
     }
-    let key = rcgen::KeyPair::generate().map_err(making)?;
-    let mut parameters = rcgen::CertificateParams::new(names).map_err(making)?;
+    let key = rcgen::KeyPair::generate().map_err(generation_error)?;
+    let mut parameters = rcgen::CertificateParams::new(names).map_err(generation_error)?;
     let mut name = rcgen::DistinguishedName::new();
     name.push(rcgen::DnType::CommonName, "PliantDB node");
     parameters.distinguished_name = name;
-    let certificate = parameters.self_signed(&key).map_err(making)?;
-    fs::create_dir_all(folder).map_err(|error| failed("create", folder, error))?;
-    // The certificate last: when it is there, so is the key.
+    let certificate = parameters.self_signed(&key).map_err(generation_error)?;
+    fs::create_dir_all(folder).map_err(|error| file_error("create", folder, error))?;
+    // Write the certificate last: its presence implies that the key exists.
     write(&files.key, key.serialize_pem().as_bytes(), 0o600)?;
     write(&files.certificate, certificate.pem().as_bytes(), 0o644)?;
     File::open(folder)
         .and_then(|folder| folder.sync_all())
-        .map_err(|error| failed("sync", folder, error))
+        .map_err(|error| file_error("sync", folder, error))
 }
 
 fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), CertificateError> {
-    // Under another name first: it is there whole or not at all.
-    let whole = path.with_extension("new");
+    // Write to a temporary file and rename it, so that the update is atomic.
+    let temporary = path.with_extension("new");
     let written = || {
         let mut file = OpenOptions::new()
             .write(true)
             .create(true)
             .truncate(true)
             .mode(mode)
-            .open(&whole)?;
+            .open(&temporary)?;
         file.write_all(bytes)?;
         file.sync_all()?;
-        fs::rename(&whole, path)
+        fs::rename(&temporary, path)
     };
-    written().map_err(|error: io::Error| failed("write", path, error))
+    written().map_err(|error: io::Error| file_error("write", path, error))
 }
 
-fn failed(action: &'static str, path: &Path, reason: impl ToString) -> CertificateError {
+fn file_error(action: &'static str, path: &Path, reason: impl ToString) -> CertificateError {
     CertificateError::File {
         action,
         path: path.to_owned(),
@@ -306,10 +291,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn makes_one_once() {
+    fn self_signed_certificate_is_generated_once() {
         let data = tempfile::tempdir().unwrap();
-        let first = Certificate::own(data.path()).unwrap();
-        let again = Certificate::own(data.path()).unwrap();
+        let first = Certificate::self_signed(data.path()).unwrap();
+        let again = Certificate::self_signed(data.path()).unwrap();
         assert_eq!(first.fingerprint(), again.fingerprint());
         assert_eq!(first.fingerprint().len(), 64);
         assert_eq!(first.secret("a"), again.secret("a"));
@@ -322,10 +307,10 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_does_not_belong_together() {
+    fn rejects_mismatched_or_invalid_files() {
         let (a, b) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        Certificate::own(a.path()).unwrap();
-        Certificate::own(b.path()).unwrap();
+        Certificate::self_signed(a.path()).unwrap();
+        Certificate::self_signed(b.path()).unwrap();
         let mixed = CertificateFiles {
             certificate: a.path().join("tls/certificate.pem"),
             key: b.path().join("tls/key.pem"),

@@ -1,4 +1,4 @@
-//! Accepting connections and serving HTTP/1.1 on them, within limits, with TLS or without.
+//! Accepts connections and serves HTTP/1.1 on them, with limits and optional TLS.
 
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -26,37 +26,35 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::allowance::{Allowance, Allowed};
-use crate::metrics::{Door, Metrics};
+use crate::metrics::{Metrics, Protocol};
+use crate::read_budget::{LimitedStream, ReadBudget};
 
-/// How long to wait when no connection can be accepted, for example for want of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The delay after a failed accept, for example when file descriptors run out.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Whose connection it is; an extension of each of its requests.
+/// The client's address, attached to each request as an extension.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Peer(pub(crate) SocketAddr);
 
 impl Peer {
-    /// For requests that did not come by a listener of ours.
+    /// For requests that arrive through an embedding program's listener.
     pub(crate) const UNKNOWN: Self = Self(SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), 0));
 }
 
-/// What a listener allows its clients.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
     pub(crate) connections: usize,
     pub(crate) header_timeout: Duration,
-    /// How long an answer may wait for a client that does not read it, or is gone.
+    /// How long a response may wait for a client that is stalled or disconnected.
     pub(crate) send_timeout: Duration,
     /// How long a connection may send one more request after the stop. Closing an idle connection at once fails the request
     /// that its client is just sending.
     pub(crate) linger: Duration,
 }
 
-/// Serves connections until `stop` is cancelled; then accepts no more, lets each connection finish the
-/// request it is at, and returns when all are closed. They are counted if there are metrics for them.
+/// Serves connections until `stop` is cancelled, then lets each finish its current request and returns.
 ///
-/// `axum::serve` would do but for the limits: it has no time-out for headers.
+/// `axum::serve` is not used because it has no header timeout.
 pub(crate) async fn serve(
     listener: TcpListener,
     router: Router,
@@ -66,44 +64,44 @@ pub(crate) async fn serve(
     stop: CancellationToken,
 ) {
     let connections = TaskTracker::new();
-    let places = Arc::new(Semaphore::new(limits.connections));
+    let permits = Arc::new(Semaphore::new(limits.connections));
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
         .header_read_timeout(limits.header_timeout)
-        // Each of many clients can fill one with half-sent headers.
+        // Kept small, because every client can fill its buffer with incomplete headers.
         .max_buf_size(16 * 1024);
     loop {
         let accept = async {
-            let place = Arc::clone(&places).acquire_owned().await;
-            (place, listener.accept().await)
+            let permit = Arc::clone(&permits).acquire_owned().await;
+            (permit, listener.accept().await)
         };
-        let (place, accepted) = tokio::select! {
+        let (permit, accepted) = tokio::select! {
             accepted = accept => accepted,
             () = stop.cancelled() => break,
         };
         let (stream, peer) = match accepted {
             Ok((stream, peer)) => (stream, canonical(peer)),
             Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tracing::warn!(%error, "Failed to accept a connection");
+                tokio::time::sleep(ACCEPT_BACKOFF).await;
                 continue;
             }
         };
         if let Err(error) = stream.set_nodelay(true) {
-            tracing::debug!(%error, "cannot turn off Nagle's algorithm");
+            tracing::debug!(%error, "Failed to set TCP_NODELAY");
         }
         if let Err(error) = set_tcp_user_timeout(&stream, milliseconds(limits.send_timeout)) {
-            tracing::debug!(%error, "cannot limit the time that answers wait for a client");
+            tracing::debug!(%error, "Failed to set TCP_USER_TIMEOUT");
         }
-        let allowance = Allowance::default();
-        let stream = Allowed::new(stream, allowance.clone());
+        let budget = ReadBudget::default();
+        let stream = LimitedStream::new(stream, budget.clone());
         let routes = TowerToHyperService::new(router.clone());
         let stopping = stop.clone();
-        // Not by layers, of which every route would get its own with each connection.
+        // Not a layer, which would be instantiated for every route on every connection.
         let service = service_fn(move |request: Request<Incoming>| {
             let mut request = request.map(Body::new);
             request.extensions_mut().insert(Peer(peer));
-            request.extensions_mut().insert(allowance.clone());
+            request.extensions_mut().insert(budget.clone());
             let (response, stopping) = (routes.call(request), stopping.clone());
             async move {
                 let mut response = response.await?;
@@ -117,7 +115,7 @@ pub(crate) async fn serve(
         });
         let open = metrics
             .as_ref()
-            .map(|metrics| metrics.connection_opens(Door::Http));
+            .map(|metrics| metrics.track_connection(Protocol::Http));
         let (http, tls, stop) = (http.clone(), tls.clone(), stop.clone());
         connections.spawn(async move {
             let stop = async {
@@ -125,14 +123,14 @@ pub(crate) async fn serve(
                 tokio::time::sleep(limits.linger).await;
             };
             match tls {
-                None => converse(&http, TokioIo::new(stream), service, stop).await,
+                None => serve_connection(&http, TokioIo::new(stream), service, stop).await,
                 Some(tls) => match tokio::time::timeout(limits.header_timeout, tls.accept(stream)).await {
-                    Ok(Ok(stream)) => converse(&http, TokioIo::new(stream), service, stop).await,
-                    Ok(Err(error)) => tracing::debug!(%peer, %error, "a TLS handshake failed"),
-                    Err(_) => tracing::debug!(%peer, "a TLS handshake took too long"),
+                    Ok(Ok(stream)) => serve_connection(&http, TokioIo::new(stream), service, stop).await,
+                    Ok(Err(error)) => tracing::debug!(%peer, %error, "TLS handshake failed"),
+                    Err(_) => tracing::debug!(%peer, "TLS handshake timed out"),
                 },
             }
-            drop((place, open));
+            drop((permit, open));
         });
     }
     drop(listener);
@@ -140,8 +138,8 @@ pub(crate) async fn serve(
     connections.wait().await;
 }
 
-/// Serves one connection to its end, or to the end of the request that it is at when `stop` resolves.
-async fn converse<I, S>(http: &http1::Builder, io: I, service: S, stop: impl Future<Output = ()>)
+/// Serves one connection until it closes. Once `stop` resolves, it finishes only the current request.
+async fn serve_connection<I, S>(http: &http1::Builder, io: I, service: S, stop: impl Future<Output = ()>)
 where
     I: Read + Write + Unpin + Send + 'static,
     S: Service<Request<Incoming>, Response = Response, Error = Infallible>,
@@ -155,7 +153,7 @@ where
         }
     };
     if let Err(error) = ended {
-        tracing::debug!(%error, "a connection ended early");
+        tracing::debug!(%error, "Connection closed with an error");
     }
 }
 

@@ -1,4 +1,4 @@
-//! The one dispatcher behind every door: who asks is checked, what is asked is carried out.
+//! Authorizes and executes requests, for every protocol.
 
 mod collections;
 mod writes;
@@ -16,42 +16,39 @@ use pliantdb_storage::Found;
 
 use crate::access::Caller;
 use crate::accounts;
-use crate::audit::Change;
+use crate::audit::AuditedAction;
 use crate::backup_place;
 use crate::databases::{Databases, HeldSnapshot, Messages};
-use crate::goes_on::GoesOn;
+use crate::detach::DetachOnDrop;
 use crate::idempotency;
 use crate::request_memory::Reserved;
 use crate::schemas::{self, Schemas};
 pub(crate) use collections::COLLECTIONS_API;
 pub(crate) use writes::Write;
 
-/// Carries out what is asked.
 pub(crate) struct Dispatcher {
     databases: Databases,
     schemas: Arc<Schemas>,
-    /// Where backups may go to.
+    /// The allowed backup destinations.
     backup_places: Vec<String>,
 }
 
-/// What holds for a question besides what is asked.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Terms {
-    /// By what a write is known, which is made once then.
+pub(crate) struct RequestOptions {
+    /// Deduplicates a retried write.
     pub(crate) id: Option<RequestId>,
-    /// How fresh what is read has to be.
     pub(crate) consistency: Consistency,
 }
 
-/// What came of a question.
+/// The result of a successful request.
 #[derive(Debug)]
-pub(crate) struct Answered {
+pub(crate) struct Outcome {
     pub(crate) reply: Reply,
-    /// How far the database had come, where it has several replicas.
+    /// The database's log position, if it is replicated.
     pub(crate) position: Option<Position>,
 }
 
-impl From<Reply> for Answered {
+impl From<Reply> for Outcome {
     fn from(reply: Reply) -> Self {
         let position = None;
         Self { reply, position }
@@ -67,79 +64,77 @@ impl Dispatcher {
         }
     }
 
-    /// Answers what needs no connection: everything but subscriptions and snapshots.
-    ///
-    /// # Errors
-    /// Any [`Error`].
-    pub(crate) async fn ask(
+    /// Authorizes, executes and audits a request. Subscriptions and snapshots belong to a connection and have their own
+    /// methods.
+    pub(crate) async fn dispatch(
         &self,
         caller: &Caller,
-        ask: ServerRequest,
-        terms: Terms,
-    ) -> Result<Answered, Error> {
-        match &ask {
-            // Whoever names the schema that it has already changes nothing.
+        command: ServerRequest,
+        options: RequestOptions,
+    ) -> Result<Outcome, Error> {
+        match &command {
+            // Opening a database with its current schema changes nothing, so any permission on it suffices.
             ServerRequest::OpenDatabase {
                 name,
                 schema: Some(schema),
             } if self.has_schema(name, schema).await => {
                 caller.check_need(&Need::Any(name))?;
-                return self.carry_out_all(caller, ask, terms).await;
+                return self.execute(caller, command, options).await;
             }
             ServerRequest::Request {
                 database,
                 request: Request::Call { api, .. },
             } if api.as_str() == COLLECTIONS_API => {
-                return self.call_collections(caller, database, terms.consistency).await;
+                return self.call_collections(caller, database, options.consistency).await;
             }
-            ask => caller.check(ask)?,
+            command => caller.check(command)?,
         }
-        let change = Change::of(&ask);
-        let result = self.carry_out_all(caller, ask, terms).await;
+        let change = AuditedAction::of(&command);
+        let result = self.execute(caller, command, options).await;
         if let Some(change) = change {
             change.record(caller, result.as_ref().err());
         }
         result
     }
 
-    /// As [`Dispatcher::ask`], with the memory that the question takes. A change goes on when nobody waits for it any longer,
-    /// for it can be on its way to the disk; only when it is done is its memory given back.
-    pub(crate) fn ask_holding(
+    /// Like [`Dispatcher::dispatch`], holding the request's memory reservation. A write continues after cancellation,
+    /// because it may already be queued for the disk, and keeps the reservation until it completes.
+    pub(crate) fn dispatch_with_memory(
         self: &Arc<Self>,
         caller: &Caller,
-        ask: ServerRequest,
-        terms: Terms,
+        command: ServerRequest,
+        options: RequestOptions,
         memory: Option<Reserved>,
-    ) -> impl Future<Output = Result<Answered, Error>> + Send + 'static {
-        let is_change = match &ask {
+    ) -> impl Future<Output = Result<Outcome, Error>> + Send + 'static {
+        let is_write = match &command {
             ServerRequest::Request { request, .. } => {
                 request.is_write() || matches!(request, Request::DeleteMatching(_) | Request::Call { .. })
             }
             _ => false,
         };
         let (dispatcher, caller) = (Arc::clone(self), caller.clone());
-        let asking = async move {
-            let answered = dispatcher.ask(&caller, ask, terms).await;
+        let future = async move {
+            let outcome = dispatcher.dispatch(&caller, command, options).await;
             drop(memory);
-            answered
+            outcome
         };
-        match is_change {
-            true => Either::Left(GoesOn::new(asking)),
-            false => Either::Right(Box::pin(asking)),
+        match is_write {
+            true => Either::Left(DetachOnDrop::new(future)),
+            false => Either::Right(Box::pin(future)),
         }
     }
 
-    async fn carry_out_all(
+    async fn execute(
         &self,
         caller: &Caller,
-        ask: ServerRequest,
-        terms: Terms,
-    ) -> Result<Answered, Error> {
-        match ask {
-            ServerRequest::Accounts(ask) => accounts::carry_out(&self.databases, caller, ask).await,
+        command: ServerRequest,
+        options: RequestOptions,
+    ) -> Result<Outcome, Error> {
+        match command {
+            ServerRequest::Accounts(command) => accounts::execute(&self.databases, caller, command).await,
             ServerRequest::Databases => self.databases.names().await.map(Reply::Databases),
             ServerRequest::CreateDatabase { name, schema } => {
-                // First, so that nothing is created that cannot be opened.
+                // Check the schema first, to avoid creating a database that cannot be opened.
                 self.databases.check(schema.as_ref())?;
                 self.databases.create(&name).await?;
                 self.databases.open(name, schema).await.map(Reply::Database)
@@ -151,51 +146,45 @@ impl Dispatcher {
             ServerRequest::DeleteDatabase { name } => self.databases.delete(name).await.map(|()| Reply::Done),
             ServerRequest::Request { database, request } => {
                 idempotency::check_namespace(&request)?;
-                let waits = matches!(request, Request::Changes { .. });
-                let (response, position) = self.databases.request(&database, request, terms).await?;
-                if waits {
-                    // They may be allowed to hear of changes no longer.
+                let is_long_poll = matches!(request, Request::Changes { .. });
+                let (response, position) = self.databases.request(&database, request, options).await?;
+                if is_long_poll {
+                    // The permission may have been revoked during the long poll.
                     let changes = Resource::Database(&database.name);
                     caller.check_need(&Need::Action(Action::Read, changes))?;
                 }
                 let reply = Reply::Response(response);
-                return Ok(Answered { reply, position });
+                return Ok(Outcome { reply, position });
             }
             ServerRequest::Backup { to } => self.back_up(to).await.map(Reply::Backup),
             ServerRequest::Nodes { database } => Ok(Reply::Nodes(self.databases.nodes(database.as_ref()))),
             ServerRequest::Subscribe { .. }
             | ServerRequest::Snapshot { .. }
             | ServerRequest::RequestAt { .. } => Err(Error::invalid(
-                "subscriptions and snapshots belong to a connection by QUIC or WebSocket",
+                "subscriptions and snapshots require a QUIC or WebSocket connection",
             )),
         }
-        .map(Answered::from)
+        .map(Outcome::from)
     }
 
-    /// Reads one document, unless its body is larger than `within` bytes: for who must have room before reading.
-    ///
-    /// # Errors
-    /// Any [`Error`].
+    /// Reads one document unless its body exceeds `max_bytes`, so that the caller can reserve memory first.
     pub(crate) async fn look_up(
         &self,
         caller: &Caller,
         database: &DatabaseHandle,
         key: (CollectionName, DocumentId),
-        within: usize,
+        max_bytes: usize,
         consistency: Consistency,
     ) -> Result<(Found, Option<Position>), Error> {
         let (collection, id) = key;
         let documents = Resource::Collection(&database.name, &collection);
         caller.check_need(&Need::Action(Action::Read, documents))?;
         self.databases
-            .look_up(database, (collection, id), within, consistency)
+            .look_up(database, (collection, id), max_bytes, consistency)
             .await
     }
 
-    /// Reads documents from one moment; `None` when they have more than [`MAX_PAGE_BYTES`] together.
-    ///
-    /// # Errors
-    /// Any [`Error`].
+    /// Reads documents from one snapshot. Returns `None` if they exceed [`MAX_PAGE_BYTES`] in total.
     pub(crate) async fn read_many(
         &self,
         caller: &Caller,
@@ -211,70 +200,55 @@ impl Dispatcher {
             .await
     }
 
-    /// The schema that a database has, if any.
-    ///
-    /// # Errors
-    /// Any [`Error`].
     pub(crate) async fn schema_of(&self, name: &DatabaseName) -> Result<Option<SchemaOffer>, Error> {
         self.databases.schema(name).await
     }
 
-    /// The schema of that name that the server has the code of: the version that was added last.
+    /// The most recently registered version of the schema with this name.
     pub(crate) fn schema(&self, name: &SchemaName) -> Option<SchemaOffer> {
-        self.schemas.of_name(name)
+        self.schemas.by_name(name)
     }
 
-    /// Subscribes to messages.
-    ///
-    /// # Errors
-    /// Any [`Error`].
     pub(crate) async fn subscribe(
         &self,
         caller: &Caller,
         database: DatabaseHandle,
         patterns: Vec<TopicPattern>,
     ) -> Result<Subscription, Error> {
-        let ask = ServerRequest::Subscribe {
+        let command = ServerRequest::Subscribe {
             database: database.clone(),
             patterns: patterns.clone(),
         };
-        caller.check(&ask)?;
+        caller.check(&command)?;
         Ok(Subscription {
             messages: self.databases.subscribe(&database, patterns).await?,
             caller: caller.clone(),
-            ask,
+            command,
         })
     }
 
-    /// Whether a database has this schema, in whatever order the views are told.
+    /// Whether a database has this schema, ignoring the order of views.
     async fn has_schema(&self, name: &DatabaseName, schema: &SchemaOffer) -> bool {
-        let has = self.databases.schema(name).await;
-        matches!(has, Ok(Some(has)) if schemas::are_the_same(&has, schema))
+        let current = self.databases.schema(name).await;
+        matches!(current, Ok(Some(current)) if schemas::are_equivalent(&current, schema))
     }
 
-    /// Takes a snapshot of a database.
-    ///
-    /// # Errors
-    /// Any [`Error`].
     pub(crate) async fn snapshot(
         &self,
         caller: &Caller,
         database: DatabaseHandle,
         consistency: Consistency,
     ) -> Result<HeldSnapshot, Error> {
-        // First, so that nobody learns which databases there are.
-        let ask = ServerRequest::Snapshot {
+        // Authorize first, so that errors do not reveal which databases exist.
+        let command = ServerRequest::Snapshot {
             database: database.clone(),
         };
-        caller.check(&ask)?;
+        caller.check(&command)?;
         self.databases.snapshot(&database, consistency).await
     }
 
-    /// Reads from a snapshot of a database.
-    ///
-    /// # Errors
-    /// Any [`Error`].
-    pub(crate) async fn ask_at(
+    /// Reads from a snapshot.
+    pub(crate) async fn read_snapshot(
         &self,
         caller: &Caller,
         database: DatabaseHandle,
@@ -282,62 +256,62 @@ impl Dispatcher {
         request: Request,
     ) -> Result<Response, Error> {
         idempotency::check_namespace(&request)?;
-        let ask = ServerRequest::Request { database, request };
-        caller.check(&ask)?;
-        match ask {
+        let command = ServerRequest::Request { database, request };
+        caller.check(&command)?;
+        match command {
             ServerRequest::Request { request, .. } => snapshot.read(request).await,
             _ => Err(Error::unexpected_response()),
         }
     }
 
-    /// Backs everything up. One that has begun goes on when nobody waits for it any more.
+    /// Backs up all databases. A started backup continues if the request is cancelled.
     async fn back_up(&self, to: String) -> Result<BackupSummary, Error> {
         backup_place::check(&self.backup_places, &to)?;
         self.databases.back_up(to).await
     }
 }
 
-/// Messages for a subscriber, as long as they may have them.
+/// A subscription that rechecks the caller's permission for every message.
 pub(crate) struct Subscription {
     messages: Messages,
     caller: Caller,
-    ask: ServerRequest,
+    command: ServerRequest,
 }
 
 impl Subscription {
     /// Waits for the next message.
     ///
     /// # Errors
-    /// [`Error::Lagged`] when some were dropped. After any other error there are none: [`Error::Closed`] when the database
-    /// was closed, [`Error::Denied`] or [`Error::Unauthenticated`] when the subscriber may have them no longer.
+    /// [`Error::Lagged`] if messages were dropped. All other errors are final: [`Error::Closed`] if the database was
+    /// closed, [`Error::Denied`] or [`Error::Unauthenticated`] if the subscriber lost access.
     pub(crate) async fn receive(&self) -> Result<Message, Error> {
         let message = self.messages.receive().await;
-        self.caller.check(&self.ask)?;
+        self.caller.check(&self.command)?;
         message
     }
 
-    /// Ends it: whoever waits for a message hears that there are none.
-    pub(crate) fn end(&self) {
-        self.messages.end();
+    /// Closes the subscription and wakes any pending `receive`.
+    pub(crate) fn close(&self) {
+        self.messages.close();
     }
 }
 
-/// An error as clients are told it: what the storage below says, with its paths, is for the log.
-pub(crate) fn told(error: Error) -> Error {
+/// Logs storage error details, which may contain paths, and replaces them with a message for clients.
+pub(crate) fn sanitize_error(error: Error) -> Error {
     match error {
         Error::Storage(reason) => {
-            tracing::error!(reason, "the storage failed");
-            Error::Storage("the storage failed; the server's log says why".to_owned())
+            tracing::error!(reason, "Storage failed");
+            Error::Storage("the storage failed; see the server log for details".to_owned())
         }
         Error::Corrupt(reason) => {
-            tracing::error!(reason, "stored data is corrupt");
-            Error::Corrupt("stored data is damaged; the server's log says where".to_owned())
+            tracing::error!(reason, "Stored data is corrupt");
+            Error::Corrupt("stored data is corrupt; see the server log for details".to_owned())
         }
         Error::DiskFull(reason) => {
-            tracing::debug!(reason, "a write was refused");
+            tracing::debug!(reason, "Rejected a write because the disk is nearly full");
             Error::DiskFull(
-                "the server's disk is nearly full, so the write was refused; reads and deletes go on, and writes do when \
-                 there is room again"
+                "the write was refused because the server's disk is nearly full; reads and deletes still \
+                 work, and writes resume when space is freed"
                     .to_owned(),
             )
         }

@@ -1,25 +1,25 @@
-//! Where a node has its master key from.
+//! Loads the master key.
 
 use std::path::Path;
 use std::sync::Arc;
 
 use pliantdb_storage::encryption::{KeyVault, MasterKey, MasterKeyError};
 
-/// The variable that may hold the key itself.
+/// The environment variable that can hold the master key.
 pub const VARIABLE: &str = "PLIANT_MASTER_KEY";
 
-/// Why there is no master key where there should be one.
+/// The configured master key cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
-    /// It cannot be used.
+    /// The key is unreadable or invalid.
     #[error(transparent)]
     Invalid(#[from] MasterKeyError),
-    /// Nobody can tell which of the two is meant.
-    #[error("both masterKeyFile ({}) and the variable {VARIABLE} give a master key; leave one out", .0.display())]
+    /// Both the file and the environment variable are set.
+    #[error("both masterKeyFile ({}) and the variable {VARIABLE} are set; use only one of them", .0.display())]
     Twice(std::path::PathBuf),
 }
 
-/// The master key in `file`, else in [`VARIABLE`]; `None` without both.
+/// Loads the master key from `file` or from [`VARIABLE`]. Returns `None` if neither is set.
 ///
 /// # Errors
 /// [`KeyError`], which names the file or variable.

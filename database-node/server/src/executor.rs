@@ -1,4 +1,4 @@
-//! Carrying out a request by a database that is here.
+//! Executes requests on local databases.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,15 +11,14 @@ use tokio_util::sync::CancellationToken;
 use crate::metrics::Metrics;
 use crate::patch::{Patch, Patcher};
 
-/// The most bytes of documents in one answer; a client that asks for more is told where to go on.
+/// The maximum size of the documents in one response. Longer listings are paginated.
 pub(crate) const MAX_PAGE_BYTES: usize = 16 << 20;
 
-/// Carries out requests by databases that are here.
 pub(crate) struct Executor {
     metrics: Arc<Metrics>,
-    /// Keeps the storage's queue from overflowing: who cannot enter waits here, in order, and without a thread.
+    /// Keeps the storage queue from overflowing: excess writes wait here in order, without blocking a thread.
     writes: Arc<Semaphore>,
-    /// Cancelled when the server stops: then nobody waits for changes any more.
+    /// Cancelled on shutdown, which ends long polls for changes.
     stopping: CancellationToken,
     pub(crate) patcher: Patcher,
 }
@@ -34,16 +33,12 @@ impl Executor {
         }
     }
 
-    /// Whether the server stops.
     pub(crate) fn is_stopping(&self) -> bool {
         self.stopping.is_cancelled()
     }
 
-    /// Carries a request out; one to write once, if it has an id.
-    ///
-    /// # Errors
-    /// Any [`Error`].
-    pub(crate) async fn carry_out(
+    /// Executes a request. A write with an id is applied at most once.
+    pub(crate) async fn execute(
         &self,
         database: &AsyncDatabase,
         request: Request,
@@ -53,7 +48,7 @@ impl Executor {
             return self.changes(database, from, limit, wait).await;
         }
         let request = match request {
-            // One document may be as large as it is.
+            // The size limit does not apply to a single document.
             Request::Get { collection, ids } if ids.len() > 1 => {
                 let found = database.get_multiple_within(collection, ids, MAX_PAGE_BYTES);
                 return found.await?.map(Response::Documents).ok_or_else(too_large);
@@ -61,8 +56,8 @@ impl Executor {
             request if !request.is_write() => return database.execute(bounded(request)).await,
             request => request,
         };
-        let _waiting = self.metrics.write_waits();
-        let _place = self.writes.acquire().await.map_err(|_| Error::Closed)?;
+        let _waiting = self.metrics.track_write();
+        let _permit = self.writes.acquire().await.map_err(|_| Error::Closed)?;
         match id {
             Some(id) => database.execute_once(id, request).await,
             None => database.execute(request).await,
@@ -80,14 +75,14 @@ impl Executor {
         id: Option<RequestId>,
     ) -> Result<Response, Error> {
         let (collection, document) = (patch.collection.clone(), patch.id.clone());
-        let read = |within| database.get_within(&collection, &document, within);
-        let write = |request| self.carry_out(database, request, id);
+        let read = |max_bytes| database.get_within(&collection, &document, max_bytes);
+        let write = |request| self.execute(database, request, id);
         self.patcher
             .apply(database.blocking().name(), patch, read, write)
             .await
     }
 
-    /// Reads a feed. Who waits for changes is told that there are none when the server stops, and where to go on.
+    /// Reads the change feed. On shutdown, a long poll returns an empty page with the cursor to resume from.
     async fn changes(
         &self,
         database: &AsyncDatabase,
@@ -108,7 +103,7 @@ impl Executor {
     }
 }
 
-/// A request whose answer is of a bounded size, as far as the request says it.
+/// Caps the page size of a listing request.
 pub(crate) fn bounded(mut request: Request) -> Request {
     match &mut request {
         Request::List { listing, .. } => listing.max_bytes = listing.max_bytes.min(MAX_PAGE_BYTES),
@@ -120,6 +115,6 @@ pub(crate) fn bounded(mut request: Request) -> Request {
 
 pub(crate) fn too_large() -> Error {
     Error::Invalid(format!(
-        "the documents have more than {MAX_PAGE_BYTES} bytes together, which is the most of an answer: ask for fewer at once"
+        "the documents exceed the response limit of {MAX_PAGE_BYTES} bytes: request fewer at a time"
     ))
 }

@@ -57,7 +57,7 @@ fn connections_under(limit: u64) -> Result<usize, ConfigError> {
                     systemd unit, --ulimit nofile for Docker)",
         });
     }
-    let reserved = open_files::cached(limit) + RESERVED + limit / 16 + admin::CONNECTIONS as u64;
+    let reserved = open_files::cached(limit) + RESERVED + limit / 16 + admin::MAX_CONNECTIONS as u64;
     Ok(usize::try_from(limit.saturating_sub(reserved) / 2).unwrap_or(usize::MAX))
 }
 

@@ -19,7 +19,7 @@ use pliantdb_core::{Body, Error, Expiry, KeyAction, KeyCondition, Request, Reque
 use serde::{Deserialize, Serialize};
 
 use crate::databases::Databases;
-use crate::dispatch::Terms;
+use crate::dispatch::RequestOptions;
 
 /// The key-value namespace of the bindings, which clients cannot access.
 const NAMESPACE: &str = "pliantdb.idempotency-keys";
@@ -156,7 +156,9 @@ impl Claim {
                 condition: KeyCondition::Vacant,
             },
         };
-        let (Response::Key(outcome), _) = databases.request(database, request, Terms::default()).await?
+        let (Response::Key(outcome), _) = databases
+            .request(database, request, RequestOptions::default())
+            .await?
         else {
             return Err(Error::unexpected_response());
         };

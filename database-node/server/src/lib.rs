@@ -1,29 +1,27 @@
 //! The PliantDB server.
 //!
-//! A program of one's own is a node like `pliant-node`, with schemas and APIs, by [`main`]. Whoever has more in the same
-//! process embeds the server: [`config::Settings`] → [`Server::builder`] → [`Server::run`].
+//! Call [`main`] to build a binary that works like `pliant-node` and adds your schemas and APIs. To embed the server in
+//! a larger process, use [`config::Settings`] → [`Server::builder`] → [`Server::run`].
 //!
 //! - `cli`: the commands of `pliant-node`
-//! - module [`config`]: every setting, from flags, variables and a file
-//! - module [`certificate`]: what a node is known by; module [`backup_place`]: where backups go
-//! - module [`encryption`]: where the master key comes from
-//! - module [`logging`]: where the log goes, and `traces`: where spans do
-//! - `cluster`: the node as a member of a cluster
-//! - [`Server`]: listeners, start and shutdown; below it the state that requests share, the metrics, the memory that
-//!   requests may take; `admin`: the listener that answers before the others, while the server is `starting`
+//! - module [`config`]: settings from flags, environment variables and a file
+//! - module [`certificate`]: TLS certificates; module [`backup_place`]: backup destinations
+//! - module [`encryption`]: loading the master key; module [`logging`] and `traces`: log output and span export
+//! - `cluster`: cluster membership and administration
+//! - [`Server`]: listeners, startup and shutdown; `app`: shared request state; `metrics`; `request_memory`
+//! - `admin`: the admin listener, which starts first and reports the `startup_progress`
 //! - `file_limit`: divides the file descriptors between storage and connections
-//! - `databases`: those that are served, wherever they are; `executor`: carrying out a request by one that is here
-//! - `dispatch`: the one place that carries out what is asked (`goes_on`: also when nobody waits for it any more); `access`: who may ask it; `accounts`: users,
-//!   roles and API keys; `audit`: what is remembered of all that; `schemas`: the views' code
+//! - `databases`: standalone or clustered databases; `executor`: executes a request on a local database
+//! - `dispatch`: authorizes and executes every request; `detach`: finishes a write after its client cancels
+//! - `access`: authentication; `accounts`: users, roles and API keys; `audit`: the audit log; `schemas`: view code
 //! - `patch`: atomic partial updates; `idempotency`: binding idempotency keys to request ids
-//! - `quic`, `websocket`: two doors, and `conversation`, what goes on behind both; `certificate`: what they are known by
-//! - [`Local`]: the databases for the program that the server is part of
-//! - `connections`, `http`: the third, with its routes, one file for each concern
+//! - `quic`, `websocket`: the transports of the binary protocol; `session`: the protocol logic that they share
+//! - `connections`, `http`: the HTTP listener and its routes
+//! - [`Local`]: in-process access to the databases
 
 mod access;
 mod accounts;
 mod admin;
-mod allowance;
 mod app;
 mod audit;
 pub mod backup_place;
@@ -32,13 +30,12 @@ mod cli;
 mod cluster;
 pub mod config;
 mod connections;
-mod conversation;
 mod databases;
+mod detach;
 mod dispatch;
 pub mod encryption;
 mod executor;
 mod file_limit;
-mod goes_on;
 mod http;
 mod idempotency;
 mod local;
@@ -46,10 +43,12 @@ pub mod logging;
 mod metrics;
 mod patch;
 mod quic;
+mod read_budget;
 mod request_memory;
 mod schemas;
 mod server;
-mod starting;
+mod session;
+mod startup_progress;
 mod token;
 mod traces;
 mod websocket;
@@ -69,7 +68,7 @@ pub use token::TokenError;
 /// The version of this build.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The README, and the part of the guide that needs a server, whose code is tested here.
+/// Runs the examples of the README and of the docs pages that need a server as doctests.
 #[cfg(doctest)]
 mod documentation {
     #[doc = include_str!("../../../README.md")]

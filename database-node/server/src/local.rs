@@ -1,4 +1,4 @@
-//! The databases of a server for the program that it is part of: as clients have them, without a connection.
+//! In-process access to a server's databases, through the same traits that clients use.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -11,37 +11,36 @@ use pliantdb_core::{
 };
 
 use crate::databases::{Databases, HeldSnapshot, Messages};
-use crate::dispatch::Terms;
+use crate::dispatch::RequestOptions;
 
 type Future<T> = Pin<Box<dyn std::future::Future<Output = Result<T, Error>> + Send>>;
 
-/// The databases of a server, for the program that it is part of. Nobody is asked who they are; whichever node of a cluster
-/// this is, it answers as all others do.
+/// In-process access to a server's databases, without authentication. Every node of a cluster gives the same results.
 #[derive(Clone)]
 pub struct Local(pub(crate) Databases);
 
-/// One of them.
+/// A database opened through [`Local`].
 #[derive(Clone)]
 pub struct LocalDatabase {
     databases: Databases,
     handle: DatabaseHandle,
     consistency: Consistency,
-    told: Arc<LatestPosition>,
+    latest_position: Arc<LatestPosition>,
 }
 
 impl Local {
     fn open<S: Schema>(
         &self,
         name: &str,
-        creates: bool,
+        create: bool,
     ) -> impl std::future::Future<Output = Result<LocalDatabase, Error>> + Send + 'static {
         let databases = self.0.clone();
-        let asked = name.parse::<DatabaseName>().map_err(Error::from);
+        let parsed_name = name.parse::<DatabaseName>().map_err(Error::from);
         let schema = Schematic::of::<S>().map_err(Error::invalid);
         async move {
-            let (name, schema) = (asked?, SchemaOffer::of(&schema?));
+            let (name, schema) = (parsed_name?, SchemaOffer::of(&schema?));
             databases.check(schema.as_ref())?;
-            if creates {
+            if create {
                 databases.create(&name).await?;
             }
             let handle = databases.open(name, schema).await?;
@@ -49,7 +48,7 @@ impl Local {
                 databases,
                 handle,
                 consistency: Consistency::default(),
-                told: Arc::default(),
+                latest_position: Arc::default(),
             })
         }
     }
@@ -78,7 +77,7 @@ impl StorageConnection for Local {
 }
 
 impl LocalDatabase {
-    /// The same database, of which what is read has to be as fresh as this. It shares the [`Self::position`].
+    /// Returns a handle to the same database that reads with `consistency`. Both handles share the [`Self::position`].
     #[must_use]
     pub fn with_consistency(&self, consistency: Consistency) -> Self {
         Self {
@@ -87,12 +86,12 @@ impl LocalDatabase {
         }
     }
 
-    /// How far the database had come by the answers to this and its clones: whoever reads with [`Consistency::AtLeast`] this,
-    /// by any node and in any program, sees what they told of. `None` before the first answer, and of a node alone, whose
-    /// reads always see everything.
+    /// The latest log position in the responses to this handle and its clones. A read with [`Consistency::AtLeast`]
+    /// this position, on any node and in any process, sees everything that those responses reflected. `None` before the
+    /// first response, and on a standalone node, where reads are always current.
     #[must_use]
     pub fn position(&self) -> Option<Position> {
-        self.told.get()
+        self.latest_position.get()
     }
 
     /// The names of the collections that hold at least one document, in order.
@@ -101,7 +100,7 @@ impl LocalDatabase {
     /// [`Error::UnknownDatabase`], and in a cluster [`Error::Unavailable`].
     pub async fn collections(&self) -> Result<Vec<CollectionName>, Error> {
         let (names, position) = self.databases.collections(&self.handle, self.consistency).await?;
-        self.told.note(position);
+        self.latest_position.note(position);
         Ok(names)
     }
 }
@@ -121,15 +120,15 @@ impl Connection for LocalDatabase {
                 databases,
                 handle,
                 consistency,
-                told,
+                latest_position,
             } = database.clone();
-            let terms = Terms {
+            let options = RequestOptions {
                 id: None,
                 consistency,
             };
             async move {
-                let (response, position) = databases.request(&handle, request, terms).await?;
-                told.note(position);
+                let (response, position) = databases.request(&handle, request, options).await?;
+                latest_position.note(position);
                 Ok(response)
             }
         }))
@@ -150,16 +149,16 @@ impl TakeSnapshot for LocalDatabase {
     fn snapshot(&self) -> Future<LocalSnapshot> {
         let database = self.clone();
         Box::pin(async move {
-            let taken = database
+            let snapshot = database
                 .databases
                 .snapshot(&database.handle, database.consistency)
                 .await?;
-            Ok(LocalSnapshot(taken))
+            Ok(LocalSnapshot(snapshot))
         })
     }
 }
 
-/// Messages that a subscriber receives.
+/// A subscription to the messages of a [`LocalDatabase`].
 pub struct LocalSubscription(Arc<Messages>);
 
 impl Subscriber<LocalDatabase> for LocalSubscription {
@@ -173,7 +172,7 @@ impl Subscriber<LocalDatabase> for LocalSubscription {
     }
 }
 
-/// A moment of a database.
+/// A read-only, point-in-time view of a [`LocalDatabase`].
 #[derive(Clone)]
 pub struct LocalSnapshot(HeldSnapshot);
 

@@ -1,4 +1,4 @@
-//! Where the log goes, and spans.
+//! Log output and span export.
 
 use std::io;
 
@@ -12,18 +12,18 @@ use tracing_subscriber::{Layer, Registry, fmt};
 use crate::config::{LogFormat, LogLevel};
 pub use crate::traces::Traces;
 
-/// Writes the log of this process to standard error from now on.
+/// Sends this process's log to standard error.
 ///
-/// Does nothing if a log was set up before.
+/// Does nothing if a global subscriber is already installed.
 pub fn start(format: LogFormat, level: LogLevel) {
-    note(Registry::default().with(log(format, level)).try_init());
+    log_if_already_initialized(Registry::default().with(log(format, level)).try_init());
 }
 
-/// As [`start`], and sends spans to a collector as long as what is returned is there: dropped, it waits a moment for the
-/// last of them to be sent.
+/// Like [`start`], and exports spans to a collector until the returned guard is dropped. Dropping it waits briefly to
+/// flush the remaining spans.
 ///
 /// # Errors
-/// When the collector's URL is none.
+/// If `endpoint` is not a valid URL.
 pub fn start_with_traces(format: LogFormat, level: LogLevel, endpoint: &str) -> anyhow::Result<Traces> {
     let traces = Traces::start(endpoint).with_context(|| format!("cannot send spans to {endpoint}"))?;
     let spans = tracing_opentelemetry::layer()
@@ -33,7 +33,7 @@ pub fn start_with_traces(format: LogFormat, level: LogLevel, endpoint: &str) -> 
         .with_target(false)
         .with_tracked_inactivity(false)
         .with_filter(filter_fn(crate::traces::is_exported));
-    note(
+    log_if_already_initialized(
         Registry::default()
             .with(log(format, level))
             .with(spans)
@@ -60,8 +60,8 @@ fn log(format: LogFormat, level: LogLevel) -> Box<dyn Layer<Registry> + Send + S
     }
 }
 
-fn note(started: Result<(), tracing_subscriber::util::TryInitError>) {
+fn log_if_already_initialized(started: Result<(), tracing_subscriber::util::TryInitError>) {
     if started.is_err() {
-        tracing::debug!("a log was set up before; it is kept");
+        tracing::debug!("Logging is already initialized; keeping the existing subscriber");
     }
 }

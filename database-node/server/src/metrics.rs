@@ -1,7 +1,7 @@
 //! Metrics, in the OpenMetrics text format.
 
 mod cluster;
-mod observed;
+mod storage;
 
 use std::fmt;
 use std::sync::atomic::AtomicU64;
@@ -22,7 +22,7 @@ use prometheus_client::registry::{Registry, Unit};
 
 use crate::VERSION;
 use crate::databases::Clustered;
-use observed::{Observed, Source};
+use storage::{Source, StorageCollector};
 
 /// The content type of [`Metrics::text`].
 pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -40,19 +40,16 @@ struct RouteLabels {
     method: &'static str,
 }
 
-/// The ways in.
+/// The protocol that a request arrived on. The variant names are the values of the `door` label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelValue)]
-pub(crate) enum Door {
-    /// QUIC.
+pub(crate) enum Protocol {
     Quic,
-    /// WebSocket.
     WebSocket,
-    /// HTTP.
     Http,
 }
 
-impl Door {
-    /// Its name in spans.
+impl Protocol {
+    /// The name used in spans.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Quic => "quic",
@@ -63,19 +60,19 @@ impl Door {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct DoorLabels {
-    door: Door,
+struct ProtocolLabels {
+    door: Protocol,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct OperationLabels {
-    door: Door,
+    door: Protocol,
     operation: &'static str,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ErrorLabels {
-    door: Door,
+    door: Protocol,
     operation: &'static str,
     error: &'static str,
 }
@@ -84,7 +81,6 @@ type OperationHistograms = Family<OperationLabels, Histogram, fn() -> Histogram>
 
 type Histograms = Family<RouteLabels, Histogram, fn() -> Histogram>;
 
-/// Counts what happens.
 #[derive(Debug)]
 pub(crate) struct Metrics {
     registry: Mutex<Registry>,
@@ -93,9 +89,9 @@ pub(crate) struct Metrics {
     in_flight: Gauge,
     operation_seconds: OperationHistograms,
     operation_errors: Family<ErrorLabels, Counter>,
-    questions: Family<DoorLabels, Gauge>,
-    connections: Family<DoorLabels, Gauge>,
-    connections_refused: Family<DoorLabels, Counter>,
+    operations_in_flight: Family<ProtocolLabels, Gauge>,
+    connections: Family<ProtocolLabels, Gauge>,
+    connections_refused: Family<ProtocolLabels, Counter>,
     logins_refused: Counter,
     writes_waiting: Gauge,
     documents_written: Counter,
@@ -107,47 +103,52 @@ impl Default for Metrics {
     fn default() -> Self {
         let mut registry = Registry::with_prefix("pliantdb");
         let requests = Family::<RequestLabels, Counter>::default();
-        let help = "Requests answered, by route template, method and status";
+        let help = "Completed HTTP requests, by route template, method and status";
         registry.register("http_requests", help, requests.clone());
         // 0.1 ms to 26 s. Without the status, which would multiply the series.
         let request_seconds =
             Histograms::new_with_constructor(|| Histogram::new(exponential_buckets(1e-4, 4.0, 10)));
         registry.register_with_unit(
             "http_request_duration",
-            "Time from a request's headers to its answer, by route template and method",
+            "Time from receiving an HTTP request's headers to its response, by route template and method",
             Unit::Seconds,
             request_seconds.clone(),
         );
         let in_flight = Gauge::default();
         registry.register(
             "http_requests_in_flight",
-            "Requests being handled",
+            "HTTP requests in progress",
             in_flight.clone(),
         );
         let operation_seconds =
             OperationHistograms::new_with_constructor(|| Histogram::new(exponential_buckets(1e-5, 4.0, 12)));
         registry.register_with_unit(
             "operation_duration",
-            "Time from a question to its answer, by door and operation",
+            "Time from receiving a request to its response, by protocol (label door) and operation",
             Unit::Seconds,
             operation_seconds.clone(),
         );
         let operation_errors = Family::<ErrorLabels, Counter>::default();
-        let help = "Questions that were answered with an error, or that nobody waited for any longer, by door, operation and kind";
+        let help =
+            "Requests that failed or were cancelled, by protocol (label door), operation and error kind";
         registry.register("operation_errors", help, operation_errors.clone());
-        let questions = Family::<DoorLabels, Gauge>::default();
-        let help = "Questions being answered, by door";
-        registry.register("operations_in_flight", help, questions.clone());
-        let connections = Family::<DoorLabels, Gauge>::default();
-        registry.register("connections", "Open connections, by door", connections.clone());
-        let connections_refused = Family::<DoorLabels, Counter>::default();
-        let help = "Connections refused because there were as many as there may be, by door";
+        let operations_in_flight = Family::<ProtocolLabels, Gauge>::default();
+        let help = "Requests in progress, by protocol (label door)";
+        registry.register("operations_in_flight", help, operations_in_flight.clone());
+        let connections = Family::<ProtocolLabels, Gauge>::default();
+        registry.register(
+            "connections",
+            "Open connections, by protocol (label door)",
+            connections.clone(),
+        );
+        let connections_refused = Family::<ProtocolLabels, Counter>::default();
+        let help = "Connections refused at the connection limit, by protocol (label door)";
         registry.register("connections_refused", help, connections_refused.clone());
         let logins_refused: Counter<u64, AtomicU64> = Counter::default();
-        let help = "Times that credentials were not taken";
+        let help = "Failed authentication attempts";
         registry.register("logins_refused", help, logins_refused.clone());
         let writes_waiting = Gauge::default();
-        let help = "Writes that wait to be committed, and those that are being";
+        let help = "Writes that are queued or being committed";
         registry.register("writes_waiting", help, writes_waiting.clone());
         let documents_written: Counter<u64, AtomicU64> = Counter::default();
         registry.register(
@@ -158,13 +159,17 @@ impl Default for Metrics {
         let batch_size = Histogram::new(exponential_buckets(1.0, 2.0, 11));
         registry.register(
             "commit_batch_size",
-            "Commands committed together, with one sync",
+            "Commands committed per batch, with one disk sync",
             batch_size.clone(),
         );
         let commit_seconds = Histogram::new(exponential_buckets(1e-4, 4.0, 10));
         let help = "Time to apply and sync a batch";
         registry.register_with_unit("commit_duration", help, Unit::Seconds, commit_seconds.clone());
-        registry.register("build", "The build", Info::new(vec![("version", VERSION)]));
+        registry.register(
+            "build",
+            "Build information",
+            Info::new(vec![("version", VERSION)]),
+        );
         Self {
             registry: Mutex::new(registry),
             requests,
@@ -172,7 +177,7 @@ impl Default for Metrics {
             in_flight,
             operation_seconds,
             operation_errors,
-            questions,
+            operations_in_flight,
             connections,
             connections_refused,
             logins_refused,
@@ -185,15 +190,15 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// Also shows sizes and counters of `storage` and the process from now on.
+    /// Adds the storage and process metrics of a standalone node.
     pub(crate) fn watch_storage(&self, storage: &Storage) {
-        self.register(Observed::new(Source::Storage(storage.clone())));
+        self.register(StorageCollector::new(Source::Storage(storage.clone())));
     }
 
-    /// Also shows what the node does for its cluster, and sizes and counters of its stores and the process, from now on.
+    /// Adds the cluster, storage and process metrics of a cluster node.
     pub(crate) fn watch_cluster(&self, cluster: &Arc<Clustered>) {
-        self.register(cluster::Watched::new(cluster.cluster()));
-        self.register(Observed::new(Source::Node(Arc::downgrade(cluster))));
+        self.register(cluster::ClusterCollector::new(cluster.cluster()));
+        self.register(StorageCollector::new(Source::Node(Arc::downgrade(cluster))));
     }
 
     fn register(&self, collector: impl Collector) {
@@ -201,19 +206,18 @@ impl Metrics {
         registry.register_collector(Box::new(collector));
     }
 
-    /// Counts a commit.
     pub(crate) fn commit(&self, commit: Commit) {
         self.documents_written.inc_by(commit.changes as u64);
         self.batch_size.observe(commit.commands as f64);
         self.commit_seconds.observe(commit.duration.as_secs_f64());
     }
 
-    /// Counts a request that begins; it ends when the guard is dropped.
-    pub(crate) fn request_begins(&self) -> InFlight {
+    /// Counts an HTTP request as in flight until the guard is dropped.
+    pub(crate) fn track_request(&self) -> InFlight {
         InFlight::count(&self.in_flight)
     }
 
-    /// Counts a request that was answered.
+    /// Records a completed HTTP request.
     pub(crate) fn request(&self, route: &str, method: &'static str, status: u16, duration: Duration) {
         let labels = RouteLabels {
             route: route.to_owned(),
@@ -231,48 +235,56 @@ impl Metrics {
             .inc();
     }
 
-    /// Counts a question that came by a door, until the guard is told the answer, or dropped without one.
-    pub(crate) fn asked(&self, door: Door, operation: &'static str) -> Asked<'_> {
-        Asked {
+    /// Tracks an operation until the tracker is finished or dropped.
+    pub(crate) fn track_operation(
+        &self,
+        protocol: Protocol,
+        operation: &'static str,
+    ) -> OperationTracker<'_> {
+        OperationTracker {
             metrics: self,
-            door,
+            protocol,
             operation,
             start: Instant::now(),
-            _in_flight: InFlight::count(&self.questions.get_or_create(&DoorLabels { door })),
-            is_answered: false,
+            _in_flight: InFlight::count(
+                &self
+                    .operations_in_flight
+                    .get_or_create(&ProtocolLabels { door: protocol }),
+            ),
+            is_finished: false,
         }
     }
 
-    fn failed(&self, door: Door, operation: &'static str, error: &'static str) {
+    fn failed(&self, protocol: Protocol, operation: &'static str, error: &'static str) {
         let labels = ErrorLabels {
-            door,
+            door: protocol,
             operation,
             error,
         };
         self.operation_errors.get_or_create(&labels).inc();
     }
 
-    /// Counts a write that waits for its commit; it ends when the guard is dropped.
-    pub(crate) fn write_waits(&self) -> InFlight {
+    /// Counts a write as pending until the guard is dropped.
+    pub(crate) fn track_write(&self) -> InFlight {
         InFlight::count(&self.writes_waiting)
     }
 
-    /// Counts credentials that were not taken.
     pub(crate) fn login_refused(&self) {
         self.logins_refused.inc();
     }
 
-    /// Counts a connection of a door; it ends when the guard is dropped.
-    pub(crate) fn connection_opens(&self, door: Door) -> InFlight {
-        InFlight::count(&self.connections.get_or_create(&DoorLabels { door }))
+    /// Counts a connection as open until the guard is dropped.
+    pub(crate) fn track_connection(&self, protocol: Protocol) -> InFlight {
+        InFlight::count(&self.connections.get_or_create(&ProtocolLabels { door: protocol }))
     }
 
-    /// Counts a connection that a door has no place for.
-    pub(crate) fn refused(&self, door: Door) {
-        self.connections_refused.get_or_create(&DoorLabels { door }).inc();
+    pub(crate) fn connection_refused(&self, protocol: Protocol) {
+        self.connections_refused
+            .get_or_create(&ProtocolLabels { door: protocol })
+            .inc();
     }
 
-    /// All of it. Asks the storage for its sizes, so it may wait for the disk.
+    /// Encodes all metrics. It queries the storage for sizes, so it may block on disk I/O.
     pub(crate) fn text(&self) -> Result<String, fmt::Error> {
         let mut output = String::new();
         text::encode(
@@ -283,46 +295,49 @@ impl Metrics {
     }
 }
 
-/// A question that is being answered.
-pub(crate) struct Asked<'a> {
+/// An operation in progress. Dropping it before it finishes counts as the error `abandoned`.
+pub(crate) struct OperationTracker<'a> {
     metrics: &'a Metrics,
-    door: Door,
+    protocol: Protocol,
     operation: &'static str,
     start: Instant,
     _in_flight: InFlight,
-    is_answered: bool,
+    is_finished: bool,
 }
 
-impl Asked<'_> {
-    /// Counts what came of it.
-    pub(crate) fn answered(mut self, error: Option<&Error>) {
-        self.is_answered = true;
-        let (door, operation) = (self.door, self.operation);
-        let labels = OperationLabels { door, operation };
+impl OperationTracker<'_> {
+    /// Records the duration and any error.
+    pub(crate) fn finish(mut self, error: Option<&Error>) {
+        self.is_finished = true;
+        let (protocol, operation) = (self.protocol, self.operation);
+        let labels = OperationLabels {
+            door: protocol,
+            operation,
+        };
         let histogram = self.metrics.operation_seconds.get_or_create(&labels);
         histogram.observe(self.start.elapsed().as_secs_f64());
         if let Some(error) = error {
-            self.metrics.failed(door, operation, kind(error));
+            self.metrics.failed(protocol, operation, error_kind(error));
         }
     }
 
-    /// Counts what comes of it.
-    pub(crate) async fn when<T>(self, answer: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        let result = answer.await;
-        self.answered(result.as_ref().err());
+    /// Awaits `future` and records its result.
+    pub(crate) async fn observe<T>(self, future: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        let result = future.await;
+        self.finish(result.as_ref().err());
         result
     }
 }
 
-impl Drop for Asked<'_> {
+impl Drop for OperationTracker<'_> {
     fn drop(&mut self) {
-        if !self.is_answered {
-            self.metrics.failed(self.door, self.operation, "abandoned");
+        if !self.is_finished {
+            self.metrics.failed(self.protocol, self.operation, "abandoned");
         }
     }
 }
 
-/// Something that goes on.
+/// Decrements a gauge when dropped.
 pub(crate) struct InFlight(Gauge);
 
 impl InFlight {
@@ -338,9 +353,9 @@ impl Drop for InFlight {
     }
 }
 
-/// What is asked, as a label, of which there must not be many.
-pub(crate) fn operation(ask: &ServerRequest) -> &'static str {
-    match ask {
+/// The value of the `operation` label. Its cardinality must stay low.
+pub(crate) fn operation(command: &ServerRequest) -> &'static str {
+    match command {
         ServerRequest::Databases => "databases",
         ServerRequest::CreateDatabase { .. } => "create_database",
         ServerRequest::OpenDatabase { .. } => "open_database",
@@ -370,8 +385,8 @@ pub(crate) fn operation(ask: &ServerRequest) -> &'static str {
     }
 }
 
-/// What went wrong, as a label.
-pub(crate) fn kind(error: &Error) -> &'static str {
+/// The value of the `error` label.
+pub(crate) fn error_kind(error: &Error) -> &'static str {
     match error {
         Error::Rejected(_) => "rejected",
         Error::UnknownDatabase(_) => "unknown_database",

@@ -1,4 +1,4 @@
-//! The QUIC door.
+//! The QUIC listener.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,75 +21,69 @@ use tokio_util::sync::CancellationToken;
 use crate::access::Caller;
 use crate::app::App;
 use crate::certificate::{self, Certificate};
-use crate::conversation::{self, Conversation, Outgoing};
-use crate::metrics::Door;
+use crate::metrics::Protocol;
 use crate::request_memory::Reserved;
+use crate::session::{self, Outgoing, Session};
 
-/// Messages of a client that are too large for its lane and arrive at once.
-const LARGE_AT_ONCE: u32 = 16;
+/// How many messages that are too large for the lane a client may send concurrently.
+const MAX_LARGE_STREAMS: u32 = 16;
 
-/// What a client may send on its lane before it is read.
+/// The receive window of a client's lane, in bytes.
 const LANE_WINDOW: u32 = 1 << 20;
 
-/// What a client may send before it is known, in bytes.
+/// The receive window before authentication, in bytes.
 const HELLO_WINDOW: u32 = 64 << 10;
 
-/// What a connection with nothing to send keeps for what is sent next, in bytes.
+/// The send buffer capacity that an idle connection keeps, in bytes.
 const IDLE_BUFFER: usize = 4 << 10;
 
-/// How long a connection lives without a sign of its client, who is to give one every few seconds.
-const IDLE: Duration = Duration::from_secs(30);
+/// Clients send a keep-alive every few seconds.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The bytes of a connection's id, all of them random.
-const CONNECTION_ID: usize = 12;
+/// All bytes of a connection ID are random.
+const CONNECTION_ID_LEN: usize = 12;
 
-/// How long a client has to take the last of what it is sent.
-const FAREWELL: Duration = Duration::from_secs(1);
+/// How long a client gets to read the remaining data before its connection is closed.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why a connection is closed; clients show the text beside it.
+/// Application close codes. Clients display the accompanying reason.
 mod code {
-    /// It has ended as it should.
     pub(super) const DONE: u32 = 0;
-    /// The client has said what it must not.
+    /// The client violated the protocol.
     pub(super) const REFUSED: u32 = 1;
-    /// The client is too slow.
     pub(super) const SLOW: u32 = 2;
 }
 
-/// What the door allows its clients.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
     pub(crate) connections: usize,
-    /// How long a client may take to say who it is.
+    /// How long a client may take to complete the handshake.
     pub(crate) hello_timeout: Duration,
-    /// How long an answer may wait for a client that does not read it, and a message for the rest of it.
+    /// How long a response may wait for a stalled client, and how long a large request may take to arrive.
     pub(crate) send_timeout: Duration,
 }
 
 /// Opens the socket. `instance` goes into the stateless reset key, which nodes must not share even if they share the
 /// certificate (RFC 9000, section 21.11).
-///
-/// # Errors
-/// Why it cannot be opened.
 pub(crate) fn bind(
     address: SocketAddr,
     certificate: &Certificate,
     instance: &str,
 ) -> Result<Endpoint, std::io::Error> {
     let socket = socket::bind_udp(address)?;
-    let tls = certificate::tls(certificate, &[ALPN], false).map_err(other)?;
-    let tls = QuicServerConfig::try_from(tls).map_err(other)?;
+    let tls = certificate::tls(certificate, &[ALPN], false).map_err(io_error)?;
+    let tls = QuicServerConfig::try_from(tls).map_err(io_error)?;
     let mut config = ServerConfig::with_crypto(Arc::new(tls));
     config.transport_config(Arc::new(transport()));
-    // The same after a restart, so that clients of the server before learn at once that their connections are gone
-    // (RFC 9000, section 10.3).
+    // The key is stable across restarts, so that clients of the previous process learn immediately that their
+    // connections are gone (RFC 9000, section 10.3).
     let reset = certificate.secret(&format!("stateless reset{instance}"));
     let reset = aws_lc_rs::hmac::Key::new(aws_lc_rs::hmac::HMAC_SHA256, &reset);
     let mut endpoint = EndpointConfig::new(Arc::new(reset));
-    // Any id is answered with a reset, for ids of a server before are not to be told from nonsense. They are long enough
-    // that an id made for a connection that is sent to come again (Retry), which nothing checks, is never that of another:
-    // with quinn's own, of 24 random bits, one in some hundred is, once there are thousands.
-    endpoint.cid_generator(|| Box::new(RandomConnectionIdGenerator::new(CONNECTION_ID)));
+    // Every unknown ID gets a reset, because the previous process's IDs cannot be validated. IDs are long because quinn
+    // does not check the ID of a Retry packet for collisions. With its default of 24 random bits and thousands of
+    // connections, one in a few hundred collides.
+    endpoint.cid_generator(|| Box::new(RandomConnectionIdGenerator::new(CONNECTION_ID_LEN)));
     Endpoint::new(endpoint, Some(config), socket, Arc::new(quinn::TokioRuntime))
 }
 
@@ -97,23 +91,22 @@ fn transport() -> TransportConfig {
     let mut transport = TransportConfig::default();
     transport
         .max_concurrent_bidi_streams(VarInt::from_u32(1))
-        // More when it is known who the client is.
+        // Raised after authentication.
         .max_concurrent_uni_streams(VarInt::from_u32(0))
         .receive_window(VarInt::from_u32(HELLO_WINDOW))
         .stream_receive_window(VarInt::from_u32(LANE_WINDOW))
         .datagram_receive_buffer_size(None)
-        .max_idle_timeout(IdleTimeout::try_from(IDLE).ok());
+        .max_idle_timeout(IdleTimeout::try_from(IDLE_TIMEOUT).ok());
     transport
 }
 
-fn other(error: impl std::fmt::Display) -> std::io::Error {
+fn io_error(error: impl std::fmt::Display) -> std::io::Error {
     std::io::Error::other(error.to_string())
 }
 
-/// Serves connections until `stop` is cancelled; then accepts no more, answers what was asked, and returns when all are
-/// closed.
+/// Serves connections until `stop` is cancelled, then completes the requests in flight and returns.
 pub(crate) async fn serve(endpoint: Endpoint, app: Arc<App>, limits: Limits, stop: CancellationToken) {
-    let places = Arc::new(Semaphore::new(limits.connections));
+    let permits = Arc::new(Semaphore::new(limits.connections));
     let mut connections = JoinSet::new();
     loop {
         let incoming = tokio::select! {
@@ -121,21 +114,21 @@ pub(crate) async fn serve(endpoint: Endpoint, app: Arc<App>, limits: Limits, sto
             () = stop.cancelled() => break,
             Some(_) = connections.join_next(), if !connections.is_empty() => continue,
         };
-        let Ok(place) = Arc::clone(&places).try_acquire_owned() else {
-            app.metrics.refused(Door::Quic);
+        let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else {
+            app.metrics.connection_refused(Protocol::Quic);
             incoming.refuse();
             continue;
         };
-        // When many come, each must show first that its address is its own.
-        if places.available_permits() < limits.connections / 2 && !incoming.remote_address_validated() {
+        // Under load, require address validation.
+        if permits.available_permits() < limits.connections / 2 && !incoming.remote_address_validated() {
             if let Err(error) = incoming.retry() {
-                tracing::debug!(%error, "a client could not be asked to come again");
+                tracing::debug!(%error, "Failed to send a QUIC Retry packet");
             }
             continue;
         }
         connections.spawn(connection(
             incoming,
-            place,
+            permit,
             Arc::clone(&app),
             limits,
             stop.clone(),
@@ -143,32 +136,31 @@ pub(crate) async fn serve(endpoint: Endpoint, app: Arc<App>, limits: Limits, sto
     }
     while connections.join_next().await.is_some() {}
     endpoint.close(VarInt::from_u32(code::DONE), b"the server has stopped");
-    let _ = tokio::time::timeout(FAREWELL, endpoint.wait_idle()).await;
+    let _ = tokio::time::timeout(CLOSE_TIMEOUT, endpoint.wait_idle()).await;
 }
 
-/// Serves one connection. What is held while it is idle is small: greeting it and taking what it sends are put aside.
+/// Serves one connection. The handshake and request futures are boxed to keep idle connections small.
 fn connection(
     incoming: Incoming,
-    place: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
     app: Arc<App>,
     limits: Limits,
     stop: CancellationToken,
 ) -> impl Future<Output = ()> + Send {
     let peer = socket::canonical(incoming.remote_address());
-    let greeting = greet(incoming, peer, Arc::clone(&app));
+    let greeting = handshake(incoming, peer, Arc::clone(&app));
     let greeting = Box::pin(tokio::time::timeout(limits.hello_timeout, greeting));
     async move {
         match greeting.await {
-            Ok(Ok(greeted)) => converse(greeted, peer, &app, limits, stop).await,
-            Ok(Err(error)) => tracing::debug!(%peer, error, "a connection ended early"),
-            Err(_) => tracing::debug!(%peer, "a client did not say who it is in time"),
+            Ok(Ok(authenticated)) => run_session(authenticated, peer, &app, limits, stop).await,
+            Ok(Err(error)) => tracing::debug!(%peer, error, "Handshake failed"),
+            Err(_) => tracing::debug!(%peer, "Handshake timed out"),
         }
-        drop(place);
+        drop(permit);
     }
 }
 
-/// A connection whose client is known.
-struct Greeted {
+struct Authenticated {
     connection: Connection,
     send: SendStream,
     receive: RecvStream,
@@ -176,20 +168,20 @@ struct Greeted {
     caller: Caller,
 }
 
-/// Takes a client's first message and answers it.
-async fn greet(incoming: Incoming, peer: SocketAddr, app: Arc<App>) -> Result<Greeted, String> {
+/// Reads the client's first message and responds to it.
+async fn handshake(incoming: Incoming, peer: SocketAddr, app: Arc<App>) -> Result<Authenticated, String> {
     let connection = incoming.await.map_err(|error| error.to_string())?;
     let (mut send, mut receive) = connection.accept_bi().await.map_err(|error| error.to_string())?;
     let mut lane = Lane::new(MAX_HELLO);
-    let hello = match next(&mut lane, &mut receive).await {
+    let hello = match next_message(&mut lane, &mut receive).await {
         Ok(Some(hello)) => hello,
-        Ok(None) => return Err("the client left".to_owned()),
+        Ok(None) => return Err("the client disconnected".to_owned()),
         Err(error) => {
             connection.close(VarInt::from_u32(code::REFUSED), error.as_bytes());
             return Err(error);
         }
     };
-    let (greeting, caller) = conversation::greet(&app, peer, &hello).await;
+    let (greeting, caller) = session::handshake(&app, peer, &hello).await;
     let mut bytes = Vec::new();
     let framed = encode(&greeting).map(|greeting| framed(&greeting, &mut bytes));
     if let (Ok(Ok(())), Err(error)) = (framed, send.write_all(&bytes).await) {
@@ -197,10 +189,10 @@ async fn greet(incoming: Incoming, peer: SocketAddr, app: Arc<App>) -> Result<Gr
     }
     let Some(caller) = caller else {
         let _ = send.finish();
-        let _ = tokio::time::timeout(FAREWELL, connection.closed()).await;
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, connection.closed()).await;
         return Err("the client was refused".to_owned());
     };
-    Ok(Greeted {
+    Ok(Authenticated {
         connection,
         send,
         receive,
@@ -209,55 +201,60 @@ async fn greet(incoming: Incoming, peer: SocketAddr, app: Arc<App>) -> Result<Gr
     })
 }
 
-/// Serves a client that is known, until it leaves or the server stops.
-async fn converse(
-    greeted: Greeted,
+/// Serves an authenticated client until it disconnects or the server stops.
+async fn run_session(
+    authenticated: Authenticated,
     peer: SocketAddr,
     app: &Arc<App>,
     limits: Limits,
     stop: CancellationToken,
 ) {
-    let Greeted {
+    let Authenticated {
         connection,
         send,
         receive,
         mut lane,
         caller,
-    } = greeted;
+    } = authenticated;
     lane.allow(app.max_body_size.min(LANE_MESSAGE));
     connection.set_receive_window(VarInt::from_u32(4 * LANE_WINDOW));
-    connection.set_max_concurrent_uni_streams(VarInt::from_u32(LARGE_AT_ONCE));
-    let _open = app.metrics.connection_opens(Door::Quic);
+    connection.set_max_concurrent_uni_streams(VarInt::from_u32(MAX_LARGE_STREAMS));
+    let _open = app.metrics.track_connection(Protocol::Quic);
     let (out, outgoing) = mpsc::channel(32);
-    let conversation = Conversation::new(Arc::clone(app), caller, Door::Quic, out.clone());
-    let writer = tokio::spawn(write(connection.clone(), send, outgoing, limits.send_timeout));
-    let (code, reason) = match hear(&connection, receive, lane, &conversation, app, limits, stop).await {
+    let session = Session::new(Arc::clone(app), caller, Protocol::Quic, out.clone());
+    let writer = tokio::spawn(write_loop(
+        connection.clone(),
+        send,
+        outgoing,
+        limits.send_timeout,
+    ));
+    let (code, reason) = match read_loop(&connection, receive, lane, &session, app, limits, stop).await {
         Ok(true) => {
-            conversation::leave(&out).await;
-            conversation.finish().await;
-            (code::DONE, "the server stops".to_owned())
+            session::notify_shutdown(&out).await;
+            session.drain().await;
+            (code::DONE, "the server is shutting down".to_owned())
         }
         Ok(false) => (code::DONE, String::new()),
         Err(reason) => {
-            tracing::debug!(%peer, reason, "a connection is closed");
+            tracing::debug!(%peer, reason, "Closing a connection");
             (code::REFUSED, reason)
         }
     };
-    drop((conversation, out));
-    // All that was to be sent is, or the client does not take it.
+    drop((session, out));
+    // Wait until the queue is flushed or the send times out.
     let _ = writer.await;
     if code == code::DONE && connection.close_reason().is_none() {
-        let _ = tokio::time::timeout(FAREWELL, connection.closed()).await;
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, connection.closed()).await;
     }
     connection.close(VarInt::from_u32(code), reason.as_bytes());
 }
 
-/// Hands what arrives to the conversation: whether it ended because the server stops.
-async fn hear(
+/// Passes incoming messages to the session. Returns `true` if it ended because the server is stopping.
+async fn read_loop(
     connection: &Connection,
     mut receive: RecvStream,
     mut lane: Lane,
-    conversation: &Conversation,
+    session: &Session,
     app: &Arc<App>,
     limits: Limits,
     stop: CancellationToken,
@@ -268,18 +265,18 @@ async fn hear(
             chunk = receive.read_chunk(LANE_WINDOW as usize, true) => match chunk {
                 Ok(Some(chunk)) => {
                     lane.push(&chunk.bytes);
-                    Box::pin(take_all(&mut lane, conversation)).await?;
+                    Box::pin(handle_messages(&mut lane, session)).await?;
                 }
-                // What is in flight is nobody's any more.
+                // The client closed its stream, so requests in flight are abandoned.
                 Ok(None) => return Ok(false),
                 Err(error) => {
-                    tracing::debug!(%error, "a client is gone");
+                    tracing::debug!(%error, "Client disconnected");
                     return Ok(false);
                 }
             },
             stream = connection.accept_uni() => match stream {
                 Ok(stream) => {
-                    large.spawn(read_alone(stream, Arc::clone(app), limits.send_timeout));
+                    large.spawn(read_large(stream, Arc::clone(app), limits.send_timeout));
                 }
                 Err(_) => return Ok(false),
             },
@@ -287,9 +284,9 @@ async fn hear(
                 if let Ok(message) = message
                     && let Some((message, memory)) = message?
                 {
-                    // Two that hold some must not wait for each other's.
+                    // Release first: two requests that hold memory while reserving more could deadlock.
                     drop(memory);
-                    Box::pin(conversation.take(&message)).await.map_err(|error| error.to_string())?;
+                    Box::pin(session.handle_message(&message)).await.map_err(|error| error.to_string())?;
                 }
             },
             () = stop.cancelled() => return Ok(true),
@@ -297,20 +294,20 @@ async fn hear(
     }
 }
 
-/// Reads a message that has a stream of its own; `None` when it does not come. There is memory for it before it is read: a
-/// client that sends more than there is room for waits.
-async fn read_alone(
+/// Reads a message from its own stream, or returns `None` if the client aborts it. Memory is reserved before the read,
+/// which applies backpressure.
+async fn read_large(
     mut stream: RecvStream,
     app: Arc<App>,
     send_timeout: Duration,
 ) -> Result<Option<(Vec<u8>, Reserved)>, String> {
-    let late = |_| "a message did not arrive in time".to_owned();
+    let timed_out = |_| "timed out receiving a message".to_owned();
     let mut length = [0; LENGTH];
     let reading = stream.read_exact(&mut length);
-    // When it fails, the client has thought better of it, or is gone.
+    // A read error means that the client cancelled the request or disconnected.
     if tokio::time::timeout(send_timeout, reading)
         .await
-        .map_err(late)?
+        .map_err(timed_out)?
         .is_err()
     {
         return Ok(None);
@@ -322,23 +319,24 @@ async fn read_alone(
         .map_err(|error| error.to_string())?;
     let mut message = vec![0; length];
     let reading = stream.read_exact(&mut message);
-    let read = tokio::time::timeout(send_timeout, reading).await.map_err(late)?;
+    let read = tokio::time::timeout(send_timeout, reading)
+        .await
+        .map_err(timed_out)?;
     Ok(read.ok().map(|()| (message, memory)))
 }
 
-/// Hands the messages that have arrived to the conversation.
-async fn take_all(lane: &mut Lane, conversation: &Conversation) -> Result<(), String> {
+/// Passes all complete messages to the session.
+async fn handle_messages(lane: &mut Lane, session: &Session) -> Result<(), String> {
     while let Some(message) = lane.message().map_err(|error| error.to_string())? {
-        conversation
-            .take(message)
+        session
+            .handle_message(message)
             .await
             .map_err(|error| error.to_string())?;
     }
     Ok(())
 }
 
-/// The next message of a lane.
-async fn next(lane: &mut Lane, receive: &mut RecvStream) -> Result<Option<Vec<u8>>, String> {
+async fn next_message(lane: &mut Lane, receive: &mut RecvStream) -> Result<Option<Vec<u8>>, String> {
     loop {
         if let Some(message) = lane.message().map_err(|error| error.to_string())? {
             return Ok(Some(message.to_vec()));
@@ -354,8 +352,8 @@ async fn next(lane: &mut Lane, receive: &mut RecvStream) -> Result<Option<Vec<u8
     }
 }
 
-/// Sends what is queued, as much at once as there is, until nothing can be queued any more.
-async fn write(
+/// Sends queued messages in batches until the queue is closed.
+async fn write_loop(
     connection: Connection,
     mut lane: SendStream,
     mut outgoing: mpsc::Receiver<Box<Outgoing>>,
@@ -367,7 +365,7 @@ async fn write(
         let mut held = Vec::new();
         for message in waiting.drain(..) {
             if message.bytes.len() > LANE_MESSAGE && !message.is_ordered {
-                large.spawn(write_alone(connection.clone(), message, send_timeout));
+                large.spawn(write_large(connection.clone(), message, send_timeout));
             } else if framed(&message.bytes, &mut bytes).is_ok() {
                 held.push(message);
             }
@@ -375,10 +373,15 @@ async fn write(
         match tokio::time::timeout(send_timeout, lane.write_all(&bytes)).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) => return,
-            Err(_) => return connection.close(VarInt::from_u32(code::SLOW), b"the client does not read"),
+            Err(_) => {
+                return connection.close(
+                    VarInt::from_u32(code::SLOW),
+                    b"the client is not reading responses",
+                );
+            }
         }
         bytes.clear();
-        // What one burst took must not be held for as long as the connection lives.
+        // Do not retain a burst's buffer for the lifetime of the connection.
         bytes.shrink_to(match outgoing.is_empty() {
             true => IDLE_BUFFER,
             false => 2 * LANE_MESSAGE,
@@ -390,17 +393,20 @@ async fn write(
     let _ = lane.finish();
 }
 
-async fn write_alone(connection: Connection, message: Box<Outgoing>, send_timeout: Duration) {
+async fn write_large(connection: Connection, message: Box<Outgoing>, send_timeout: Duration) {
     let sent = tokio::time::timeout(send_timeout, async {
         let mut stream = connection.open_uni().await.ok()?;
         stream.write_all(&prefix(&message.bytes).ok()?).await.ok()?;
         stream.write_all(&message.bytes).await.ok()?;
         stream.finish().ok()?;
-        // Until then the bytes are in memory.
+        // The bytes stay in memory until the client has acknowledged them.
         stream.stopped().await.ok()
     });
     if sent.await.is_err() {
-        connection.close(VarInt::from_u32(code::SLOW), b"the client does not read");
+        connection.close(
+            VarInt::from_u32(code::SLOW),
+            b"the client is not reading responses",
+        );
     }
 }
 
@@ -411,7 +417,7 @@ mod tests {
     #[tokio::test]
     async fn nodes_that_share_a_certificate_have_different_reset_tokens() {
         let data = tempfile::tempdir().unwrap();
-        let certificate = Certificate::own(data.path()).unwrap();
+        let certificate = Certificate::self_signed(data.path()).unwrap();
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         let token = async |instance: &str| {
             let endpoint = bind(any, &certificate, instance).unwrap();
@@ -422,7 +428,7 @@ mod tests {
                 .await
                 .unwrap();
             let mut reset = [0; 100];
-            let received = tokio::time::timeout(IDLE, client.recv(&mut reset)).await;
+            let received = tokio::time::timeout(IDLE_TIMEOUT, client.recv(&mut reset)).await;
             let length = received.unwrap().unwrap();
             *reset.get(..length).unwrap().last_chunk::<16>().unwrap()
         };

@@ -1,22 +1,21 @@
-//! How much memory requests may take together.
+//! Limits the total memory of requests in flight.
 
 use std::sync::Arc;
 
 use axum::body::Bytes;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 
-/// What is no larger than this comes from a pool of its own, so that few large requests, which may be slow,
-/// do not hold up the many small ones.
+/// Reservations up to this size use their own pool, so that a few slow, large requests do not block small ones.
 pub(crate) const SMALL: usize = 64 * 1024;
 
 /// The unit in which memory is counted, in bytes.
 const UNIT: usize = 1024;
 
-/// A part of the memory, given back when this is dropped.
+/// A memory reservation, released on drop.
 pub(crate) type Reserved = OwnedSemaphorePermit;
 
-/// Memory for bodies and answers: an eighth of the process's limit for large ones and a sixteenth for
-/// small ones. Who finds too little left waits in line.
+/// Memory for request and response bodies: an eighth of the process's limit for large ones and a sixteenth for small
+/// ones. Reservations queue when a pool is exhausted.
 #[derive(Debug)]
 pub(crate) struct RequestMemory {
     small: Pool,
@@ -39,7 +38,7 @@ impl RequestMemory {
         }
     }
 
-    /// Takes room for `copies` of `bytes` bytes. What is larger than all there is takes all there is.
+    /// Reserves `copies` times `bytes` bytes, capped at the size of the pool.
     pub(crate) async fn reserve(&self, bytes: usize, copies: usize) -> Result<Reserved, AcquireError> {
         let pool = if bytes <= SMALL { &self.small } else { &self.large };
         let units = bytes.saturating_mul(copies).div_ceil(UNIT).min(pool.units);
@@ -64,9 +63,9 @@ pub(crate) fn shrink(mut reserved: Reserved, bytes: usize) -> Reserved {
     reserved.split(bytes.div_ceil(UNIT)).unwrap_or(reserved)
 }
 
-/// An answer that gives its memory back when the last of it is sent. What was reserved beyond its size, while it was made,
-/// is given back at once: a client that reads slowly must not hold the room of many.
-pub(crate) fn held(bytes: Vec<u8>, reserved: Reserved) -> Bytes {
+/// Wraps a response body so that its reservation is released once it has been sent. Any excess reservation is released
+/// immediately, so that a slow client holds only what it needs.
+pub(crate) fn with_reservation(bytes: Vec<u8>, reserved: Reserved) -> Bytes {
     let reserved = shrink(reserved, bytes.capacity());
     Bytes::from_owner(Held {
         bytes,
@@ -92,27 +91,31 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_answer_holds_what_it_takes_and_no_more() {
+    async fn response_releases_excess_reservation() {
         let memory = RequestMemory::new(32 << 20);
         let waits = |bytes| tokio::time::timeout(Duration::from_millis(10), memory.reserve(bytes, 1));
-        let answer = held(vec![1; 1 << 20], memory.reserve(4 << 20, 1).await.unwrap());
+        let response = with_reservation(vec![1; 1 << 20], memory.reserve(4 << 20, 1).await.unwrap());
         drop(waits(3 << 20).await.expect("3 of 4 MiB are free"));
-        assert!(waits(4 << 20).await.is_err(), "one is not");
-        drop(answer);
-        drop(waits(4 << 20).await.expect("it was sent"));
+        assert!(waits(4 << 20).await.is_err(), "1 MiB is still reserved");
+        drop(response);
+        drop(waits(4 << 20).await.expect("the response was released"));
     }
 
     #[tokio::test]
-    async fn gives_out_no_more_than_there_is() {
+    async fn reservations_never_exceed_the_pool() {
         let memory = RequestMemory::new(32 << 20);
         let waits = |bytes| tokio::time::timeout(Duration::from_millis(10), memory.reserve(bytes, 1));
         let first = memory.reserve(3 << 20, 1).await.unwrap();
         assert!(waits(2 << 20).await.is_err(), "4 MiB are not enough for both");
-        drop(waits(SMALL).await.expect("small ones go on"));
-        let answer = held(vec![1; 10], first);
-        assert_eq!(&answer[..], [1; 10]);
-        drop(answer);
-        drop(waits(2 << 20).await.expect("there is room again"));
-        drop(waits(1 << 30).await.expect("more than all is all"));
+        drop(waits(SMALL).await.expect("small requests are not blocked"));
+        let response = with_reservation(vec![1; 10], first);
+        assert_eq!(&response[..], [1; 10]);
+        drop(response);
+        drop(waits(2 << 20).await.expect("the memory was released"));
+        drop(
+            waits(1 << 30)
+                .await
+                .expect("a reservation is capped at the pool size"),
+        );
     }
 }

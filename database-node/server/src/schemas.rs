@@ -1,4 +1,4 @@
-//! The schemas that the server has the code of.
+//! The registry of schemas that are compiled into the server.
 
 use pliantdb_core::protocol::SchemaOffer;
 use pliantdb_core::{Error, InvalidSchema, Rejection, Schema, SchemaName, Schematic, ViewDefinition};
@@ -7,26 +7,22 @@ use pliantdb_storage::{Database, Operation, Storage};
 use crate::certificate;
 
 /// A schema with the code of its views.
-struct Known {
+struct Registered {
     offer: SchemaOffer,
-    /// Gives a database the schema.
+    /// Sets a database's schema.
     define: fn(&Database) -> Result<(), Error>,
-    /// Lets a database be used with the schema once it has it.
+    /// Registers the view code with a database, for use once the database has this schema.
     learn: fn(&Database) -> Result<bool, Error>,
 }
 
-/// The schemas that the server has the code of: several of one name are its versions.
+/// Entries with the same name are versions of one schema.
 #[derive(Default)]
-pub(crate) struct Schemas(Vec<Known>);
+pub(crate) struct Schemas(Vec<Registered>);
 
 impl Schemas {
-    /// Adds a schema.
-    ///
-    /// # Errors
-    /// [`InvalidSchema`] when it contradicts itself.
     pub(crate) fn add<S: Schema>(&mut self) -> Result<(), InvalidSchema> {
         if let Some(offer) = SchemaOffer::of(&Schematic::of::<S>()?) {
-            self.0.push(Known {
+            self.0.push(Registered {
                 offer,
                 define: Database::define_schema::<S>,
                 learn: Database::learn_schema::<S>,
@@ -35,101 +31,102 @@ impl Schemas {
         Ok(())
     }
 
-    /// The schema of that name, of the version that was added last.
-    pub(crate) fn of_name(&self, name: &SchemaName) -> Option<SchemaOffer> {
-        let known = self.0.iter().rfind(|known| known.offer.name == *name);
-        known.map(|known| known.offer.clone())
+    /// The most recently added version of the schema with this name.
+    pub(crate) fn by_name(&self, name: &SchemaName) -> Option<SchemaOffer> {
+        let registered = self.0.iter().rfind(|registered| registered.offer.name == *name);
+        registered.map(|registered| registered.offer.clone())
     }
 
-    /// Gives the databases that have one of these schemas the code of it: of the version that they have, else of the one
-    /// that was added last.
-    ///
-    /// # Errors
-    /// Any [`Error`] of the storage.
+    /// Attaches view code to every database whose schema is registered. Uses the matching version, or else the most
+    /// recently added one.
     pub(crate) fn define_all(&self, storage: &Storage) -> Result<(), Error> {
         for name in storage.names() {
-            let Some(has) = storage.schema(&name)? else {
+            let Some(current) = storage.schema(&name)? else {
                 continue;
             };
-            let of_name = || self.0.iter().filter(|known| known.offer.name == has.name);
-            let Some(known) = of_name()
-                .find(|known| are_the_same(&known.offer, &has))
-                .or(of_name().next_back())
+            let by_name = || {
+                self.0
+                    .iter()
+                    .filter(|registered| registered.offer.name == current.name)
+            };
+            let Some(registered) = by_name()
+                .find(|registered| are_equivalent(&registered.offer, &current))
+                .or(by_name().next_back())
             else {
-                tracing::warn!(database = %name, schema = %has.name, "this server does not have the code of the schema");
+                tracing::warn!(database = %name, schema = %current.name, "The database's schema is not registered with this server");
                 continue;
             };
-            (known.define)(&storage.get(&name)?)?;
+            (registered.define)(&storage.get(&name)?)?;
         }
         Ok(())
     }
 
-    /// Lets a database be used with all of these schemas as soon as another node gives it one.
-    ///
-    /// # Errors
-    /// As [`Database::learn_schema`].
-    pub(crate) fn teach(&self, database: &Database) -> Result<(), Error> {
+    /// Registers all schemas with a database, so that it is usable as soon as another node defines one of them.
+    pub(crate) fn register_with(&self, database: &Database) -> Result<(), Error> {
         self.0
             .iter()
-            .try_for_each(|known| (known.learn)(database).map(drop))
+            .try_for_each(|registered| (registered.learn)(database).map(drop))
     }
 
-    /// What they are known by: the same for two servers that have the same, added in the same order. `None` without any.
+    /// A hash that is equal on servers that added the same schemas in the same order. `None` without schemas.
     pub(crate) fn fingerprint(&self) -> Option<String> {
-        let offers: Vec<_> = self.0.iter().map(|known| &known.offer).collect();
-        let written = postcard::to_stdvec(&offers).ok().filter(|_| !offers.is_empty())?;
-        Some(certificate::fingerprint(&written))
+        let offers: Vec<_> = self.0.iter().map(|registered| &registered.offer).collect();
+        let encoded = postcard::to_stdvec(&offers).ok().filter(|_| !offers.is_empty())?;
+        Some(certificate::fingerprint(&encoded))
     }
 
-    /// Gives a database a later version of its schema when this server has no code of the version that it has. Never an
-    /// earlier one. It may block.
-    ///
-    /// # Errors
-    /// Whatever a write comes to.
-    pub(crate) fn renew(&self, database: &Database) -> Result<(), Error> {
-        let Some(has) = database.schema()? else {
+    /// Upgrades a database's schema if its current version is not registered. Never downgrades. May block.
+    pub(crate) fn upgrade(&self, database: &Database) -> Result<(), Error> {
+        let Some(current) = database.schema()? else {
             return Ok(());
         };
-        let mut of_name = self.0.iter().filter(|known| known.offer.name == has.name);
-        if of_name.clone().any(|known| are_the_same(&known.offer, &has)) {
+        let mut by_name = self
+            .0
+            .iter()
+            .filter(|registered| registered.offer.name == current.name);
+        if by_name
+            .clone()
+            .any(|registered| are_equivalent(&registered.offer, &current))
+        {
             return Ok(());
         }
-        match of_name.next_back() {
-            Some(known) if is_later(&known.offer, &has) => (known.define)(database),
+        match by_name.next_back() {
+            Some(registered) if is_newer(&registered.offer, &current) => (registered.define)(database),
             _ => Ok(()),
         }
     }
 
-    /// Whether this server has what a schema needs.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`] when the schema has views whose code this server does not have.
+    /// Fails if the schema has views whose code is not registered.
     pub(crate) fn check(&self, schema: Option<&SchemaOffer>) -> Result<(), Error> {
-        schema.map_or(Ok(()), |schema| self.code(schema).map(drop))
+        schema.map_or(Ok(()), |schema| self.find_code(schema).map(drop))
     }
 
-    /// Gives a database a schema; it may block.
+    /// Sets a database's schema. May block.
     ///
     /// # Errors
-    /// As [`Schemas::check`]; [`Rejection::OtherSchema`] when it has a schema of another name; and whatever a write comes to.
-    pub(crate) fn give(&self, database: &Database, schema: SchemaOffer) -> Result<(), Error> {
-        match self.code(&schema)? {
-            Some(known) => (known.define)(database),
+    /// As [`Schemas::check`], [`Rejection::OtherSchema`] if it has a schema of another name, and the errors of a write.
+    pub(crate) fn apply(&self, database: &Database, schema: SchemaOffer) -> Result<(), Error> {
+        match self.find_code(&schema)? {
+            Some(registered) => (registered.define)(database),
             None => define_without_views(database, schema.name),
         }
     }
 
-    /// The code of a schema; `None` when it needs none.
-    fn code(&self, schema: &SchemaOffer) -> Result<Option<&Known>, Error> {
-        let known = self.0.iter().find(|known| are_the_same(&known.offer, schema));
-        match known {
-            Some(known) => Ok(Some(known)),
+    /// Finds the registered schema. Returns `None` for an unregistered schema without views, which needs no code.
+    fn find_code(&self, schema: &SchemaOffer) -> Result<Option<&Registered>, Error> {
+        let registered = self
+            .0
+            .iter()
+            .find(|registered| are_equivalent(&registered.offer, schema));
+        match registered {
+            Some(registered) => Ok(Some(registered)),
             None if schema.views.is_empty() => Ok(None),
             None => {
                 let views: Vec<_> = schema.views.iter().map(|view| view.name.as_str()).collect();
                 Err(Error::Invalid(format!(
-                    "this server does not have the code of the schema {} with the views {}: views are run by the server, so \
-                     start one that has them (Server::builder(…).schema::<S>()), of the version that you use",
+                    "this server does not have the code of the schema {} with the views {}: views run on the \
+                     server, so register the schema version that you use with \
+                     Server::builder(…).schema::<S>()",
                     schema.name,
                     views.join(", ")
                 )))
@@ -138,20 +135,21 @@ impl Schemas {
     }
 }
 
-/// Whether two are the same, in whatever order the views are told.
-pub(crate) fn are_the_same(one: &SchemaOffer, other: &SchemaOffer) -> bool {
+/// Compares two schemas, ignoring the order of views.
+pub(crate) fn are_equivalent(one: &SchemaOffer, other: &SchemaOffer) -> bool {
     one.name == other.name
         && one.views.len() == other.views.len()
         && one.views.iter().all(|view| other.views.contains(view))
 }
 
-/// Whether a version of a schema is certainly later than another: a view has a higher version and none a lower one, or there
-/// are more views and all else is the same.
-fn is_later(one: &SchemaOffer, other: &SchemaOffer) -> bool {
+/// Whether `one` is unambiguously newer than `other`: no view has a lower version, and either a view has a higher
+/// version or `one` is a strict superset.
+fn is_newer(one: &SchemaOffer, other: &SchemaOffer) -> bool {
     let version_in_one = |view: &ViewDefinition| {
-        let same =
-            |known: &&ViewDefinition| (&known.collection, &known.name) == (&view.collection, &view.name);
-        one.views.iter().find(same).map(|known| known.version)
+        let same = |registered: &&ViewDefinition| {
+            (&registered.collection, &registered.name) == (&view.collection, &view.name)
+        };
+        one.views.iter().find(same).map(|registered| registered.version)
     };
     let versions = || {
         other
@@ -159,25 +157,26 @@ fn is_later(one: &SchemaOffer, other: &SchemaOffer) -> bool {
             .iter()
             .map(|view| (version_in_one(view), view.version))
     };
-    let has_higher = versions().any(|(here, there)| here.is_some_and(|here| here > there));
-    let has_lower = versions().any(|(here, there)| here.is_some_and(|here| here < there));
-    let has_all_and_more = one.views.len() > other.views.len() && versions().all(|(here, _)| here.is_some());
+    let has_higher = versions().any(|(ours, theirs)| ours.is_some_and(|ours| ours > theirs));
+    let has_lower = versions().any(|(ours, theirs)| ours.is_some_and(|ours| ours < theirs));
+    let has_all_and_more = one.views.len() > other.views.len() && versions().all(|(ours, _)| ours.is_some());
     !has_lower && (has_higher || has_all_and_more)
 }
 
-/// Gives a database the name of a schema without views, of which the server needs no code.
+/// Defines a schema that has no views and therefore needs no code.
 fn define_without_views(database: &Database, schema: SchemaName) -> Result<(), Error> {
     match database.schema()? {
-        Some(has) if has.name != schema => Err(Rejection::OtherSchema {
+        Some(current) if current.name != schema => Err(Rejection::OtherSchema {
             database: database.name().clone(),
-            current: has.name,
+            current: current.name,
             wanted: schema,
         }
         .into()),
-        Some(has) if !has.views.is_empty() => Err(Error::Invalid(format!(
-            "the schema {schema} of the database {:?} has {} views, and yours has none: use the schema that it has",
+        Some(current) if !current.views.is_empty() => Err(Error::Invalid(format!(
+            "the schema {schema} of the database {:?} has {} views, but yours has none: use the database's \
+             current schema",
             database.name(),
-            has.views.len()
+            current.views.len()
         ))),
         Some(_) => Ok(()),
         None => {
@@ -212,19 +211,19 @@ mod tests {
     }
 
     #[test]
-    fn of_two_versions_one_at_most_is_later() {
+    fn at_most_one_of_two_versions_is_newer() {
         let later = [
             (vec![("a", 1)], vec![("a", 0)]),
             (vec![("a", 0), ("b", 0)], vec![("a", 0)]),
-            // One was removed, and another changed.
+            // One view was removed and another changed.
             (vec![("a", 1)], vec![("a", 0), ("b", 0)]),
             (vec![("a", 0)], vec![]),
         ];
         for (one, other) in later {
-            assert!(is_later(&offer(&one), &offer(&other)), "{one:?} {other:?}");
-            assert!(!is_later(&offer(&other), &offer(&one)), "{other:?} {one:?}");
+            assert!(is_newer(&offer(&one), &offer(&other)), "{one:?} {other:?}");
+            assert!(!is_newer(&offer(&other), &offer(&one)), "{other:?} {one:?}");
         }
-        // Nobody can tell.
+        // Neither version is newer.
         let unclear = [
             (vec![("a", 0)], vec![("b", 0)]),
             (vec![("a", 0), ("b", 0)], vec![("a", 0), ("c", 0)]),
@@ -232,8 +231,8 @@ mod tests {
             (vec![("a", 0)], vec![("a", 0)]),
         ];
         for (one, other) in unclear {
-            assert!(!is_later(&offer(&one), &offer(&other)), "{one:?} {other:?}");
-            assert!(!is_later(&offer(&other), &offer(&one)), "{other:?} {one:?}");
+            assert!(!is_newer(&offer(&one), &offer(&other)), "{one:?} {other:?}");
+            assert!(!is_newer(&offer(&other), &offer(&one)), "{other:?} {one:?}");
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Start, run and stop.
+//! Starting, running and stopping a server.
 
-mod opening;
+mod open;
 mod shutdown;
 
 use std::io;
@@ -33,15 +33,15 @@ use crate::http;
 use crate::local::Local;
 use crate::quic;
 use crate::schemas::Schemas;
-use opening::{Following, Opened, Prepared, follow};
+use open::{BackgroundTask, Opened, Prepared, spawn_background};
 
 /// Why a server cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The token file, the file of keys or the audit log cannot be used.
+    /// The token file, the JWKS file or the audit log cannot be used.
     #[error(transparent)]
     Access(#[from] AccessError),
-    /// It would serve other machines without authentication, or the limit of open files is too low.
+    /// It would serve remote clients without authentication, or the limit of open files is too low.
     #[error(transparent)]
     Unprotected(#[from] ConfigError),
     /// The master key cannot be used.
@@ -50,31 +50,31 @@ pub enum StartError {
     /// The certificate cannot be used.
     #[error(transparent)]
     Certificate(#[from] CertificateError),
-    /// A schema contradicts itself.
+    /// A schema is inconsistent.
     #[error(transparent)]
     Schema(#[from] InvalidSchema),
     /// The data directory cannot be used.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// A database cannot be given the schema that it has.
-    #[error("the schemas of the databases cannot be used: {0}")]
+    /// A database's schema cannot be loaded.
+    #[error("cannot load the databases' schemas: {0}")]
     Schemas(pliantdb_core::Error),
-    /// The node cannot be a member of a cluster.
+    /// The node cannot start as a cluster member.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
-    /// An address cannot be listened on.
+    /// A listen address cannot be bound.
     #[error("cannot listen on {address} ({setting}): {reason}")]
     Listen {
         /// The setting's key.
         setting: &'static str,
         /// Its value.
         address: SocketAddr,
-        /// Why.
+        /// The underlying error.
         reason: io::Error,
     },
 }
 
-/// What a server is to serve. Starting it raises the process's soft limit of open files to the hard limit.
+/// Configures a server. Starting it raises the process's soft limit of open files to the hard limit.
 pub struct Builder {
     settings: Settings,
     schemas: Result<Schemas, InvalidSchema>,
@@ -85,8 +85,8 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// Serves databases of this schema: the server runs its views. Several of one name are its versions; a database is
-    /// opened with the one that it has, and with the one added last when it has none of them.
+    /// Registers a schema, so that the server can run its views. Schemas with the same name are versions of one schema.
+    /// A database is opened with its current version if that is registered, and otherwise with the one added last.
     #[must_use]
     pub fn schema<S: Schema>(mut self) -> Self {
         self.schemas = self.schemas.and_then(|mut schemas| {
@@ -96,7 +96,7 @@ impl Builder {
         self
     }
 
-    /// Answers calls of the custom API `A`, of every database and by every door, with `handler`. It may block.
+    /// Registers `handler` for the custom API `A`, on every database and protocol. The handler may block.
     #[must_use]
     pub fn api<A: Api>(
         mut self,
@@ -113,8 +113,8 @@ impl Builder {
         self
     }
 
-    /// How many bytes of memory the process may use; by default what [`pliantdb_storage::memory::limit`] finds. The store
-    /// takes a part of it, and what requests may take together is bounded by another.
+    /// Sets the process's memory limit in bytes. The default is [`pliantdb_storage::memory::limit`]. The store and
+    /// in-flight requests each get a fixed share of it.
     #[must_use]
     pub fn memory_limit(mut self, bytes: u64) -> Self {
         self.options.memory_limit = Some(bytes);
@@ -151,7 +151,7 @@ impl Builder {
         self
     }
 
-    /// Whether the schemas and APIs can be served; starting finds the same.
+    /// Validates the schemas and APIs without starting the server.
     ///
     /// # Errors
     /// [`StartError::Schema`] and [`StartError::Storage`].
@@ -161,8 +161,8 @@ impl Builder {
         Ok(())
     }
 
-    /// Opens the storage and serves QUIC, and leaves HTTP to the program that this is part of: to be called within a tokio
-    /// runtime. A node of a cluster has its admin listener too, by which the cluster is looked after.
+    /// Opens the storage and serves QUIC, leaving HTTP to the embedding program. A cluster node also starts its admin
+    /// listener. Must be called within a Tokio runtime.
     ///
     /// # Errors
     /// [`StartError`], which names the setting or the file.
@@ -182,10 +182,11 @@ impl Builder {
         })
     }
 
-    /// Binds the listeners and opens the storage; connections wait until [`Server::run`], but for those of the admin listener,
-    /// which are told how far it is.
+    /// Binds the listeners and opens the storage. The admin listener reports startup progress immediately; other
+    /// connections wait for [`Server::run`].
     ///
-    /// Port 0 takes any free port; [`Server::addresses`] has it, and the line "listening" in the log of [`Server::run`].
+    /// Port 0 selects a free port. [`Server::addresses`] returns it, and [`Server::run`] logs it in the line
+    /// "listening".
     ///
     /// # Errors
     /// [`StartError`], which names the setting or the file.
@@ -196,7 +197,7 @@ impl Builder {
         tracing::info!(%admin_address, version = VERSION, "starting");
         let opened = prepared.open(Some(http)).await?;
         let tls = match &opened.settings.certificate {
-            // A certificate that the node has made is for QUIC, whose clients can be told its fingerprint.
+            // The self-signed certificate is only used for QUIC, whose clients can pin its fingerprint.
             None => None,
             Some(_) => Some(certificate::https(&opened.certificate)?),
         };
@@ -216,11 +217,11 @@ impl Builder {
 }
 
 impl Prepared {
-    /// Serves the admin listener, where the start can be followed from now on.
+    /// Starts the admin listener with the routes that report startup progress.
     fn serve_admin(&self) -> Result<(Admin, SocketAddr), StartError> {
         let (listener, address) = bind("adminListen", self.settings.admin_listen)?;
-        let routes = http::starting(
-            Arc::clone(&self.starting),
+        let routes = http::startup(
+            Arc::clone(&self.startup),
             self.access.clone(),
             Arc::clone(&self.metrics),
             address.ip().is_loopback(),
@@ -230,7 +231,7 @@ impl Prepared {
 }
 
 impl Opened {
-    /// Serves QUIC, and follows the files that may change.
+    /// Serves QUIC and watches the certificate files.
     fn run_quic(mut self) -> Running {
         let stop = CancellationToken::new();
         let limits = quic::Limits {
@@ -244,11 +245,12 @@ impl Opened {
             limits,
             stop.clone(),
         ));
-        self.following.push(follow(self.certificate.clone().follow()));
-        // One of an authority is known by its name.
+        self.watchers
+            .push(spawn_background(self.certificate.clone().watch()));
+        // Only a self-signed certificate needs its fingerprint published. Clients verify others by name.
         if let (Some(cluster), None) = (&self.app.cluster, &self.settings.certificate) {
-            let telling = Arc::clone(cluster).follow_certificate(self.certificate.clone());
-            self.following.push(follow(telling));
+            let publisher = Arc::clone(cluster).publish_fingerprint(self.certificate.clone());
+            self.watchers.push(spawn_background(publisher));
         }
         Running {
             app: self.app,
@@ -259,12 +261,12 @@ impl Opened {
             failed: self.failed,
             stop,
             quic,
-            following: self.following,
+            watchers: self.watchers,
         }
     }
 }
 
-/// A storage that is served by QUIC.
+/// A server whose storage is open and whose QUIC listener is running.
 struct Running {
     app: Arc<App>,
     certificate: Certificate,
@@ -274,10 +276,10 @@ struct Running {
     failed: oneshot::Receiver<StorageError>,
     stop: CancellationToken,
     quic: JoinHandle<()>,
-    following: Vec<Following>,
+    watchers: Vec<BackgroundTask>,
 }
 
-/// Where a server can be reached.
+/// The addresses that a server listens on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Addresses {
     /// HTTP and WebSocket.
@@ -298,7 +300,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// A server with these settings, to be told what it is to serve.
+    /// Creates a builder with these settings.
     #[must_use]
     pub fn builder(settings: Settings) -> Builder {
         Builder {
@@ -314,19 +316,19 @@ impl Server {
         }
     }
 
-    /// Where it can be reached.
+    /// The bound addresses.
     #[must_use]
     pub fn addresses(&self) -> Addresses {
         self.addresses
     }
 
-    /// The SHA-256 of its certificate, in hexadecimal digits: clients can know it by that.
+    /// The SHA-256 of the server's certificate in hex, which clients can pin.
     #[must_use]
     pub fn fingerprint(&self) -> String {
         self.opened.certificate.fingerprint()
     }
 
-    /// The member of a cluster that it is, by which that can be looked at and changed; `None` for a node that is alone.
+    /// The handle for inspecting and changing the cluster. `None` on a standalone node.
     #[must_use]
     pub fn member(&self) -> Option<Arc<Member>> {
         self.opened
@@ -336,18 +338,18 @@ impl Server {
             .map(|cluster| cluster.shared_member())
     }
 
-    /// Its databases, for the program that the server is part of.
+    /// In-process access to the databases.
     #[must_use]
     pub fn databases(&self) -> Local {
         Local(self.opened.app.databases.clone())
     }
 
-    /// Serves until `stop` resolves. Then the server is no longer ready, lets other nodes of its cluster lead what it leads,
-    /// accepts no connections, lets the requests in flight finish, all that within the shutdown timeout, and closes the storage. The same when the
-    /// storage fails for good: whoever starts the server again lets it recover.
+    /// Serves until `stop` resolves or the storage fails permanently. Within the shutdown timeout, the server then
+    /// becomes unready, transfers leadership, stops accepting connections and finishes the requests in flight. Finally
+    /// it closes the storage. A failed storage recovers on restart.
     ///
     /// # Errors
-    /// [`StorageError::Failed`] when that is why it stopped.
+    /// [`StorageError::Failed`] if a storage failure stopped the server.
     pub async fn run(self, stop: impl Future<Output = ()>) -> Result<(), StorageError> {
         let Self {
             opened,
@@ -391,39 +393,37 @@ impl Server {
         };
         let start = Instant::now();
         running
-            .end(async {
+            .shutdown(async {
                 let _ = (&mut api).await;
             })
             .await;
         api.abort();
-        // The admin listener goes last, so that probes hear "stopping" and not silence.
-        admin.end().await;
+        // Stop the admin listener last, so that probes get "stopping" instead of a connection error.
+        admin.shutdown().await;
         tracing::info!(seconds = start.elapsed().as_secs_f64(), "stopped");
         failure.map_or(Ok(()), Err)
     }
 }
 
-/// A server inside another program, which serves HTTP itself: QUIC is served at its own address.
+/// A server embedded in a program that serves HTTP itself. QUIC has its own listener.
 pub struct Embedded {
     running: Running,
-    /// With its address.
     admin: Option<(Admin, SocketAddr)>,
 }
 
 impl Embedded {
-    /// Everything that is served over HTTP and WebSocket, to be merged into a program's own routes.
+    /// The HTTP and WebSocket routes, to merge into the program's router.
     pub fn routes(&self) -> Router {
         http::api(Arc::clone(&self.running.app))
     }
 
-    /// Where QUIC is served.
+    /// The address of the QUIC listener.
     #[must_use]
     pub fn quic_address(&self) -> SocketAddr {
         self.running.address
     }
 
-    /// Where a node of a cluster has its metrics and health, and `pliant-node cluster` reaches it; `None` for a node that is
-    /// alone.
+    /// The address for metrics, health checks and `pliant-node cluster`. `None` on a standalone node.
     #[must_use]
     pub fn admin_address(&self) -> Option<SocketAddr> {
         self.admin.as_ref().map(|(_, address)| *address)
@@ -442,13 +442,13 @@ impl Embedded {
         cluster.map(|cluster| cluster.shared_member())
     }
 
-    /// Its databases.
+    /// In-process access to the databases.
     #[must_use]
     pub fn databases(&self) -> Local {
         Local(self.running.app.databases.clone())
     }
 
-    /// Resolves when the storage fails for good: no write is taken any more until it is opened again.
+    /// Resolves when the storage fails permanently. It then rejects writes until it is reopened.
     pub async fn failed(&mut self) -> StorageError {
         match (&mut self.running.failed).await {
             Ok(error) => error,
@@ -456,12 +456,12 @@ impl Embedded {
         }
     }
 
-    /// Answers what was asked by QUIC and WebSocket, for as long as the shutdown timeout, and closes the storage. To be
-    /// called when HTTP is no longer served.
+    /// Finishes the QUIC and WebSocket requests in flight, within the shutdown timeout, and closes the storage. Call it
+    /// after the program has stopped serving HTTP.
     pub async fn stop(self) {
-        self.running.end(async {}).await;
+        self.running.shutdown(async {}).await;
         if let Some((admin, _)) = self.admin {
-            admin.end().await;
+            admin.shutdown().await;
         }
     }
 }

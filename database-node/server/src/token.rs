@@ -1,4 +1,4 @@
-//! The bearer token.
+//! The static bearer token, read from a file.
 
 use std::fmt;
 use std::io::{self, Read};
@@ -9,38 +9,35 @@ use std::time::Duration;
 
 use subtle::ConstantTimeEq;
 
-/// The shortest token, in characters.
 pub(crate) const MIN_LENGTH: usize = 16;
 const MAX_LENGTH: usize = 4096;
-/// How often the file is looked at.
-const INTERVAL: Duration = Duration::from_secs(5);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Why a token file cannot be used. Says nothing of its content.
+/// A token file cannot be used. The message never contains the file's content.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("cannot read the token file {}: {reason}", .path.display())]
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         reason: io::Error,
     },
-    /// What it holds is not a token.
+    /// The content is not a valid token.
     #[error(
-        "the token file {} does not hold a token: it must be one line of {MIN_LENGTH} to {MAX_LENGTH} printable ASCII \
-         characters without spaces, and it has {length} bytes",
+        "the token file {} does not contain a valid token: expected one line of {MIN_LENGTH} to {MAX_LENGTH} \
+         printable ASCII characters without spaces, found {length} bytes",
         .path.display()
     )]
     Invalid {
         /// The file.
         path: PathBuf,
-        /// The length of what it holds, without white space around it.
+        /// The length of the content, excluding surrounding whitespace.
         length: usize,
     },
 }
 
-/// A secret text.
 #[derive(Clone)]
 struct Token(Vec<u8>);
 
@@ -50,17 +47,16 @@ impl fmt::Debug for Token {
     }
 }
 
-/// The token that requests must carry, as the file has it now.
+/// The most recently loaded token.
 #[derive(Debug, Clone)]
 pub(crate) struct TokenFile {
     path: PathBuf,
     current: Arc<RwLock<Token>>,
-    /// How often it has changed.
+    /// Incremented whenever the token changes.
     generation: Arc<AtomicU64>,
 }
 
 impl TokenFile {
-    /// Reads the file for the first time.
     pub(crate) fn open(path: &Path) -> Result<Self, TokenError> {
         let token = read(path)?;
         Ok(Self {
@@ -70,40 +66,40 @@ impl TokenFile {
         })
     }
 
-    /// Whether `presented` is the token, and which one over time. Takes the same time wherever they differ.
-    pub(crate) fn accepted(&self, presented: &[u8]) -> Option<u64> {
+    /// Compares `presented` with the token in constant time. Returns the token's generation on a match.
+    pub(crate) fn verify(&self, presented: &[u8]) -> Option<u64> {
         let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
         let is_token: bool = current.0.ct_eq(presented).into();
         is_token.then(|| self.generation())
     }
 
-    /// How often it has changed: a token that was accepted counts as long as this stays.
+    /// An accepted token stays valid until the generation changes.
     pub(crate) fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
     }
 
-    /// Reads the file again every few seconds, for ever. While it is missing or wrong, the last good token
-    /// stays in force: a rotation that goes wrong must not lock everybody out.
+    /// Reloads the file periodically and never returns. The last valid token stays in use while the file is missing or
+    /// invalid, so that a failed rotation does not lock clients out.
     ///
-    /// Reading is simpler than watching, and sees through the links by which Kubernetes swaps Secrets.
-    pub(crate) async fn follow(self) {
-        let mut was_wrong = false;
+    /// Polling is simpler than inotify, and follows the symlinks that Kubernetes swaps to update a Secret.
+    pub(crate) async fn watch(self) {
+        let mut is_failing = false;
         loop {
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(RELOAD_INTERVAL).await;
             let path = self.path.clone();
             match tokio::task::spawn_blocking(move || read(&path)).await {
                 Ok(Ok(token)) => {
-                    was_wrong = false;
+                    is_failing = false;
                     let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
                     if current.0 != token.0 {
                         *current = token;
                         self.generation.fetch_add(1, Ordering::AcqRel);
-                        tracing::info!("the token file has changed; the new token is in force");
+                        tracing::info!("Reloaded the token file; the new token is active");
                     }
                 }
-                Ok(Err(error)) if !was_wrong => {
-                    was_wrong = true;
-                    tracing::error!(%error, "the last good token stays in force");
+                Ok(Err(error)) if !is_failing => {
+                    is_failing = true;
+                    tracing::error!(%error, "Failed to reload the token file; keeping the previous token");
                 }
                 _ => {}
             }
@@ -122,8 +118,8 @@ fn read(path: &Path) -> Result<Token, TokenError> {
         .read_to_end(&mut bytes)
         .map_err(unreadable)?;
     let token = bytes.trim_ascii();
-    let fits = (MIN_LENGTH..=MAX_LENGTH).contains(&token.len()) && token.iter().all(u8::is_ascii_graphic);
-    if fits {
+    let is_valid = (MIN_LENGTH..=MAX_LENGTH).contains(&token.len()) && token.iter().all(u8::is_ascii_graphic);
+    if is_valid {
         Ok(Token(token.to_vec()))
     } else {
         Err(TokenError::Invalid {
@@ -142,14 +138,14 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "0123456789abcdef\n").unwrap();
         let token = TokenFile::open(file.path()).unwrap();
-        assert_eq!(token.accepted(b"0123456789abcdef"), Some(0));
+        assert_eq!(token.verify(b"0123456789abcdef"), Some(0));
         for wrong in [
             &b""[..],
             b"0123456789abcdeF",
             b"0123456789abcdef0",
             b"0123456789abcdef\n",
         ] {
-            assert_eq!(token.accepted(wrong), None);
+            assert_eq!(token.verify(wrong), None);
         }
         assert!(!format!("{token:?}").contains("0123"));
     }

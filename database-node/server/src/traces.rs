@@ -1,7 +1,7 @@
-//! Spans for a collector: OTLP over HTTP, as protobuf.
+//! Exports spans as OTLP protobuf over HTTP.
 //!
-//! Spans are gathered in a queue that is sent by a thread of its own. Whatever becomes of the collector, no request waits
-//! for it: spans that the queue has no room for are dropped.
+//! A dedicated thread sends spans from a queue. Requests never wait for the collector: spans are dropped when the queue
+//! is full.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,15 +23,14 @@ use tracing_opentelemetry::OpenTelemetrySpanExt;
 
 use crate::VERSION;
 
-/// How long a collector may take to answer.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the last spans may take when the process ends.
+/// How long the final flush may take at process exit.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
-/// The largest answer of a collector that is read, in bytes.
-const MAX_ANSWER: u64 = 64 << 10;
+/// The maximum size of a collector's response, in bytes.
+const MAX_RESPONSE_BYTES: u64 = 64 << 10;
 
-/// What a span's fields are called in traces, where others than ours read them.
-const NAMES: [(&str, &str); 6] = [
+/// Maps span fields to the names of the OpenTelemetry semantic conventions.
+const ATTRIBUTE_NAMES: [(&str, &str); 6] = [
     ("method", "http.request.method"),
     ("route", "http.route"),
     ("status", "http.response.status_code"),
@@ -40,15 +39,12 @@ const NAMES: [(&str, &str); 6] = [
     ("caller", "user.name"),
 ];
 
-/// The sending of spans, which ends with the last of them when it is dropped.
+/// A guard for span export. Dropping it flushes the remaining spans and stops the exporter.
 #[derive(Debug)]
 pub struct Traces(SdkTracerProvider);
 
 impl Traces {
-    /// Sends to the collector at this URL from now on.
-    ///
-    /// # Errors
-    /// Why that cannot be.
+    /// Starts exporting to the collector at `endpoint`.
     pub(crate) fn start(endpoint: &str) -> Result<Self, opentelemetry_otlp::ExporterBuildError> {
         let exporter = opentelemetry_otlp::SpanExporter::builder()
             .with_http()
@@ -60,7 +56,7 @@ impl Traces {
             .with_attribute(opentelemetry::KeyValue::new("service.version", VERSION))
             .build();
         let provider = SdkTracerProvider::builder()
-            .with_batch_exporter(Named(exporter))
+            .with_batch_exporter(RenamingExporter(exporter))
             .with_resource(resource)
             .build();
         Ok(Self(provider))
@@ -74,7 +70,7 @@ impl Traces {
 impl Drop for Traces {
     fn drop(&mut self) {
         if let Err(error) = self.0.shutdown_with_timeout(FLUSH_TIMEOUT) {
-            tracing::debug!(%error, "the last spans were not sent");
+            tracing::debug!(%error, "Failed to flush the remaining spans");
         }
     }
 }
@@ -91,38 +87,38 @@ fn service_name() -> String {
     name.unwrap_or_else(|| "pliantdb".to_owned())
 }
 
-/// What is of interest to a collector: our spans, and in them what went wrong.
+/// Selects PliantDB's spans, and its warnings and errors.
 pub(crate) fn is_exported(metadata: &Metadata<'_>) -> bool {
     metadata.target().starts_with("pliantdb") && (metadata.is_span() || *metadata.level() <= Level::WARN)
 }
 
-/// Makes a span part of the trace that a request's headers name, if they do (W3C `traceparent`).
+/// Sets the span's parent from the W3C `traceparent` header, if present.
 pub(crate) fn continue_trace(span: &Span, headers: &HeaderMap) {
     if headers.contains_key("traceparent") {
         let propagator = TraceContextPropagator::new();
         let parent = propagator.extract_with_context(&Context::new(), &HeaderExtractor(headers));
-        // Fails when no spans are sent.
+        // Fails if span export is disabled.
         let _ = span.set_parent(parent);
     }
 }
 
-/// Notes the answer to a request, for traces alone: a field of the span would be written again for the log, with all others.
-pub(crate) fn note_status(span: &Span, status: u16) {
+/// Records the response status for traces only. Recording a span field would reformat all fields for the log.
+pub(crate) fn record_status(span: &Span, status: u16) {
     span.set_attribute("status", i64::from(status));
 }
 
-/// Marks a span whose request this server failed.
+/// Marks a span as failed by a server error.
 pub(crate) fn mark_failed(span: &Span, reason: &'static str) {
     span.set_status(Status::error(reason));
 }
 
-/// Gives spans the names that are usual in traces. It is done while they are sent, not while they are made.
+/// Applies the semantic conventions at export time, off the request path.
 #[derive(Debug)]
-struct Named(opentelemetry_otlp::SpanExporter);
+struct RenamingExporter(opentelemetry_otlp::SpanExporter);
 
-impl SpanExporter for Named {
+impl SpanExporter for RenamingExporter {
     async fn export(&self, mut batch: Vec<SpanData>) -> OTelSdkResult {
-        batch.iter_mut().for_each(name);
+        batch.iter_mut().for_each(apply_conventions);
         self.0.export(batch).await
     }
 
@@ -139,7 +135,7 @@ impl SpanExporter for Named {
     }
 }
 
-fn name(span: &mut SpanData) {
+fn apply_conventions(span: &mut SpanData) {
     let field = |name: &str| {
         let found = span.attributes.iter().find(|field| field.key.as_str() == name);
         found.map(|field| field.value.as_str().into_owned())
@@ -153,17 +149,20 @@ fn name(span: &mut SpanData) {
         span.span_kind = SpanKind::Server;
     }
     for field in &mut span.attributes {
-        if let Some((_, usual)) = NAMES.iter().find(|(ours, _)| *ours == field.key.as_str()) {
-            field.key = Key::from_static_str(usual);
+        if let Some((_, standard)) = ATTRIBUTE_NAMES
+            .iter()
+            .find(|(ours, _)| *ours == field.key.as_str())
+        {
+            field.key = Key::from_static_str(standard);
         }
     }
 }
 
-/// The way to the collector. A failure is logged when it is the first, and so is the end of it.
+/// The HTTP client for the collector. It logs only the start and the end of an outage.
 struct Collector {
     agent: ureq::Agent,
     endpoint: String,
-    is_away: AtomicBool,
+    is_failing: AtomicBool,
 }
 
 impl Collector {
@@ -177,29 +176,29 @@ impl Collector {
         Self {
             agent: config.into(),
             endpoint: endpoint.to_owned(),
-            is_away: AtomicBool::new(false),
+            is_failing: AtomicBool::new(false),
         }
     }
 
     fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, ureq::Error> {
-        let answer = self.agent.run(request.map(|body| body.to_vec()))?;
-        let (head, mut body) = answer.into_parts();
-        let body = body.with_config().limit(MAX_ANSWER).read_to_vec()?;
+        let response = self.agent.run(request.map(|body| body.to_vec()))?;
+        let (head, mut body) = response.into_parts();
+        let body = body.with_config().limit(MAX_RESPONSE_BYTES).read_to_vec()?;
         Ok(Response::from_parts(head, Bytes::from(body)))
     }
 
-    fn note(&self, failure: Option<String>) {
-        let was_away = self.is_away.swap(failure.is_some(), Ordering::Relaxed);
+    fn record_result(&self, failure: Option<String>) {
+        let was_failing = self.is_failing.swap(failure.is_some(), Ordering::Relaxed);
         let endpoint = self.endpoint.as_str();
         match failure {
-            Some(reason) if !was_away => {
+            Some(reason) if !was_failing => {
                 tracing::warn!(
                     endpoint,
                     reason,
-                    "the collector takes no spans; they are dropped until it does"
+                    "Span export failed; dropping spans until the collector recovers"
                 );
             }
-            None if was_away => tracing::info!(endpoint, "the collector takes spans again"),
+            None if was_failing => tracing::info!(endpoint, "Span export has recovered"),
             _ => {}
         }
     }
@@ -213,14 +212,14 @@ impl fmt::Debug for Collector {
 
 #[async_trait::async_trait]
 impl HttpClient for Collector {
-    /// Waits without yielding: it is called on the thread that does nothing else.
+    /// Blocks, which is safe on the exporter's dedicated thread.
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
-        let answer = self.send(request);
-        self.note(match &answer {
-            Ok(answer) if answer.status() == StatusCode::OK => None,
-            Ok(answer) => Some(format!("it answered {}", answer.status())),
+        let response = self.send(request);
+        self.record_result(match &response {
+            Ok(response) if response.status() == StatusCode::OK => None,
+            Ok(response) => Some(format!("the collector returned {}", response.status())),
             Err(error) => Some(error.to_string()),
         });
-        Ok(answer?)
+        Ok(response?)
     }
 }

@@ -1,4 +1,4 @@
-//! The WebSocket door.
+//! The WebSocket transport.
 
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
@@ -17,83 +17,77 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::allowance::Allowance;
 use crate::app::App;
 use crate::connections::Peer;
-use crate::conversation::{self, Conversation, Outgoing};
 use crate::http::Problem;
-use crate::metrics::Door;
+use crate::metrics::Protocol;
+use crate::read_budget::ReadBudget;
+use crate::session::{self, Outgoing, Session};
 
-/// How often a sign of life is asked for.
-const PING: Duration = Duration::from_secs(10);
+const PING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long a connection lives without a sign of its client.
-const IDLE: Duration = Duration::from_secs(30);
+/// How long a connection may receive nothing, not even a pong.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a client has to take the last of what it is sent.
-const FAREWELL: Duration = Duration::from_secs(1);
+/// How long a client gets to read the remaining data before its connection is closed.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The longest frame, in bytes; messages may be of several.
+/// In bytes. A message may span several frames.
 const MAX_FRAME: usize = 16 << 20;
 
-/// What is read at once, in bytes: each connection has that much memory.
+/// In bytes, allocated per connection.
 const READ_BUFFER: usize = 16 << 10;
 
-/// What a client may send before it is known, in bytes: its first message, with what TLS and frames add to it. What else
-/// it has sent already waits.
+/// How many bytes a client may send before authenticating: its first message plus TLS and framing overhead. Pipelined
+/// messages wait in the socket.
 const HELLO_BYTES: usize = 4 * MAX_HELLO;
 
 /// `GET /v1/_websocket`
 pub(crate) async fn upgrade(
     State(app): State<Arc<App>>,
     peer: Option<Extension<Peer>>,
-    allowance: Option<Extension<Allowance>>,
+    budget: Option<Extension<ReadBudget>>,
     upgrade: WebSocketUpgrade,
 ) -> Response {
     let peer = peer.map_or(Peer::UNKNOWN, |Extension(peer)| peer);
-    let most = app.max_body_size.max(MAX_HELLO);
-    let allowance = allowance.map_or_else(Allowance::default, |Extension(allowance)| allowance);
-    let Some(here) = app.websockets.open() else {
-        app.metrics.refused(Door::WebSocket);
-        let detail = "there are as many connections as there may be; try again in a moment, or another node";
+    let max_message_size = app.max_body_size.max(MAX_HELLO);
+    let budget = budget.map_or_else(ReadBudget::default, |Extension(budget)| budget);
+    let Some(guard) = app.websockets.open() else {
+        app.metrics.connection_refused(Protocol::WebSocket);
+        let detail = "the connection limit is reached; retry shortly, or use another node";
         return Problem::busy(detail).into_response();
     };
     upgrade
         .protocols([WEBSOCKET_PROTOCOL])
-        .max_message_size(most)
-        .max_frame_size(most.min(MAX_FRAME))
+        .max_message_size(max_message_size)
+        .max_frame_size(max_message_size.min(MAX_FRAME))
         .read_buffer_size(READ_BUFFER)
-        .on_failed_upgrade(|error| tracing::debug!(%error, "a connection could not become a WebSocket"))
+        .on_failed_upgrade(|error| tracing::debug!(%error, "WebSocket upgrade failed"))
         .on_upgrade(move |socket| async move {
-            connection(socket, peer.0, &app, &allowance).await;
-            drop(here);
+            connection(socket, peer.0, &app, &budget).await;
+            drop(guard);
         })
 }
 
-async fn connection(mut socket: WebSocket, peer: SocketAddr, app: &Arc<App>, allowance: &Allowance) {
-    // The socket itself would take a first message as long as any.
-    allowance.limit(HELLO_BYTES);
+async fn connection(mut socket: WebSocket, peer: SocketAddr, app: &Arc<App>, budget: &ReadBudget) {
+    // The socket's own size limit is too high for an unauthenticated client.
+    budget.limit(HELLO_BYTES);
     let hello = match tokio::time::timeout(app.header_timeout, socket.recv()).await {
         Ok(Some(Ok(Message::Binary(hello)))) => hello,
         Ok(Some(Ok(_))) => {
-            return close(
-                socket,
-                close_code::PROTOCOL,
-                "the first message must be a binary one",
-            )
-            .await;
+            return close(socket, close_code::PROTOCOL, "the first message must be binary").await;
         }
         Ok(_) => return,
         Err(_) => {
             return close(
                 socket,
                 close_code::POLICY,
-                "the client did not say who it is in time",
+                "timed out waiting for the client's handshake",
             )
             .await;
         }
     };
-    let (greeting, caller) = conversation::greet(app, peer, &hello).await;
+    let (greeting, caller) = session::handshake(app, peer, &hello).await;
     let Ok(greeting) = encode(&greeting) else { return };
     if socket.send(Message::Binary(greeting.into())).await.is_err() {
         return;
@@ -101,79 +95,79 @@ async fn connection(mut socket: WebSocket, peer: SocketAddr, app: &Arc<App>, all
     let Some(caller) = caller else {
         return close(socket, close_code::POLICY, "the client was refused").await;
     };
-    allowance.lift();
-    let _open = app.metrics.connection_opens(Door::WebSocket);
+    budget.lift();
+    let _open = app.metrics.track_connection(Protocol::WebSocket);
     let (sink, stream) = socket.split();
     let (out, outgoing) = mpsc::channel(32);
-    let conversation = Conversation::new(Arc::clone(app), caller, Door::WebSocket, out.clone());
-    let (end, ended) = watch::channel(None);
-    let mut writer = tokio::spawn(write(sink, outgoing, ended, app.request_timeout));
-    // A client that does not read is cut off by the writer.
-    let heard = tokio::select! {
-        heard = hear(stream, &conversation, app.websockets.stopped()) => heard,
+    let session = Session::new(Arc::clone(app), caller, Protocol::WebSocket, out.clone());
+    let (close_tx, close_rx) = watch::channel(None);
+    let mut writer = tokio::spawn(write_loop(sink, outgoing, close_rx, app.request_timeout));
+    // The writer disconnects a client that does not read.
+    let result = tokio::select! {
+        result = read_loop(stream, &session, app.websockets.stopped()) => result,
         _ = &mut writer => return,
     };
-    let farewell = match heard {
+    let close_reason = match result {
         Ok(ControlFlow::Break(())) => None,
         Ok(ControlFlow::Continue(())) => {
-            conversation::leave(&out).await;
-            conversation.finish().await;
-            Some((close_code::AWAY, "the server stops".to_owned()))
+            session::notify_shutdown(&out).await;
+            session.drain().await;
+            Some((close_code::AWAY, "the server is shutting down".to_owned()))
         }
         Err(reason) => {
-            tracing::debug!(%peer, reason, "a connection is closed");
+            tracing::debug!(%peer, reason, "Closing a connection");
             Some((close_code::PROTOCOL, reason))
         }
     };
-    let _ = end.send(farewell);
-    drop((conversation, out));
+    let _ = close_tx.send(close_reason);
+    drop((session, out));
     let _ = writer.await;
 }
 
-/// Hands what arrives to the conversation. Breaks when the client is gone, and continues when the server stops.
-async fn hear(
+/// Passes incoming messages to the session. Returns `Break` if the client disconnects and `Continue` if the server
+/// stops.
+async fn read_loop(
     mut stream: SplitStream<WebSocket>,
-    conversation: &Conversation,
+    session: &Session,
     stop: CancellationToken,
 ) -> Result<ControlFlow<()>, String> {
     loop {
         let message = tokio::select! {
-            message = tokio::time::timeout(IDLE, stream.next()) => message,
+            message = tokio::time::timeout(IDLE_TIMEOUT, stream.next()) => message,
             () = stop.cancelled() => return Ok(ControlFlow::Continue(())),
         };
         match message {
             Ok(Some(Ok(Message::Binary(message)))) => {
-                conversation
-                    .take(&message)
+                session
+                    .handle_message(&message)
                     .await
                     .map_err(|error| error.to_string())?;
             }
             Ok(Some(Ok(Message::Text(_)))) => {
-                return Err("messages are binary ones, and this one is a text".to_owned());
+                return Err("received a text message; only binary messages are supported".to_owned());
             }
             Ok(Some(Ok(Message::Ping(_) | Message::Pong(_)))) => {}
             Ok(Some(Ok(Message::Close(_))) | None) => return Ok(ControlFlow::Break(())),
             Ok(Some(Err(error))) => return Err(error.to_string()),
-            Err(_) => return Err("the client gave no sign of life".to_owned()),
+            Err(_) => return Err("idle timeout: the client did not respond to pings".to_owned()),
         }
     }
 }
 
-/// Why a connection is closed.
-type Farewell = Option<(u16, String)>;
+type CloseReason = Option<(u16, String)>;
 
-/// Sends what is queued until nothing can be queued any more, then closes.
-async fn write(
+/// Sends queued messages until the queue is closed, then closes the socket.
+async fn write_loop(
     mut sink: SplitSink<WebSocket, Message>,
     mut outgoing: mpsc::Receiver<Box<Outgoing>>,
-    ended: watch::Receiver<Farewell>,
+    close_rx: watch::Receiver<CloseReason>,
     send_timeout: Duration,
 ) {
-    let (mut waiting, mut next_ping) = (Vec::new(), Instant::now() + PING);
+    let (mut waiting, mut next_ping) = (Vec::new(), Instant::now() + PING_INTERVAL);
     loop {
-        let came = tokio::time::timeout_at(next_ping, outgoing.recv_many(&mut waiting, 32)).await;
+        let received = tokio::time::timeout_at(next_ping, outgoing.recv_many(&mut waiting, 32)).await;
         let sending = async {
-            match came {
+            match received {
                 Ok(0) => return Ok(ControlFlow::Break(())),
                 Ok(_) => {
                     for message in &mut waiting {
@@ -182,7 +176,7 @@ async fn write(
                     }
                 }
                 Err(_) => {
-                    next_ping = Instant::now() + PING;
+                    next_ping = Instant::now() + PING_INTERVAL;
                     sink.feed(Message::Ping(Bytes::new())).await?;
                 }
             }
@@ -191,32 +185,32 @@ async fn write(
         match tokio::time::timeout(send_timeout, sending).await {
             Ok(Ok(ControlFlow::Continue(()))) => waiting.clear(),
             Ok(Ok(ControlFlow::Break(()))) => break,
-            // Gone, or it does not read.
+            // The client has disconnected or is not reading.
             Ok(Err(_)) | Err(_) => return,
         }
     }
-    let farewell = ended.borrow().clone();
-    let frame = farewell.map(|(code, reason)| CloseFrame {
+    let close_reason = close_rx.borrow().clone();
+    let frame = close_reason.map(|(code, reason)| CloseFrame {
         code,
-        reason: shortened(&reason).into(),
+        reason: truncate_reason(&reason).into(),
     });
     let closing = async {
         let _ = sink.send(Message::Close(frame)).await;
         let _ = sink.close().await;
     };
-    let _ = tokio::time::timeout(FAREWELL, closing).await;
+    let _ = tokio::time::timeout(CLOSE_TIMEOUT, closing).await;
 }
 
 async fn close(mut socket: WebSocket, code: u16, reason: &str) {
     let frame = CloseFrame {
         code,
-        reason: shortened(reason).into(),
+        reason: truncate_reason(reason).into(),
     };
-    let _ = tokio::time::timeout(FAREWELL, socket.send(Message::Close(Some(frame)))).await;
+    let _ = tokio::time::timeout(CLOSE_TIMEOUT, socket.send(Message::Close(Some(frame)))).await;
 }
 
-/// A reason has at most 123 bytes (RFC 6455, section 5.5).
-fn shortened(reason: &str) -> String {
+/// A close reason is limited to 123 bytes (RFC 6455, section 5.5).
+fn truncate_reason(reason: &str) -> String {
     let end = (0..=123.min(reason.len()))
         .rev()
         .find(|at| reason.is_char_boundary(*at));

@@ -1,4 +1,4 @@
-//! Somebody whose credentials were checked.
+//! An authenticated caller.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -9,10 +9,10 @@ use pliantdb_core::{ApiKeyName, Error, UserName};
 
 use super::Access;
 use super::sessions::Session;
-use crate::audit::{Entry, Verdict};
+use crate::audit::{Entry, Outcome};
 
-/// Somebody whose credentials were checked. Clones are the same. What they may do is looked at each time, so a change of
-/// users and roles counts at once, also on a connection that is there.
+/// An authenticated caller. Permissions are checked on every request, so changes to users and roles also apply
+/// immediately to open connections. Clones share state.
 #[derive(Clone)]
 pub(crate) struct Caller(Arc<Identity>);
 
@@ -20,65 +20,70 @@ struct Identity {
     access: Access,
     peer: SocketAddr,
     name: String,
-    proof: Proof,
-    known: RwLock<Known>,
+    credential: VerifiedCredential,
+    cached: RwLock<CachedPermissions>,
 }
 
-/// By what somebody is known.
-pub(super) enum Proof {
-    /// Nothing: there are no credentials to ask for.
+/// The credential that a caller authenticated with.
+pub(super) enum VerifiedCredential {
+    /// None, because authentication is off.
     Open,
-    /// Nothing.
+    /// None, although authentication is on.
     Anonymous,
-    /// The token of the token file, of this generation.
+    /// The token file's token, with its generation.
     Token(u64),
-    /// A password, of which this is the hash, or a session that began with it.
+    /// A password, stored as its hash, or a session that was created with it.
     User {
         user: UserName,
         password: Secret,
         session: Option<Arc<Session>>,
     },
-    /// An API key.
-    ApiKey { name: ApiKeyName, hash: KeyHash },
-    /// A JWT.
-    Jwt { claims: super::jwt::Claims },
+    ApiKey {
+        name: ApiKeyName,
+        hash: KeyHash,
+    },
+    Jwt {
+        claims: super::jwt::Claims,
+    },
 }
 
-/// What was found out, of one version of the accounts.
-struct Known {
+/// The permissions resolved at one version of the accounts.
+struct CachedPermissions {
     version: u64,
     permissions: Result<Arc<Permissions>, Error>,
 }
 
 impl Caller {
-    pub(super) fn new(access: &Access, peer: SocketAddr, name: String, proof: Proof) -> Self {
-        let (version, permissions) = access.permissions(&proof);
+    pub(super) fn new(
+        access: &Access,
+        peer: SocketAddr,
+        name: String,
+        credential: VerifiedCredential,
+    ) -> Self {
+        let (version, permissions) = access.permissions(&credential);
         Self(Arc::new(Identity {
             access: access.clone(),
             peer,
             name,
-            proof,
-            known: RwLock::new(Known { version, permissions }),
+            credential,
+            cached: RwLock::new(CachedPermissions { version, permissions }),
         }))
     }
 
-    /// Whether they may ask that.
+    /// Authorizes a request.
     ///
     /// # Errors
-    /// [`Error::Denied`], which says what is missing; [`Error::Unauthenticated`] when their credentials count no longer, or
-    /// they have none.
-    pub(crate) fn check(&self, ask: &ServerRequest) -> Result<(), Error> {
+    /// [`Error::Denied`], which names the missing permission; [`Error::Unauthenticated`] if the credentials are missing
+    /// or no longer valid.
+    pub(crate) fn check(&self, command: &ServerRequest) -> Result<(), Error> {
         let permissions = self.permissions()?;
-        match needed(ask).into_iter().find(|need| !permissions.allow(need)) {
+        match needed(command).into_iter().find(|need| !permissions.allow(need)) {
             None => Ok(()),
             Some(missing) => Err(self.deny(&missing)),
         }
     }
 
-    /// Whether they may do what needs this.
-    ///
-    /// # Errors
-    /// As [`Caller::check`].
+    /// Like [`Caller::check`], for a single permission.
     pub(crate) fn check_need(&self, need: &Need<'_>) -> Result<(), Error> {
         match self.permissions()?.allow(need) {
             true => Ok(()),
@@ -95,39 +100,39 @@ impl Caller {
     /// Identifies the caller across sessions and nodes. Unlike [`Caller::name`], it never collides between kinds of
     /// credentials.
     pub(crate) fn principal(&self) -> String {
-        match &self.0.proof {
-            Proof::Open | Proof::Anonymous => "anonymous".to_owned(),
-            Proof::Token(_) => "token".to_owned(),
-            Proof::User { user, .. } => format!("user:{user}"),
-            Proof::ApiKey { name, .. } => format!("key:{name}"),
-            Proof::Jwt { claims } => format!("jwt:{}", claims.sub),
+        match &self.0.credential {
+            VerifiedCredential::Open | VerifiedCredential::Anonymous => "anonymous".to_owned(),
+            VerifiedCredential::Token(_) => "token".to_owned(),
+            VerifiedCredential::User { user, .. } => format!("user:{user}"),
+            VerifiedCredential::ApiKey { name, .. } => format!("key:{name}"),
+            VerifiedCredential::Jwt { claims } => format!("jwt:{}", claims.sub),
         }
     }
 
-    /// Whether their credentials count still.
-    ///
-    /// # Errors
-    /// [`Error::Unauthenticated`].
-    pub(super) fn is_known(&self) -> Result<(), Error> {
+    /// Checks that the credentials are still valid.
+    pub(super) fn check_authenticated(&self) -> Result<(), Error> {
         self.permissions().map(drop)
     }
 
     fn permissions(&self) -> Result<Arc<Permissions>, Error> {
         let Identity {
-            access, proof, known, ..
+            access,
+            credential,
+            cached,
+            ..
         } = self.0.as_ref();
-        access.still_counts(proof)?;
+        access.check_validity(credential)?;
         let version = access.version();
         {
-            let known = known.read().unwrap_or_else(PoisonError::into_inner);
-            if known.version == version {
-                return known.permissions.clone();
+            let cached = cached.read().unwrap_or_else(PoisonError::into_inner);
+            if cached.version == version {
+                return cached.permissions.clone();
             }
         }
-        let (version, permissions) = access.permissions(proof);
-        let mut known = known.write().unwrap_or_else(PoisonError::into_inner);
-        *known = Known { version, permissions };
-        known.permissions.clone()
+        let (version, permissions) = access.permissions(credential);
+        let mut cached = cached.write().unwrap_or_else(PoisonError::into_inner);
+        *cached = CachedPermissions { version, permissions };
+        cached.permissions.clone()
     }
 
     fn deny(&self, missing: &Need<'_>) -> Error {
@@ -142,51 +147,49 @@ impl Caller {
             action: "ask",
             database: database.map(|database| database.as_str()),
             resource: Some(&permission),
-            result: Verdict::Denied,
+            result: Outcome::Denied,
             reason: None,
         });
         let who = &self.0.name;
-        match self.0.proof {
-            Proof::Anonymous => Error::Unauthenticated(format!(
-                "this needs the permission {permission:?}, which is not given to everybody: give credentials"
+        match self.0.credential {
+            VerifiedCredential::Anonymous => Error::Unauthenticated(format!(
+                "the permission {permission:?} is required, and anonymous callers do not have it: provide \
+                 credentials"
             )),
             _ => Error::Denied(format!(
-                "{who} may not do that: it needs the permission {permission:?}, which none of their roles has"
+                "{who} lacks the permission {permission:?}: none of their roles grants it"
             )),
         }
     }
 
-    /// Their name, for logs.
+    /// The display name, for logs.
     pub(crate) fn name(&self) -> &str {
         &self.0.name
     }
 
-    /// Where they come from.
     pub(crate) fn peer(&self) -> SocketAddr {
         self.0.peer
     }
 
-    /// What checks them.
     pub(crate) fn access(&self) -> &Access {
         &self.0.access
     }
 
-    /// The user that they are, if they are one.
+    /// The user, for a password, a session or a user's API key.
     pub(crate) fn user(&self) -> Option<UserName> {
-        match &self.0.proof {
-            Proof::User { user, .. } => Some(user.clone()),
-            Proof::ApiKey { name, .. } => match &self.access().accounts().1.key(name)?.owner {
+        match &self.0.credential {
+            VerifiedCredential::User { user, .. } => Some(user.clone()),
+            VerifiedCredential::ApiKey { name, .. } => match &self.access().accounts().1.key(name)?.owner {
                 KeyOwner::User(user) => Some(user.clone()),
                 KeyOwner::Roles(_) => None,
             },
-            Proof::Open | Proof::Anonymous | Proof::Token(_) | Proof::Jwt { .. } => None,
+            VerifiedCredential::Open
+            | VerifiedCredential::Anonymous
+            | VerifiedCredential::Token(_)
+            | VerifiedCredential::Jwt { .. } => None,
         }
     }
 
-    /// Who they are.
-    ///
-    /// # Errors
-    /// [`Error::Unauthenticated`].
     pub(crate) fn who_am_i(&self) -> Result<WhoAmI, Error> {
         let permissions: Vec<Permission> = self.permissions()?.iter().cloned().collect();
         Ok(WhoAmI {
@@ -196,43 +199,39 @@ impl Caller {
         })
     }
 
-    /// Ends their session.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`] when they have none.
     pub(crate) async fn log_out(&self) -> Result<(), Error> {
-        match &self.0.proof {
-            Proof::User {
+        match &self.0.credential {
+            VerifiedCredential::User {
                 session: Some(session),
                 ..
             } => {
-                self.0.access.end(session).await;
+                self.0.access.end_session(session).await;
                 Ok(())
             }
             _ => Err(Error::invalid(
-                "there is no session to end: only the token that a login gives can be logged out",
+                "there is no session to end: only a session token from a login can be logged out",
             )),
         }
     }
 
-    /// Takes note of what they did.
+    /// Writes an audit log entry for an authorized action.
     pub(crate) fn record(
         &self,
         action: &str,
         database: Option<&str>,
         resource: Option<&str>,
-        failed: Option<&Error>,
+        error: Option<&Error>,
     ) {
-        let reason = failed.map(ToString::to_string);
+        let reason = error.map(ToString::to_string);
         self.0.access.audit().record(&Entry {
             caller: &self.0.name,
             peer: self.0.peer,
             action,
             database,
             resource,
-            result: match failed {
-                None => Verdict::Allowed,
-                Some(_) => Verdict::Failed,
+            result: match error {
+                None => Outcome::Allowed,
+                Some(_) => Outcome::Failed,
             },
             reason: reason.as_deref(),
         });

@@ -21,13 +21,13 @@ const RSA: &[Algorithm] = &[
     Algorithm::PS512,
 ];
 
-/// Why a file of keys cannot be used.
+/// A JWKS file cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[error("the JWKS file {} cannot be used: {reason}", .path.display())]
 pub struct JwksError {
     /// The file.
     pub path: PathBuf,
-    /// Why.
+    /// The cause.
     pub reason: String,
 }
 
@@ -64,7 +64,7 @@ impl KeySet {
             if text.len() as u64 > MAX_FILE_SIZE {
                 return Err(format!("it is larger than {MAX_FILE_SIZE} bytes"));
             }
-            serde_json::from_str(&text).map_err(|error| format!("it is not a set of keys: {error}"))
+            serde_json::from_str(&text).map_err(|error| format!("it is not a JSON Web Key Set: {error}"))
         };
         read().map(Self::from_raw).map_err(|reason| JwksError {
             path: path.to_owned(),
@@ -127,7 +127,9 @@ impl KeySet {
         };
         // Keys of different types may share an id (RFC 7517, section 4.5).
         let mut named = self.keys.iter().filter(is_named).peekable();
-        named.peek().ok_or("it is signed with none of the keys")?;
+        named
+            .peek()
+            .ok_or("no key in the JWKS file matches its \"kid\"")?;
         let key = named.find(|key| key.algorithms.contains(&algorithm));
         key.map(|key| &key.key)
             .ok_or("its key does not allow its algorithm")

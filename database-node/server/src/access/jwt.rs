@@ -1,4 +1,4 @@
-//! JSON Web Tokens (RFC 7519) that somebody else has signed, with the public keys in a file (RFC 7517).
+//! Verifies externally issued JSON Web Tokens (RFC 7519) against the public keys in a JWKS file (RFC 7517).
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -11,23 +11,19 @@ use serde::Deserialize;
 
 use super::jwks::{JwksError, KeySet};
 
-/// How often the file is looked at.
-const INTERVAL: Duration = Duration::from_secs(5);
-/// How far clocks may differ, in seconds.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
+/// The tolerated clock skew, in seconds.
 const LEEWAY_S: u64 = 60;
 
-/// Which tokens are taken.
-pub(crate) struct Jwt {
+pub(crate) struct JwtVerifier {
     path: PathBuf,
     audience: String,
     issuer: Option<String>,
     keys: RwLock<Arc<KeySet>>,
 }
 
-/// What a token says.
 #[derive(Debug, Deserialize)]
 pub(super) struct Claims {
-    /// Who has it.
     #[serde(default)]
     pub(super) sub: String,
     /// The expiry, in seconds since the Unix epoch. It may have a fraction (RFC 7519, section 2).
@@ -37,24 +33,20 @@ pub(super) struct Claims {
 }
 
 impl Claims {
-    /// The roles that it names. What cannot be a role is for somebody else.
+    /// Ignores names that are not valid role names, which may be meant for other services.
     pub(super) fn roles(&self) -> Vec<RoleName> {
         self.roles.iter().filter_map(|role| role.parse().ok()).collect()
     }
 
-    /// Whether it counts at a time, in seconds since the Unix epoch.
-    pub(super) fn counts_at(&self, now_s: u64) -> bool {
+    /// Whether the token is unexpired at `now_s`, in seconds since the Unix epoch.
+    pub(super) fn is_valid_at(&self, now_s: u64) -> bool {
         (now_s.saturating_sub(LEEWAY_S) as f64) < self.exp
     }
 }
 
-impl Jwt {
-    /// Reads the keys for the first time.
-    ///
-    /// # Errors
-    /// [`JwksError`].
+impl JwtVerifier {
     pub(crate) fn open(path: &Path, audience: &str, issuer: Option<&str>) -> Result<Self, JwksError> {
-        // A program that embeds the server may have built the library with others too. One that chose keeps its choice.
+        // An embedding program may enable several crypto providers. If it has installed one, that one stays.
         let _ = jsonwebtoken::crypto::aws_lc::DEFAULT_PROVIDER.install_default();
         let keys = KeySet::read(path)?;
         keys.require_usable_key(path)?;
@@ -67,10 +59,7 @@ impl Jwt {
         })
     }
 
-    /// What a token says, if one of the keys has signed it, it counts now, and it is for this server.
-    ///
-    /// # Errors
-    /// Why it is not taken.
+    /// Checks a token's signature, validity period, audience and issuer. The error is the reason to give to the client.
     pub(super) fn verify(&self, token: &Secret) -> Result<Claims, String> {
         let token = token.expose();
         let header = decode_header(token).map_err(|error| error.to_string())?;
@@ -90,20 +79,21 @@ impl Jwt {
         Ok(claims.claims)
     }
 
-    /// Reads the file again every few seconds, for ever. While it is missing or wrong, the last good keys stay in force.
-    pub(super) async fn follow(&self) {
-        let mut was_wrong = false;
+    /// Reloads the file periodically and never returns. The last valid keys stay in use while it is missing or
+    /// malformed.
+    pub(super) async fn watch(&self) {
+        let mut is_failing = false;
         loop {
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(RELOAD_INTERVAL).await;
             let path = self.path.clone();
             match tokio::task::spawn_blocking(move || KeySet::read(&path)).await {
                 Ok(Ok(keys)) => {
-                    was_wrong = false;
+                    is_failing = false;
                     self.replace_keys(keys);
                 }
-                Ok(Err(error)) if !was_wrong => {
-                    was_wrong = true;
-                    tracing::error!(%error, "the last good keys stay in force");
+                Ok(Err(error)) if !is_failing => {
+                    is_failing = true;
+                    tracing::error!(%error, "Failed to reload the JWKS file; keeping the previous keys");
                 }
                 _ => {}
             }
@@ -130,7 +120,7 @@ mod tests {
 
     use super::*;
 
-    /// A key pair, and its public half as it is written.
+    /// Generates a private key and its public JWK.
     fn key(id: &str) -> (EncodingKey, Value) {
         let _ = jsonwebtoken::crypto::aws_lc::DEFAULT_PROVIDER.install_default();
         let random = SystemRandom::new();
@@ -158,13 +148,13 @@ mod tests {
     }
 
     #[test]
-    fn only_what_the_keys_have_signed_for_us_and_now_is_taken() {
+    fn verifies_signature_validity_audience_and_issuer() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let (key_a, public_a) = key("a");
         let (key_b, public_b) = key("b");
         let (foreign, _) = key("a");
         write(file.path(), &[&public_a, &public_b]);
-        let jwt = Jwt::open(file.path(), "pliantdb", Some("https://issuer")).unwrap();
+        let jwt = JwtVerifier::open(file.path(), "pliantdb", Some("https://issuer")).unwrap();
         let claims = |change: &dyn Fn(&mut Value)| {
             let mut claims = json!({
                 "sub": "ada", "aud": "pliantdb", "iss": "https://issuer", "exp": now() + 300,
@@ -175,12 +165,12 @@ mod tests {
         };
         let good = claims(&|_| {});
         for (key, id) in [(&key_a, "a"), (&key_b, "b")] {
-            let taken = jwt.verify(&sign(key, Algorithm::ES256, Some(id), &good)).unwrap();
+            let verified = jwt.verify(&sign(key, Algorithm::ES256, Some(id), &good)).unwrap();
             assert_eq!(
-                (taken.sub.as_str(), taken.roles()),
+                (verified.sub.as_str(), verified.roles()),
                 ("ada", vec!["reader".parse().unwrap()])
             );
-            assert!(taken.counts_at(now()) && !taken.counts_at(now() + 1000));
+            assert!(verified.is_valid_at(now()) && !verified.is_valid_at(now() + 1000));
         }
         let refused = |key: &EncodingKey, id: Option<&str>, claims: &Value| {
             jwt.verify(&sign(key, Algorithm::ES256, id, claims)).unwrap_err()
@@ -204,21 +194,21 @@ mod tests {
         assert!(
             jwt.verify(&sign(&key_a, Algorithm::ES256, Some("a"), &late))
                 .is_ok(),
-            "clocks differ"
+            "clock skew is tolerated"
         );
     }
 
     #[test]
-    fn the_token_does_not_say_how_it_is_checked() {
+    fn rejects_algorithm_confusion_and_tampering() {
         use base64::Engine;
         use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
         let file = tempfile::NamedTempFile::new().unwrap();
         let (signing, public) = key("a");
         write(file.path(), &[&public]);
-        let jwt = Jwt::open(file.path(), "pliantdb", None).unwrap();
+        let jwt = JwtVerifier::open(file.path(), "pliantdb", None).unwrap();
         let claims =
             json!({ "sub": "eve", "aud": "pliantdb", "exp": now() + 300, "roles": ["administrator"] });
-        // The public key as the secret of an HMAC, in every form that somebody may have it in.
+        // Algorithm confusion: each encoding of the public key is tried as an HMAC secret.
         let texts = [public.to_string(), public["x"].as_str().unwrap().to_owned()];
         let point = [
             &[4][..],
@@ -246,9 +236,9 @@ mod tests {
                 assert!(jwt.verify(&Secret::new(unsigned)).is_err());
             }
         }
-        let whole = sign(&signing, Algorithm::ES256, Some("a"), &claims);
-        assert!(jwt.verify(&whole).is_ok());
-        let parts: Vec<_> = whole.expose().split('.').collect();
+        let valid = sign(&signing, Algorithm::ES256, Some("a"), &claims);
+        assert!(jwt.verify(&valid).is_ok());
+        let parts: Vec<_> = valid.expose().split('.').collect();
         let mut other = claims.clone();
         other["sub"] = "root".into();
         for forged in [
@@ -287,7 +277,7 @@ mod tests {
         let hmac = EncodingKey::from_secret(rsa_public["n"].as_str().unwrap().as_bytes());
         let file = tempfile::NamedTempFile::new().unwrap();
         write(file.path(), &[&without_alg(ec_public), &rsa_public, &pinned]);
-        let jwt = Jwt::open(file.path(), "pliantdb", None).unwrap();
+        let jwt = JwtVerifier::open(file.path(), "pliantdb", None).unwrap();
         for (key, algorithm, id, is_accepted) in [
             (&ec, Algorithm::ES256, "ec", true),
             (&rsa, Algorithm::RS256, "rsa", true),
@@ -308,7 +298,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let ((old, old_public), (new, new_public)) = (key("old"), key("new"));
         write(file.path(), &[&old_public]);
-        let jwt = Jwt::open(file.path(), "pliantdb", None).unwrap();
+        let jwt = JwtVerifier::open(file.path(), "pliantdb", None).unwrap();
         let accepted = || {
             [(&old, "old"), (&new, "new")].map(|(key, id)| {
                 jwt.verify(&sign(key, Algorithm::ES256, Some(id), &valid_claims()))
@@ -331,13 +321,13 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let (signing, public) = key("a");
         write(file.path(), &[&public]);
-        let jwt = Jwt::open(file.path(), "pliantdb", None).unwrap();
+        let jwt = JwtVerifier::open(file.path(), "pliantdb", None).unwrap();
         let verify = |nbf: f64, exp: f64| {
             let claims = json!({ "aud": "pliantdb", "nbf": now() as f64 + nbf, "exp": now() as f64 + exp });
             jwt.verify(&sign(&signing, Algorithm::ES256, None, &claims))
         };
         let claims = verify(-0.5, 300.25).unwrap();
-        assert!(claims.counts_at(now()) && !claims.counts_at(now() + 1000));
+        assert!(claims.is_valid_at(now()) && !claims.is_valid_at(now() + 1000));
         assert!(verify(-300.5, -120.5).is_err());
         assert!(verify(120.5, 300.5).is_err());
     }
@@ -347,7 +337,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let refused = |text: String| {
             std::fs::write(file.path(), text).unwrap();
-            Jwt::open(file.path(), "pliantdb", None)
+            JwtVerifier::open(file.path(), "pliantdb", None)
                 .err()
                 .unwrap()
                 .to_string()
@@ -372,6 +362,6 @@ mod tests {
         }
         assert!(refused("{".to_owned()).contains("not a set of keys"));
         assert!(refused(" ".repeat(2 << 20)).contains("larger than"));
-        assert!(Jwt::open(Path::new("/not/there"), "pliantdb", None).is_err());
+        assert!(JwtVerifier::open(Path::new("/not/there"), "pliantdb", None).is_err());
     }
 }

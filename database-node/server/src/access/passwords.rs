@@ -1,4 +1,4 @@
-//! Passwords: hashed with argon2id, by few threads at a time.
+//! Password hashing with Argon2id, with bounded concurrency.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,46 +14,41 @@ use tokio::time::Instant;
 
 use super::secrets::{TokenHash, hash, random};
 
-/// What OWASP advises for argon2id: 19 MiB, two passes, one lane.
+/// OWASP's recommendation for Argon2id: 19 MiB, two passes, one lane.
 const MEMORY_KIB: u32 = 19 * 1024;
 const PASSES: u32 = 2;
 const LANES: u32 = 1;
-/// So many are hashed at once: each needs a processor and the memory.
-const AT_ONCE: usize = 2;
-/// So many wait for that; the next is told to come back.
+/// Each hash takes a CPU core and [`MEMORY_KIB`] of memory.
+const MAX_CONCURRENT: usize = 2;
+/// Further requests fail with [`Error::Busy`].
 const MAX_WAITING: usize = 64;
-/// The shortest password, in characters.
+/// In characters.
 const MIN_LENGTH: usize = 8;
-/// The longest password, in bytes.
 const MAX_BYTES: usize = 1024;
-/// For how long a password that was right need not be hashed again: whoever sends it with every request would wait each
+/// How long a verified password is cached, so that clients that send it with every request do not wait for a hash each
 /// time.
-const REMEMBERED: Duration = Duration::from_secs(300);
-/// So many are remembered.
-const MAX_REMEMBERED: usize = 1024;
+const CACHE_TTL: Duration = Duration::from_secs(300);
+const MAX_CACHED: usize = 1024;
 
-/// Hashes passwords.
 pub(super) struct Passwords {
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     waiting: Arc<Semaphore>,
-    /// Hashes, by a key of this process, of passwords that were right, with the hashes that they are the passwords of.
-    right: Mutex<HashMap<TokenHash, Instant>>,
+    /// Recently verified passwords, as keyed hashes of the password and its stored hash. The key is random per process.
+    verified: Mutex<HashMap<TokenHash, Instant>>,
     key: [u8; 32],
 }
 
 impl Passwords {
-    /// # Errors
-    /// [`Error::Storage`] when the system gives no random bytes.
     pub(super) fn new() -> Result<Self, Error> {
         Ok(Self {
-            places: Arc::new(Semaphore::new(AT_ONCE)),
+            permits: Arc::new(Semaphore::new(MAX_CONCURRENT)),
             waiting: Arc::new(Semaphore::new(MAX_WAITING)),
-            right: Mutex::default(),
+            verified: Mutex::default(),
             key: random()?,
         })
     }
 
-    /// The hash of a new password, as a PHC string.
+    /// Hashes a new password into a PHC string.
     ///
     /// # Errors
     /// [`Error::Invalid`] for a password that is too short or too long, and [`Error::Busy`].
@@ -69,17 +64,14 @@ impl Passwords {
         self.run(move || {
             let hash: Result<PasswordHash, _> =
                 argon2()?.hash_password_with_salt(password.expose().as_bytes(), &salt);
-            let hash =
-                hash.map_err(|error| Error::Storage(format!("the password cannot be hashed: {error}")))?;
+            let hash = hash.map_err(|error| Error::Storage(format!("cannot hash the password: {error}")))?;
             Ok(Secret::new(hash.to_string()))
         })
         .await
     }
 
-    /// Whether it is the password with that hash. Without a hash it takes as long, and is not.
-    ///
-    /// # Errors
-    /// [`Error::Busy`].
+    /// Verifies a password against `hash`. Without a hash it returns `false` after the same work, to hide whether the
+    /// user exists.
     pub(super) async fn verify(&self, password: &Secret, hash: Option<&Secret>) -> Result<bool, Error> {
         if password.expose().len() > MAX_BYTES {
             return Ok(false);
@@ -92,30 +84,30 @@ impl Passwords {
                 return Ok(false);
             };
             let hash = PasswordHash::new(hash.expose())
-                .map_err(|error| Error::Storage(format!("the hash of a password cannot be read: {error}")))?;
+                .map_err(|error| Error::Storage(format!("cannot parse a stored password hash: {error}")))?;
             Ok(argon2.verify_password(bytes, &hash).is_ok())
         })
         .await
     }
 
-    /// Whether a password was found to be the one with that hash lately.
-    pub(super) fn was_right(&self, password: &Secret, hash: &Secret) -> bool {
-        let right = self.right.lock().unwrap_or_else(PoisonError::into_inner);
-        let at = right.get(&self.remembered_as(password, hash));
-        at.is_some_and(|at| at.elapsed() < REMEMBERED)
+    /// Whether the password was recently verified against `hash`.
+    pub(super) fn is_cached(&self, password: &Secret, hash: &Secret) -> bool {
+        let verified = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        let at = verified.get(&self.cache_key(password, hash));
+        at.is_some_and(|at| at.elapsed() < CACHE_TTL)
     }
 
-    /// Remembers that a password is the one with that hash.
-    pub(super) fn is_right(&self, password: &Secret, hash: &Secret) {
-        let remembered_as = self.remembered_as(password, hash);
-        let mut right = self.right.lock().unwrap_or_else(PoisonError::into_inner);
-        if right.len() >= MAX_REMEMBERED {
-            right.retain(|_, at| at.elapsed() < REMEMBERED);
+    /// Records that the password matches `hash`.
+    pub(super) fn cache(&self, password: &Secret, hash: &Secret) {
+        let cache_key = self.cache_key(password, hash);
+        let mut verified = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        if verified.len() >= MAX_CACHED {
+            verified.retain(|_, at| at.elapsed() < CACHE_TTL);
         }
-        if right.len() >= MAX_REMEMBERED {
-            right.clear();
+        if verified.len() >= MAX_CACHED {
+            verified.clear();
         }
-        right.insert(remembered_as, Instant::now());
+        verified.insert(cache_key, Instant::now());
     }
 
     /// Identifies a login attempt without revealing its password. `stored` is the user's current password hash.
@@ -133,12 +125,15 @@ impl Passwords {
         hash(&[&self.key, parts.map(|part| hash(part.as_bytes())).as_flattened()].concat())
     }
 
-    fn remembered_as(&self, password: &Secret, of: &Secret) -> TokenHash {
-        let (password, of) = (hash(password.expose().as_bytes()), hash(of.expose().as_bytes()));
-        hash(&[self.key, password, of].concat())
+    fn cache_key(&self, password: &Secret, stored: &Secret) -> TokenHash {
+        let (password, stored) = (
+            hash(password.expose().as_bytes()),
+            hash(stored.expose().as_bytes()),
+        );
+        hash(&[self.key, password, stored].concat())
     }
 
-    /// Runs what takes a while on a thread that may.
+    /// Runs a hashing job on the blocking pool.
     async fn run<T: Send + 'static>(
         &self,
         run: impl FnOnce() -> Result<T, Error> + Send + 'static,
@@ -146,23 +141,23 @@ impl Passwords {
         let _waiting = Arc::clone(&self.waiting)
             .try_acquire_owned()
             .map_err(|_| Error::Busy)?;
-        let place = Arc::clone(&self.places)
+        let permit = Arc::clone(&self.permits)
             .acquire_owned()
             .await
             .map_err(|_| Error::Closed)?;
-        // The place is given back when it is done, also when nobody waits for it any more.
-        let done = tokio::task::spawn_blocking(move || {
-            let done = run();
-            drop(place);
-            done
+        // The job owns the permit, so the limit holds even if the caller is cancelled.
+        let result = tokio::task::spawn_blocking(move || {
+            let result = run();
+            drop(permit);
+            result
         });
-        done.await.unwrap_or(Err(Error::Closed))
+        result.await.unwrap_or(Err(Error::Closed))
     }
 }
 
 fn argon2() -> Result<Argon2<'static>, Error> {
     let params = Params::new(MEMORY_KIB, PASSES, LANES, None)
-        .map_err(|error| Error::Storage(format!("passwords cannot be hashed: {error}")))?;
+        .map_err(|error| Error::Storage(format!("invalid Argon2 parameters: {error}")))?;
     Ok(Argon2::new(Algorithm::Argon2id, Version::V0x13, params))
 }
 
@@ -171,7 +166,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_the_password_is_right() {
+    async fn verifies_only_the_correct_password() {
         let passwords = Passwords::new().unwrap();
         let secret = Secret::new("correct horse");
         let hash = passwords.hash(&secret).await.unwrap();
@@ -186,19 +181,23 @@ mod tests {
             assert!(!passwords.verify(&Secret::new(wrong), Some(&hash)).await.unwrap());
         }
         assert!(!passwords.verify(&secret, None).await.unwrap());
-        assert!(!passwords.was_right(&secret, &hash));
-        passwords.is_right(&secret, &hash);
-        assert!(passwords.was_right(&secret, &hash));
-        assert!(!passwords.was_right(&Secret::new("another"), &hash));
+        assert!(!passwords.is_cached(&secret, &hash));
+        passwords.cache(&secret, &hash);
+        assert!(passwords.is_cached(&secret, &hash));
+        assert!(!passwords.is_cached(&Secret::new("another"), &hash));
         let new = passwords.hash(&Secret::new("another password")).await.unwrap();
-        assert!(!passwords.was_right(&secret, &new), "it was changed");
+        assert!(!passwords.is_cached(&secret, &new), "the password was changed");
     }
 
     #[tokio::test]
-    async fn unfit_passwords_are_refused() {
+    async fn rejects_too_short_and_too_long_passwords() {
         let passwords = Passwords::new().unwrap();
-        for unfit in ["", "seven c", &"x".repeat(1025)] {
-            let refused = passwords.hash(&Secret::new(unfit)).await.unwrap_err().to_string();
+        for invalid in ["", "seven c", &"x".repeat(1025)] {
+            let refused = passwords
+                .hash(&Secret::new(invalid))
+                .await
+                .unwrap_err()
+                .to_string();
             assert!(
                 refused.contains("at least 8") && !refused.contains("seven"),
                 "{refused}"

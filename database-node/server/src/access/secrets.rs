@@ -7,23 +7,18 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use pliantdb_core::Error;
 use pliantdb_core::protocol::Secret;
 
-/// SHA-256 of a token. The token has 256 random bits, so nobody finds it from the hash.
+/// The SHA-256 of a token. A fast hash suffices, because tokens have 256 random bits.
 pub(super) type TokenHash = [u8; 32];
 
-/// Bytes that nobody can guess.
-///
-/// # Errors
-/// [`Error::Storage`] when the system has none.
+/// Cryptographically secure random bytes.
 pub(super) fn random<const N: usize>() -> Result<[u8; N], Error> {
     let mut bytes = [0; N];
-    rand::fill(&mut bytes).map_err(|_| Error::Storage("the system gives no random bytes".to_owned()))?;
+    rand::fill(&mut bytes)
+        .map_err(|_| Error::Storage("the system's random number generator failed".to_owned()))?;
     Ok(bytes)
 }
 
-/// A new token of 256 random bits behind a prefix that says what it is.
-///
-/// # Errors
-/// As [`random`].
+/// Generates a token of 256 random bits, with a prefix that identifies its kind.
 pub(super) fn new_token(prefix: &str) -> Result<Secret, Error> {
     Ok(Secret::new(format!(
         "{prefix}{}",

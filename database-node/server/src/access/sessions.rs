@@ -1,5 +1,4 @@
-//! Sessions: what a password is exchanged for. They live in memory, so they end when the server does; in a cluster, when all
-//! nodes that heard of them have.
+//! Login sessions. They are kept in memory only, so a session is lost once every node that knows it has stopped.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,107 +12,97 @@ use tokio::time::Instant;
 
 use super::secrets::{TokenHash, hash, new_token};
 
-/// What the token of a session begins with.
 pub(super) const PREFIX: &str = "session_";
-/// A session that is not used for so long ends.
-const IDLE: Duration = Duration::from_secs(12 * 60 * 60);
-/// A session ends after so long, however it is used.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(12 * 60 * 60);
+/// The maximum age, even for a session in use.
 const LIFETIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
-/// So many sessions there are at most; the one that was not used for longest makes room.
+/// At this limit, the least recently used session is evicted.
 const MAX_SESSIONS: usize = 50_000;
 
-/// A session, as one node tells another of it.
+/// A session as it is sent between nodes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct SharedSession {
     user: UserName,
     password: Secret,
-    /// How long ago it began.
     age: Duration,
-    /// For how long it was not used.
+    /// The time since its last use.
     idle: Duration,
 }
 
-/// The sessions that have begun.
 #[derive(Debug, Default)]
 pub(crate) struct Sessions {
-    begun: Mutex<HashMap<TokenHash, Arc<Session>>>,
-    /// Those that were ended before their time, and when: another node may not have heard of it.
+    active: Mutex<HashMap<TokenHash, Arc<Session>>>,
+    /// Sessions that were logged out, and when. This keeps them from being adopted from a node that missed the logout.
     ended: Mutex<HashMap<TokenHash, Instant>>,
 }
 
-/// One of them.
 #[derive(Debug)]
 pub(super) struct Session {
     hash: TokenHash,
     pub(super) user: UserName,
-    /// The hash of the password that it was begun with: the session ends when the user has another.
+    /// The password hash at login. Changing the password invalidates the session.
     pub(super) password: Secret,
-    began: Instant,
-    /// When it was last used, in milliseconds after it began.
+    created: Instant,
+    /// The time of last use, in milliseconds after creation.
     used_ms: AtomicU64,
     is_ended: AtomicBool,
 }
 
 impl Session {
-    /// Whether it goes on; it was used then.
-    pub(super) fn goes_on(&self) -> bool {
-        let goes_on = self.is_alive();
-        if goes_on {
+    /// Returns whether the session is alive, and if so records the use.
+    pub(super) fn touch(&self) -> bool {
+        let is_alive = self.is_alive();
+        if is_alive {
             self.used_ms.store(self.age_ms(), Ordering::Relaxed);
         }
-        goes_on
+        is_alive
     }
 
     fn is_alive(&self) -> bool {
         let idle = Duration::from_millis(self.age_ms().saturating_sub(self.used_ms.load(Ordering::Relaxed)));
-        !self.is_ended.load(Ordering::Acquire) && self.began.elapsed() < LIFETIME && idle < IDLE
+        !self.is_ended.load(Ordering::Acquire) && self.created.elapsed() < LIFETIME && idle < IDLE_TIMEOUT
     }
 
     fn age_ms(&self) -> u64 {
-        u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
+        u64::try_from(self.created.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// As another node is told of it.
     pub(super) fn shared(&self) -> SharedSession {
         SharedSession {
             user: self.user.clone(),
             password: self.password.clone(),
-            age: self.began.elapsed(),
-            idle: self.used().elapsed(),
+            age: self.created.elapsed(),
+            idle: self.last_used().elapsed(),
         }
     }
 
-    /// By what it is known, which tells nobody its token.
+    /// The session's id, which does not reveal its token.
     pub(super) fn hash(&self) -> TokenHash {
         self.hash
     }
 
-    /// When it was last used.
-    fn used(&self) -> Instant {
-        self.began + Duration::from_millis(self.used_ms.load(Ordering::Relaxed))
+    fn last_used(&self) -> Instant {
+        self.created + Duration::from_millis(self.used_ms.load(Ordering::Relaxed))
     }
 }
 
 impl Sessions {
-    /// Begins one, and gives its token.
-    ///
-    /// # Errors
-    /// [`Error::Storage`] when the system gives no random bytes.
-    pub(super) fn begin(&self, user: UserName, password: Secret) -> Result<(Arc<Session>, Secret), Error> {
+    /// Creates a session and returns it with its token.
+    pub(super) fn create(&self, user: UserName, password: Secret) -> Result<(Arc<Session>, Secret), Error> {
         let token = new_token(PREFIX)?;
         let session = Arc::new(Session {
             hash: hash(token.expose().as_bytes()),
             user,
             password,
-            began: Instant::now(),
+            created: Instant::now(),
             used_ms: AtomicU64::new(0),
             is_ended: AtomicBool::new(false),
         });
-        self.keep(&session);
+        self.insert(&session);
         Ok((session, token))
     }
 
-    /// Whether one was ended before its time, as far as is known here.
+    /// Whether this node knows that the session was logged out.
     pub(crate) fn was_ended(&self, hash: TokenHash) -> bool {
         self.ended().contains_key(&hash)
     }
@@ -122,7 +111,7 @@ impl Sessions {
         self.ended.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn note_ended(&self, hash: TokenHash) {
+    fn record_ended(&self, hash: TokenHash) {
         let mut ended = self.ended();
         if ended.len() >= MAX_SESSIONS {
             ended.retain(|_, at| at.elapsed() < LIFETIME);
@@ -132,8 +121,8 @@ impl Sessions {
         }
     }
 
-    /// Keeps one that another node has told of, unless it is known here or was ended.
-    pub(crate) fn adopt(&self, hash: TokenHash, told: SharedSession) {
+    /// Stores a session received from another node, unless it is already known or was logged out.
+    pub(crate) fn adopt(&self, hash: TokenHash, shared: SharedSession) {
         if self.was_ended(hash) || self.sessions().contains_key(&hash) {
             return;
         }
@@ -142,66 +131,68 @@ impl Sessions {
             password,
             age,
             idle,
-        } = told;
+        } = shared;
         let used = age.saturating_sub(idle).as_millis();
-        self.keep(&Arc::new(Session {
+        self.insert(&Arc::new(Session {
             hash,
             user,
             password,
-            began: Instant::now().checked_sub(age).unwrap_or_else(Instant::now),
+            created: Instant::now().checked_sub(age).unwrap_or_else(Instant::now),
             used_ms: AtomicU64::new(u64::try_from(used).unwrap_or(u64::MAX)),
             is_ended: AtomicBool::new(false),
         }));
     }
 
-    /// The one that is known by that, for another node.
+    /// Looks up a live session on behalf of another node.
     pub(crate) fn share(&self, hash: TokenHash) -> Option<SharedSession> {
         let session = self.sessions().get(&hash).cloned()?;
         session.is_alive().then(|| session.shared())
     }
 
-    /// Ends the one that is known by that, as another node has done.
-    pub(crate) fn end_known(&self, hash: TokenHash) {
-        self.note_ended(hash);
+    /// Applies a logout from another node.
+    pub(crate) fn end_by_hash(&self, hash: TokenHash) {
+        self.record_ended(hash);
         let mut sessions = self.sessions();
         if let Some(session) = sessions.get(&hash).cloned() {
             end(&mut sessions, &session);
         }
     }
 
-    fn keep(&self, session: &Arc<Session>) {
+    fn insert(&self, session: &Arc<Session>) {
         let mut sessions = self.sessions();
         if sessions.len() >= MAX_SESSIONS {
             sessions.retain(|_, session| session.is_alive());
         }
         if sessions.len() >= MAX_SESSIONS
-            && let Some(oldest) = sessions.values().min_by_key(|session| session.used()).cloned()
+            && let Some(oldest) = sessions
+                .values()
+                .min_by_key(|session| session.last_used())
+                .cloned()
         {
             end(&mut sessions, &oldest);
         }
         sessions.insert(session.hash, Arc::clone(session));
     }
 
-    /// The session with that token, if there is one that goes on.
+    /// Looks up a live session by its token and records the use.
     pub(super) fn find(&self, token: &Secret) -> Option<Arc<Session>> {
         let hash = hash(token.expose().as_bytes());
         let mut sessions = self.sessions();
         let session = Arc::clone(sessions.get(&hash)?);
-        if !session.goes_on() {
+        if !session.touch() {
             end(&mut sessions, &session);
             return None;
         }
         Some(session)
     }
 
-    /// Ends one.
     pub(super) fn end(&self, session: &Session) {
-        self.note_ended(session.hash);
+        self.record_ended(session.hash);
         end(&mut self.sessions(), session);
     }
 
     fn sessions(&self) -> MutexGuard<'_, HashMap<TokenHash, Arc<Session>>> {
-        self.begun.lock().unwrap_or_else(PoisonError::into_inner)
+        self.active.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -214,34 +205,34 @@ fn end(sessions: &mut HashMap<TokenHash, Arc<Session>>, session: &Session) {
 mod tests {
     use super::*;
 
-    fn begin(sessions: &Sessions) -> (Arc<Session>, Secret) {
+    fn create(sessions: &Sessions) -> (Arc<Session>, Secret) {
         sessions
-            .begin("ada".parse().unwrap(), Secret::new("hash"))
+            .create("ada".parse().unwrap(), Secret::new("hash"))
             .unwrap()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_that_is_used_goes_on_for_a_week() {
+    async fn expires_after_idle_timeout_or_lifetime() {
         let sessions = Sessions::default();
-        let (session, token) = begin(&sessions);
+        let (session, token) = create(&sessions);
         assert!(token.expose().len() > 43 && sessions.find(&Secret::new("session_x")).is_none());
         for _ in 0..15 {
             tokio::time::advance(Duration::from_secs(11 * 60 * 60)).await;
             assert!(sessions.find(&token).is_some());
         }
         tokio::time::advance(Duration::from_secs(4 * 60 * 60)).await;
-        assert!(!session.goes_on() && sessions.find(&token).is_none());
-        let (idle, token) = begin(&sessions);
-        tokio::time::advance(IDLE).await;
-        assert!(!idle.goes_on() && sessions.find(&token).is_none());
+        assert!(!session.touch() && sessions.find(&token).is_none());
+        let (idle, token) = create(&sessions);
+        tokio::time::advance(IDLE_TIMEOUT).await;
+        assert!(!idle.touch() && sessions.find(&token).is_none());
         assert!(sessions.sessions().is_empty());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_that_ended_is_gone_for_whoever_has_it() {
+    async fn logout_invalidates_existing_handles() {
         let sessions = Sessions::default();
-        let (session, token) = begin(&sessions);
+        let (session, token) = create(&sessions);
         sessions.end(&session);
-        assert!(!session.goes_on() && sessions.find(&token).is_none());
+        assert!(!session.touch() && sessions.find(&token).is_none());
     }
 }

@@ -20,26 +20,25 @@ use tokio::time::{Instant, timeout};
 
 use super::secrets::TokenHash;
 
-/// So many failures are free.
-const FREE: u32 = 5;
-/// So many wrong tokens are: a program whose token has expired sends it with every request until it has another.
+/// The number of failures before delays start.
+const FREE_FAILURES: u32 = 5;
+/// Higher for tokens, because a client keeps sending an expired token until it has a new one.
 const FREE_TOKENS: u32 = 20;
 /// The wrong passwords for one user that an address may try, however often that user logs in meanwhile.
 const FREE_GUESSES: u32 = 20;
-/// How long the attempt after them waits; each further one twice as long.
+/// The first delay. It doubles with each further failure.
 const FIRST_DELAY: Duration = Duration::from_millis(250);
-/// The longest that an attempt waits.
 const MAX_DELAY: Duration = Duration::from_secs(30);
-/// Of so many sessions that are not known here other nodes are asked at once; further ones wait in line.
-const ASKED_AT_ONCE: usize = 16;
-/// How long one waits in that line, which one node that does not answer can hold up.
-const IN_LINE: Duration = Duration::from_secs(5);
-/// So many attempts of one user name, or one peer, wait at once; the next is refused.
+/// The maximum number of concurrent session lookups on other nodes. Further lookups queue.
+const MAX_CONCURRENT_LOOKUPS: usize = 16;
+/// Bounds the wait in that queue, which one unresponsive node can stall.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The maximum number of delayed attempts per subject. Further attempts are refused.
 const MAX_WAITING: u32 = 4;
-/// Failures are forgotten when none has come for so long.
-const MEMORY: Duration = Duration::from_secs(15 * 60);
+/// A subject's failures are forgotten after this long without another.
+const FAILURE_TTL: Duration = Duration::from_secs(15 * 60);
 /// How many subjects are remembered. A failed login adds up to four.
-const MAX_REMEMBERED: usize = 20_000;
+const MAX_SUBJECTS: usize = 20_000;
 
 /// What failures are counted against.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -58,7 +57,7 @@ enum Subject {
 impl Subject {
     fn free(&self) -> u32 {
         match self {
-            Self::Credential(..) | Self::User(_) | Self::Peer(_) => FREE,
+            Self::Credential(..) | Self::User(_) | Self::Peer(_) => FREE_FAILURES,
             Self::Tokens(_) => FREE_TOKENS,
             Self::UserAt(..) => FREE_GUESSES,
         }
@@ -69,13 +68,13 @@ impl Subject {
 struct Failures {
     count: u32,
     last: Instant,
-    /// How many attempts wait now.
+    /// The number of attempts in progress.
     waiting: u32,
 }
 
 impl Failures {
     fn recent(&self) -> u32 {
-        if self.last.elapsed() < MEMORY {
+        if self.last.elapsed() < FAILURE_TTL {
             self.count
         } else {
             0
@@ -83,9 +82,9 @@ impl Failures {
     }
 
     fn delay(&self, free: u32) -> Duration {
-        let doubled = |beyond: u32| FIRST_DELAY.saturating_mul(1 << beyond.min(16));
-        let beyond = self.recent().checked_sub(free);
-        beyond.map_or(Duration::ZERO, |beyond| doubled(beyond).min(MAX_DELAY))
+        let doubled = |excess: u32| FIRST_DELAY.saturating_mul(1 << excess.min(16));
+        let excess = self.recent().checked_sub(free);
+        excess.map_or(Duration::ZERO, |excess| doubled(excess).min(MAX_DELAY))
     }
 }
 
@@ -126,24 +125,24 @@ fn token_subjects(token: TokenHash, peer: IpAddr) -> [Subject; 2] {
     ]
 }
 
-/// Remembers who failed lately.
+/// Tracks recent authentication failures.
 #[derive(Debug)]
 pub(super) struct Throttle {
     failures: Mutex<Table>,
-    /// Who may ask other nodes.
-    places: Semaphore,
+    /// Limits concurrent session lookups.
+    lookup_permits: Semaphore,
 }
 
 impl Default for Throttle {
     fn default() -> Self {
         Self {
             failures: Mutex::default(),
-            places: Semaphore::new(ASKED_AT_ONCE),
+            lookup_permits: Semaphore::new(MAX_CONCURRENT_LOOKUPS),
         }
     }
 }
 
-/// An attempt that may be made now.
+/// An attempt that has served its delay.
 pub(super) struct Attempt<'t> {
     throttle: &'t Throttle,
     subjects: Vec<Subject>,
@@ -153,7 +152,7 @@ impl Throttle {
     /// Waits until a password of `user` may be checked. `credential` is a keyed hash of the user and the password.
     ///
     /// # Errors
-    /// [`Error::Unauthenticated`] when too many wait already.
+    /// [`Error::Unauthenticated`] if too many attempts are already waiting.
     pub(super) async fn attempt(
         &self,
         user: &UserName,
@@ -167,16 +166,13 @@ impl Throttle {
             Subject::UserAt(user.clone(), peer),
             Subject::Peer(peer),
         ];
-        self.attempt_of(&subjects, || format!("failed logins as {user:?} or"))
+        self.begin_attempt(&subjects, || format!("failed logins as {user:?} or"))
             .await
     }
 
-    /// Waits after a wrong token, the longer the more there were from there. A right one waits for nothing.
-    ///
-    /// # Errors
-    /// [`Error::Unauthenticated`] when too many wait already.
+    /// Delays the response to a wrong token, increasingly for each address. Valid tokens are never delayed.
     pub(super) async fn wrong_token(&self, token: TokenHash, peer: IpAddr) -> Result<(), Error> {
-        self.token(&token_subjects(token, peer)).await?.failed();
+        self.token_attempt(&token_subjects(token, peer)).await?.failed();
         Ok(())
     }
 
@@ -184,8 +180,8 @@ impl Throttle {
     /// each lookup is a request to every node.
     ///
     /// # Errors
-    /// [`Error::Unauthenticated`] when too many wait already; [`Error::Closed`].
-    pub(super) async fn question(
+    /// [`Error::Unauthenticated`] if too many attempts are already waiting; [`Error::Busy`]; [`Error::Closed`].
+    pub(super) async fn session_lookup(
         &self,
         token: TokenHash,
         peer: IpAddr,
@@ -193,20 +189,20 @@ impl Throttle {
         let subjects = token_subjects(token, peer);
         loop {
             let was_delayed = self.is_delayed(&subjects);
-            let attempt = self.token(&subjects).await?;
-            let place = timeout(IN_LINE, self.places.acquire())
+            let attempt = self.token_attempt(&subjects).await?;
+            let permit = timeout(QUEUE_TIMEOUT, self.lookup_permits.acquire())
                 .await
                 .map_err(|_| Error::Busy)?;
-            let place = place.map_err(|_| Error::Closed)?;
-            // While it stood in line others from there can have turned out to be wrong.
+            let permit = permit.map_err(|_| Error::Closed)?;
+            // Other attempts from this address may have failed while this one was queued.
             if was_delayed || !self.is_delayed(&subjects) {
-                return Ok((attempt, place));
+                return Ok((attempt, permit));
             }
         }
     }
 
-    async fn token(&self, subjects: &[Subject]) -> Result<Attempt<'_>, Error> {
-        self.attempt_of(subjects, || "wrong tokens".to_owned()).await
+    async fn token_attempt(&self, subjects: &[Subject]) -> Result<Attempt<'_>, Error> {
+        self.begin_attempt(subjects, || "wrong tokens".to_owned()).await
     }
 
     fn is_delayed(&self, subjects: &[Subject]) -> bool {
@@ -214,10 +210,10 @@ impl Throttle {
         delays(&table, &affected(&table, subjects)).next().is_some()
     }
 
-    async fn attempt_of(
+    async fn begin_attempt(
         &self,
         subjects: &[Subject],
-        failed: impl FnOnce() -> String,
+        describe: impl FnOnce() -> String,
     ) -> Result<Attempt<'_>, Error> {
         let (subjects, delay) = {
             let mut failures = self.failures();
@@ -225,23 +221,23 @@ impl Throttle {
             let (delay, _) = delays(&failures, &subjects).max().unwrap_or_default();
             if delays(&failures, &subjects).any(|(_, waiting)| waiting >= MAX_WAITING) {
                 return Err(Error::Unauthenticated(format!(
-                    "there were too many {} from your address: try again in {} s",
-                    failed(),
+                    "too many {} from your address: try again in {} s",
+                    describe(),
                     delay.as_secs().max(1)
                 )));
             }
             for subject in &subjects {
-                make_room(&mut failures);
-                let of_subject = failures.entry(subject.clone()).or_insert_with(|| Failures {
+                evict(&mut failures);
+                let entry = failures.entry(subject.clone()).or_insert_with(|| Failures {
                     count: 0,
                     last: Instant::now(),
                     waiting: 0,
                 });
-                of_subject.waiting += 1;
+                entry.waiting += 1;
             }
             (subjects, delay)
         };
-        // Dropped while it waits, it waits no longer.
+        // Created before the sleep, so that cancellation decrements the waiting counts.
         let attempt = Attempt {
             throttle: self,
             subjects,
@@ -264,7 +260,7 @@ impl Attempt<'_> {
         });
         // Checked again, because a connection pool sends the same credential many times at once.
         for subject in affected(&table, &self.subjects) {
-            // It can have been forgotten to make room.
+            // The entry may have been evicted.
             let Some(failures) = table.get_mut(&subject) else {
                 continue;
             };
@@ -292,9 +288,9 @@ impl Drop for Attempt<'_> {
     fn drop(&mut self) {
         let mut failures = self.throttle.failures();
         for subject in &self.subjects {
-            if let Some(of_subject) = failures.get_mut(subject) {
-                of_subject.waiting = of_subject.waiting.saturating_sub(1);
-                if of_subject.waiting == 0 && of_subject.count == 0 {
+            if let Some(entry) = failures.get_mut(subject) {
+                entry.waiting = entry.waiting.saturating_sub(1);
+                if entry.waiting == 0 && entry.count == 0 {
                     failures.remove(subject);
                 }
             }
@@ -302,7 +298,7 @@ impl Drop for Attempt<'_> {
     }
 }
 
-/// Who has one address of IPv6 has all of its /64.
+/// Treats an IPv6 /64 as one address, because a client usually controls all of it.
 fn network(peer: IpAddr) -> IpAddr {
     match peer.to_canonical() {
         IpAddr::V6(address) => {
@@ -313,16 +309,16 @@ fn network(peer: IpAddr) -> IpAddr {
     }
 }
 
-/// Forgets old failures, and if that is not enough the oldest of those that are remembered.
-fn make_room(failures: &mut Table) {
-    if failures.len() < MAX_REMEMBERED {
+/// Evicts expired entries from a full table, and then the oldest ones if necessary.
+fn evict(failures: &mut Table) {
+    if failures.len() < MAX_SUBJECTS {
         return;
     }
-    failures.retain(|_, failures| failures.waiting > 0 || failures.last.elapsed() < MEMORY);
-    if failures.len() >= MAX_REMEMBERED {
-        // Many at once, so that not every attempt has to look for one.
+    failures.retain(|_, failures| failures.waiting > 0 || failures.last.elapsed() < FAILURE_TTL);
+    if failures.len() >= MAX_SUBJECTS {
+        // Evict in bulk, to amortize the scan.
         let mut times: Vec<_> = failures.values().map(|failures| failures.last).collect();
-        let (_, limit, _) = times.select_nth_unstable(MAX_REMEMBERED / 8);
+        let (_, limit, _) = times.select_nth_unstable(MAX_SUBJECTS / 8);
         let limit = *limit;
         failures.retain(|_, failures| failures.last > limit);
     }

@@ -1,4 +1,4 @@
-//! Users, roles and API keys of a server.
+//! The `user`, `role` and `api-key` commands.
 
 use std::collections::BTreeSet;
 use std::env;
@@ -17,10 +17,9 @@ use super::output::{Output, Row};
 use super::password;
 use super::target::{Target, TargetArgs};
 
-/// The variable that may hold the password that a user is to have.
+/// The environment variable that supplies a new password.
 const NEW_PASSWORD: &str = "PLIANT_NEW_PASSWORD";
 
-/// What to do with users.
 #[derive(Debug, Subcommand)]
 pub(crate) enum UserCommand {
     /// List the users
@@ -28,47 +27,46 @@ pub(crate) enum UserCommand {
         #[command(flatten)]
         target: TargetArgs,
     },
-    /// Make a user, or change one: what is not given stays as it is
+    /// Create or update a user; omitted options keep their current values
     Set(SetUserArgs),
-    /// Delete a user, whose sessions and API keys end
+    /// Delete a user and revoke their sessions and API keys
     Delete {
-        /// The user
+        /// User name
         name: UserName,
 
         #[command(flatten)]
         target: TargetArgs,
     },
-    /// Change one's own password; the new one is asked for, or in PLIANT_NEW_PASSWORD
+    /// Change your own password; prompts for the new one unless PLIANT_NEW_PASSWORD is set
     Password {
         #[command(flatten)]
         target: TargetArgs,
     },
-    /// Tell who asks, and what they may do
+    /// Show the authenticated identity and its permissions
     Whoami {
         #[command(flatten)]
         target: TargetArgs,
     },
 }
 
-/// A user to make or change.
 #[derive(Debug, clap::Args)]
 pub(crate) struct SetUserArgs {
-    /// The user
+    /// User name
     name: UserName,
 
-    /// Give them the password that is asked for, or in PLIANT_NEW_PASSWORD
+    /// Set the password; prompts for it unless PLIANT_NEW_PASSWORD is set
     #[arg(long)]
     password: bool,
 
-    /// The roles that they are to have, and no others; empty for none
+    /// Replace the user's roles; an empty value removes all roles
     #[arg(long, value_name = "ROLE,…", value_delimiter = ',')]
     roles: Option<Vec<String>>,
 
-    /// Let them in no more
+    /// Disable the user, so that they cannot authenticate
     #[arg(long, conflicts_with = "enable")]
     disable: bool,
 
-    /// Let them in again
+    /// Re-enable the user
     #[arg(long)]
     enable: bool,
 
@@ -76,7 +74,6 @@ pub(crate) struct SetUserArgs {
     target: TargetArgs,
 }
 
-/// What to do with roles.
 #[derive(Debug, Subcommand)]
 pub(crate) enum RoleCommand {
     /// List the roles with their permissions
@@ -84,12 +81,12 @@ pub(crate) enum RoleCommand {
         #[command(flatten)]
         target: TargetArgs,
     },
-    /// Make a role, or give one other permissions
+    /// Create a role or replace its permissions
     Set {
-        /// The role
+        /// Role name
         name: RoleName,
 
-        /// What it allows, as in "read,write on collection shop/orders"; may be given several times
+        /// Permission to grant, such as "read,write on collection shop/orders"; repeatable
         #[arg(long = "allow", value_name = "PERMISSION")]
         permissions: Vec<Permission>,
 
@@ -98,7 +95,7 @@ pub(crate) enum RoleCommand {
     },
     /// Delete a role
     Delete {
-        /// The role
+        /// Role name
         name: RoleName,
 
         #[command(flatten)]
@@ -106,19 +103,18 @@ pub(crate) enum RoleCommand {
     },
 }
 
-/// What to do with API keys.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ApiKeyCommand {
-    /// List the API keys; what they are cannot be seen again
+    /// List the API keys, without their secrets
     List {
         #[command(flatten)]
         target: TargetArgs,
     },
-    /// Make an API key, and print it
+    /// Create an API key and print its secret once
     Create(CreateKeyArgs),
     /// Delete an API key
     Delete {
-        /// The key's name
+        /// Key name
         name: ApiKeyName,
 
         #[command(flatten)]
@@ -126,26 +122,26 @@ pub(crate) enum ApiKeyCommand {
     },
 }
 
-/// An API key to make.
 #[derive(Debug, clap::Args)]
 pub(crate) struct CreateKeyArgs {
-    /// Its name
+    /// Key name
     name: ApiKeyName,
 
-    /// It lets in this user
+    /// User that the key authenticates as
     #[arg(
         long,
+        alias = "of",
         value_name = "USER",
         required_unless_present = "roles",
         conflicts_with = "roles"
     )]
-    of: Option<UserName>,
+    owner: Option<UserName>,
 
-    /// It lets in whoever has it, with these roles
+    /// Roles to grant the key directly, instead of an owner
     #[arg(long, value_name = "ROLE,…", value_delimiter = ',')]
     roles: Option<Vec<RoleName>>,
 
-    /// For how long, as in 720h [default: for ever]
+    /// Time until the key expires, such as 720h [default: no expiry]
     #[arg(long, value_name = "DURATION")]
     lifetime: Option<String>,
 
@@ -153,10 +149,10 @@ pub(crate) struct CreateKeyArgs {
     target: TargetArgs,
 }
 
-fn ask(target: &TargetArgs, ask: AccountsRequest) -> Result<Reply, Failure> {
+fn send_request(target: &TargetArgs, ask: AccountsRequest) -> Result<Reply, Failure> {
     if target.data.is_some() {
         return Err(Failure::usage(
-            "users, roles and API keys are looked after at a running node: name it with --server instead of --data",
+            "managing users, roles and API keys requires a running node: use --server instead of --data",
         ));
     }
     match target.open()? {
@@ -165,21 +161,20 @@ fn ask(target: &TargetArgs, ask: AccountsRequest) -> Result<Reply, Failure> {
     }
 }
 
-/// Has something done that has no answer but that it is.
-fn carry_out(
+/// Sends a request that returns no data, and prints `done` and `name` on success.
+fn send_and_confirm(
     target: &TargetArgs,
-    asked: AccountsRequest,
+    request: AccountsRequest,
     done: &str,
     name: &str,
     out: Output,
 ) -> Result<(), Failure> {
-    match ask(target, asked)? {
+    match send_request(target, request)? {
         Reply::Done => out.result(&format!("{done} {name}"), &json!({"done": done, "name": name})),
         _ => Err(Error::unexpected_response().into()),
     }
 }
 
-/// The password that somebody is to have.
 fn new_password() -> Result<Secret, Failure> {
     if let Some(password) = env::var(NEW_PASSWORD)
         .ok()
@@ -189,24 +184,21 @@ fn new_password() -> Result<Secret, Failure> {
     }
     if !stdin().is_terminal() {
         return Err(Failure::usage(format!(
-            "set {NEW_PASSWORD} to the new password, for there is no terminal to ask on"
+            "no terminal to prompt for the new password: set {NEW_PASSWORD}"
         )));
     }
-    let password = password::ask("New password: ")?;
-    match password::ask("Once more: ")? == password {
+    let password = password::prompt("New password: ")?;
+    match password::prompt("Repeat new password: ")? == password {
         true => Ok(Secret::new(password)),
-        false => Err(Failure::usage("the two are not the same")),
+        false => Err(Failure::usage("the passwords do not match")),
     }
 }
 
-/// Looks after users.
-///
-/// # Errors
-/// Why it could not be done; so do all.
 pub(crate) fn user(command: &UserCommand, out: Output) -> Result<(), Failure> {
     match command {
         UserCommand::List { target } => {
-            let Reply::Accounts(AccountsReply::Users(users)) = ask(target, AccountsRequest::Users)? else {
+            let Reply::Accounts(AccountsReply::Users(users)) = send_request(target, AccountsRequest::Users)?
+            else {
                 return Err(Error::unexpected_response().into());
             };
             let rows = users.iter().map(|user| {
@@ -233,21 +225,21 @@ pub(crate) fn user(command: &UserCommand, out: Output) -> Result<(), Failure> {
                 roles: roles.transpose().map_err(Failure::usage)?,
                 is_disabled: (args.disable || args.enable).then_some(args.disable),
             };
-            carry_out(&args.target, set, "set", args.name.as_str(), out)
+            send_and_confirm(&args.target, set, "set", args.name.as_str(), out)
         }
         UserCommand::Delete { name, target } => {
             let delete = AccountsRequest::DeleteUser { name: name.clone() };
-            carry_out(target, delete, "deleted", name.as_str(), out)
+            send_and_confirm(target, delete, "deleted", name.as_str(), out)
         }
         UserCommand::Password { target } => {
             let user = target.user.as_deref().unwrap_or_default();
             if user.is_empty() {
-                return Err(Failure::usage("say whose password with --user NAME"));
+                return Err(Failure::usage("no user specified: pass --user NAME"));
             }
-            let (old, known) = target.with_password()?;
+            let (old, authenticated) = target.with_password()?;
             let new = new_password()?;
-            carry_out(
-                &known,
+            send_and_confirm(
+                &authenticated,
                 AccountsRequest::ChangePassword { old, new },
                 "changed the password of",
                 user,
@@ -255,35 +247,34 @@ pub(crate) fn user(command: &UserCommand, out: Output) -> Result<(), Failure> {
             )
         }
         UserCommand::Whoami { target } => {
-            let Reply::Accounts(AccountsReply::WhoAmI(who)) = ask(target, AccountsRequest::WhoAmI)? else {
+            let Reply::Accounts(AccountsReply::WhoAmI(identity)) =
+                send_request(target, AccountsRequest::WhoAmI)?
+            else {
                 return Err(Error::unexpected_response().into());
             };
-            let permissions = texts(&who.permissions);
+            let permissions = to_strings(&identity.permissions);
             let text = match permissions.as_slice() {
-                [] => format!("{}, who may do nothing", who.name),
-                permissions => format!("{}, who may: {}", who.name, permissions.join("; ")),
+                [] => format!("{} has no permissions", identity.name),
+                permissions => format!("{} has permissions: {}", identity.name, permissions.join("; ")),
             };
-            let user = who.user.as_ref().map(UserName::as_str);
+            let user = identity.user.as_ref().map(UserName::as_str);
             out.result(
                 &text,
-                &json!({"name": who.name, "user": user, "permissions": permissions}),
+                &json!({"name": identity.name, "user": user, "permissions": permissions}),
             )
         }
     }
 }
 
-/// Looks after roles.
-///
-/// # Errors
-/// As [`user`].
 pub(crate) fn role(command: &RoleCommand, out: Output) -> Result<(), Failure> {
     match command {
         RoleCommand::List { target } => {
-            let Reply::Accounts(AccountsReply::Roles(roles)) = ask(target, AccountsRequest::Roles)? else {
+            let Reply::Accounts(AccountsReply::Roles(roles)) = send_request(target, AccountsRequest::Roles)?
+            else {
                 return Err(Error::unexpected_response().into());
             };
             let rows = roles.iter().map(|role| {
-                let permissions = texts(&role.permissions);
+                let permissions = to_strings(&role.permissions);
                 let cells = [role.name.to_string(), permissions.join("; ")];
                 Row::new(
                     cells,
@@ -301,42 +292,40 @@ pub(crate) fn role(command: &RoleCommand, out: Output) -> Result<(), Failure> {
                 name: name.clone(),
                 permissions: permissions.clone(),
             };
-            carry_out(target, set, "set", name.as_str(), out)
+            send_and_confirm(target, set, "set", name.as_str(), out)
         }
         RoleCommand::Delete { name, target } => {
             let delete = AccountsRequest::DeleteRole { name: name.clone() };
-            carry_out(target, delete, "deleted", name.as_str(), out)
+            send_and_confirm(target, delete, "deleted", name.as_str(), out)
         }
     }
 }
 
-/// Looks after API keys.
-///
-/// # Errors
-/// As [`user`].
 pub(crate) fn api_key(command: &ApiKeyCommand, out: Output) -> Result<(), Failure> {
     match command {
         ApiKeyCommand::List { target } => {
-            let Reply::Accounts(AccountsReply::ApiKeys(keys)) = ask(target, AccountsRequest::ApiKeys)? else {
+            let Reply::Accounts(AccountsReply::ApiKeys(keys)) =
+                send_request(target, AccountsRequest::ApiKeys)?
+            else {
                 return Err(Error::unexpected_response().into());
             };
             out.rows(
-                ["KEY", "OF", "UNTIL"],
+                ["KEY", "OWNER", "EXPIRES"],
                 keys.iter().map(key_row).collect::<Result<Vec<_>, _>>()?,
             )
         }
         ApiKeyCommand::Create(args) => {
-            let owner = match &args.of {
+            let owner = match &args.owner {
                 Some(user) => KeyOwner::User(user.clone()),
                 None => KeyOwner::Roles(args.roles.iter().flatten().cloned().collect()),
             };
             let create = AccountsRequest::CreateApiKey {
                 name: args.name.clone(),
                 owner,
-                lifetime: args.lifetime.as_deref().map(lifetime).transpose()?,
+                lifetime: args.lifetime.as_deref().map(parse_lifetime).transpose()?,
             };
-            match ask(&args.target, create)? {
-                // The one time that it is shown.
+            match send_request(&args.target, create)? {
+                // The secret cannot be retrieved later.
                 Reply::Accounts(AccountsReply::ApiKey(key)) => out.result(
                     key.expose(),
                     &json!({"name": args.name.as_str(), "key": key.expose()}),
@@ -346,42 +335,44 @@ pub(crate) fn api_key(command: &ApiKeyCommand, out: Output) -> Result<(), Failur
         }
         ApiKeyCommand::Delete { name, target } => {
             let delete = AccountsRequest::DeleteApiKey { name: name.clone() };
-            carry_out(target, delete, "deleted", name.as_str(), out)
+            send_and_confirm(target, delete, "deleted", name.as_str(), out)
         }
     }
 }
 
 fn key_row(key: &ApiKeyInfo) -> Result<Row, Failure> {
-    let (of, json_of) = match &key.owner {
+    let (owner, owner_json) = match &key.owner {
         KeyOwner::User(user) => (user.to_string(), json!({"user": user.as_str()})),
         KeyOwner::Roles(roles) => {
             let roles = names(roles);
             (format!("roles {}", roles.join(",")), json!({"roles": roles}))
         }
     };
-    let until = key
+    let expires = key
         .expires_ms
         .and_then(|ms| jiff::Timestamp::from_millisecond(i64::try_from(ms).ok()?).ok());
-    let until = until.map(|time| time.to_string());
-    let json = json!({"name": key.name.as_str(), "of": json_of, "until": until});
-    Row::new([key.name.to_string(), of, until.unwrap_or_default()], &json)
+    let expires = expires.map(|time| time.to_string());
+    let json = json!({"name": key.name.as_str(), "of": owner_json, "until": expires});
+    Row::new([key.name.to_string(), owner, expires.unwrap_or_default()], &json)
 }
 
 fn names(roles: &BTreeSet<RoleName>) -> Vec<&str> {
     roles.iter().map(RoleName::as_str).collect()
 }
 
-fn texts(permissions: &[Permission]) -> Vec<String> {
+fn to_strings(permissions: &[Permission]) -> Vec<String> {
     permissions.iter().map(ToString::to_string).collect()
 }
 
-fn lifetime(text: &str) -> Result<Duration, Failure> {
+fn parse_lifetime(text: &str) -> Result<Duration, Failure> {
     let duration = text
         .parse::<SignedDuration>()
         .ok()
         .and_then(|duration| Duration::try_from(duration).ok());
     duration.filter(|duration| !duration.is_zero()).ok_or_else(|| {
         let text = pliantdb_core::shorten(text);
-        Failure::usage(format!("--lifetime is {text:?}: write a duration such as 720h"))
+        Failure::usage(format!(
+            "invalid --lifetime {text:?}: expected a positive duration such as 720h"
+        ))
     })
 }

@@ -1,4 +1,4 @@
-//! Backups of a data directory or a running node, and restoring them.
+//! The `backup` and `restore` commands.
 
 use std::path::PathBuf;
 
@@ -12,36 +12,32 @@ use super::failure::{Failure, Kind};
 use super::output::Output;
 use super::target::{Target, TargetArgs};
 
-/// What `--help` says of places.
-pub(crate) const PLACES: &str = "A place for backups is a directory, or a URL such as s3://bucket/path. The variables \
-                                 AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT and so on say how to \
-                                 reach it (AWS_ALLOW_HTTP=true for one without TLS). A running node makes the backup \
-                                 itself: the place and the variables are the node's, and its setting backupPlaces must \
-                                 allow the place.";
+pub(crate) const LOCATIONS_HELP: &str = "A backup location is a directory or a URL such as s3://bucket/path. Configure object store access with \
+     AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT and related variables (set \
+     AWS_ALLOW_HTTP=true for an endpoint without TLS). A running node performs the backup itself: it resolves \
+     the location, uses its own environment, and requires its backupPlaces setting to allow the location.";
 
-/// What to back up, and where to.
 #[derive(Debug, clap::Args)]
 pub(crate) struct BackupArgs {
-    /// Where to
-    #[arg(long, value_name = "PLACE")]
+    /// Backup destination
+    #[arg(long, value_name = "LOCATION")]
     to: String,
 
     #[command(flatten)]
     target: TargetArgs,
 }
 
-/// What to restore, and where to.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RestoreArgs {
-    /// Where the backup is
-    #[arg(long, value_name = "PLACE")]
+    /// Backup location to read from
+    #[arg(long, value_name = "LOCATION")]
     from: String,
 
-    /// Which one [default: the newest]
+    /// Backup to restore [default: the newest]
     #[arg(long, value_name = "NAME")]
     backup: Option<String>,
 
-    /// The new data directory; it must not exist, or be empty
+    /// Data directory to restore into; must be empty or not exist
     #[arg(
         long,
         env = "PLIANT_DATA",
@@ -50,30 +46,27 @@ pub(crate) struct RestoreArgs {
     )]
     data: Option<PathBuf>,
 
-    /// Read and check all of the backup, and restore nothing
+    /// Verify the whole backup without restoring it
     #[arg(long)]
     verify: bool,
 }
 
-/// Backs up a data directory, or has a running node do it.
-///
-/// # Errors
-/// Why it could not be done, in one line; so do all.
+/// Backs up a data directory, or requests a backup from a running node.
 pub(crate) fn backup(args: &BackupArgs, out: Output) -> Result<(), Failure> {
     let summary = match &args.target.data {
         Some(_) => {
-            // First, so that a wrong place is told at once.
-            let place = backup_place::open(&args.to).map_err(anyhow::Error::from)?;
+            // Open the destination first, to fail fast if it is invalid.
+            let location = backup_place::open(&args.to).map_err(anyhow::Error::from)?;
             let target = args.target.open()?;
             let Target::Directory(storage) = &target else {
                 return Err(Error::unexpected_response().into());
             };
-            let report = backup::backup(storage, &place).map_err(anyhow::Error::from)?;
+            let report = backup::backup(storage, &location).map_err(anyhow::Error::from)?;
             target.close()?;
             backup_place::summary(&report)
         }
         None => {
-            // It takes as long as it takes.
+            // A backup can take arbitrarily long, so there is no timeout.
             let Target::Server(client) = args.target.open_with(None)? else {
                 return Err(Error::unexpected_response().into());
             };
@@ -92,28 +85,27 @@ pub(crate) fn backup(args: &BackupArgs, out: Output) -> Result<(), Failure> {
     } = summary;
     out.result(
         &format!(
-            "backup {id}: {files} files of {bytes} bytes, of which {sent_files} of {sent_bytes} bytes were new and sent"
+            "backup {id}: {files} files ({bytes} bytes), {sent_files} new files uploaded ({sent_bytes} bytes)"
         ),
         &json!({"backup": id, "files": files, "bytes": bytes, "sentFiles": sent_files, "sentBytes": sent_bytes}),
     )
 }
 
-/// Restores a backup, or only verifies it.
-///
-/// # Errors
-/// As [`backup`].
 pub(crate) fn restore(args: &RestoreArgs, out: Output) -> Result<(), Failure> {
     let failed = |error: backup::BackupError| Failure::new(Kind::Failed, error);
-    let (place, id) = (
+    let (location, id) = (
         backup_place::open(&args.from).map_err(failed)?,
         args.backup.as_deref(),
     );
-    let (backup, done) = match &args.data {
+    let (backup, outcome) = match &args.data {
         Some(data) if !args.verify => {
-            let backup = backup::restore(&place, id, data).map_err(failed)?;
+            let backup = backup::restore(&location, id, data).map_err(failed)?;
             (backup, format!("was restored to {}", data.display()))
         }
-        _ => (backup::verify(&place, id).map_err(failed)?, "is whole".to_owned()),
+        _ => (
+            backup::verify(&location, id).map_err(failed)?,
+            "is intact".to_owned(),
+        ),
     };
     let key = match &backup.master_key {
         Some(key) => format!("; it is encrypted with the master key {key}"),
@@ -122,7 +114,7 @@ pub(crate) fn restore(args: &RestoreArgs, out: Output) -> Result<(), Failure> {
     let (files, bytes) = (backup.files.len(), backup.bytes());
     out.result(
         &format!(
-            "backup {} ({files} files of {bytes} bytes) {done}{key}",
+            "backup {} ({files} files, {bytes} bytes) {outcome}{key}",
             backup.id
         ),
         &json!({

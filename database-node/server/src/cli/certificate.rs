@@ -1,4 +1,4 @@
-//! The certificate that a node has made for itself.
+//! The `certificate` command, for a node's self-signed certificate.
 
 use std::fs;
 use std::path::PathBuf;
@@ -13,17 +13,15 @@ use x509_parser::time::ASN1Time;
 use super::failure::{Failure, Kind};
 use super::output::Output;
 
-/// What to do with the certificate.
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertificateCommand {
-    /// Show the certificate that the node has made: the fingerprint that clients can know it by, its names, its validity
+    /// Show the fingerprint, subject names and validity period of the node's self-signed certificate
     Show(CertificateArgs),
-    /// Make a new one, with a new key. A running node takes it within seconds; clients that know it by its fingerprint
+    /// Generate a new certificate and key. A running node reloads them within seconds. Clients that pin the fingerprint
     /// need the new one, and users must log in again
     Renew(CertificateArgs),
 }
 
-/// Whose certificate.
 #[derive(Debug, clap::Args)]
 pub(crate) struct CertificateArgs {
     /// The data directory of the node
@@ -38,7 +36,7 @@ pub(crate) struct CertificateArgs {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Shown {
+struct CertificateInfo {
     file: PathBuf,
     fingerprint: String,
     names: Vec<String>,
@@ -46,10 +44,6 @@ struct Shown {
     not_after: String,
 }
 
-/// Shows or renews a certificate.
-///
-/// # Errors
-/// Which file cannot be used, and why.
 pub(crate) fn run(command: &CertificateCommand, out: Output) -> Result<(), Failure> {
     let args = match command {
         CertificateCommand::Show(args) => args,
@@ -58,26 +52,26 @@ pub(crate) fn run(command: &CertificateCommand, out: Output) -> Result<(), Failu
             args
         }
     };
-    let shown = read(args)?;
+    let info = read(args)?;
     let text = format!(
         "file         {}\nfingerprint  {}\nnames        {}\nvalid from   {}\nvalid until  {}",
-        shown.file.display(),
-        shown.fingerprint,
-        shown.names.join(", "),
-        shown.not_before,
-        shown.not_after
+        info.file.display(),
+        info.fingerprint,
+        info.names.join(", "),
+        info.not_before,
+        info.not_after
     );
-    out.result(&text, &shown)
+    out.result(&text, &info)
 }
 
-fn read(args: &CertificateArgs) -> Result<Shown, Failure> {
+fn read(args: &CertificateArgs) -> Result<CertificateInfo, Failure> {
     let file = certificate::own_files(&args.data).certificate;
     let failed = |reason: String| {
         Failure::new(
             Kind::Failed,
             format!(
-                "cannot read the certificate {}: {reason}; a node makes one when it starts without certificateFile, and so \
-                 does pliant-node certificate renew",
+                "cannot read the certificate {}: {reason}; to generate one, start the node without \
+                 certificateFile or run pliant-node certificate renew",
                 file.display()
             ),
         )
@@ -89,7 +83,7 @@ fn read(args: &CertificateArgs) -> Result<Shown, Failure> {
         .subject_alternative_name()
         .map_err(|error| failed(error.to_string()))?;
     let names = names.map(|names| names.value.general_names.iter().map(name).collect());
-    Ok(Shown {
+    Ok(CertificateInfo {
         fingerprint: certificate::fingerprint_of(&file).map_err(|error| failed(error.to_string()))?,
         names: names.unwrap_or_default(),
         not_before: date(certificate.validity().not_before),

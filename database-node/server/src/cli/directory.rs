@@ -1,4 +1,4 @@
-//! What is done with a data directory while no node runs on it: dump, load, check, and another master key.
+//! Offline commands on a data directory: `dump`, `load`, `check-data` and `rotate-master-key`.
 
 use std::fs::File;
 use std::io::{BufReader, BufWriter};
@@ -14,75 +14,61 @@ use serde_json::json;
 use super::failure::{Failure, Kind};
 use super::output::Output;
 
-/// Which data directory.
 #[derive(Debug, clap::Args)]
 pub(crate) struct DataArgs {
     /// The data directory
     #[arg(long, env = "PLIANT_DATA", value_name = "DIR")]
     pub(crate) data: PathBuf,
 
-    /// A file with its master key, if it is encrypted; else the variable PLIANT_MASTER_KEY may hold the key
+    /// File containing the master key of an encrypted directory; alternatively set PLIANT_MASTER_KEY
     #[arg(long, env = "PLIANT_MASTER_KEY_FILE", value_name = "FILE")]
     pub(crate) master_key_file: Option<PathBuf>,
 }
 
-/// What to dump, and where to.
 #[derive(Debug, clap::Args)]
 pub(crate) struct DumpArgs {
-    /// What to dump.
     #[command(flatten)]
     data: DataArgs,
 
-    /// A new file [default: standard output]
+    /// Output file; must not exist [default: standard output]
     #[arg(long, value_name = "FILE")]
     to: Option<PathBuf>,
 }
 
-/// What to load, and where to.
 #[derive(Debug, clap::Args)]
 pub(crate) struct LoadArgs {
-    /// Where to.
     #[command(flatten)]
     data: DataArgs,
 
-    /// The dump
+    /// Dump file to load
     #[arg(long, value_name = "FILE")]
     from: PathBuf,
 }
 
-/// Which master key is to take the place of which.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RotateArgs {
-    /// The data directory, with the master key that it has.
     #[command(flatten)]
     data: DataArgs,
 
-    /// A file with the new master key
+    /// File containing the new master key
     #[arg(long, value_name = "FILE")]
     new_master_key_file: PathBuf,
 }
 
-/// Dumps a data directory.
-///
-/// # Errors
-/// Why it could not be done, in one line; so do all.
 pub(crate) fn dump(args: &DumpArgs) -> anyhow::Result<()> {
     let storage = open(&args.data, true)?;
     let Some(path) = &args.to else {
         dump::dump(&storage, BufWriter::new(std::io::stdout().lock()))?;
         return Ok(());
     };
-    let naming = || format!("cannot create {}", path.display());
-    let file = File::create_new(path).with_context(naming)?;
+    let create_error = || format!("cannot create {}", path.display());
+    let file = File::create_new(path).with_context(create_error)?;
     dump::dump(&storage, BufWriter::new(&file))?;
     file.sync_all()
         .with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// Loads a dump, after all of it was checked.
-///
-/// # Errors
-/// As [`dump`].
+/// Validates the whole dump, then loads it.
 pub(crate) fn load(args: &LoadArgs, out: Output) -> Result<(), Failure> {
     let Totals {
         databases,
@@ -90,9 +76,7 @@ pub(crate) fn load(args: &LoadArgs, out: Output) -> Result<(), Failure> {
         values,
     } = load_all(args)?;
     out.result(
-        &format!(
-            "loaded {databases} databases with {documents} documents and {values} values of key-value stores"
-        ),
+        &format!("loaded {databases} databases with {documents} documents and {values} key-value entries"),
         &json!({"databases": databases, "documents": documents, "values": values}),
     )
 }
@@ -109,10 +93,7 @@ fn load_all(args: &LoadArgs) -> anyhow::Result<Totals> {
     Ok(totals)
 }
 
-/// Checks a data directory, and prints what was found.
-///
-/// # Errors
-/// As [`dump`], and when there is a fault.
+/// Checks a data directory and prints the report. Fails if there is a fault.
 pub(crate) fn check_data(args: &DataArgs, out: Output) -> Result<(), Failure> {
     let check = || {
         anyhow::Ok(check::check(
@@ -124,7 +105,7 @@ pub(crate) fn check_data(args: &DataArgs, out: Output) -> Result<(), Failure> {
     for database in &report.databases {
         out.result(
             &format!(
-                "database {:?}: {} documents, {} values and {} other records of {} bytes can be read",
+                "database {:?}: read {} documents, {} values and {} other records ({} bytes)",
                 database.name, database.documents, database.values, database.others, database.bytes
             ),
             &json!({
@@ -137,7 +118,7 @@ pub(crate) fn check_data(args: &DataArgs, out: Output) -> Result<(), Failure> {
         out.result(&format!("FAULT: {fault}"), &json!({"fault": fault.to_string()}))?;
     }
     match report.faults.len() as u64 + report.more_faults {
-        0 => out.result("no fault was found", &json!({"faults": 0})),
+        0 => out.result("no faults found", &json!({"faults": 0})),
         faults => Err(Failure::new(
             Kind::Failed,
             format!("{} has {faults} faults", args.data.display()),
@@ -145,16 +126,14 @@ pub(crate) fn check_data(args: &DataArgs, out: Output) -> Result<(), Failure> {
     }
 }
 
-/// Wraps the key of a data directory with another master key.
-///
-/// # Errors
-/// As [`dump`].
+/// Re-wraps the data directory's key with a new master key.
 pub(crate) fn rotate_master_key(args: &RotateArgs, out: Output) -> Result<(), Failure> {
     let data = &args.data;
     let rotate = || {
         let old = master_key(data.master_key_file.as_deref())?;
-        let old =
-            old.with_context(|| format!("give the master key of now with --master-key-file or {VARIABLE}"))?;
+        let old = old.with_context(|| {
+            format!("the current master key is required: pass --master-key-file or set {VARIABLE}")
+        })?;
         let new = MasterKey::from_file(&args.new_master_key_file)?;
         keys::rotate_master_key(&data.data, old.as_ref(), &new)?;
         anyhow::Ok(keys::KeyVault::key_id(&new))

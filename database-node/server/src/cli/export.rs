@@ -21,10 +21,9 @@ use super::import::counted;
 use super::output::Output;
 use super::target::{TargetArgs, execute};
 
-/// How many documents are read at once.
-const PAGE: usize = 1000;
+/// Documents per list request.
+const PAGE_SIZE: usize = 1000;
 
-/// The formats that can be written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum FileFormat {
     /// One JSON value per line
@@ -33,17 +32,16 @@ enum FileFormat {
     Csv,
 }
 
-/// What to export, and where to.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ExportArgs {
     /// The collection
     collection: CollectionName,
 
-    /// A new file; - for standard output
+    /// Output file, which must not exist; - for standard output
     #[arg(long, value_name = "FILE")]
     to: PathBuf,
 
-    /// The file format [default: by the extension: .csv, .jsonl or .ndjson]
+    /// File format [default: inferred from the extension: .csv, .jsonl or .ndjson]
     #[arg(long, value_name = "FORMAT")]
     format: Option<FileFormat>,
 
@@ -51,11 +49,11 @@ pub(crate) struct ExportArgs {
     #[arg(long, env = "PLIANT_DATABASE", value_name = "NAME", default_value = "default")]
     database: DatabaseName,
 
-    /// The field or column for the id
+    /// Name of the field or column that holds the document id
     #[arg(long, value_name = "NAME", default_value = "_id")]
     id_column: String,
 
-    /// CSV: only these fields, in this order [default: all, in the order in which they are found]
+    /// CSV: export only these fields, in this order [default: all, in order of first appearance]
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     columns: Option<Vec<String>>,
 
@@ -63,11 +61,11 @@ pub(crate) struct ExportArgs {
     #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     escape_formulas: bool,
 
-    /// Only documents whose ids begin with this
+    /// Export only documents whose id starts with this prefix
     #[arg(long, value_name = "TEXT", default_value = "")]
     prefix: String,
 
-    /// Only documents behind this one, in the order of ids: for going on with an export that was ended
+    /// Export only documents whose id sorts after this one; use it to resume an interrupted export
     #[arg(long, value_name = "ID")]
     after: Option<DocumentId>,
 
@@ -75,10 +73,7 @@ pub(crate) struct ExportArgs {
     target: TargetArgs,
 }
 
-/// Exports a collection as it is at one moment.
-///
-/// # Errors
-/// Why it stopped.
+/// Exports a collection from a consistent snapshot.
 pub(crate) fn run(args: &ExportArgs, out: Output) -> Result<(), Failure> {
     let is_stdout = args.to.as_os_str() == "-";
     let by_name = Format::of_name(&args.to.to_string_lossy());
@@ -96,7 +91,7 @@ pub(crate) fn run(args: &ExportArgs, out: Output) -> Result<(), Failure> {
     let target = args.target.open()?;
     let database = target.open_database(args.database.as_str())?;
     let snapshot = database.snapshot()?;
-    let cannot = || format!("cannot write {}", args.to.display());
+    let write_error = || format!("cannot write {}", args.to.display());
     let file: Option<File> = match is_stdout {
         true => None,
         false => {
@@ -120,17 +115,17 @@ pub(crate) fn run(args: &ExportArgs, out: Output) -> Result<(), Failure> {
         progress.set_position(bytes);
         progress.set_message(format!("{exported} documents"));
     };
-    // The flags with which import returns the same documents.
+    // The flags that `import` needs to restore the same documents.
     let mut flags = Vec::new();
     if args.id_column != "_id" {
         flags.push(flag("--id-column", &args.id_column));
     }
     let types = match format {
         FileFormat::Jsonl => {
-            export.each(|document| {
+            export.for_each_document(|document| {
                 count(document);
                 let line = json_line(document, &args.id_column)?;
-                Ok(to.write_all(line.as_bytes()).with_context(cannot)?)
+                Ok(to.write_all(line.as_bytes()).with_context(write_error)?)
             })?;
             None
         }
@@ -144,7 +139,7 @@ pub(crate) fn run(args: &ExportArgs, out: Output) -> Result<(), Failure> {
             }
             if escapes {
                 let header = escaping::marked_header(&names);
-                writeln!(to, "{header}").with_context(cannot)?;
+                writeln!(to, "{header}").with_context(write_error)?;
                 let is_marked = escaping::is_marked(&header);
                 if !is_marked {
                     flags.push("--unescape-formulas".to_owned());
@@ -163,27 +158,29 @@ pub(crate) fn run(args: &ExportArgs, out: Output) -> Result<(), Failure> {
             }
             let mut csv = csv::Writer::from_writer(&mut to);
             if !escapes {
-                csv.write_record(&names).with_context(cannot)?;
+                csv.write_record(&names).with_context(write_error)?;
             }
-            export.each(|document| {
+            export.for_each_document(|document| {
                 count(document);
                 let cells = cells(document, &columns, escapes)?;
-                Ok(csv.write_record(cells).with_context(cannot)?)
+                Ok(csv.write_record(cells).with_context(write_error)?)
             })?;
-            csv.flush().with_context(cannot)?;
-            let typed = columns.iter().filter(|(_, is)| *is != ColumnType::String);
+            csv.flush().with_context(write_error)?;
+            let typed = columns
+                .iter()
+                .filter(|(_, column_type)| *column_type != ColumnType::String);
             Some(
                 typed
-                    .map(|(name, is)| format!("{name}:{}", is.name()))
+                    .map(|(name, column_type)| format!("{name}:{}", column_type.name()))
                     .collect::<Vec<_>>()
                     .join(","),
             )
         }
     };
-    to.flush().with_context(cannot)?;
+    to.flush().with_context(write_error)?;
     drop(to);
     if let Some(file) = &file {
-        file.sync_all().with_context(cannot)?;
+        file.sync_all().with_context(write_error)?;
     }
     progress.finish_and_clear();
     drop((export, snapshot, database));
@@ -194,7 +191,7 @@ pub(crate) fn run(args: &ExportArgs, out: Output) -> Result<(), Failure> {
     }
     let flags = flags.join(" ");
     if !flags.is_empty() {
-        text.push_str(&format!("; to import them as they were: {flags}"));
+        text.push_str(&format!("; to import them unchanged, use: {flags}"));
     }
     match is_stdout {
         true => out.note(&text),
@@ -230,18 +227,21 @@ impl<C> Export<'_, C>
 where
     C: Connection<Output<Response> = Result<Response, Error>>,
 {
-    fn each(&self, mut take: impl FnMut(&Document) -> Result<(), Failure>) -> Result<(), Failure> {
+    fn for_each_document(
+        &self,
+        mut visit: impl FnMut(&Document) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
         let mut listing = Listing {
             prefix: self.args.prefix.clone(),
             after: self.args.after.clone(),
-            limit: PAGE,
+            limit: PAGE_SIZE,
             ..Listing::default()
         };
         loop {
-            let (collection, asked) = (self.args.collection.clone(), listing.clone());
+            let (collection, page_listing) = (self.args.collection.clone(), listing.clone());
             let request = Request::List {
                 collection,
-                listing: asked,
+                listing: page_listing,
             };
             let page = match execute(&self.connection, request) {
                 Ok(Response::Page(page)) => page,
@@ -249,14 +249,12 @@ where
                 Err(error) => {
                     let failure = Failure::from(error);
                     return Err(match &listing.after {
-                        Some(last) => {
-                            failure.within(format!("the export ended behind the document {last:?}"))
-                        }
+                        Some(last) => failure.context(format!("the export stopped after document {last:?}")),
                         None => failure,
                     });
                 }
             };
-            page.documents.iter().try_for_each(&mut take)?;
+            page.documents.iter().try_for_each(&mut visit)?;
             match page.next {
                 Some(next) => listing.after = Some(next),
                 None => return Ok(()),
@@ -275,7 +273,7 @@ where
         }
         let needs_mark = |text: &str| escaping::needs_escape(text) || text.trim() != text;
         let mut escapes = needs_mark(&self.args.id_column);
-        self.each(|document| {
+        self.for_each_document(|document| {
             escapes |= needs_mark(document.id.as_str());
             for (name, value) in fields(document)? {
                 let position = match positions.get(&*name) {
@@ -297,16 +295,16 @@ where
             Ok(())
         })?;
         // In a JSON column a string starts with its quote, so it is no formula.
-        escapes |= found.iter().any(|(name, is, has_formula)| {
-            needs_mark(name) || (*has_formula && *is == Some(ColumnType::String))
+        escapes |= found.iter().any(|(name, column_type, has_formula)| {
+            needs_mark(name) || (*has_formula && *column_type == Some(ColumnType::String))
         });
         let columns: Vec<_> = found
             .into_iter()
-            .map(|(name, is, _)| (name, is.unwrap_or(ColumnType::String)))
+            .map(|(name, column_type, _)| (name, column_type.unwrap_or(ColumnType::String)))
             .collect();
         match columns.iter().any(|(name, _)| *name == self.args.id_column) {
             true => Err(Failure::usage(format!(
-                "documents have a field {:?} of their own: name another --id-column",
+                "documents already have a field {:?}: choose a different --id-column",
                 self.args.id_column
             ))),
             false => Ok(Table {
@@ -317,7 +315,7 @@ where
     }
 }
 
-/// The type of a column that holds such values: the narrowest from which they can be read again.
+/// The narrowest column type that round-trips this value.
 fn type_of(value: &RawValue) -> ColumnType {
     match value.get().as_bytes() {
         [b'-' | b'0'..=b'9', ..] => ColumnType::Number,
@@ -356,11 +354,11 @@ fn cells(
         true => escaping::escape(&text).into_owned(),
         false => text,
     };
-    let cell = |(name, is): &(String, ColumnType)| {
+    let cell = |(name, column_type): &(String, ColumnType)| {
         let Some((_, value)) = fields.iter().rev().find(|(field, _)| field == name) else {
             return String::new();
         };
-        match is {
+        match column_type {
             ColumnType::String => text(string(value)),
             _ => value.get().to_owned(),
         }
@@ -373,7 +371,7 @@ fn cells(
 /// A document as a line of JSON, with its id as a field.
 fn json_line(document: &Document, id_column: &str) -> Result<String, Failure> {
     let id = format!("{}:{}", Value::from(id_column), Value::from(document.id.as_str()));
-    // Line ends stand between tokens only.
+    // In valid JSON, raw line breaks occur only between tokens.
     let body = document.body.as_str().replace(['\n', '\r'], " ");
     let body = body.trim();
     let inner = body.strip_prefix('{').map(str::trim_start);
@@ -396,7 +394,7 @@ mod tests {
     use pliantdb_core::{Body, Revision, Timestamp};
 
     #[test]
-    fn lines_have_the_id_and_the_document_as_it_is() {
+    fn json_line_adds_id_and_preserves_body() {
         for (body, line) in [
             ("{\n \"a\": 1.50}", r#"{"_id":"x","a": 1.50}"#),
             ("{ }", r#"{"_id":"x"}"#),

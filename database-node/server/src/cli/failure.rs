@@ -1,4 +1,4 @@
-//! Why a command failed, and the exit code that says so.
+//! Command errors and their exit codes.
 
 use std::fmt;
 use std::process::ExitCode;
@@ -6,43 +6,40 @@ use std::process::ExitCode;
 use crate::config::ConfigError;
 use pliantdb_core::Error;
 
-/// What `--help` says of exit codes.
-pub(crate) const EXIT_CODES: &str = "Exit codes: 0 done; 1 failed; 2 done in part, some lines were rejected; 3 the \
-                                     arguments, settings or input cannot be used; 4 the server cannot be reached; 5 \
-                                     denied.";
+pub(crate) const EXIT_CODES: &str = "Exit codes: 0 success; 1 failure; 2 partial success (some lines were rejected); 3 invalid arguments, \
+     settings or input; 4 server unreachable; 5 access denied.";
 
-/// How a command ended that did not do what it was to do.
+/// The category of a failure, which determines the exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// It was tried.
+    /// The operation was attempted and failed.
     Failed,
-    /// Only a part of it was done.
-    Partly,
-    /// What was given cannot be used; nothing was tried.
+    /// The operation succeeded only in part.
+    Partial,
+    /// The arguments, settings or input are invalid; nothing was attempted.
     Usage,
-    /// Nobody answers.
+    /// The server did not respond or is unavailable.
     Unreachable,
-    /// Whoever asks may not, or is not known.
+    /// The caller is unauthenticated or lacks permission.
     Denied,
 }
 
 impl Kind {
-    /// As it stands in JSON.
+    /// The value of the `error` field in JSON output.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Failed => "failed",
-            Self::Partly => "partly",
+            Self::Partial => "partly",
             Self::Usage => "usage",
             Self::Unreachable => "unreachable",
             Self::Denied => "denied",
         }
     }
 
-    /// The process's exit code.
     pub(crate) fn code(self) -> u8 {
         match self {
             Self::Failed => 1,
-            Self::Partly => 2,
+            Self::Partial => 2,
             Self::Usage => 3,
             Self::Unreachable => 4,
             Self::Denied => 5,
@@ -50,7 +47,7 @@ impl Kind {
     }
 }
 
-/// Why a command failed, in one line.
+/// A command error with a one-line message.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) kind: Kind,
@@ -58,7 +55,6 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// What was given cannot be used.
     pub(crate) fn usage(message: impl fmt::Display) -> Self {
         Self::new(Kind::Usage, message)
     }
@@ -70,11 +66,11 @@ impl Failure {
         }
     }
 
-    /// The same, with what was being done before it.
-    pub(crate) fn within(self, what: impl fmt::Display) -> Self {
+    /// Prefixes the message with `context`.
+    pub(crate) fn context(self, context: impl fmt::Display) -> Self {
         Self {
             kind: self.kind,
-            message: format!("{what}: {}", self.message),
+            message: format!("{context}: {}", self.message),
         }
     }
 
@@ -117,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tells_apart_what_scripts_want_to() {
+    fn classifies_errors_by_exit_code() {
         for (error, kind) in [
             (Error::Unreachable("x".to_owned()), Kind::Unreachable),
             (Error::Unauthenticated("x".to_owned()), Kind::Denied),

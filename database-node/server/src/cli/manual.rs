@@ -1,4 +1,4 @@
-//! Completions for shells, and man pages.
+//! Shell completions and man pages.
 
 use std::fs;
 use std::io::{Write, stdout};
@@ -10,28 +10,21 @@ use clap_complete::Shell;
 
 use super::Cli;
 
-/// For which shell.
 #[derive(Debug, clap::Args)]
 pub(crate) struct CompletionsArgs {
-    /// The shell
+    /// Shell to generate completions for
     shell: Shell,
 }
 
-/// Where man pages go.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ManArgs {
-    /// A directory, which is created if it is missing, for a page for each command [default: the page of pliant-node, to
-    /// standard output]
+    /// Directory for one page per command, created if missing [default: print the pliant-node page to standard output]
     #[arg(value_name = "DIR")]
     to: Option<PathBuf>,
 }
 
-/// Prints what a shell needs to complete commands.
-///
-/// # Errors
-/// When standard output is gone.
 pub(crate) fn completions(args: &CompletionsArgs) -> anyhow::Result<()> {
-    // Into memory: what writes it panics when it cannot.
+    // Generate into a buffer, because `clap_complete` panics on a write error.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut Cli::command(), "pliant-node", &mut script);
     stdout()
@@ -39,10 +32,6 @@ pub(crate) fn completions(args: &CompletionsArgs) -> anyhow::Result<()> {
         .context("cannot write to standard output")
 }
 
-/// Writes man pages.
-///
-/// # Errors
-/// What cannot be written.
 pub(crate) fn man(args: &ManArgs) -> anyhow::Result<()> {
     if let Some(folder) = &args.to {
         return fs::create_dir_all(folder)
@@ -52,7 +41,7 @@ pub(crate) fn man(args: &ManArgs) -> anyhow::Result<()> {
     let mut page = Vec::new();
     clap_mangen::Man::new(Cli::command())
         .render(&mut page)
-        .context("cannot write the page")?;
+        .context("cannot render the man page")?;
     stdout()
         .write_all(&page)
         .context("cannot write to standard output")

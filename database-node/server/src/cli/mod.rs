@@ -1,11 +1,7 @@
-//! The commands of `pliant-node`, each concern in its own file.
+//! The `pliant-node` command line.
 //!
-//! - `target`: where the data is, at a server or in a directory; `password`: asking for one
-//! - `output`: text or JSON; `failure`: errors and exit codes
-//! - `serve`: the server itself
-//! - `shell`: databases by hand; `import` and `export`: JSON lines and CSV
-//! - `accounts`: users, roles and API keys; `backup`, `directory`, `certificate`: looking after a node; `cluster`: looking
-//!   after a cluster; `manual`: completions and man pages
+//! Each command has its own module. They share `target` (a server or a data directory), `password` (prompts), `output`
+//! (text or JSON) and `failure` (errors and exit codes).
 
 mod accounts;
 mod backup;
@@ -34,87 +30,85 @@ use serde_json::json;
 use failure::{EXIT_CODES, Failure};
 use output::{Format, Output};
 
-/// The PliantDB node: a document database in one process, or in a cluster.
+/// The PliantDB node: a document database that runs standalone or in a cluster.
 #[derive(Debug, Parser)]
 #[command(name = "pliant-node", version = VERSION, after_help = EXIT_CODES)]
 struct Cli {
-    /// How results and errors are written [default: text]
+    /// Output format of results and errors [default: text]
     #[arg(long, global = true, env = "PLIANT_OUTPUT", value_name = "FORMAT")]
     output: Option<Format>,
 
-    /// What to do.
     #[command(subcommand)]
     command: Command,
 }
 
-/// What to do.
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Serve the databases of a data directory
     #[command(
-        after_help = "A flag wins over its PLIANT_* variable, the variable over the configuration file, and the \
-                            file over the default. In the file, a YAML mapping, --max-body-size is called maxBodySize, \
-                            and so on."
+        after_help = "Precedence, highest first: flag, PLIANT_* environment variable, configuration file, default. \
+             The file is a YAML mapping with camelCase keys: --max-body-size becomes maxBodySize."
     )]
     Serve(serve::ServeArgs),
-    /// Check a configuration file, with the flags and variables given, and do nothing else
+    /// Validate the configuration file, flags and environment variables, then exit
     Check(serve::ServeArgs),
-    /// Work with databases by hand: interactively, or by commands from the command line or standard input
+    /// Run database commands interactively, from the command line or from standard input
     #[command(after_help = shell::COMMANDS_HELP)]
     Shell(shell::ShellArgs),
     /// Import a CSV, TSV or JSON file into a collection
     Import(import::ImportArgs),
     /// Export a collection as JSON lines or CSV
     Export(export::ExportArgs),
-    /// Back up a running node, or the data directory of one that is not running, to a directory or an object store
-    #[command(after_help = backup::PLACES)]
+    /// Back up a running node, or a stopped node's data directory, to a directory or an object store
+    #[command(after_help = backup::LOCATIONS_HELP)]
     Backup(backup::BackupArgs),
     /// Restore a backup into a new data directory
-    #[command(after_help = backup::PLACES)]
+    #[command(after_help = backup::LOCATIONS_HELP)]
     Restore(backup::RestoreArgs),
-    /// Write everything in the data directory of a node that is not running as JSON lines
+    /// Dump a stopped node's data directory as JSON lines
     Dump(directory::DumpArgs),
-    /// Check a dump, then store everything in it in a data directory, which is created if it is missing
+    /// Validate a dump, then load it into a data directory, which is created if missing
     Load(directory::LoadArgs),
-    /// Read all of the data directory of a node that is not running and report every fault
-    #[command(after_help = "Exit code 1 when there is a fault.")]
+    /// Check the integrity of a stopped node's data directory and report every fault
+    #[command(after_help = "Exits with code 1 if it finds a fault.")]
     CheckData(directory::DataArgs),
-    /// Encrypt the key of an encrypted data directory with another master key; the data stays as it is
+    /// Re-encrypt a data directory's key with a new master key, without rewriting the data
     RotateMasterKey(directory::RotateArgs),
-    /// Look after the users of a server
+    /// Manage users
     #[command(subcommand)]
     User(accounts::UserCommand),
-    /// Look after the roles of a server
+    /// Manage roles
     #[command(subcommand)]
     Role(accounts::RoleCommand),
-    /// Look after the API keys of a server
+    /// Manage API keys
     #[command(subcommand)]
     ApiKey(accounts::ApiKeyCommand),
-    /// Show or renew the certificate that a node has made for itself
+    /// Show or renew a node's self-signed certificate
     #[command(subcommand)]
     Certificate(certificate::CertificateCommand),
-    /// Look after a cluster, at any of its nodes
+    /// Manage a cluster through any of its nodes
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Print a script that completes commands in a shell
+    /// Print a shell completion script
     Completions(manual::CompletionsArgs),
-    /// Write man pages
+    /// Generate man pages
     Man(manual::ManArgs),
     /// Print the version
     Version,
 }
 
-/// Does what the arguments of this process say. `pliant-node` only calls this, and so can a program of one's own, which then
-/// runs wherever that does, also as the image of a database on Kubernetes. `serve` serves with what `configure` adds: schemas
-/// with their views, and custom APIs.
+/// Runs the `pliant-node` command line with this process's arguments.
 ///
-/// It is for a `main` that is not asynchronous. The allocator is the program's: `pliant-node` has jemalloc, for glibc's keeps
-/// much more memory under load.
+/// A custom binary that calls this can replace `pliant-node` anywhere, including as a database image on Kubernetes.
+/// `configure` adds schemas, views and custom APIs to the `serve` command.
+///
+/// Call it from a synchronous `main`. The binary chooses the allocator: `pliant-node` uses jemalloc, because glibc's
+/// allocator retains much more memory under load.
 #[must_use]
 pub fn main(configure: impl FnOnce(Builder) -> Builder) -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
-        Err(error) => return misused(&error),
+        Err(error) => return report_parse_error(&error),
     };
     let out = Output::new(cli.output.unwrap_or_default());
     match run(cli.command, out, configure) {
@@ -153,10 +147,10 @@ fn run(command: Command, out: Output, configure: impl FnOnce(Builder) -> Builder
     }
 }
 
-/// What clap says: help and the version are no failures.
-fn misused(error: &clap::Error) -> ExitCode {
+/// Prints a clap error. `--help` and `--version` arrive as errors but exit successfully.
+fn report_parse_error(error: &clap::Error) -> ExitCode {
     if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) {
-        // Nothing can be done if standard output is gone.
+        // A closed standard output cannot be reported.
         let _ = error.print();
         return ExitCode::SUCCESS;
     }
@@ -171,13 +165,13 @@ fn misused(error: &clap::Error) -> ExitCode {
     failure.exit_code()
 }
 
-/// Whether errors are to be JSON although the arguments cannot be read.
+/// Detects `--output json` even when the arguments failed to parse.
 fn wants_json() -> bool {
     let arguments: Vec<_> = env::args().collect();
-    let asked = arguments
+    let has_flag = arguments
         .windows(2)
         .any(|pair| matches!(pair, [flag, value] if flag == "--output" && value == "json"));
-    asked
+    has_flag
         || arguments.iter().any(|argument| argument == "--output=json")
         || env::var("PLIANT_OUTPUT").is_ok_and(|value| value == "json")
 }

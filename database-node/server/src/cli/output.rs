@@ -1,4 +1,4 @@
-//! What is printed: lines and tables for people, or one JSON object a line for programs.
+//! Command output: text and tables, or one JSON object per line.
 
 use std::io::{IsTerminal, Write, stderr, stdout};
 
@@ -10,40 +10,35 @@ use serde::Serialize;
 
 use super::failure::Failure;
 
-/// How results and errors are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub(crate) enum Format {
-    /// Lines and tables for people; fields are separated by tabs when standard output is not a terminal
+    /// Human-readable lines and tables; tab-separated when standard output is not a terminal
     #[default]
     Text,
-    /// One JSON object a line
+    /// One JSON object per line
     Json,
 }
 
-/// Where results go.
+/// Prints results and errors in the selected format.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Output {
     format: Format,
 }
 
-/// One of several results of a kind.
+/// A table row and its JSON form.
 pub(crate) struct Row {
     cells: Vec<String>,
     json: String,
 }
 
 impl Row {
-    /// A row of a table, which is `json` for programs.
-    ///
-    /// # Errors
-    /// When it cannot be JSON.
     pub(crate) fn new<const N: usize>(cells: [String; N], json: &impl Serialize) -> Result<Self, Failure> {
         Ok(Self {
             cells: cells.to_vec(),
             json: to_json(json)?,
         })
     }
-    /// Without the last cell, which nobody has something to put in.
+    /// Drops the last cell, for a column that is empty in every row.
     pub(crate) fn without_last(mut self) -> Self {
         self.cells.pop();
         self
@@ -64,7 +59,6 @@ impl Output {
         self.format == Format::Json
     }
 
-    /// Whether there is somebody to watch how it goes.
     pub(crate) fn shows_progress(self) -> bool {
         self.format == Format::Text && stderr().is_terminal()
     }
@@ -90,10 +84,7 @@ impl Output {
         }
     }
 
-    /// One result.
-    ///
-    /// # Errors
-    /// When standard output is gone.
+    /// Prints one result to standard output.
     pub(crate) fn result(self, text: &str, json: &impl Serialize) -> Result<(), Failure> {
         match self.format {
             Format::Text => print(text),
@@ -101,10 +92,7 @@ impl Output {
         }
     }
 
-    /// Results of a kind, under these headings.
-    ///
-    /// # Errors
-    /// When standard output is gone.
+    /// Prints a table, or one JSON object per row.
     pub(crate) fn rows<const N: usize>(
         self,
         headings: [&str; N],
@@ -116,7 +104,7 @@ impl Output {
             Format::Text if stdout().is_terminal() => {
                 let mut table = Table::new();
                 table.load_style(NOTHING);
-                // Some terminals do not say how wide they are, or that they are nothing wide.
+                // Some terminals report no width, or a width of zero.
                 if table.width().is_some_and(|width| width >= 40) {
                     table.set_content_arrangement(ContentArrangement::Dynamic);
                 }
@@ -133,7 +121,7 @@ impl Output {
         }
     }
 
-    /// What went wrong, to standard error.
+    /// Prints an error to standard error.
     pub(crate) fn failure(self, failure: &Failure) {
         let line = match self.format {
             Format::Text => format!("pliant-node: {}", failure.message),
@@ -144,7 +132,7 @@ impl Output {
             })
             .to_string(),
         };
-        // Nothing can be done if standard error is gone.
+        // A closed standard error cannot be reported.
         let _ = writeln!(stderr(), "{line}");
     }
 
@@ -153,7 +141,7 @@ impl Output {
         self.note(&format!("warning: {text}"));
     }
 
-    /// What is worth knowing beside the result, to standard error.
+    /// Prints an informational message to standard error.
     pub(crate) fn note(self, text: &str) {
         let line = match self.format {
             Format::Text => text.to_owned(),

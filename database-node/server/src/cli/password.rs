@@ -1,4 +1,4 @@
-//! Passwords, asked for on the terminal.
+//! Password prompts.
 
 use std::io::{self, BufRead, Write, stderr, stdin};
 
@@ -6,44 +6,41 @@ use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr
 
 use super::failure::Failure;
 
-/// Shows what the terminal was told to hide, also when reading fails.
-struct Hidden(Termios);
+/// Disables terminal echo, and restores it on drop even if reading fails.
+struct EchoGuard(Termios);
 
-impl Hidden {
-    fn begin() -> io::Result<Self> {
-        let before = tcgetattr(stdin())?;
-        let mut silent = before.clone();
-        silent.local_modes.remove(LocalModes::ECHO);
-        tcsetattr(stdin(), OptionalActions::Flush, &silent)?;
-        Ok(Self(before))
+impl EchoGuard {
+    fn disable_echo() -> io::Result<Self> {
+        let original = tcgetattr(stdin())?;
+        let mut no_echo = original.clone();
+        no_echo.local_modes.remove(LocalModes::ECHO);
+        tcsetattr(stdin(), OptionalActions::Flush, &no_echo)?;
+        Ok(Self(original))
     }
 }
 
-impl Drop for Hidden {
+impl Drop for EchoGuard {
     fn drop(&mut self) {
         let _ = tcsetattr(stdin(), OptionalActions::Now, &self.0);
     }
 }
 
-/// Asks for a password, which does not appear on the terminal.
-///
-/// # Errors
-/// When there is no terminal, or nothing was typed.
-pub(crate) fn ask(prompt: &str) -> Result<String, Failure> {
+/// Reads a password without echoing it. Fails if there is no terminal or the input is empty.
+pub(crate) fn prompt(prompt: &str) -> Result<String, Failure> {
     let read = || {
         write!(stderr(), "{prompt}")?;
         let mut line = String::new();
-        let hidden = Hidden::begin()?;
+        let guard = EchoGuard::disable_echo()?;
         let read = stdin().lock().read_line(&mut line);
-        drop(hidden);
+        drop(guard);
         writeln!(stderr())?;
         read.map(|_| line)
     };
     let line =
-        read().map_err(|error: io::Error| Failure::usage(format!("cannot ask for the password: {error}")))?;
+        read().map_err(|error: io::Error| Failure::usage(format!("cannot read the password: {error}")))?;
     let password = line.trim_end_matches(['\n', '\r']);
     match password.is_empty() {
         false => Ok(password.to_owned()),
-        true => Err(Failure::usage("no password was given")),
+        true => Err(Failure::usage("the password is empty")),
     }
 }

@@ -1,9 +1,9 @@
-//! Serving, and checking what is to be served.
+//! The `serve` and `check` commands.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::config::{Forming, Inputs, Settings};
+use crate::config::{BootstrapMode, Inputs, Settings};
 use crate::{Builder, Server, logging};
 use anyhow::Context;
 use serde_json::json;
@@ -12,13 +12,12 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::failure::Failure;
 use super::output::Output;
 
-/// How long what was cut off may take to let go of the storage: less than the operator allows for closing.
-const LETTING_GO: Duration = Duration::from_secs(3);
+/// How long aborted tasks get to release the storage. Must be less than the operator's allowance for closing it.
+const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The settings of `serve`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ServeArgs {
-    /// A YAML file with settings
+    /// YAML configuration file
     #[arg(long, env = "PLIANT_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
 
@@ -50,41 +49,34 @@ pub(crate) struct ServeArgs {
     )]
     dual_stack: Option<bool>,
 
-    /// The settings given as flags and variables.
     #[command(flatten)]
     inputs: Inputs,
 }
 
-/// Checks settings and what `configure` adds, and does nothing else.
-///
-/// # Errors
-/// Which setting, schema or API is wrong.
+/// Validates the settings and the schemas and APIs that `configure` adds.
 pub(crate) fn check(
     args: ServeArgs,
     configure: impl FnOnce(Builder) -> Builder,
     out: Output,
 ) -> Result<(), Failure> {
     let settings = Settings::load(args.inputs, args.config.as_deref())?;
-    // What it makes may need the runtime, as when it serves.
+    // `configure` may need a runtime, as it does in `serve`.
     let runtime = tokio::runtime::Runtime::new().context("cannot start the runtime")?;
     let checked = {
         let _entered = runtime.enter();
         configure(Server::builder(settings)).check()
     };
-    // What it may have begun is waited for by nobody.
+    // Do not wait for tasks that `configure` spawned.
     runtime.shutdown_background();
     checked.map_err(anyhow::Error::from)?;
     out.result("the settings are valid", &json!({"valid": true}))
 }
 
-/// Serves, with what `configure` adds, until a signal says to stop.
-///
-/// # Errors
-/// Why it cannot start, or had to stop.
+/// Runs the server until SIGTERM or SIGINT.
 pub(crate) fn serve(args: ServeArgs, configure: impl FnOnce(Builder) -> Builder) -> Result<(), Failure> {
     let settings = Settings::load(args.inputs, args.config.as_deref())?;
     let (format, level) = (settings.log_format, settings.log_level);
-    // They are sent until the last of them is.
+    // Traces are exported until this guard is dropped.
     let traces = match &settings.otlp_endpoint {
         Some(endpoint) => Some(logging::start_with_traces(format, level, endpoint)?),
         None => {
@@ -94,31 +86,31 @@ pub(crate) fn serve(args: ServeArgs, configure: impl FnOnce(Builder) -> Builder)
     };
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
-        // They wait for the disk; each costs memory while it reads.
+        // Blocking threads wait for the disk, and each uses memory while it reads.
         .max_blocking_threads(64)
         .build()
         .context("cannot start the runtime")?;
     let may_wait = settings
         .clustering
         .as_ref()
-        .is_some_and(|clustering| clustering.forming != Forming::Found);
+        .is_some_and(|clustering| clustering.forming != BootstrapMode::Found);
     let server = {
-        // What it makes may need the runtime, or may block: it is not within a task.
+        // `configure` may need the runtime or may block, so it runs outside any task.
         let _entered = runtime.enter();
         let builder = Server::builder(settings)
             .dual_stack(args.dual_stack.unwrap_or_default())
             .transfer_on_shutdown(args.transfer_on_shutdown.unwrap_or_default());
         configure(builder.max_apply_version(args.max_apply_version.unwrap_or(u16::MAX)))
     };
-    let done = runtime.block_on(run(server, may_wait));
-    // The storage is closed, and what was cut off lets go of it: when the process ends before, RocksDB's threads find what
-    // they stand on gone. A backup that still goes on is not waited for longer.
-    runtime.shutdown_timeout(LETTING_GO);
+    let result = runtime.block_on(run(server, may_wait));
+    // Wait for aborted tasks to release the closed storage: if the process exits first, RocksDB's threads use state
+    // that is already destroyed. A backup that is still running gets no extra time.
+    runtime.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
     drop(traces);
-    Ok(done?)
+    Ok(result?)
 }
 
-/// One that may wait for others ends at once when it is told to.
+/// With `may_wait`, startup can block on other nodes, so a signal aborts it immediately.
 async fn run(server: Builder, may_wait: bool) -> anyhow::Result<()> {
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let mut any_signal = async move || {
@@ -128,26 +120,29 @@ async fn run(server: Builder, may_wait: bool) -> anyhow::Result<()> {
         }
     };
     let starting = server.start();
-    // A signal while the server starts waits here and stops it as soon as it runs. One that joins a cluster may wait for ever
-    // until somebody gives it a certificate, or says where the cluster is.
+    // A signal during startup is normally deferred until the server runs. A node that joins a cluster cannot defer it:
+    // it may wait indefinitely for a certificate or for the cluster's address.
     let server = match may_wait {
         false => starting.await?,
         true => tokio::select! {
             biased;
             server = starting => server?,
             name = any_signal() => {
-                tracing::info!(signal = name, "stopped before it had started");
+                tracing::info!(signal = name, "stopped during startup");
                 return Ok(());
             }
         },
     };
     let stop = async move {
         let name = any_signal().await;
-        tracing::info!(signal = name, "stopping; another signal exits at once");
+        tracing::info!(
+            signal = name,
+            "shutting down; a second signal forces an immediate exit"
+        );
         tokio::spawn(async move {
             let name = any_signal().await;
-            tracing::warn!(signal = name, "exiting at once");
-            // Safe at any moment: what was acknowledged is on disk.
+            tracing::warn!(signal = name, "exiting immediately");
+            // Safe at any point, because acknowledged writes are on disk.
             std::process::exit(1);
         });
     };

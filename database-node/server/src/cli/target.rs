@@ -1,4 +1,4 @@
-//! Where the data is that a command works with: at a server, or in a directory that no node serves.
+//! The target of a command: a server, or the data directory of a stopped node.
 
 use std::env;
 use std::fs;
@@ -20,141 +20,126 @@ use pliantdb_storage::{Database, DatabaseSnapshot, Storage, Subscription};
 use super::failure::Failure;
 use super::password;
 
-/// The server of this machine.
-const LOCAL: &str = "pliant://127.0.0.1:6481";
+/// The default server address.
+const DEFAULT_SERVER: &str = "pliant://127.0.0.1:6481";
 
-/// The data directory of `serve`, when nothing else is said.
+/// The default data directory of `serve`.
 const DEFAULT_DATA: &str = "pliantdb-data";
 
 /// A server, or a data directory.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct TargetArgs {
-    /// The server: pliant://HOST[:6481] for QUIC, wss://HOST[:443] or ws://HOST[:80] for WebSocket
-    /// [env: PLIANT_SERVER] [default: pliant://127.0.0.1:6481, known by the certificate of this machine's node]
+    /// Server URL: pliant://HOST[:6481] for QUIC, wss://HOST[:443] or ws://HOST[:80] for WebSocket [env: PLIANT_SERVER]
+    /// [default: pliant://127.0.0.1:6481, trusting the local node's certificate]
     #[arg(
         long,
         value_name = "URL",
         conflicts_with = "data",
-        help_heading = "Where the data is"
+        help_heading = "Connection"
     )]
     pub(crate) server: Option<String>,
 
-    /// Instead of a server, a data directory that no node serves
-    #[arg(long, value_name = "DIR", help_heading = "Where the data is")]
+    /// Open a stopped node's data directory instead of connecting to a server
+    #[arg(long, value_name = "DIR", help_heading = "Connection")]
     pub(crate) data: Option<PathBuf>,
 
-    /// A file with the token to show to the server; else the variable PLIANT_TOKEN may hold the token
+    /// File containing the authentication token; alternatively set PLIANT_TOKEN
     #[arg(
         long,
         env = "PLIANT_TOKEN_FILE",
         value_name = "FILE",
-        help_heading = "Where the data is"
+        help_heading = "Connection"
     )]
     pub(crate) token_file: Option<PathBuf>,
 
-    /// The user to log in as; the password is asked for, or in the variable PLIANT_PASSWORD
-    #[arg(
-        long,
-        env = "PLIANT_USER",
-        value_name = "NAME",
-        help_heading = "Where the data is"
-    )]
+    /// User to log in as; prompts for the password unless PLIANT_PASSWORD is set
+    #[arg(long, env = "PLIANT_USER", value_name = "NAME", help_heading = "Connection")]
     pub(crate) user: Option<String>,
 
-    /// Trust the server whose certificate has this SHA-256, in 64 hexadecimal digits
+    /// Trust the server certificate with this SHA-256 fingerprint (64 hexadecimal digits)
     #[arg(
         long,
         env = "PLIANT_FINGERPRINT",
         value_name = "HEX",
         conflicts_with = "ca_file",
-        help_heading = "Where the data is"
+        help_heading = "Connection"
     )]
     pub(crate) fingerprint: Option<String>,
 
-    /// Trust servers whose certificate leads to an authority in this PEM file [default: those of the system]
+    /// PEM file with the CA certificates to trust [default: the system's trust store]
     #[arg(
         long,
         env = "PLIANT_CA_FILE",
         value_name = "FILE",
-        help_heading = "Where the data is"
+        help_heading = "Connection"
     )]
     pub(crate) ca_file: Option<PathBuf>,
 
-    /// A file with the master key of the data directory, if it is encrypted; else PLIANT_MASTER_KEY may hold the key
+    /// File containing the master key of an encrypted data directory; alternatively set PLIANT_MASTER_KEY
     #[arg(
         long,
         env = "PLIANT_MASTER_KEY_FILE",
         value_name = "FILE",
-        help_heading = "Where the data is"
+        help_heading = "Connection"
     )]
     pub(crate) master_key_file: Option<PathBuf>,
 
-    /// The user's password, once it is known.
+    /// The cached password, which avoids a second prompt.
     #[arg(skip)]
     password: Option<Secret>,
 }
 
 impl TargetArgs {
-    /// The password of the user, and where to go without asking for it again.
-    ///
-    /// # Errors
-    /// When there is none.
+    /// Reads the user's password. Also returns a copy of the arguments that logs in with it without prompting again.
     pub(crate) fn with_password(&self) -> Result<(Secret, Self), Failure> {
         let password = Secret::new(password_of(self.user.as_deref().unwrap_or_default())?);
-        let known = Self {
+        let authenticated = Self {
             password: Some(password.clone()),
             token_file: None,
             ..self.clone()
         };
-        Ok((password, known))
+        Ok((password, authenticated))
     }
 
     /// Opens the directory, or connects to the server.
-    ///
-    /// # Errors
-    /// What cannot be used, or why it cannot be reached.
     pub(crate) fn open(&self) -> Result<Target, Failure> {
         self.open_with(Some(Options::default().answer_timeout.unwrap_or_default()))
     }
 
-    /// The same, and answers are waited for no longer than this.
-    ///
-    /// # Errors
-    /// As [`TargetArgs::open`].
-    pub(crate) fn open_with(&self, answer_timeout: Option<Duration>) -> Result<Target, Failure> {
+    /// Like [`TargetArgs::open`], with a custom response timeout.
+    pub(crate) fn open_with(&self, response_timeout: Option<Duration>) -> Result<Target, Failure> {
         if let Some(data) = &self.data {
             return Ok(Target::Directory(self.directory(data)?));
         }
-        let given = self.server.clone().or_else(|| variable("PLIANT_SERVER"));
+        let server = self.server.clone().or_else(|| env_var("PLIANT_SERVER"));
         let trust = match (&self.fingerprint, &self.ca_file) {
             (Some(fingerprint), _) => Trust::Fingerprint(fingerprint.clone()),
             (None, Some(file)) => Trust::Authorities(file.clone()),
-            (None, None) => match &given {
+            (None, None) => match &server {
                 Some(_) => Trust::System,
-                None => own_trust()?,
+                None => local_node_trust()?,
             },
         };
-        let address = given.as_deref().unwrap_or(LOCAL);
+        let address = server.as_deref().unwrap_or(DEFAULT_SERVER);
         address
             .parse::<pliantdb_client::Address>()
             .map_err(|error| Failure::usage(format!("--server (PLIANT_SERVER): {error}")))?;
         let options = Options {
             credentials: self.credentials()?,
             trust,
-            answer_timeout,
+            answer_timeout: response_timeout,
             ..Options::default()
         };
         let client = Client::connect(address, options).map_err(|error| {
-            let hint = match (&error, &given) {
+            let hint = match (&error, &server) {
                 (Error::Unauthenticated(_), _) => {
-                    "; give a token with --token-file or PLIANT_TOKEN, or a user with --user"
+                    "; pass a token with --token-file or PLIANT_TOKEN, or log in with --user"
                 }
                 (Error::Unreachable(_), None) => {
-                    "; is a node running here? Name another with --server URL, or a directory that no node serves with \
-                     --data DIR"
+                    "; check that a node is running on this host, or pass --server URL, or --data DIR for a \
+                     stopped node"
                 }
-                (Error::Unreachable(_), Some(_)) => "; is it the right address, and is the server known by its certificate \
-                                                     (--fingerprint, --ca-file)?",
+                (Error::Unreachable(_), Some(_)) => "; check the address, and that the server's certificate is trusted (--fingerprint, --ca-file)",
                 _ => "",
             };
             let failure = Failure::from(error);
@@ -172,30 +157,29 @@ impl TargetArgs {
         Ok(Storage::open_with(data, options).map_err(Error::from)?)
     }
 
-    /// What is shown to a server, by flags and variables.
-    ///
-    /// # Errors
-    /// What cannot be used.
+    /// Resolves the credentials from flags and environment variables.
     pub(super) fn credentials(&self) -> Result<Option<Credentials>, Failure> {
-        // A flag wins over a variable, also over that of another flag.
-        let is_variable = |given: &Option<String>, name| *given == variable(name);
+        // A flag overrides an environment variable, including another flag's variable.
+        let is_from_env = |value: &Option<String>, name| *value == env_var(name);
         let token_file = self.token_file.as_ref().map(|file| file.display().to_string());
         match (&self.user, &token_file) {
-            (Some(user), None) => self.by_password(user),
-            (Some(user), Some(_)) if is_variable(&token_file, "PLIANT_TOKEN_FILE") => self.by_password(user),
-            (Some(_), Some(_)) if !is_variable(&self.user, "PLIANT_USER") => {
-                Err(Failure::usage("--user and --token-file are given: leave one out"))
+            (Some(user), None) => self.password_credentials(user),
+            (Some(user), Some(_)) if is_from_env(&token_file, "PLIANT_TOKEN_FILE") => {
+                self.password_credentials(user)
             }
+            (Some(_), Some(_)) if !is_from_env(&self.user, "PLIANT_USER") => Err(Failure::usage(
+                "--user and --token-file are mutually exclusive: pass only one",
+            )),
             (_, Some(file)) => {
                 let text = fs::read_to_string(file)
                     .map_err(|error| Failure::usage(format!("cannot read the token file {file}: {error}")))?;
                 Ok(Some(Credentials::Token(Secret::new(text.trim()))))
             }
-            (None, None) => Ok(variable("PLIANT_TOKEN").map(|token| Credentials::Token(Secret::new(token)))),
+            (None, None) => Ok(env_var("PLIANT_TOKEN").map(|token| Credentials::Token(Secret::new(token)))),
         }
     }
 
-    fn by_password(&self, user: &str) -> Result<Option<Credentials>, Failure> {
+    fn password_credentials(&self, user: &str) -> Result<Option<Credentials>, Failure> {
         let password = match &self.password {
             Some(password) => password.clone(),
             None => Secret::new(password_of(user)?),
@@ -207,29 +191,29 @@ impl TargetArgs {
     }
 }
 
-fn variable(name: &str) -> Option<String> {
+fn env_var(name: &str) -> Option<String> {
     env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 fn password_of(user: &str) -> Result<String, Failure> {
-    if let Some(password) = variable("PLIANT_PASSWORD") {
+    if let Some(password) = env_var("PLIANT_PASSWORD") {
         return Ok(password);
     }
     match stdin().is_terminal() {
-        true => password::ask(&format!("Password of {user}: ")),
+        true => password::prompt(&format!("Password for {user}: ")),
         false => Err(Failure::usage(
-            "--user needs a password: set PLIANT_PASSWORD, for there is no terminal to ask on",
+            "--user needs a password, but there is no terminal to prompt on: set PLIANT_PASSWORD",
         )),
     }
 }
 
-/// The certificate of this machine's node: the one that it was given by a variable, as in a container, else the one that
-/// it has made.
-fn own_trust() -> Result<Trust, Failure> {
-    let file = match variable("PLIANT_CERTIFICATE_FILE") {
+/// Trusts the local node's certificate: `PLIANT_CERTIFICATE_FILE` if set (as in a container), otherwise its self-signed
+/// one.
+fn local_node_trust() -> Result<Trust, Failure> {
+    let file = match env_var("PLIANT_CERTIFICATE_FILE") {
         Some(file) => PathBuf::from(file),
         None => {
-            let data = variable("PLIANT_DATA").unwrap_or_else(|| DEFAULT_DATA.to_owned());
+            let data = env_var("PLIANT_DATA").unwrap_or_else(|| DEFAULT_DATA.to_owned());
             certificate::own_files(Path::new(&data)).certificate
         }
     };
@@ -241,20 +225,15 @@ fn own_trust() -> Result<Trust, Failure> {
     }
 }
 
-/// What a command works with.
+/// An open server connection or data directory.
 #[derive(Clone)]
 pub(crate) enum Target {
-    /// A server.
     Server(Client),
-    /// A data directory.
     Directory(Storage),
 }
 
 impl Target {
-    /// Closes a data directory; a server needs nothing.
-    ///
-    /// # Errors
-    /// What the storage says.
+    /// Closes a data directory. Does nothing for a server.
     pub(crate) fn close(self) -> Result<(), Failure> {
         match self {
             Self::Server(_) => Ok(()),
@@ -262,10 +241,7 @@ impl Target {
         }
     }
 
-    /// A database, with the schema that it has.
-    ///
-    /// # Errors
-    /// [`Error::UnknownDatabase`], and whatever reaching it comes to.
+    /// Opens an existing database with its stored schema.
     pub(crate) fn open_database(&self, name: &str) -> Result<TargetDatabase, Failure> {
         Ok(self.database::<()>(name)?)
     }
@@ -310,7 +286,7 @@ pub(crate) enum TargetDatabase {
     Embedded(Database),
 }
 
-/// Answers a request, whatever the connection.
+/// Executes one request on any blocking connection.
 pub(crate) fn execute<C>(database: &C, request: Request) -> Result<Response, Error>
 where
     C: Connection<Output<Response> = Result<Response, Error>>,
@@ -374,7 +350,7 @@ impl TakeSnapshot for TargetDatabase {
     }
 }
 
-/// A [`TargetDatabase`] as it was at one moment.
+/// A point-in-time snapshot of a [`TargetDatabase`].
 #[derive(Clone)]
 pub(crate) enum TargetSnapshot {
     Remote(RemoteSnapshot),

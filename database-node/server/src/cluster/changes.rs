@@ -1,4 +1,4 @@
-//! What is asked of the cluster by the names of its nodes.
+//! Administrative changes to the cluster, with nodes identified by name.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,71 +14,69 @@ use pliantdb_core::admin;
 
 use super::{Cluster, status};
 
-/// For how long a token is good when nothing is said.
-const TOKEN_LIFETIME: Duration = Duration::from_secs(60 * 60);
+const DEFAULT_TOKEN_LIFETIME: Duration = Duration::from_secs(60 * 60);
 
-/// A node that was not heard for so long is not likely to be back in a moment.
+/// A node that has been unreachable this long is not expected back soon.
 const GONE_AFTER: Duration = Duration::from_secs(15);
 
 /// How long the surviving nodes get to rejoin a recovered meta group and report their replicas.
-const SURVIVORS_REJOIN: Duration = Duration::from_secs(5);
+const REJOIN_WAIT: Duration = Duration::from_secs(5);
 
-/// Why the cluster was not changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum AdminError {
-    /// What was asked cannot be right.
-    #[error("{right}")]
+    /// A request field is invalid.
+    #[error("{hint}")]
     Invalid {
-        /// The member of the body.
         field: &'static str,
-        /// Its value.
         value: String,
-        /// What would be right.
-        right: String,
+        /// How to fix the request.
+        hint: String,
     },
-    /// No node has that name.
-    #[error("no node of the cluster is called {name:?}; there are {}", known.join(", "))]
-    UnknownNode {
-        /// The name.
-        name: String,
-        /// Those that there are.
-        known: Vec<String>,
-    },
-    /// It cannot be done as things are.
+    #[error("the cluster has no node named {name:?}; its nodes are {}", known.join(", "))]
+    UnknownNode { name: String, known: Vec<String> },
+    /// The cluster's current state does not allow the change.
     #[error("{0}")]
     Refused(String),
-    /// Nobody can decide it at the moment.
+    /// The change cannot be committed right now, for example because there is no meta leader.
     #[error("{0}")]
-    Undecided(String),
-    /// It may have been done.
+    Unavailable(String),
+    /// The change may or may not have been committed.
     #[error("{0}")]
-    Unknown(String),
+    UnknownOutcome(String),
 }
 
-pub(super) type Done<T = ()> = Result<T, AdminError>;
+pub(super) type AdminResult<T = ()> = Result<T, AdminError>;
 
 impl Cluster {
-    /// How the cluster is.
-    pub(crate) async fn status(&self) -> Done<admin::ClusterStatus> {
+    pub(crate) async fn status(&self) -> AdminResult<admin::ClusterStatus> {
         let status = self.member.status().await;
-        let status = status.map_err(|error| AdminError::Undecided(error.to_string()))?;
-        Ok(status::shown(status, self.member.disk_space().is_full()))
+        let status = status.map_err(|error| AdminError::Unavailable(error.to_string()))?;
+        Ok(status::to_admin_status(
+            status,
+            self.member.disk_space().is_full(),
+        ))
     }
 
-    /// A token with which one node can join.
-    pub(crate) async fn join_token(&self, asked: admin::NewJoinToken) -> Done<admin::JoinToken> {
-        let lifetime = match &asked.lifetime {
-            None => TOKEN_LIFETIME,
-            Some(text) => duration("lifetime", text, "write a duration up to 168h, as in 30m or 12h")?,
+    /// Creates a single-use join token.
+    pub(crate) async fn join_token(&self, request: admin::NewJoinToken) -> AdminResult<admin::JoinToken> {
+        let lifetime = match &request.lifetime {
+            None => DEFAULT_TOKEN_LIFETIME,
+            Some(text) => parse_duration(
+                "lifetime",
+                text,
+                "use a duration of up to 168h, such as 30m or 12h",
+            )?,
         };
         let expires = SystemTime::now().checked_add(lifetime);
         let expires = expires.and_then(|expires| Timestamp::try_from(expires).ok());
-        let made = self.member.create_join_token(lifetime).await;
-        let (token, maker) = made.map_err(|error| match error {
+        let created = self.member.create_join_token(lifetime).await;
+        let (token, issuer) = created.map_err(|error| match error {
             TokenError::NotCreated(reason) => AdminError::Refused(reason),
             error => {
-                tracing::error!(%error, "no token to join with can be made");
-                AdminError::Undecided("the token cannot be kept; the server's log says why".to_owned())
+                tracing::error!(%error, "Failed to create a join token");
+                AdminError::Unavailable(
+                    "cannot store the join token; see the server log for details".to_owned(),
+                )
             }
         })?;
         let meta = self.meta()?;
@@ -86,11 +84,11 @@ impl Cluster {
             let record = meta.nodes().get(node)?;
             record.attributes.get(pliantdb_cluster_member::ADDRESS).cloned()
         };
-        // The one that knows the token comes first.
-        let others = meta.nodes().keys().filter(|node| **node != maker);
+        // List the node that issued the token first.
+        let others = meta.nodes().keys().filter(|node| **node != issuer);
         Ok(admin::JoinToken {
             token: token.reveal(),
-            seeds: [&maker].into_iter().chain(others).filter_map(address).collect(),
+            seeds: [&issuer].into_iter().chain(others).filter_map(address).collect(),
             expires: expires
                 .unwrap_or(Timestamp::MAX)
                 .round(jiff::Unit::Second)
@@ -99,64 +97,66 @@ impl Cluster {
         })
     }
 
-    /// Lets a node hold data no longer, or again.
-    pub(crate) async fn drain(&self, name: &str, is_draining: bool) -> Done {
+    /// Starts or cancels draining a node.
+    pub(crate) async fn drain(&self, name: &str, is_draining: bool) -> AdminResult {
         let node = self.node(name)?;
         self.change(MetaCommand::SetDraining { node, is_draining })
             .await?;
         Ok(())
     }
 
-    /// Takes a node out of the cluster: one that holds nothing any more, or one that is lost with what it holds.
-    pub(crate) async fn remove(&self, name: &str, is_lost: bool) -> Done {
+    /// Removes a drained node, or a lost node together with its replicas.
+    pub(crate) async fn remove(&self, name: &str, is_lost: bool) -> AdminResult {
         let node = self.node(name)?;
         self.change(MetaCommand::RemoveNode { node, is_lost }).await?;
         Ok(())
     }
 
-    /// Brings the cluster into a mode, or back into that of before.
-    pub(crate) async fn set_mode(&self, wanted: admin::DesiredMode) -> Done<admin::StartedSwitch> {
+    /// Starts a mode switch, or aborts the open switch if the requested mode is the current one.
+    pub(crate) async fn set_mode(&self, request: admin::DesiredMode) -> AdminResult<admin::StartedSwitch> {
         let meta = self.meta()?;
-        let to = match (wanted.mode, wanted.leader) {
+        let to = match (request.mode, request.leader) {
             (admin::Mode::Quorum, None) => Mode::Quorum,
             (admin::Mode::Quorum, Some(leader)) => {
-                let right = "in quorum mode no node leads alone: leave the leader out".to_owned();
-                return Err(invalid("leader", &leader, right));
+                let hint = "quorum mode has no single leader: omit the leader".to_owned();
+                return Err(invalid("leader", &leader, hint));
             }
             (admin::Mode::OneLeader, Some(leader)) => Mode::OneLeader {
-                leader: named(&meta, &leader)?,
+                leader: find_node(&meta, &leader)?,
             },
             (admin::Mode::OneLeader, None) => Mode::OneLeader {
-                leader: leader_by_default(&meta),
+                leader: default_leader(&meta),
             },
         };
         match meta.switch() {
-            Some(switch) if !switch.is_aborting && switch.to == to => Ok(begun(&meta)),
-            Some(switch) if switch.is_aborting && meta.mode() == to => Ok(begun(&meta)),
+            Some(switch) if !switch.is_aborting && switch.to == to => Ok(open_switch(&meta)),
+            Some(switch) if switch.is_aborting && meta.mode() == to => Ok(open_switch(&meta)),
             Some(switch) if meta.mode() == to => {
                 let abort = MetaCommand::AbortSwitch { switch: switch.id };
                 self.change(abort).await?;
-                Ok(begun(&meta))
+                Ok(open_switch(&meta))
             }
-            None if meta.mode() == to => Ok(begun(&meta)),
-            // The node that decides may know better.
-            _ if matches!(to, Mode::Quorum) == matches!(meta.mode(), Mode::Quorum) => self.begin(to).await,
+            None if meta.mode() == to => Ok(open_switch(&meta)),
+            // Only the leader changes, or the local state is stale: let the meta leader decide.
+            _ if matches!(to, Mode::Quorum) == matches!(meta.mode(), Mode::Quorum) => {
+                self.start_switch(to).await
+            }
             _ => {
                 let status = self.member.status().await;
-                let status = status.map_err(|error| AdminError::Undecided(error.to_string()))?;
-                refuse_without(&gone(&status))?;
+                let status = status.map_err(|error| AdminError::Unavailable(error.to_string()))?;
+                require_reachable(&unreachable_nodes(&status))?;
                 if to == Mode::Quorum {
                     self.refuse_full_disks(&status).await?;
                 }
-                self.begin(to).await
+                self.start_switch(to).await
             }
         }
     }
 
-    /// Any node that stays may come to vote and to lead, and one whose disk is full would refuse what is written.
-    async fn refuse_full_disks(&self, status: &Status) -> Done {
-        let staying = status.nodes.iter().filter(|node| node.state == NodeState::Active);
-        let asking: Vec<_> = staying
+    /// In quorum mode any active node may become a voter or leader, and one with a full disk would reject writes.
+    async fn refuse_full_disks(&self, status: &Status) -> AdminResult {
+        let active = status.nodes.iter().filter(|node| node.state == NodeState::Active);
+        let probes: Vec<_> = active
             .map(|node| async {
                 self.member
                     .is_disk_full(node.node)
@@ -164,137 +164,142 @@ impl Cluster {
                     .then_some(node.name.as_str())
             })
             .collect();
-        let full: Vec<_> = join_all(asking).await.into_iter().flatten().collect();
+        let full: Vec<_> = join_all(probes).await.into_iter().flatten().collect();
         match full.is_empty() {
             true => Ok(()),
             false => Err(AdminError::Refused(format!(
-                "a quorum begins when every node takes writes, and the disk of {} is too full: make room there, or drain it",
+                "cannot switch to quorum mode because the disk of {} is nearly full: free up space, or drain the node",
                 full.join(", ")
             ))),
         }
     }
 
-    /// Lets another node lead.
-    pub(crate) async fn promote(&self, asked: admin::Promotion) -> Done<admin::StartedSwitch> {
+    /// Promotes a node to leader, by a planned switch or a forced failover.
+    pub(crate) async fn promote(&self, request: admin::Promotion) -> AdminResult<admin::StartedSwitch> {
         let meta = self.meta()?;
-        let node = asked.node.as_deref().map(|name| named(&meta, name)).transpose()?;
+        let node = request
+            .node
+            .as_deref()
+            .map(|name| find_node(&meta, name))
+            .transpose()?;
         let is_quorum = meta.mode() == Mode::Quorum;
-        match (asked.force, node) {
-            (_, Some(_)) if is_quorum && !(asked.force && asked.alone) => Err(AdminError::Refused(
-                "in quorum mode no node leads alone; set the mode to OneLeader for that. To let databases go on of which most \
-                 voters are gone for good, force without naming a node"
+        match (request.force, node) {
+            (_, Some(_)) if is_quorum && !(request.force && request.alone) => Err(AdminError::Refused(
+                "quorum mode has no single leader; to choose one, set the mode to OneLeader. To recover \
+                 databases that have permanently lost a majority of their voters, force without naming a \
+                 node"
                     .to_owned(),
             )),
-            (false, None) => Err(invalid("node", "", "name the node that is to lead".to_owned())),
-            (false, Some(_)) if asked.old_leader_is_gone || asked.accept_split_brain || asked.alone => {
-                let right = "oldLeaderIsGone, acceptSplitBrain and alone are for a promotion by force".to_owned();
-                Err(invalid("force", "false", right))
+            (false, None) => Err(invalid("node", "", "name the node to promote".to_owned())),
+            (false, Some(_)) if request.old_leader_is_gone || request.accept_split_brain || request.alone => {
+                let hint = "oldLeaderIsGone, acceptSplitBrain and alone require force".to_owned();
+                Err(invalid("force", "false", hint))
             }
             (false, Some(leader)) => {
                 let to = Mode::OneLeader { leader };
-                let is_on_its_way = meta.switch().is_some_and(|switch| switch.to == to && !switch.is_aborting);
-                match is_on_its_way || (meta.switch().is_none() && meta.mode() == to) {
-                    true => Ok(begun(&meta)),
-                    false => self.begin(to).await,
+                let is_in_progress = meta
+                    .switch()
+                    .is_some_and(|switch| switch.to == to && !switch.is_aborting);
+                match is_in_progress || (meta.switch().is_none() && meta.mode() == to) {
+                    true => Ok(open_switch(&meta)),
+                    false => self.start_switch(to).await,
                 }
             }
             (true, None) if !is_quorum => {
-                let right = "name the node that is to lead".to_owned();
-                Err(invalid("node", "", right))
+                let hint = "name the node to promote".to_owned();
+                Err(invalid("node", "", hint))
             }
-            (true, node) => self.force(&asked, node, &meta).await,
+            (true, node) => self.force(&request, node, &meta).await,
         }
     }
 
     async fn force(
         &self,
-        asked: &admin::Promotion,
+        request: &admin::Promotion,
         node: Option<NodeId>,
         meta: &Meta,
-    ) -> Done<admin::StartedSwitch> {
-        let consent = match (asked.old_leader_is_gone, asked.accept_split_brain) {
+    ) -> AdminResult<admin::StartedSwitch> {
+        let consent = match (request.old_leader_is_gone, request.accept_split_brain) {
             (true, false) => Consent::ProcessGone,
             (false, true) => Consent::AcceptSplitBrain,
             (true, true) | (false, false) => {
-                let right = "to force, say either oldLeaderIsGone (its process has ended, and is kept from starting until the \
-                             promotion has ended) or acceptSplitBrain (it may go on acknowledging writes that are lost)";
-                let value = match asked.old_leader_is_gone {
+                let hint = "force requires exactly one of oldLeaderIsGone (the old leader's process has stopped and \
+                     cannot restart until the promotion completes) and acceptSplitBrain (the old leader may \
+                     keep acknowledging writes, which will be lost)";
+                let value = match request.old_leader_is_gone {
                     true => "both",
                     false => "neither",
                 };
-                return Err(invalid("force", value, right.to_owned()));
+                return Err(invalid("force", value, hint.to_owned()));
             }
         };
-        let outcome = match asked.alone {
+        let outcome = match request.alone {
             false => self.member.force_failover(node, consent).await,
             true if node.is_some() && node != self.member.node() => {
-                let right = "a node goes on alone when it is asked itself: ask it".to_owned();
-                let name = asked.node.as_deref().unwrap_or_default();
-                return Err(invalid("node", name, right));
+                let hint = "with alone, send the request directly to the node to promote".to_owned();
+                let name = request.node.as_deref().unwrap_or_default();
+                return Err(invalid("node", name, hint));
             }
             true => self.member.unsafe_recover(consent).await,
         };
         outcome.map_err(|error| match from_change(error, meta) {
-            AdminError::Undecided(reason) if !asked.alone => AdminError::Undecided(format!(
-                "{reason}. If most of those that decide are gone for good, a node goes on alone: ask it itself, with alone"
+            AdminError::Unavailable(reason) if !request.alone => AdminError::Unavailable(format!(
+                "{reason}. If a majority of the meta group is permanently lost, send this request to a \
+                 surviving node with `alone: true`"
             )),
             error => error,
         })?;
-        if let Some(own) = self
+        if let Some(local) = self
             .member
             .node()
-            .filter(|own| asked.alone && lacks_databases(meta, *own))
+            .filter(|local| request.alone && lacks_databases(meta, *local))
         {
-            self.recover_remote_databases(own, consent).await;
+            self.recover_remote_databases(local, consent).await;
         }
         Ok(admin::StartedSwitch { switch: None })
     }
 
     /// After the meta group was recovered on this node, recovers the databases that only other surviving nodes hold.
-    async fn recover_remote_databases(&self, own: NodeId, consent: Consent) {
-        tokio::time::sleep(SURVIVORS_REJOIN).await;
+    async fn recover_remote_databases(&self, local: NodeId, consent: Consent) {
+        tokio::time::sleep(REJOIN_WAIT).await;
         // This is refused if those databases still have a majority, or if none of their replicas is reachable.
-        if let Err(error) = self.member.force_failover(Some(own), consent).await {
+        if let Err(error) = self.member.force_failover(Some(local), consent).await {
             tracing::warn!(%error, "No database on another node was forced");
         }
     }
 
-    /// Sets what happens when the leader is gone.
-    pub(crate) async fn set_failover(&self, wanted: admin::Failover) -> Done {
-        let right = "write a duration from 3s to 24h, as in 30s";
-        let failover = match (wanted.policy, wanted.delay.as_deref()) {
+    /// Sets the failover policy of one-leader mode.
+    pub(crate) async fn set_failover(&self, request: admin::Failover) -> AdminResult {
+        let hint = "use a duration from 3s to 24h, such as 30s";
+        let failover = match (request.policy, request.delay.as_deref()) {
             (admin::FailoverPolicy::Manual, None) => Failover::Manual,
             (admin::FailoverPolicy::Manual, Some(delay)) => {
-                let right = "a delay is for the policy Automatic: leave it out".to_owned();
-                return Err(invalid("delay", delay, right));
+                let hint = "a delay only applies to the policy Automatic: omit it".to_owned();
+                return Err(invalid("delay", delay, hint));
             }
             (admin::FailoverPolicy::Automatic, None) => {
-                return Err(invalid(
-                    "delay",
-                    "",
-                    format!("with the policy Automatic, {right}"),
-                ));
+                return Err(invalid("delay", "", format!("with the policy Automatic, {hint}")));
             }
             (admin::FailoverPolicy::Automatic, Some(delay)) => Failover::Automatic {
-                delay: duration("delay", delay, right)?,
+                delay: parse_duration("delay", delay, hint)?,
             },
         };
         self.change(MetaCommand::SetFailover(failover)).await?;
         Ok(())
     }
 
-    /// Sets on how many nodes the data is in quorum mode.
-    pub(crate) async fn set_replication_factor(&self, wanted: admin::ReplicationFactor) -> Done {
-        let factor = wanted.replication_factor;
+    /// Sets the number of replicas per database in quorum mode.
+    pub(crate) async fn set_replication_factor(&self, request: admin::ReplicationFactor) -> AdminResult {
+        let factor = request.replication_factor;
         if ![3, 5, 7].contains(&factor) {
-            let right = "choose 3, 5 or 7".to_owned();
-            return Err(invalid("replicationFactor", &factor.to_string(), right));
+            let hint = "choose 3, 5 or 7".to_owned();
+            return Err(invalid("replicationFactor", &factor.to_string(), hint));
         }
         self.change(MetaCommand::SetReplicationFactor(factor)).await?;
         Ok(())
     }
 
-    async fn begin(&self, to: Mode) -> Done<admin::StartedSwitch> {
+    async fn start_switch(&self, to: Mode) -> AdminResult<admin::StartedSwitch> {
         match self.change(MetaCommand::Switch { to }).await? {
             MetaOutcome::Switch(id) => Ok(admin::StartedSwitch {
                 switch: Some(id.get()),
@@ -305,20 +310,20 @@ impl Cluster {
         }
     }
 
-    async fn change(&self, command: MetaCommand) -> Done<MetaOutcome> {
+    async fn change(&self, command: MetaCommand) -> AdminResult<MetaOutcome> {
         let meta = self.meta()?;
         let changed = self.member.change(command).await;
         changed.map_err(|error| from_change(error, &meta))
     }
 
-    pub(super) fn meta(&self) -> Done<Arc<Meta>> {
-        let not_yet = || AdminError::Undecided("this node is not yet part of a cluster".to_owned());
+    pub(super) fn meta(&self) -> AdminResult<Arc<Meta>> {
+        let not_yet = || AdminError::Unavailable("this node is not yet part of a cluster".to_owned());
         self.member.meta().ok_or_else(not_yet)
     }
 
-    pub(super) fn node(&self, name: &str) -> Done<NodeId> {
+    pub(super) fn node(&self, name: &str) -> AdminResult<NodeId> {
         let meta = self.meta()?;
-        named(&meta, name)
+        find_node(&meta, name)
     }
 }
 
@@ -327,39 +332,39 @@ fn lacks_databases(meta: &Meta, node: NodeId) -> bool {
     meta.mode() == Mode::Quorum && databases.any(|record| !record.voters.contains(&node))
 }
 
-/// The nodes that are not likely to be back in a moment.
-fn gone(status: &Status) -> Vec<&str> {
-    let is_gone = |node: &&NodeStatus| node.silent.is_some_and(|silent| silent > GONE_AFTER);
-    let gone = status.nodes.iter().filter(is_gone);
-    gone.map(|node| node.name.as_str()).collect()
+/// The nodes that have been unreachable for longer than [`GONE_AFTER`].
+fn unreachable_nodes(status: &Status) -> Vec<&str> {
+    let is_unreachable = |node: &&NodeStatus| node.silent.is_some_and(|silent| silent > GONE_AFTER);
+    let unreachable = status.nodes.iter().filter(is_unreachable);
+    unreachable.map(|node| node.name.as_str()).collect()
 }
 
-/// A change of the mode waits for nodes that vote, and with it all that comes next: so it begins when all are there.
-fn refuse_without(gone: &[&str]) -> Done {
-    match gone {
+/// A mode switch waits for all voters and blocks later changes, so it only starts if every node is reachable.
+fn require_reachable(unreachable: &[&str]) -> AdminResult {
+    match unreachable {
         [] => Ok(()),
-        gone => Err(AdminError::Refused(format!(
-            "the mode changes when every node is there, and {} was not heard for a while: start it, or remove it as lost",
-            gone.join(", ")
+        unreachable => Err(AdminError::Refused(format!(
+            "cannot switch modes while {} is unreachable: start the node, or remove it as lost",
+            unreachable.join(", ")
         ))),
     }
 }
 
-fn begun(meta: &Meta) -> admin::StartedSwitch {
+fn open_switch(meta: &Meta) -> admin::StartedSwitch {
     admin::StartedSwitch {
         switch: meta.switch().map(|switch| switch.id.get()),
     }
 }
 
-/// Who leads when it is not said: who does, or who decides about the cluster.
-fn leader_by_default(meta: &Meta) -> NodeId {
+/// The current leader in one-leader mode, otherwise the meta leader.
+fn default_leader(meta: &Meta) -> NodeId {
     match meta.mode() {
         Mode::OneLeader { leader } => leader,
         Mode::Quorum => meta.group(META).map_or(NodeId::FIRST, |group| group.leader),
     }
 }
 
-fn named(meta: &Meta, name: &str) -> Done<NodeId> {
+fn find_node(meta: &Meta, name: &str) -> AdminResult<NodeId> {
     let mut nodes = meta.nodes().iter();
     let found = nodes.find(|(_, record)| record.name == name);
     found
@@ -370,31 +375,31 @@ fn named(meta: &Meta, name: &str) -> Done<NodeId> {
         })
 }
 
-pub(super) fn invalid(field: &'static str, value: &str, right: String) -> AdminError {
+pub(super) fn invalid(field: &'static str, value: &str, hint: String) -> AdminError {
     AdminError::Invalid {
         field,
         value: value.to_owned(),
-        right,
+        hint,
     }
 }
 
-fn duration(field: &'static str, text: &str, right: &str) -> Done<Duration> {
+fn parse_duration(field: &'static str, text: &str, hint: &str) -> AdminResult<Duration> {
     let parsed = text.parse::<SignedDuration>().ok();
     let parsed = parsed.and_then(|duration| Duration::try_from(duration).ok());
     let parsed = parsed.filter(|duration| !duration.is_zero());
-    parsed.ok_or_else(|| invalid(field, text, right.to_owned()))
+    parsed.ok_or_else(|| invalid(field, text, hint.to_owned()))
 }
 
 pub(super) fn from_change(error: ChangeError, meta: &Meta) -> AdminError {
     let text = with_names(&error, meta);
     match error {
         ChangeError::Refused(_) | ChangeError::Rejected(_) => AdminError::Refused(text),
-        ChangeError::Unavailable(_) => AdminError::Undecided(text),
-        ChangeError::Unknown => AdminError::Unknown(text),
+        ChangeError::Unavailable(_) => AdminError::Unavailable(text),
+        ChangeError::Unknown => AdminError::UnknownOutcome(text),
     }
 }
 
-/// A text in which the numbers of nodes are followed by their names.
+/// Appends the node's name to each node id in a message.
 fn with_names(text: &impl fmt::Display, meta: &Meta) -> String {
     let text = text.to_string();
     let words = text.split(' ').map(|word| {
@@ -433,15 +438,15 @@ mod tests {
     }
 
     #[test]
-    fn nodes_are_known_by_name() {
+    fn resolves_and_displays_node_names() {
         let meta = meta();
-        assert_eq!(named(&meta, "db-1"), Ok(NodeId::FIRST));
-        let unknown = named(&meta, "db-2").unwrap_err().to_string();
+        assert_eq!(find_node(&meta, "db-1"), Ok(NodeId::FIRST));
+        let unknown = find_node(&meta, "db-2").unwrap_err().to_string();
         assert!(
             unknown.contains("\"db-2\"") && unknown.ends_with("there are db-1"),
             "{unknown}"
         );
-        let told = with_names(&"node n1 still leads; n11, and n1; go on", &meta);
-        assert_eq!(told, "node n1 (db-1) still leads; n11, and n1 (db-1); go on");
+        let message = with_names(&"node n1 still leads; n11, and n1; go on", &meta);
+        assert_eq!(message, "node n1 (db-1) still leads; n11, and n1 (db-1); go on");
     }
 }

@@ -30,7 +30,7 @@ const MAX_LAG: u64 = 4_096;
 
 /// Why the leader keeps its databases.
 #[derive(Debug, thiserror::Error)]
-enum Failed {
+enum TransferError {
     #[error("no follower is reachable, healthy and caught up")]
     NoSuccessor,
     #[error("too little of shutdownTimeout is left for a switch; automatic failover will replace this node")]
@@ -52,13 +52,13 @@ impl Cluster {
         };
         let deadline = Instant::now() + budget;
         let result = timeout_at(deadline, transfer(member, own, deadline)).await;
-        if let Err(reason) = result.unwrap_or(Err(Failed::Timeout)) {
+        if let Err(reason) = result.unwrap_or(Err(TransferError::Timeout)) {
             tracing::warn!(%reason, "Leadership transfer failed; shutting down as the leader");
         }
     }
 }
 
-async fn transfer(member: &Member, own: NodeId, deadline: Instant) -> Result<(), Failed> {
+async fn transfer(member: &Member, own: NodeId, deadline: Instant) -> Result<(), TransferError> {
     let leading = Mode::OneLeader { leader: own };
     let needs_successor = |meta: &Meta| {
         let is_active = |node: &NodeId| {
@@ -75,7 +75,7 @@ async fn transfer(member: &Member, own: NodeId, deadline: Instant) -> Result<(),
             // An open switch to or from this node needs it to finish.
             search_deadline = Instant::now() + SEARCH_TIMEOUT;
         } else if meta.leased_leader().is_some() && Instant::now() + MIN_SWITCH_TIME > deadline {
-            return Err(Failed::TooLate);
+            return Err(TransferError::TooLate);
         } else {
             let followers = eligible_followers(member, &meta, own).await;
             if !followers.is_empty() {
@@ -84,7 +84,7 @@ async fn transfer(member: &Member, own: NodeId, deadline: Instant) -> Result<(),
             }
             match first_that_can_lead(member, &meta, followers).await {
                 Some(successor) => promote(member, successor).await?,
-                None if Instant::now() >= search_deadline => return Err(Failed::NoSuccessor),
+                None if Instant::now() >= search_deadline => return Err(TransferError::NoSuccessor),
                 None => {}
             }
         }
@@ -115,7 +115,8 @@ async fn eligible_followers(member: &Member, meta: &Meta, own: NodeId) -> Vec<No
 async fn first_that_can_lead(member: &Member, meta: &Meta, followers: Vec<NodeStatus>) -> Option<NodeStatus> {
     for follower in followers {
         let node = follower.node;
-        if meta.leased_leader().is_some() && !core_says(member, move |core| core.can_hold_lease(node)).await {
+        if meta.leased_leader().is_some() && !query_core(member, move |core| core.can_hold_lease(node)).await
+        {
             continue;
         }
         // The request also detects a node that crashed after its last report.
@@ -140,11 +141,11 @@ async fn is_available(member: &Member, node: NodeId) -> bool {
     let is_connected = peers
         .iter()
         .any(|peer| peer.node == node && peer.connected_to.is_some());
-    is_connected && core_says(member, move |core| !core.is_shutting_down(node)).await
+    is_connected && query_core(member, move |core| !core.is_shutting_down(node)).await
 }
 
 /// False if the node has stopped.
-async fn core_says(member: &Member, check: impl FnOnce(&Node<StateStore>) -> bool + Send + 'static) -> bool {
+async fn query_core(member: &Member, check: impl FnOnce(&Node<StateStore>) -> bool + Send + 'static) -> bool {
     let handle = member.handle().clone();
     matches!(
         tokio::task::spawn_blocking(move || handle.inspect(check)).await,
@@ -167,7 +168,7 @@ async fn has_stopped_reporting(member: &Member, node: NodeId) -> bool {
 }
 
 /// Runs one switch until it has finished, was refused or was aborted.
-async fn promote(member: &Member, successor: NodeStatus) -> Result<(), Failed> {
+async fn promote(member: &Member, successor: NodeStatus) -> Result<(), TransferError> {
     tracing::info!(to = successor.name, "Transferring leadership before shutdown");
     let to = Mode::OneLeader {
         leader: successor.node,
@@ -193,7 +194,7 @@ async fn promote(member: &Member, successor: NodeStatus) -> Result<(), Failed> {
         () = switch => Ok(()),
         () = successor_lost => {
             tracing::warn!(to = successor.name, "The successor became unavailable; aborting the switch");
-            timeout(ABORT_TIMEOUT, abort(member, to)).await.map_err(|_| Failed::Stuck)
+            timeout(ABORT_TIMEOUT, abort(member, to)).await.map_err(|_| TransferError::Stuck)
         }
     }
 }

@@ -1,9 +1,9 @@
 //! The node as a member of a cluster.
 
 mod changes;
-mod joining;
+mod join_token;
 mod leader_transfer;
-mod lost;
+mod lost_writes;
 mod placement;
 mod rebalance;
 mod status;
@@ -26,32 +26,32 @@ use pliantdb_storage::{Options as StorageOptions, StorageError};
 use tokio::sync::oneshot;
 
 pub(crate) use changes::AdminError;
-pub use joining::{JoinTokenError, VARIABLE as JOIN_TOKEN_VARIABLE};
+pub use join_token::{JoinTokenError, VARIABLE as JOIN_TOKEN_VARIABLE};
 pub use placement::{PlacementNode, PlacementRule, Suitability};
 
 use crate::access::Sessions;
 use crate::certificate::{self, Certificate};
-use crate::config::{Clustering, Forming, Host, NodeCertificate, Settings};
-use crate::databases::{Clustered, Foundation};
+use crate::config::{BootstrapMode, Clustering, Host, NodeCertificate, Settings};
+use crate::databases::{Clustered, ReplicaContext};
 use crate::encryption::{self, KeyError};
 use crate::executor::Executor;
 use crate::schemas::Schemas;
-use crate::starting::{Stage, Starting};
+use crate::startup_progress::{Stage, StartupProgress};
 
-/// For how long certificates are good that nodes get from the cluster's own authority.
+/// The lifetime of node certificates issued by the cluster's built-in CA.
 const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(90 * 24 * 60 * 60);
 
-/// The attribute of a node that says where clients reach it by HTTP.
+/// Node attribute: the HTTP URL for clients.
 pub(crate) const HTTP: &str = "http";
-/// That says where clients reach it by QUIC.
+/// Node attribute: the QUIC address for clients.
 pub(crate) const QUIC: &str = "quic";
-/// That says what they know its certificate by, if it has made that itself.
+/// Node attribute: the fingerprint of the self-signed certificate that clients see.
 pub(crate) const FINGERPRINT: &str = "fingerprint";
-/// The version that it runs.
+/// Node attribute: the server version.
 const VERSION: &str = "version";
-/// What the schemas are known by whose code it has.
+/// Node attribute: the fingerprint of the registered schemas.
 pub(crate) const SCHEMAS: &str = "schemas";
-/// That says that it encrypts what it stores.
+/// Node attribute: set if the node encrypts data at rest.
 pub(crate) const ENCRYPTED: &str = "encrypted";
 /// The attributes that a node sets itself.
 const INTERNAL_ATTRIBUTES: [&str; 9] = [
@@ -66,70 +66,63 @@ const INTERNAL_ATTRIBUTES: [&str; 9] = [
     VERSION,
 ];
 
-/// What a program that embeds the server has chosen for its node.
+/// Options set by the program that embeds the server.
 #[derive(Clone, Default)]
 pub(crate) struct MemberOptions {
     pub(crate) placement_rule: Option<Arc<dyn PlacementRule>>,
     pub(crate) max_apply_version: Option<u16>,
 }
 
-/// Why the node cannot be a member of a cluster.
+/// The node cannot start as a cluster member.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
-    /// What it is to join with cannot be used.
+    /// The join token cannot be used.
     #[error(transparent)]
     Token(#[from] JoinTokenError),
-    /// It cannot start.
+    /// The member failed to start.
     #[error(transparent)]
     Start(#[from] StartError),
-    /// It has no master key where there should be one.
+    /// The master key cannot be loaded.
     #[error(transparent)]
     Key(#[from] KeyError),
-    /// It has stopped at once.
+    /// The member failed immediately after starting.
     #[error(transparent)]
     Failed(#[from] Failure),
 }
 
-/// Where a node serves its clients.
 #[derive(Debug, Clone)]
-pub(crate) struct Doors {
-    /// HTTP, where the server serves it itself, and whether by TLS.
+pub(crate) struct ClientEndpoints {
+    /// The HTTP address and whether it uses TLS. `None` if an embedding program serves HTTP.
     pub(crate) http: Option<(SocketAddr, bool)>,
-    /// QUIC.
     pub(crate) quic: SocketAddr,
-    /// The SHA-256 of the certificate for clients, if the node has made it itself.
+    /// The SHA-256 of the client-facing certificate, if it is self-signed.
     pub(crate) fingerprint: Option<String>,
 }
 
-/// What the databases of a cluster are served with.
-pub(crate) struct Serving {
-    /// Who answers custom APIs, and for how long changes are kept.
+/// The dependencies for serving a cluster's databases.
+pub(crate) struct Dependencies {
+    /// The custom API handlers and the change retention.
     pub(crate) options: StorageOptions,
     pub(crate) member_options: MemberOptions,
-    /// The schemas whose code is here.
     pub(crate) schemas: Arc<Schemas>,
     pub(crate) executor: Arc<Executor>,
-    /// Who has logged in.
     pub(crate) sessions: Arc<Sessions>,
-    /// What the two stores take.
+    /// The memory budget of the log store and the state store.
     pub(crate) memory: MemoryPlan,
-    /// Is told when the node cannot go on.
+    /// Notified if the node fails permanently.
     pub(crate) failure: oneshot::Sender<StorageError>,
-    /// Knows how far the start is, and is told how the node becomes part of a cluster.
-    pub(crate) starting: Arc<Starting>,
+    /// Reports startup progress and delivers the bootstrap instruction.
+    pub(crate) startup: Arc<StartupProgress>,
 }
 
-/// Opens the data directory as that of a member, and gives the databases of its cluster when it is part of one.
-///
-/// # Errors
-/// [`ClusterError`].
+/// Opens the data directory as a cluster member. Returns the databases once the node belongs to a cluster.
 pub(crate) async fn open(
     settings: &Settings,
     clustering: &Clustering,
-    doors: &Doors,
-    serving: Serving,
+    endpoints: &ClientEndpoints,
+    dependencies: Dependencies,
 ) -> Result<Arc<Clustered>, ClusterError> {
-    let Serving {
+    let Dependencies {
         options,
         member_options,
         schemas,
@@ -137,28 +130,28 @@ pub(crate) async fn open(
         sessions,
         memory,
         failure,
-        starting,
-    } = serving;
-    let foundation = Foundation::new(options.apis, schemas);
+        startup,
+    } = dependencies;
+    let context = ReplicaContext::new(options.apis, schemas);
     let cluster = Cluster::start(
         settings,
         clustering,
-        doors,
+        endpoints,
         memory,
-        &foundation,
-        &starting,
+        &context,
+        &startup,
         member_options,
     )
     .await?;
     let cluster = Arc::new(cluster);
     tokio::spawn(Cluster::refresh_placements(Arc::downgrade(&cluster)));
     let nodes_address = cluster.member().network().local_address();
-    tracing::info!(%nodes_address, name = clustering.name, "listening to other nodes");
+    tracing::info!(%nodes_address, name = clustering.name, "Listening for other nodes");
     let retention = options
         .change_retention
         .unwrap_or(pliantdb_storage::CHANGE_RETENTION);
     let clustered = Clustered::start(
-        foundation,
+        context,
         cluster,
         executor,
         sessions,
@@ -170,7 +163,7 @@ pub(crate) async fn open(
     Ok(clustered)
 }
 
-/// The node as a member of a cluster, until it is stopped.
+/// A running cluster member.
 pub(crate) struct Cluster {
     member: Arc<Member>,
     is_encrypted: bool,
@@ -178,15 +171,15 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Opens the data directory as that of a member, founds a cluster or joins one. A node that is to be told which waits for
-    /// that here, and a joiner without a certificate until a node gives it one. The two stores take what `memory` says.
+    /// Opens the data directory and bootstraps or joins a cluster. Waits for the bootstrap instruction if one is
+    /// required. A joining node also waits until it is issued a certificate.
     pub(crate) async fn start(
         settings: &Settings,
         clustering: &Clustering,
-        doors: &Doors,
+        endpoints: &ClientEndpoints,
         memory: MemoryPlan,
-        foundation: &Foundation,
-        starting: &Starting,
+        context: &ReplicaContext,
+        startup: &StartupProgress,
         member_options: MemberOptions,
     ) -> Result<Self, ClusterError> {
         let certificates = match &clustering.certificate {
@@ -203,11 +196,11 @@ impl Cluster {
                 authority: authority.clone(),
             }),
         };
-        let mut attributes = attributes(clustering, doors);
+        let mut attributes = attributes(clustering, endpoints);
         attributes.extend(
-            foundation
-                .schemas()
-                .map(|known_by| (SCHEMAS.to_owned(), known_by)),
+            context
+                .schemas_fingerprint()
+                .map(|fingerprint| (SCHEMAS.to_owned(), fingerprint)),
         );
         let encryption = encryption::master_key(settings.master_key_file.as_deref())?;
         let is_encrypted = encryption.is_some();
@@ -219,18 +212,18 @@ impl Cluster {
             name: clustering.name.clone(),
             attributes,
             listen: clustering.listen,
-            // The port may be any free one, which is known when it listens.
+            // With port 0, the actual port is only known after binding.
             advertise: match clustering.listen.port() {
                 0 => None,
                 port => Some(clustering.advertise.with_port(port)),
             },
-            startup: formation(settings, clustering)?,
+            startup: initial_bootstrap(settings, clustering)?,
             certificates,
             memory,
             min_free_space: settings.min_free_space,
             encryption,
-            watch: foundation.watch(),
-            services: Some(foundation.services()),
+            watch: context.watch(),
+            services: Some(context.services()),
             timing: Timing::default(),
             limits: Limits {
                 max_apply_version: member_options.max_apply_version.unwrap_or(u16::MAX),
@@ -239,7 +232,7 @@ impl Cluster {
         };
         let mut opening = PendingMember::open(options).await?;
         if !opening.is_member() {
-            form(&mut opening, &clustering.forming, starting).await;
+            resolve_bootstrap(&mut opening, &clustering.forming, startup).await;
         }
         Ok(Self {
             member: Arc::new(opening.start().await?),
@@ -248,18 +241,17 @@ impl Cluster {
         })
     }
 
-    /// Says so when others encrypt what they store and this node does not: each needs a master key of its own.
-    pub(crate) fn compare_encryption(&self, meta: &Meta) {
+    /// Warns if other nodes encrypt their data and this node does not. Each node needs its own master key.
+    pub(crate) fn warn_if_unencrypted(&self, meta: &Meta) {
         let mut nodes = meta.nodes().values();
         if !self.is_encrypted && nodes.any(|node| node.attributes.contains_key(ENCRYPTED)) {
             tracing::warn!(
-                "other nodes encrypt what they store, and this one does not: to change that remove it, and let it join again with \
-                 a new directory and a master key"
+                "Other nodes encrypt data at rest, but this node does not. To enable encryption, remove the \
+                 node and rejoin it with an empty data directory and a master key"
             );
         }
     }
 
-    /// The member.
     pub(crate) fn member(&self) -> &Member {
         &self.member
     }
@@ -268,31 +260,28 @@ impl Cluster {
         Arc::clone(&self.member)
     }
 
-    /// Tells the others what the node's certificate for clients is known by, when that changes, for ever.
-    pub(crate) async fn follow_certificate(self: Arc<Self>, certificate: Certificate) {
+    /// Publishes the fingerprint of the client-facing certificate whenever it changes. Never returns.
+    pub(crate) async fn publish_fingerprint(self: Arc<Self>, certificate: Certificate) {
         loop {
-            tokio::time::sleep(certificate::INTERVAL).await;
+            tokio::time::sleep(certificate::RELOAD_INTERVAL).await;
             self.member.set_attribute(FINGERPRINT, certificate.fingerprint());
         }
     }
 
-    /// Says goodbye to the other nodes, and stops.
-    ///
-    /// # Errors
-    /// [`Failure`], when the node had stopped by itself before.
+    /// Announces the shutdown to the other nodes and stops. Returns the [`Failure`] if the node had already failed.
     pub(crate) async fn stop(&self) -> Result<(), Failure> {
         self.member.stop().await
     }
 }
 
-fn formation(settings: &Settings, clustering: &Clustering) -> Result<Startup, ClusterError> {
-    let Forming::Join(seeds) = &clustering.forming else {
+fn initial_bootstrap(settings: &Settings, clustering: &Clustering) -> Result<Startup, ClusterError> {
+    let BootstrapMode::Join(seeds) = &clustering.forming else {
         return Ok(Startup::Bootstrap {
             cluster: clustering.cluster.clone(),
         });
     };
     let token = match &clustering.certificate {
-        NodeCertificate::Own { token_file } => joining::token(&settings.data, token_file.as_deref())?,
+        NodeCertificate::Own { token_file } => join_token::load(&settings.data, token_file.as_deref())?,
         NodeCertificate::Files { .. } => None,
     };
     Ok(Startup::Join {
@@ -301,22 +290,28 @@ fn formation(settings: &Settings, clustering: &Clustering) -> Result<Startup, Cl
     })
 }
 
-/// Tells how far the start is of a node that is part of no cluster, and waits until it is known how it becomes part of one.
-async fn form(opening: &mut PendingMember, forming: &Forming, starting: &Starting) {
-    match forming {
-        Forming::Found => {}
-        Forming::Join(seeds) => starting.enter(Stage::Forming(admin::Bootstrap::Join(seeds.clone()))),
-        Forming::Await => match starting.formation(opening.has_standalone_data()).await {
+/// Reports the startup stage of a node that is not yet a member, and waits for its bootstrap instruction if required.
+async fn resolve_bootstrap(
+    opening: &mut PendingMember,
+    bootstrap: &BootstrapMode,
+    startup: &StartupProgress,
+) {
+    match bootstrap {
+        BootstrapMode::Found => {}
+        BootstrapMode::Join(seeds) => {
+            startup.enter(Stage::Bootstrapping(admin::Bootstrap::Join(seeds.clone())))
+        }
+        BootstrapMode::Await => match startup.wait_for_instruction(opening.has_standalone_data()).await {
             admin::Bootstrap::Found => {}
             admin::Bootstrap::Join(seeds) => opening.set_startup(Startup::Join { seeds, token: None }),
         },
     }
 }
 
-/// What the other nodes and clients are told of the node, besides its address for nodes.
-fn attributes(clustering: &Clustering, doors: &Doors) -> BTreeMap<String, String> {
-    let at = |address: SocketAddr| {
-        // What only this machine can reach has no other name.
+/// The attributes that the node publishes to other nodes and clients, apart from its peer address.
+fn attributes(clustering: &Clustering, endpoints: &ClientEndpoints) -> BTreeMap<String, String> {
+    let advertised = |address: SocketAddr| {
+        // A loopback listener is not reachable under the advertised name.
         let host = match address.ip().is_loopback() {
             true => Host::from(address.ip()),
             false => clustering.advertise.clone(),
@@ -324,15 +319,15 @@ fn attributes(clustering: &Clustering, doors: &Doors) -> BTreeMap<String, String
         host.with_port(address.port())
     };
     let mut attributes = clustering.attributes.clone();
-    if let Some((address, is_tls)) = doors.http {
+    if let Some((address, is_tls)) = endpoints.http {
         let scheme = if is_tls { "https" } else { "http" };
-        attributes.insert(HTTP.to_owned(), format!("{scheme}://{}", at(address)));
+        attributes.insert(HTTP.to_owned(), format!("{scheme}://{}", advertised(address)));
     }
-    attributes.insert(QUIC.to_owned(), at(doors.quic));
-    if let Some(fingerprint) = &doors.fingerprint {
+    attributes.insert(QUIC.to_owned(), advertised(endpoints.quic));
+    if let Some(fingerprint) = &endpoints.fingerprint {
         attributes.insert(FINGERPRINT.to_owned(), fingerprint.clone());
     }
-    if clustering.forming == Forming::Await {
+    if clustering.forming == BootstrapMode::Await {
         attributes.insert(MANAGED.to_owned(), "true".to_owned());
     }
     attributes.insert(VERSION.to_owned(), crate::VERSION.to_owned());
@@ -344,34 +339,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_says_where_clients_reach_it() {
+    fn attributes_advertise_client_endpoints() {
         let clustering = Clustering {
             listen: "0.0.0.0:6482".parse().unwrap(),
             advertise: "db-1".parse().unwrap(),
             name: "one".to_owned(),
             attributes: BTreeMap::from([("zone".to_owned(), "a".to_owned())]),
-            forming: Forming::Found,
+            forming: BootstrapMode::Found,
             cluster: "test".to_owned(),
             certificate: NodeCertificate::Own { token_file: None },
         };
-        let doors = Doors {
+        let endpoints = ClientEndpoints {
             http: Some(("0.0.0.0:6480".parse().unwrap(), true)),
             quic: "[::1]:6481".parse().unwrap(),
             fingerprint: Some("ab".to_owned()),
         };
-        let told = attributes(&clustering, &doors);
-        let told: Vec<_> = told
+        let published = attributes(&clustering, &endpoints);
+        let published: Vec<_> = published
             .iter()
             .map(|(name, value)| format!("{name}={value}"))
             .collect();
         let version = format!("version={}", crate::VERSION);
-        let wanted = [
+        let expected = [
             "fingerprint=ab",
             "http=https://db-1:6480",
             "quic=[::1]:6481",
             &version,
             "zone=a",
         ];
-        assert_eq!(told, wanted);
+        assert_eq!(published, expected);
     }
 }

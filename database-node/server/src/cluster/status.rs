@@ -1,4 +1,4 @@
-//! How the cluster is, in the terms of the admin interface.
+//! Converts the cluster status to the admin API's types.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use pliantdb_core::admin;
 
 use super::{FINGERPRINT, HTTP, QUIC, SCHEMAS, VERSION};
 
-/// Names of nodes instead of their numbers.
+/// Maps node ids to names.
 struct Names(BTreeMap<NodeId, String>);
 
 impl Names {
@@ -23,8 +23,7 @@ impl Names {
     }
 }
 
-/// What a member knows, as it is shown.
-pub(super) fn shown(status: Status, disk_full: bool) -> admin::ClusterStatus {
+pub(super) fn to_admin_status(status: Status, disk_full: bool) -> admin::ClusterStatus {
     let nodes = status.nodes.iter();
     let names = Names(nodes.map(|node| (node.node, node.name.clone())).collect());
     let (mode, leader) = mode(status.mode, &names);

@@ -8,69 +8,67 @@ use std::str::FromStr;
 
 use pliantdb_cluster_transport::socket::canonical;
 
-use super::{ConfigError, Inputs, impossible};
+use super::{ConfigError, Inputs, invalid_value};
 
-/// The port of nodes when none is said.
-const PORT: u16 = 6482;
+/// The default port for traffic between nodes.
+const DEFAULT_PORT: u16 = 6482;
 
-/// The name of a cluster when none is said.
-const CLUSTER: &str = "pliantdb";
+const DEFAULT_CLUSTER_NAME: &str = "pliantdb";
 
-/// Attributes that a node gives itself.
-const OWN: [&str; 6] = ["address", "http", "quic", "fingerprint", "version", "understands"];
+/// Attributes that the node sets itself.
+const RESERVED_ATTRIBUTES: [&str; 6] = ["address", "http", "quic", "fingerprint", "version", "understands"];
 
-/// How many attributes a node can have.
 const MAX_ATTRIBUTES: usize = 64;
-/// How many characters a name has at most.
+/// In characters.
 const MAX_NAME: usize = 63;
-/// How many bytes the value of an attribute has at most.
+/// The maximum length of an attribute value, in bytes.
 const MAX_VALUE: usize = 255;
 
-/// How a node is part of a cluster.
+/// A node's cluster settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Clustering {
-    /// Where it listens to other nodes (UDP).
+    /// The UDP listen address for traffic between nodes.
     pub listen: SocketAddr,
-    /// Under what name or address other nodes and clients reach it.
+    /// The host name or address at which other nodes and clients reach this node.
     pub advertise: Host,
-    /// Its name, which no other node of the cluster has.
+    /// The node's name, unique within the cluster.
     pub name: String,
-    /// What its owner says of it, such as its zone.
+    /// User-defined attributes, such as the zone.
     pub attributes: BTreeMap<String, String>,
-    /// How it becomes part of a cluster. Of no account once it is.
-    pub forming: Forming,
-    /// The name of the cluster that it founds.
+    /// How the node becomes a member. Ignored once it is one.
+    pub forming: BootstrapMode,
+    /// The name of the cluster, if this node bootstraps it.
     pub cluster: String,
-    /// Where its certificate for other nodes comes from.
+    /// The source of the certificate for traffic between nodes.
     pub certificate: NodeCertificate,
 }
 
-/// How a node becomes part of a cluster.
+/// How a new node becomes a member of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Forming {
-    /// It founds one.
+pub enum BootstrapMode {
+    /// Bootstraps a new cluster.
     Found,
-    /// It joins one, of which nodes are at these places, as `host:port`.
+    /// Joins a cluster through these seed nodes, each as `host:port`.
     Join(Vec<String>),
-    /// It does what it is told at its admin listener.
+    /// Waits for an instruction on the admin listener.
     Await,
 }
 
-/// Where a node's certificate for other nodes comes from.
+/// The source of a node's certificate for traffic between nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NodeCertificate {
-    /// From the cluster's own authority.
+    /// Issued by the cluster's built-in CA.
     Own {
-        /// The file with the token that it is given for when the node joins.
+        /// The file with the join token that is exchanged for the certificate.
         token_file: Option<PathBuf>,
     },
-    /// From its owner.
+    /// Provided by the user.
     Files {
-        /// The certificate, and those that lead to its authority, as PEM.
+        /// The certificate chain, as PEM.
         certificate: PathBuf,
         /// Its private key, as PEM.
         key: PathBuf,
-        /// The authority's certificate, as PEM.
+        /// The CA certificate, as PEM.
         authority: PathBuf,
     },
 }
@@ -102,14 +100,14 @@ impl From<IpAddr> for Host {
     }
 }
 
-/// A text that is no host.
+/// A string is neither a host name nor an IP address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InvalidHost;
 
 impl FromStr for Host {
     type Err = InvalidHost;
 
-    /// An IP address, one of version 6 in brackets or not, or a name as DNS has it.
+    /// Parses a DNS name or an IP address. Brackets around an IPv6 address are optional.
     fn from_str(text: &str) -> Result<Self, InvalidHost> {
         let inner = text.strip_prefix('[').and_then(|text| text.strip_suffix(']'));
         if let Some(inner) = inner {
@@ -128,7 +126,7 @@ impl FromStr for Host {
                 && !label.ends_with('-')
         };
         let labels = text.strip_suffix('.').unwrap_or(text);
-        // What ends with a number is an address that is wrong.
+        // A name whose last label is numeric is a malformed IP address.
         let is_number = |label: &str| label.bytes().all(|byte| byte.is_ascii_digit());
         match labels.len() <= 253
             && labels.split('.').all(is_label)
@@ -140,62 +138,67 @@ impl FromStr for Host {
     }
 }
 
-/// Checks what is said of a cluster; `None` when nothing is.
+/// Validates the cluster settings. Returns `None` if there are none.
 pub(super) fn check(inputs: &Inputs) -> Result<Option<Clustering>, ConfigError> {
     let Some(listen) = &inputs.nodes_listen else {
         return match first_given(inputs) {
-            Some(given) => Err(half(given, "nodesListen")),
+            Some(given) => Err(incomplete(given, "nodesListen")),
             None => Ok(None),
         };
     };
-    let listen = listening(listen)?;
+    let listen = parse_listen(listen)?;
     let certificate = certificate(inputs)?;
-    let forming = forming(inputs, &certificate)?;
+    let bootstrap_mode = bootstrap_mode(inputs, &certificate)?;
     Ok(Some(Clustering {
         advertise: advertised(inputs.advertise.as_deref(), listen)?,
         name: node_name(inputs.node_name.as_deref())?,
         attributes: attributes(inputs)?,
         cluster: cluster_name(inputs.cluster_name.as_deref())?,
         listen,
-        forming,
+        forming: bootstrap_mode,
         certificate,
     }))
 }
 
-fn forming(inputs: &Inputs, certificate: &NodeCertificate) -> Result<Forming, ConfigError> {
+fn bootstrap_mode(inputs: &Inputs, certificate: &NodeCertificate) -> Result<BootstrapMode, ConfigError> {
     let has_certificate = matches!(certificate, NodeCertificate::Files { .. });
     if let (true, Some(file)) = (has_certificate, &inputs.join_token_file) {
-        let right = "leave it out: with a certificate of its own (nodesCertificateFile) the node needs none";
-        return Err(impossible("joinTokenFile", &file.to_string_lossy(), right));
+        let hint = "leave it out: a node with its own certificate (nodesCertificateFile) needs no join token";
+        return Err(invalid_value("joinTokenFile", &file.to_string_lossy(), hint));
     }
     let join = inputs.join.as_deref().unwrap_or_default();
     if inputs.await_formation == Some(true) {
-        let knows_administrator = inputs.token_file.is_some() || inputs.jwks_file.is_some();
-        let right = match (join, has_certificate, knows_administrator) {
-            ([], true, true) => return Ok(Forming::Await),
-            ([_, ..], ..) => "leave out join: the node is told where the cluster is",
+        let has_authentication = inputs.token_file.is_some() || inputs.jwks_file.is_some();
+        let hint = match (join, has_certificate, has_authentication) {
+            ([], true, true) => return Ok(BootstrapMode::Await),
+            ([_, ..], ..) => {
+                "leave out join: the node receives its seed nodes with the bootstrap instruction"
+            }
             (_, false, _) => {
-                "set nodesCertificateFile, nodesKeyFile and nodesAuthorityFile: for being told to join the node is given no \
-                 certificate"
+                "set nodesCertificateFile, nodesKeyFile and nodesAuthorityFile: a node that is instructed to \
+                 join is not issued a certificate"
             }
             (_, _, false) => {
-                "set tokenFile: before it is part of a cluster the node knows nobody else who may tell it"
+                "set tokenFile: the node has no users before it is a member, so it could not authenticate \
+                 the bootstrap instruction"
             }
         };
-        return Err(impossible("awaitFormation", "true", right));
+        return Err(invalid_value("awaitFormation", "true", hint));
     }
     if join.is_empty() {
         return match inputs.join_token_file {
-            Some(_) => Err(half("joinTokenFile", "join")),
-            None => Ok(Forming::Found),
+            Some(_) => Err(incomplete("joinTokenFile", "join")),
+            None => Ok(BootstrapMode::Found),
         };
     }
-    let wrong = |value: &str| impossible("join", value, SEED);
-    let seeds = join.iter().map(|value| seed(value).ok_or_else(|| wrong(value)));
-    seeds.collect::<Result<_, _>>().map(Forming::Join)
+    let invalid = |value: &str| invalid_value("join", value, SEED_HINT);
+    let seeds = join
+        .iter()
+        .map(|value| parse_seed(value).ok_or_else(|| invalid(value)));
+    seeds.collect::<Result<_, _>>().map(BootstrapMode::Join)
 }
 
-/// The first setting of a cluster that is there.
+/// The name of the first cluster setting that is set.
 fn first_given(inputs: &Inputs) -> Option<&'static str> {
     let given = [
         ("join", inputs.join.is_some()),
@@ -215,18 +218,18 @@ fn first_given(inputs: &Inputs) -> Option<&'static str> {
         .map(|(name, _)| name)
 }
 
-fn half(given: &'static str, missing: &'static str) -> ConfigError {
+fn incomplete(given: &'static str, missing: &'static str) -> ConfigError {
     ConfigError::Half { given, missing }
 }
 
-fn listening(value: &str) -> Result<SocketAddr, ConfigError> {
+fn parse_listen(value: &str) -> Result<SocketAddr, ConfigError> {
     let with_port = value.parse::<SocketAddr>().ok();
-    let alone = || Some(SocketAddr::from((ip(value)?, PORT)));
-    let right = "write an IP address and a port, as in 10.0.0.1:6482 or [::]:6482; without a port it is 6482";
+    let without_port = || Some(SocketAddr::from((ip(value)?, DEFAULT_PORT)));
+    let hint = "use an IP address and an optional port (default 6482), such as 10.0.0.1:6482 or [::]:6482";
     with_port
-        .or_else(alone)
+        .or_else(without_port)
         .map(canonical)
-        .ok_or_else(|| impossible("nodesListen", value, right))
+        .ok_or_else(|| invalid_value("nodesListen", value, hint))
 }
 
 fn ip(value: &str) -> Option<IpAddr> {
@@ -240,28 +243,28 @@ fn ip(value: &str) -> Option<IpAddr> {
 fn advertised(value: Option<&str>, listen: SocketAddr) -> Result<Host, ConfigError> {
     match value {
         None if listen.ip().is_unspecified() => {
-            let right = "set advertise (--advertise, PLIANT_ADVERTISE) to the host name or IP address under which others \
-                         reach this node, or listen on that address";
-            Err(impossible("nodesListen", &listen.to_string(), right))
+            let hint = "set advertise (--advertise, PLIANT_ADVERTISE) to the host name or IP address at which other \
+                 nodes reach this node, or listen on that address";
+            Err(invalid_value("nodesListen", &listen.to_string(), hint))
         }
         None => Ok(listen.ip().into()),
         Some(value) => {
-            let right =
-                "write a host name or an IP address without a port, as in db-1.example.com or 10.0.0.1";
+            let hint =
+                "use a host name or an IP address without a port, such as db-1.example.com or 10.0.0.1";
             let host = value
                 .parse::<Host>()
-                .map_err(|InvalidHost| impossible("advertise", value, right))?;
+                .map_err(|InvalidHost| invalid_value("advertise", value, hint))?;
             let is_unspecified = ip(value).is_some_and(|ip| ip.to_canonical().is_unspecified());
             match is_unspecified {
-                true => Err(impossible(
+                true => Err(invalid_value(
                     "advertise",
                     value,
-                    "choose an address that others can connect to",
+                    "choose an address that other nodes can connect to",
                 )),
-                // The address that others are told has this port.
+                // The advertised address includes this port.
                 false if listen.port() == 0 => {
-                    let right = "choose the port when advertise is set, for others are told of it";
-                    Err(impossible("nodesListen", &listen.to_string(), right))
+                    let hint = "choose the port explicitly when advertise is set, because it is advertised to other nodes";
+                    Err(invalid_value("nodesListen", &listen.to_string(), hint))
                 }
                 false => Ok(host),
             }
@@ -269,21 +272,21 @@ fn advertised(value: Option<&str>, listen: SocketAddr) -> Result<Host, ConfigErr
     }
 }
 
-/// What would be right where [`seed`] finds nothing.
-pub(crate) const SEED: &str =
-    "write where nodes of the cluster are, as in db-1.example.com:6482 or [::1]:6482";
+/// The hint for a value that [`parse_seed`] rejects.
+pub(crate) const SEED_HINT: &str =
+    "use the address of a cluster node, such as db-1.example.com:6482 or [::1]:6482";
 
-/// Where a node of a cluster is, as `host:port`, from a text that may lack the port.
-pub(crate) fn seed(value: &str) -> Option<String> {
+/// Normalizes a seed address to `host:port`. The port is optional.
+pub(crate) fn parse_seed(value: &str) -> Option<String> {
     if let Ok(host) = value.parse::<Host>() {
-        return Some(host.with_port(PORT));
+        return Some(host.with_port(DEFAULT_PORT));
     }
     let (host, port) = value.rsplit_once(':')?;
     let host = host.parse::<Host>().ok()?;
     let port = port.parse::<u16>().ok().filter(|port| *port > 0)?;
-    // A colon too many, as in an address of version 6 without brackets.
-    let is_whole = value == host.with_port(port) || value.starts_with('[');
-    is_whole.then(|| host.with_port(port))
+    // Reject extra colons, as in an IPv6 address without brackets.
+    let is_unambiguous = value == host.with_port(port) || value.starts_with('[');
+    is_unambiguous.then(|| host.with_port(port))
 }
 
 fn is_name(value: &str) -> bool {
@@ -296,30 +299,31 @@ fn is_name(value: &str) -> bool {
 }
 
 fn node_name(value: Option<&str>) -> Result<String, ConfigError> {
-    let right = "choose 1 to 63 letters, digits, and - _ . between them";
+    let hint = "use 1 to 63 letters, digits, '-', '_' or '.', starting and ending with a letter or digit";
     match value {
         Some(value) if is_name(value) => Ok(value.to_owned()),
-        Some(value) => Err(impossible("nodeName", value, right)),
+        Some(value) => Err(invalid_value("nodeName", value, hint)),
         None => {
             let host = rustix::system::uname();
             let host = host.nodename().to_string_lossy();
-            let right = "this machine's name is no name of a node: set nodeName (--node-name, PLIANT_NODE_NAME) to 1 to 63 \
-                         letters, digits, and - _ . between them";
+            let hint = "the host name is not a valid node name: set nodeName (--node-name, PLIANT_NODE_NAME) to 1 \
+                 to 63 letters, digits, '-', '_' or '.', starting and ending with a letter or digit";
             match is_name(&host) {
                 true => Ok(host.into_owned()),
-                false => Err(impossible("nodeName", &host, right)),
+                false => Err(invalid_value("nodeName", &host, hint)),
             }
         }
     }
 }
 
 fn cluster_name(value: Option<&str>) -> Result<String, ConfigError> {
-    let value = value.unwrap_or(CLUSTER);
+    let value = value.unwrap_or(DEFAULT_CLUSTER_NAME);
     match is_name(value) {
         true => Ok(value.to_owned()),
         false => {
-            let right = "choose 1 to 63 letters, digits, and - _ . between them";
-            Err(impossible("clusterName", value, right))
+            let hint =
+                "use 1 to 63 letters, digits, '-', '_' or '.', starting and ending with a letter or digit";
+            Err(invalid_value("clusterName", value, hint))
         }
     }
 }
@@ -329,33 +333,35 @@ fn attributes(inputs: &Inputs) -> Result<BTreeMap<String, String>, ConfigError> 
     let mut attributes = BTreeMap::new();
     for Attribute { name, value } in given {
         let text = format!("{name}={value}");
-        let wrong = |right| Err(impossible("nodeAttributes", &text, right));
+        let invalid = |hint| Err(invalid_value("nodeAttributes", &text, hint));
         if !name.split('/').all(is_name) || name.len() > 2 * MAX_NAME {
-            return wrong(
-                "a name is 1 to 63 letters, digits, and - _ . between them, as zone and topology.example/rack",
+            return invalid(
+                "use a name such as zone or topology.example/rack, where each part is 1 to 63 letters, \
+                 digits, '-', '_' or '.', starting and ending with a letter or digit",
             );
         }
-        if OWN.contains(&name.as_str()) {
-            return wrong(
-                "address, http, quic, fingerprint, version and understands are what the node itself says of itself",
+        if RESERVED_ATTRIBUTES.contains(&name.as_str()) {
+            return invalid(
+                "address, http, quic, fingerprint, version and understands are reserved, because the node \
+                 itself sets them",
             );
         }
         if value.len() > MAX_VALUE || value.chars().any(char::is_control) {
-            return wrong("a value has up to 255 bytes and no control characters");
+            return invalid("use a value of at most 255 bytes without control characters");
         }
-        // As of a machine that has no such label.
+        // An empty value means unset, as when a Kubernetes node lacks the label.
         if value.is_empty() {
             continue;
         }
         if attributes.insert(name.clone(), value.clone()).is_some() {
-            return wrong("say it once");
+            return invalid("set each attribute only once");
         }
     }
     match attributes.len() <= MAX_ATTRIBUTES {
         true => Ok(attributes),
         false => {
             let value = format!("{} attributes", attributes.len());
-            Err(impossible("nodeAttributes", &value, "choose up to 64"))
+            Err(invalid_value("nodeAttributes", &value, "set at most 64"))
         }
     }
 }
@@ -374,25 +380,25 @@ fn certificate(inputs: &Inputs) -> Result<NodeCertificate, ConfigError> {
             key,
             authority,
         }),
-        (_, Some((given, _)), Some((missing, _))) => Err(half(given, missing)),
+        (_, Some((given, _)), Some((missing, _))) => Err(incomplete(given, missing)),
         _ => Ok(NodeCertificate::Own {
             token_file: inputs.join_token_file.clone(),
         }),
     }
 }
 
-/// What an owner says of a node, as `name=value`.
+/// A user-defined node attribute, written as `name=value`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Attribute {
-    /// Of what kind it is.
+    /// The name, such as `zone`.
     pub name: String,
-    /// What it is.
+    /// The value.
     pub value: String,
 }
 
-/// A text that is no attribute.
+/// A string is not of the form `name=value`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("write name=value, as in zone=berlin-1")]
+#[error("use name=value, such as zone=berlin-1")]
 pub struct InvalidAttribute;
 
 impl FromStr for Attribute {
@@ -407,7 +413,7 @@ impl FromStr for Attribute {
     }
 }
 
-/// Attributes in a file: a mapping.
+/// Deserializes attributes from a YAML mapping.
 pub(super) fn from_mapping<'de, D: serde::Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Vec<Attribute>>, D::Error> {

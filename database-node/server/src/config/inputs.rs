@@ -1,4 +1,4 @@
-//! The settings as someone wrote them: flags, variables and the file have the same ones.
+//! Unvalidated settings. Flags, environment variables and the configuration file share the same set.
 
 use std::path::PathBuf;
 
@@ -8,26 +8,28 @@ use serde::Deserialize;
 use super::Quantity;
 use super::clustering::{Attribute, from_mapping};
 
-/// Settings, each of which may be missing.
+/// Settings before validation. All are optional.
 ///
 /// The doc comments are the text of `pliant-node serve --help`.
 #[derive(Debug, Clone, Default, Args, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Inputs {
-    /// The data directory; it is created if it is missing [default: pliantdb-data]
+    /// The data directory; created if missing [default: pliantdb-data]
     #[arg(long, env = "PLIANT_DATA", value_name = "DIR")]
     pub data: Option<PathBuf>,
 
-    /// Where to serve HTTP. Off loopback only with a token file, keys or users [default: 127.0.0.1:6480]
+    /// The HTTP listen address. A non-loopback address requires a token file, a JWKS file or users [default:
+    /// 127.0.0.1:6480]
     #[arg(long, env = "PLIANT_LISTEN", value_name = "IP:PORT")]
     pub listen: Option<String>,
 
-    /// Where to serve QUIC (UDP). Off loopback only with a token file, keys or users [default: 127.0.0.1:6481]
+    /// The QUIC (UDP) listen address. A non-loopback address requires a token file, a JWKS file or users [default:
+    /// 127.0.0.1:6481]
     #[arg(long, env = "PLIANT_QUIC_LISTEN", value_name = "IP:PORT")]
     pub quic_listen: Option<String>,
 
-    /// A PEM file with the certificate, and those that lead to its authority: QUIC is served with it, and HTTP by TLS.
-    /// It is read again when it changes [default: QUIC with a certificate that the node makes itself, HTTP without TLS]
+    /// A PEM file with the certificate chain for QUIC and HTTPS. Reloaded when it changes [default: a self-signed
+    /// certificate for QUIC, and plain HTTP]
     #[arg(long, env = "PLIANT_CERTIFICATE_FILE", value_name = "FILE")]
     pub certificate_file: Option<PathBuf>,
 
@@ -35,53 +37,52 @@ pub struct Inputs {
     #[arg(long, env = "PLIANT_KEY_FILE", value_name = "FILE")]
     pub key_file: Option<PathBuf>,
 
-    /// Where to serve /metrics, /healthz and /readyz. Off loopback only with a token file, keys or users
-    /// [default: 127.0.0.1:6483]
+    /// The listen address for /metrics, /healthz, /readyz and the admin API. A non-loopback address requires a token
+    /// file, a JWKS file or users [default: 127.0.0.1:6483]
     #[arg(long, env = "PLIANT_ADMIN_LISTEN", value_name = "IP:PORT")]
     pub admin_listen: Option<String>,
 
-    /// A PEM file with the certificate that --admin-listen is served with, by TLS. It is read again when it changes
-    /// [default: none, no TLS]
+    /// A PEM file with the TLS certificate for --admin-listen. Reloaded when it changes [default: no TLS]
     #[arg(long, env = "PLIANT_ADMIN_CERTIFICATE_FILE", value_name = "FILE")]
     pub admin_certificate_file: Option<PathBuf>,
 
-    /// A PEM file with that certificate's private key
+    /// A PEM file with the admin certificate's private key
     #[arg(long, env = "PLIANT_ADMIN_KEY_FILE", value_name = "FILE")]
     pub admin_key_file: Option<PathBuf>,
 
-    /// A file with the bearer token of the administrator. It is read again when it changes [default: none; without users
-    /// and jwksFile neither, nobody is asked who they are]
+    /// A file with the administrator's bearer token. Reloaded when it changes. Without it, a JWKS file or users,
+    /// authentication is off [default: none]
     #[arg(long, env = "PLIANT_TOKEN_FILE", value_name = "FILE")]
     pub token_file: Option<PathBuf>,
 
-    /// A file with the public keys (JWKS) of whoever signs JWTs that are taken. It is read again when it changes
-    /// [default: none, no JWTs]
+    /// A JWKS file with the public keys that verify JWTs. Reloaded when it changes [default: JWTs are not accepted]
     #[arg(long, env = "PLIANT_JWKS_FILE", value_name = "FILE")]
     pub jwks_file: Option<PathBuf>,
 
-    /// The audience (aud) that JWTs must be for
+    /// The required JWT audience (aud)
     #[arg(long, env = "PLIANT_JWT_AUDIENCE", value_name = "TEXT")]
     pub jwt_audience: Option<String>,
 
-    /// The issuer (iss) that JWTs must be from [default: whoever has one of the keys]
+    /// The required JWT issuer (iss) [default: any]
     #[arg(long, env = "PLIANT_JWT_ISSUER", value_name = "TEXT")]
     pub jwt_issuer: Option<String>,
 
-    /// A file for the audit log, as JSON lines: logins, what was denied, and changes of databases, users and roles
-    /// [default: the log only]
+    /// A file for the audit log, as JSON lines: logins, denied requests, and changes to databases, users and roles
+    /// [default: the regular log only]
     #[arg(long, env = "PLIANT_AUDIT_LOG", value_name = "FILE")]
     pub audit_log: Option<PathBuf>,
 
-    /// A file with the master key, of 64 hexadecimal digits: the data directory is encrypted with it, or is to be when
-    /// it is created. Without it, the variable PLIANT_MASTER_KEY may hold the key itself [default: no encryption]
+    /// A file with the master key (64 hex digits) that encrypts the data directory. Encryption must be enabled when the
+    /// directory is created. Alternatively, set PLIANT_MASTER_KEY to the key itself [default: no encryption]
     #[arg(long, env = "PLIANT_MASTER_KEY_FILE", value_name = "FILE")]
     pub master_key_file: Option<PathBuf>,
 
-    /// The largest HTTP body, and message by QUIC or WebSocket [default: 16Mi, or 1/32 of the memory if that is less]
+    /// The maximum size of an HTTP body or a QUIC or WebSocket message [default: 16Mi, or 1/32 of the memory if that is
+    /// less]
     #[arg(long, env = "PLIANT_MAX_BODY_SIZE", value_name = "BYTES")]
     pub max_body_size: Option<Quantity>,
 
-    /// Places that clients may have backups made to, and what is below them: directories, or URLs such as
+    /// The destinations that clients may back up to, including their subpaths: directories, or URLs such as
     /// s3://bucket/path [default: none]
     #[arg(
         long,
@@ -91,20 +92,20 @@ pub struct Inputs {
     )]
     pub backup_places: Option<Vec<String>>,
 
-    /// Refuse writes when less than this is free on the disk [default: 5 % of it, from 64Mi to 1Gi]
+    /// Refuse writes when the free disk space drops below this [default: 5% of the disk, from 64Mi to 1Gi]
     #[arg(long, env = "PLIANT_MIN_FREE_SPACE", value_name = "BYTES")]
     pub min_free_space: Option<Quantity>,
 
-    /// How to write the log [default: text]
+    /// The log format [default: text]
     #[arg(long, env = "PLIANT_LOG_FORMAT", value_name = "FORMAT")]
     pub log_format: Option<LogFormat>,
 
-    /// The least important messages to log [default: info]
+    /// The minimum level to log [default: info]
     #[arg(long, env = "PLIANT_LOG_LEVEL", value_name = "LEVEL")]
     pub log_level: Option<LogLevel>,
 
-    /// The OpenTelemetry collector that spans are sent to, by OTLP over HTTP, such as http://collector:4318
-    /// [default: none, no spans]
+    /// The OpenTelemetry collector to export spans to (OTLP over HTTP), such as http://collector:4318 [default: no
+    /// export]
     #[arg(long, env = "PLIANT_OTLP_ENDPOINT", value_name = "URL")]
     pub otlp_endpoint: Option<String>,
 
@@ -112,11 +113,11 @@ pub struct Inputs {
     #[arg(long, env = "PLIANT_SHUTDOWN_TIMEOUT", value_name = "DURATION")]
     pub shutdown_timeout: Option<String>,
 
-    /// How many connections each listener serves at once; more wait [default: 1024]
+    /// The maximum number of concurrent connections per listener [default: 1024]
     #[arg(long, env = "PLIANT_MAX_CONNECTIONS", value_name = "NUMBER")]
     pub max_connections: Option<usize>,
 
-    /// How many questions a QUIC or WebSocket connection may have waiting for answers [default: 256]
+    /// The maximum number of in-flight requests per QUIC or WebSocket connection [default: 256]
     #[arg(long, env = "PLIANT_MAX_IN_FLIGHT", value_name = "NUMBER")]
     pub max_in_flight: Option<usize>,
 
@@ -124,29 +125,29 @@ pub struct Inputs {
     #[arg(long, env = "PLIANT_HEADER_TIMEOUT", value_name = "DURATION")]
     pub header_timeout: Option<String>,
 
-    /// How long a request may wait for memory, a client take to send a body, and a commit last: each by
-    /// itself [default: 30s]
+    /// The timeout that applies separately to waiting for memory, receiving a body and committing [default: 30s]
     #[arg(long, env = "PLIANT_REQUEST_TIMEOUT", value_name = "DURATION")]
     pub request_timeout: Option<String>,
 
-    /// How long a snapshot that a client holds may live [default: 1h]
+    /// The maximum lifetime of a client's snapshot [default: 1h]
     #[arg(long, env = "PLIANT_SNAPSHOT_LIFETIME", value_name = "DURATION")]
     pub snapshot_lifetime: Option<String>,
 
-    /// Where to listen to the other nodes of a cluster (UDP), which know each other by certificates; without a port it is
-    /// 6482 [default: none, the node is alone]
+    /// The UDP listen address for traffic between cluster nodes, which uses mutual TLS. The port defaults to 6482
+    /// [default: none, the node runs standalone]
     #[arg(long, env = "PLIANT_NODES_LISTEN", value_name = "IP:PORT")]
     pub nodes_listen: Option<String>,
 
-    /// The host name or IP address under which other nodes and clients reach this one [default: that of nodesListen]
+    /// The host name or IP address at which other nodes and clients reach this node [default: the address of
+    /// nodesListen]
     #[arg(long, env = "PLIANT_ADVERTISE", value_name = "HOST")]
     pub advertise: Option<String>,
 
-    /// The name of the node, which no other node of the cluster has [default: the machine's name]
+    /// The node's name, unique within the cluster [default: the host name]
     #[arg(long, env = "PLIANT_NODE_NAME", value_name = "NAME")]
     pub node_name: Option<String>,
 
-    /// What is to be known of the node, such as zone=berlin-1; can be given several times [default: none]
+    /// An attribute of the node, such as zone=berlin-1; can be repeated [default: none]
     #[arg(
         long,
         env = "PLIANT_NODE_ATTRIBUTES",
@@ -156,18 +157,18 @@ pub struct Inputs {
     #[serde(default, deserialize_with = "from_mapping")]
     pub node_attributes: Option<Vec<Attribute>>,
 
-    /// Where nodes of the cluster are that the node joins; of no account once it is part of one
-    /// [default: none, the node founds a cluster]
+    /// Seed nodes of the cluster to join; ignored once the node is a member [default: none, the node bootstraps a
+    /// cluster]
     #[arg(long, env = "PLIANT_JOIN", value_name = "HOST:PORT,…", value_delimiter = ',')]
     pub join: Option<Vec<String>>,
 
-    /// A file with the token for which the node is given its certificate when it joins: `pliant-node cluster join` makes
-    /// one. Without it, the variable PLIANT_JOIN_TOKEN may hold the token itself
+    /// A file with the join token from `pliant-node cluster join`, which the node exchanges for its certificate.
+    /// Alternatively, set PLIANT_JOIN_TOKEN to the token itself
     #[arg(long, env = "PLIANT_JOIN_TOKEN_FILE", value_name = "FILE")]
     pub join_token_file: Option<PathBuf>,
 
-    /// Neither found a cluster nor join one before the administrator says which, at --admin-listen; of no account once the
-    /// node is part of one [default: false]
+    /// Wait for an instruction on --admin-listen to bootstrap or join a cluster; ignored once the node is a member
+    /// [default: false]
     #[arg(
         long,
         env = "PLIANT_AWAIT_FORMATION",
@@ -178,26 +179,26 @@ pub struct Inputs {
     )]
     pub await_formation: Option<bool>,
 
-    /// The name of the cluster that the node founds [default: pliantdb]
+    /// The name of the cluster, if this node bootstraps it [default: pliantdb]
     #[arg(long, env = "PLIANT_CLUSTER_NAME", value_name = "NAME")]
     pub cluster_name: Option<String>,
 
-    /// A PEM file with the certificate that the node shows other nodes. It is read again when it changes
-    /// [default: one by the cluster's own authority]
+    /// A PEM file with the certificate for traffic between nodes. Reloaded when it changes [default: issued by the
+    /// cluster's built-in CA]
     #[arg(long, env = "PLIANT_NODES_CERTIFICATE_FILE", value_name = "FILE")]
     pub nodes_certificate_file: Option<PathBuf>,
 
-    /// A PEM file with that certificate's private key
+    /// A PEM file with the node certificate's private key
     #[arg(long, env = "PLIANT_NODES_KEY_FILE", value_name = "FILE")]
     pub nodes_key_file: Option<PathBuf>,
 
-    /// A PEM file with the certificate of the authority that issues the nodes' certificates
+    /// A PEM file with the CA certificate that verifies the nodes' certificates
     #[arg(long, env = "PLIANT_NODES_AUTHORITY_FILE", value_name = "FILE")]
     pub nodes_authority_file: Option<PathBuf>,
 }
 
 impl Inputs {
-    /// These settings, and where they are missing those of `other`.
+    /// Fills unset settings from `other`.
     #[must_use]
     pub fn or(self, other: Self) -> Self {
         Self {
@@ -242,25 +243,25 @@ impl Inputs {
     }
 }
 
-/// How the log is written.
+/// The log format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// Lines for people
+    /// Human-readable lines
     Text,
-    /// One JSON object a line
+    /// One JSON object per line
     Json,
 }
 
-/// The least important messages that are logged.
+/// The minimum level that is logged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogLevel {
-    /// Only what went wrong
+    /// Errors only
     Error,
-    /// Also what may go wrong
+    /// Also warnings
     Warn,
-    /// Also start, stop and other rare events
+    /// Also startup, shutdown and other rare events
     Info,
     /// Also every request
     Debug,

@@ -1,4 +1,4 @@
-//! The settings, and where they come from.
+//! Server settings, from flags, environment variables and a configuration file.
 
 mod clustering;
 mod inputs;
@@ -16,80 +16,84 @@ use jiff::SignedDuration;
 use pliantdb_cluster_transport::socket::canonical;
 use pliantdb_core::shorten;
 
-pub use clustering::{Attribute, Clustering, Forming, Host, InvalidAttribute, InvalidHost, NodeCertificate};
-pub(crate) use clustering::{SEED, seed};
+#[doc(hidden)]
+pub use clustering::BootstrapMode as Forming;
+pub use clustering::{
+    Attribute, BootstrapMode, Clustering, Host, InvalidAttribute, InvalidHost, NodeCertificate,
+};
+pub(crate) use clustering::{SEED_HINT, parse_seed};
 pub use inputs::{Inputs, LogFormat, LogLevel};
 pub use quantity::{InvalidQuantity, Quantity};
 
-/// The largest configuration file that is read, in bytes.
+/// In bytes.
 const MAX_FILE_SIZE: u64 = 1 << 20;
 
-/// Everything that can be set, checked.
+/// The validated settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     /// The data directory.
     pub data: PathBuf,
-    /// Where HTTP is served.
+    /// The HTTP and WebSocket listen address.
     pub listen: SocketAddr,
-    /// Where QUIC is served.
+    /// The QUIC listen address.
     pub quic_listen: SocketAddr,
-    /// The certificate to serve with; `None` for one of the node's own, and HTTP without TLS.
+    /// The certificate for clients. With `None`, QUIC uses a self-signed certificate and HTTP is plaintext.
     pub certificate: Option<CertificateFiles>,
-    /// Where metrics and health are served.
+    /// The listen address for metrics, health checks and the admin API.
     pub admin_listen: SocketAddr,
-    /// The certificate to serve that with; `None` for no TLS.
+    /// The admin listener's certificate. `None` disables its TLS.
     pub admin_certificate: Option<CertificateFiles>,
-    /// The file with the bearer token; `None` for no authentication.
+    /// The file with the administrator's bearer token.
     pub token_file: Option<PathBuf>,
-    /// The file with the public keys of whoever signs JWTs; `None` for no JWTs.
+    /// The JWKS file with the keys that verify JWTs. `None` disables JWT authentication.
     pub jwks_file: Option<PathBuf>,
-    /// The audience that JWTs must be for; there with the file of keys.
+    /// The required JWT audience. Set if and only if `jwks_file` is set.
     pub jwt_audience: Option<String>,
-    /// The issuer that JWTs must be from; `None` for whoever has one of the keys.
+    /// The required JWT issuer. `None` accepts any issuer.
     pub jwt_issuer: Option<String>,
-    /// The file that the audit log is written to besides the log.
+    /// The file that receives audit entries in addition to the regular log.
     pub audit_log: Option<PathBuf>,
-    /// The file with the master key; `None` for [`crate::encryption::VARIABLE`], or no encryption.
+    /// The file with the master key. With `None`, the key comes from [`crate::encryption::VARIABLE`] or encryption is
+    /// off.
     pub master_key_file: Option<PathBuf>,
-    /// The largest HTTP body, and message by QUIC or WebSocket, in bytes.
+    /// The maximum size of an HTTP body or a QUIC or WebSocket message, in bytes.
     pub max_body_size: usize,
-    /// Where clients may have backups made to: these places, and what is below.
+    /// The destinations that clients may back up to, including their subpaths.
     pub backup_places: Vec<String>,
-    /// Bytes that must stay free on the disk; `None` for the storage's own rule.
+    /// The bytes that must stay free on the disk. `None` uses the storage's default.
     pub min_free_space: Option<u64>,
-    /// How the log is written.
+    /// The log format.
     pub log_format: LogFormat,
-    /// The least important messages that are logged.
+    /// The minimum level that is logged.
     pub log_level: LogLevel,
-    /// Where spans are sent to, by OTLP over HTTP; `None` for nowhere. The program sees to it:
-    /// [`crate::logging::start_with_traces`].
+    /// The OTLP/HTTP endpoint for spans. The program must pass it to [`crate::logging::start_with_traces`].
     pub otlp_endpoint: Option<String>,
     /// How long requests in flight may take to finish when the server stops.
     pub shutdown_timeout: Duration,
-    /// How many connections a listener serves at once; more wait to be accepted.
+    /// The maximum number of concurrent connections per listener.
     pub max_connections: usize,
-    /// How many questions a QUIC or WebSocket connection may have waiting for answers.
+    /// The maximum number of in-flight requests per QUIC or WebSocket connection.
     pub max_in_flight: usize,
     /// How long a client may take to send a request's headers, or stay idle between requests.
     pub header_timeout: Duration,
-    /// How long a client may take to send a body, and a commit to be made.
+    /// How long a client may take to send a body, and how long a commit may take.
     pub request_timeout: Duration,
-    /// How long a snapshot that a client holds may live.
+    /// The maximum lifetime of a client's snapshot.
     pub snapshot_lifetime: Duration,
-    /// How the node is part of a cluster; `None` for one that is alone.
+    /// The cluster settings. `None` for a standalone node.
     pub clustering: Option<Clustering>,
 }
 
-/// Where a certificate is.
+/// The paths of a certificate and its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateFiles {
-    /// The certificate, and those that lead to its authority, as PEM.
+    /// The certificate chain, as PEM.
     pub certificate: PathBuf,
     /// Its private key, as PEM.
     pub key: PathBuf,
 }
 
-/// Why the settings cannot be used.
+/// The settings are invalid or cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// The file cannot be read.
@@ -97,41 +101,40 @@ pub enum ConfigError {
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         reason: String,
     },
-    /// The file's content is wrong.
+    /// The file cannot be parsed.
     #[error("the configuration file {} is not valid: {reason}", .path.display())]
     Invalid {
         /// The file.
         path: PathBuf,
-        /// What is wrong, and where.
+        /// The parse error, with its location.
         reason: String,
     },
-    /// A value that a setting cannot have.
-    #[error("{setting} is {value}, which is not possible; {right}")]
+    /// A setting has an invalid value.
+    #[error("{setting} is {value}, which is invalid; {right}")]
     Impossible {
         /// The setting's key.
         setting: &'static str,
         /// The value.
         value: String,
-        /// What would be right.
+        /// How to fix it.
         right: &'static str,
     },
-    /// A certificate without a key, keys without an audience, seeds without an address for nodes: one setting that needs
-    /// another.
+    /// A setting requires another that is missing, such as a certificate without a key.
     #[error("{given} is set and {missing} is not: set both, or neither")]
     Half {
-        /// The setting that is there.
+        /// The setting that is set.
         given: &'static str,
-        /// The one that is not.
+        /// The setting that is missing.
         missing: &'static str,
     },
-    /// Anyone who reaches the machine could read and write everything.
+    /// A listener is reachable from other hosts, but no authentication is configured.
     #[error(
-        "{setting} is {address}, which other machines can reach, and nobody would be asked who they are: set tokenFile \
-         (--token-file, PLIANT_TOKEN_FILE) to a file with a token of at least {} characters, or make a user first, or listen on \
-         127.0.0.1",
+        "{setting} is {address}, which other hosts can reach, but no authentication is configured: set \
+         tokenFile (--token-file, PLIANT_TOKEN_FILE) to a file with a token of at least {} characters, create \
+         a user first, or listen on 127.0.0.1",
         crate::token::MIN_LENGTH
     )]
     Unprotected {
@@ -143,8 +146,8 @@ pub enum ConfigError {
 }
 
 impl Settings {
-    /// Fills what `given` (flags and variables) leaves open from the configuration file, if there is one,
-    /// and the rest with defaults; then checks everything.
+    /// Merges the settings and validates them. `given` (flags and environment variables) takes precedence over the
+    /// configuration file, which takes precedence over the defaults.
     ///
     /// # Errors
     /// [`ConfigError`], which names the setting.
@@ -182,10 +185,14 @@ impl Settings {
             min_free_space: inputs.min_free_space.map(Quantity::bytes),
             log_format: inputs.log_format.unwrap_or(LogFormat::Text),
             log_level: inputs.log_level.unwrap_or(LogLevel::Info),
-            otlp_endpoint: inputs.otlp_endpoint.as_deref().map(collector).transpose()?,
+            otlp_endpoint: inputs
+                .otlp_endpoint
+                .as_deref()
+                .map(parse_otlp_endpoint)
+                .transpose()?,
             shutdown_timeout: duration("shutdownTimeout", inputs.shutdown_timeout, 20)?,
-            max_connections: within("maxConnections", inputs.max_connections.unwrap_or(1024), 100_000)?,
-            max_in_flight: within("maxInFlight", inputs.max_in_flight.unwrap_or(256), 65_536)?,
+            max_connections: in_range("maxConnections", inputs.max_connections.unwrap_or(1024), 100_000)?,
+            max_in_flight: in_range("maxInFlight", inputs.max_in_flight.unwrap_or(256), 65_536)?,
             header_timeout: duration("headerTimeout", inputs.header_timeout, 30)?,
             request_timeout: duration("requestTimeout", inputs.request_timeout, 30)?,
             snapshot_lifetime: lifetime("snapshotLifetime", inputs.snapshot_lifetime, HOUR)?,
@@ -205,17 +212,17 @@ impl Settings {
             }
             _ => {}
         }
-        // A directory that is there can have users, and so can the cluster that a node joins: that is seen later.
+        // An existing data directory or the cluster being joined may have users, so those cases are checked later.
         let clustering = settings.clustering.as_ref();
-        let joins = clustering.is_some_and(|clustering| matches!(clustering.forming, Forming::Join(_)));
-        let knows_somebody = settings.token_file.is_some() || settings.jwks_file.is_some();
-        if !knows_somebody && !joins && !settings.data.exists() {
+        let joins = clustering.is_some_and(|clustering| matches!(clustering.forming, BootstrapMode::Join(_)));
+        let has_authentication = settings.token_file.is_some() || settings.jwks_file.is_some();
+        if !has_authentication && !joins && !settings.data.exists() {
             settings.check_loopback()?;
         }
         Ok(settings)
     }
 
-    /// Checks that only this machine can reach the node, of which nobody is asked who they are.
+    /// Checks that all listeners are on loopback, as required when authentication is off.
     pub(crate) fn check_loopback(&self) -> Result<(), ConfigError> {
         let listeners = [
             ("listen", self.listen),
@@ -258,13 +265,13 @@ fn parse(text: &str) -> Result<Inputs, String> {
     {
         return Ok(Inputs::default());
     }
-    // Without a picture of the line: an error is one line, in a log too.
+    // Omit the source snippet, so that the error fits on one log line.
     let options = serde_saphyr::options! { with_snippet: false };
     serde_saphyr::from_str_with_options(text, options).map_err(|error| error.to_string())
 }
 
-/// 16 MiB, or 1/32 of the memory if that is less: a body is in memory several times while it is
-/// committed, and in a container of 128 MiB one of 16 MiB is too much.
+/// 16 MiB, or 1/32 of the memory if that is less. A body is copied several times during a commit, so 16 MiB is too much
+/// for a 128 MiB container.
 fn default_body_size() -> Quantity {
     Quantity::from_bytes((pliantdb_storage::memory::limit() / 32).min(16 << 20))
 }
@@ -280,13 +287,13 @@ fn body_size(value: Quantity) -> Result<usize, ConfigError> {
         })
 }
 
-fn within(setting: &'static str, value: usize, most: usize) -> Result<usize, ConfigError> {
-    match (1..=most).contains(&value) {
+fn in_range(setting: &'static str, value: usize, max: usize) -> Result<usize, ConfigError> {
+    match (1..=max).contains(&value) {
         true => Ok(value),
         false => Err(ConfigError::Impossible {
             setting,
             value: value.to_string(),
-            right: match most {
+            right: match max {
                 65_536 => "choose 1 to 65536",
                 _ => "choose 1 to 100000",
             },
@@ -294,17 +301,17 @@ fn within(setting: &'static str, value: usize, most: usize) -> Result<usize, Con
     }
 }
 
-/// The files of a certificate and its key, each with its setting.
+/// Each path is paired with the name of its setting.
 fn certificate(
-    (of_certificate, certificate): (&'static str, Option<PathBuf>),
-    (of_key, key): (&'static str, Option<PathBuf>),
+    (certificate_setting, certificate): (&'static str, Option<PathBuf>),
+    (key_setting, key): (&'static str, Option<PathBuf>),
 ) -> Result<Option<CertificateFiles>, ConfigError> {
-    let half = |given, missing| Err(ConfigError::Half { given, missing });
+    let incomplete = |given, missing| Err(ConfigError::Half { given, missing });
     match (certificate, key) {
         (Some(certificate), Some(key)) => Ok(Some(CertificateFiles { certificate, key })),
         (None, None) => Ok(None),
-        (Some(_), None) => half(of_certificate, of_key),
-        (None, Some(_)) => half(of_key, of_certificate),
+        (Some(_), None) => incomplete(certificate_setting, key_setting),
+        (None, Some(_)) => incomplete(key_setting, certificate_setting),
     }
 }
 
@@ -312,21 +319,21 @@ fn address(setting: &'static str, value: Option<String>, default: u16) -> Result
     let Some(value) = value else {
         return Ok(SocketAddr::from((Ipv4Addr::LOCALHOST, default)));
     };
-    let right = "write an IP address and a port, as in 127.0.0.1:6480 or [::]:6480";
+    let hint = "use an IP address and a port, such as 127.0.0.1:6480 or [::]:6480";
     value
         .parse()
         .map(canonical)
-        .map_err(|_| impossible(setting, &value, right))
+        .map_err(|_| invalid_value(setting, &value, hint))
 }
 
-/// The URL that spans are posted to.
-fn collector(value: &str) -> Result<String, ConfigError> {
-    let right = "write http://HOST:PORT, as in http://collector:4318 (OTLP over HTTP; for TLS, send to a collector beside \
-                 the node)";
+/// Validates the OTLP endpoint, and appends the default path if it has none.
+fn parse_otlp_endpoint(value: &str) -> Result<String, ConfigError> {
+    let hint = "use http://HOST:PORT, such as http://collector:4318 (OTLP over HTTP; for TLS, export to a collector \
+         next to the node)";
     let parsed = value.parse::<Uri>().ok();
-    let is_right =
+    let is_valid =
         |url: &Uri| url.scheme_str() == Some("http") && url.host().is_some_and(|host| !host.is_empty());
-    match parsed.filter(is_right) {
+    match parsed.filter(is_valid) {
         Some(url)
             if matches!(
                 url.path_and_query().map(PathAndQuery::as_str),
@@ -336,7 +343,7 @@ fn collector(value: &str) -> Result<String, ConfigError> {
             Ok(format!("{}/v1/traces", value.trim_end_matches('/')))
         }
         Some(_) => Ok(value.to_owned()),
-        None => Err(impossible("otlpEndpoint", value, right)),
+        None => Err(invalid_value("otlpEndpoint", value, hint)),
     }
 }
 
@@ -344,41 +351,41 @@ fn collector(value: &str) -> Result<String, ConfigError> {
 const HOUR: u64 = 3600;
 
 fn duration(setting: &'static str, value: Option<String>, default_s: u64) -> Result<Duration, ConfigError> {
-    let right = "write a duration from 1ms to 1h, as in 500ms, 20s or 1m 30s";
-    duration_up_to(HOUR, setting, value, default_s, right)
+    let hint = "use a duration from 1ms to 1h, such as 500ms, 20s or 1m 30s";
+    duration_up_to(HOUR, setting, value, default_s, hint)
 }
 
-/// How long something may live that is used for longer than a request.
+/// Like [`duration`], with a higher limit for things that outlive a request.
 fn lifetime(setting: &'static str, value: Option<String>, default_s: u64) -> Result<Duration, ConfigError> {
-    let right = "write a duration from 1ms to 168h, as in 20s, 10m or 2h";
-    duration_up_to(168 * HOUR, setting, value, default_s, right)
+    let hint = "use a duration from 1ms to 168h, such as 20s, 10m or 2h";
+    duration_up_to(168 * HOUR, setting, value, default_s, hint)
 }
 
 fn duration_up_to(
-    most_s: u64,
+    max_s: u64,
     setting: &'static str,
     value: Option<String>,
     default_s: u64,
-    right: &'static str,
+    hint: &'static str,
 ) -> Result<Duration, ConfigError> {
     let Some(value) = value else {
         return Ok(Duration::from_secs(default_s));
     };
-    let range = Duration::from_millis(1)..=Duration::from_secs(most_s);
+    let range = Duration::from_millis(1)..=Duration::from_secs(max_s);
     let parsed = value
         .parse::<SignedDuration>()
         .ok()
         .and_then(|duration| Duration::try_from(duration).ok());
     parsed
         .filter(|duration| range.contains(duration))
-        .ok_or_else(|| impossible(setting, &value, right))
+        .ok_or_else(|| invalid_value(setting, &value, hint))
 }
 
-fn impossible(setting: &'static str, value: &str, right: &'static str) -> ConfigError {
+fn invalid_value(setting: &'static str, value: &str, hint: &'static str) -> ConfigError {
     ConfigError::Impossible {
         setting,
         value: shorten(value).into_owned(),
-        right,
+        right: hint,
     }
 }
 
@@ -478,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn names_what_is_wrong() {
+    fn errors_name_the_setting_and_the_fix() {
         for (file, parts) in [
             ("lissten: 127.0.0.1:1", &["lissten", "listen"][..]),
             ("listen: localhost", &["listen is localhost", "127.0.0.1:6480"]),
@@ -520,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_given_wins_over_the_file() {
+    fn flags_override_the_file() {
         let path = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(path.path(), "maxConnections: 7\nlogLevel: warn").unwrap();
         let given = Inputs {
@@ -535,7 +542,7 @@ mod tests {
     }
 
     #[test]
-    fn any_file() {
+    fn fuzz_config_file() {
         let seeds = [
             "data: /var/lib/pliantdb\nlisten: 127.0.0.1:1\nmaxBodySize: 16Mi\n",
             "shutdownTimeout: 1m 30s\nmaxConnections: 7\nlogFormat: json\nminFreeSpace: 0\n",

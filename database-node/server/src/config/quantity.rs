@@ -18,13 +18,14 @@ const SUFFIXES: [(&str, u64); 8] = [
     ("T", 1_000_000_000_000),
 ];
 
-/// A text that is not a size.
+/// A string is not a valid size.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{value:?} is not a size in bytes; write a whole number, alone or with Ki, Mi, Gi, Ti, k, M, G or T, as in 16Mi"
+    "{value:?} is not a size in bytes; use a whole number with an optional suffix Ki, Mi, Gi, Ti, k, M, G or \
+     T, such as 16Mi"
 )]
 pub struct InvalidQuantity {
-    /// The text, shortened.
+    /// The string, shortened.
     pub value: String,
 }
 
@@ -33,13 +34,13 @@ pub struct InvalidQuantity {
 pub struct Quantity(u64);
 
 impl Quantity {
-    /// So many bytes.
+    /// Creates a quantity of `bytes` bytes.
     #[must_use]
     pub const fn from_bytes(bytes: u64) -> Self {
         Self(bytes)
     }
 
-    /// The bytes.
+    /// The size in bytes.
     #[must_use]
     pub const fn bytes(self) -> u64 {
         self.0
@@ -67,11 +68,11 @@ impl FromStr for Quantity {
 }
 
 impl<'de> Deserialize<'de> for Quantity {
-    /// From a number or a text.
+    /// Accepts a number or a string.
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct NumberOrText;
+        struct NumberOrString;
 
-        impl Visitor<'_> for NumberOrText {
+        impl Visitor<'_> for NumberOrString {
             type Value = Quantity;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -87,7 +88,7 @@ impl<'de> Deserialize<'de> for Quantity {
             }
         }
 
-        deserializer.deserialize_any(NumberOrText)
+        deserializer.deserialize_any(NumberOrString)
     }
 }
 
@@ -96,7 +97,7 @@ mod tests {
     use super::Quantity;
 
     #[test]
-    fn reads_what_kubernetes_writes() {
+    fn parses_kubernetes_quantities() {
         for (text, bytes) in [
             ("0", 0),
             ("512", 512),
@@ -110,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_the_rest() {
+    fn rejects_invalid_quantities() {
         for text in [
             "",
             "Mi",

@@ -1,10 +1,10 @@
-//! The databases that are served, wherever they are: what is asked of one comes to the node that can answer it.
+//! One interface to the served databases, which routes each request to a node that can execute it.
 //!
-//! - `alone`: those of the storage in the node's directory
-//! - `clustered`: those of a cluster, of which this node has replicas
+//! - `standalone`: the databases in the node's own storage
+//! - `clustered`: the databases of a cluster
 
-mod alone;
 mod clustered;
+mod standalone;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,111 +19,102 @@ use pliantdb_storage::{
     AsyncDatabase, AsyncDatabaseSnapshot, AsyncSubscription, Found, SharedAccounts, StorageError,
 };
 
-pub(crate) use alone::Alone;
-use clustered::Borrowed;
-pub(crate) use clustered::{Clustered, Foundation};
+use clustered::RemoteSnapshot;
+pub(crate) use clustered::{Clustered, ReplicaContext};
+pub(crate) use standalone::Standalone;
 
 use crate::access::SharedSession;
 use crate::cluster::Cluster;
-use crate::dispatch::Terms;
+use crate::dispatch::RequestOptions;
 use crate::executor::{MAX_PAGE_BYTES, bounded, too_large};
 use crate::patch::Patch;
 
-/// The databases that are served. Clones are the same.
+/// The served databases. Clones share state.
 #[derive(Clone)]
 pub(crate) enum Databases {
-    /// Those of this node.
-    Alone(Arc<Alone>),
-    /// Those of a cluster.
+    Standalone(Arc<Standalone>),
     Clustered(Arc<Clustered>),
 }
 
 impl Databases {
-    /// Their names, in order.
+    /// The database names, sorted.
     pub(crate) async fn names(&self) -> Result<Vec<DatabaseName>, Error> {
         match self {
-            Self::Alone(alone) => alone.names().await,
+            Self::Standalone(standalone) => standalone.names().await,
             Self::Clustered(cluster) => cluster.names(),
         }
     }
 
-    /// Whether this node has what a schema needs.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`] when the schema has views whose code is not here.
+    /// Fails if the schema has views whose code is not registered on this node.
     pub(crate) fn check(&self, schema: Option<&SchemaOffer>) -> Result<(), Error> {
         match self {
-            Self::Alone(alone) => alone.schemas.check(schema),
+            Self::Standalone(standalone) => standalone.schemas.check(schema),
             Self::Clustered(cluster) => cluster.check(schema),
         }
     }
 
-    /// Creates one, without a schema.
+    /// Creates a database without a schema.
     ///
     /// # Errors
-    /// [`pliantdb_core::Rejection::DatabaseExists`], and whatever a write comes to.
+    /// [`pliantdb_core::Rejection::DatabaseExists`], and the errors of a write.
     pub(crate) async fn create(&self, name: &DatabaseName) -> Result<(), Error> {
         match self {
-            Self::Alone(alone) => alone.create(name).await,
+            Self::Standalone(standalone) => standalone.create(name).await,
             Self::Clustered(cluster) => cluster.create(name).await,
         }
     }
 
-    /// Opens one, which is given the schema, if there is one.
+    /// Opens a database, and sets its schema if one is given.
     ///
     /// # Errors
     /// [`Error::UnknownDatabase`]; [`pliantdb_core::Rejection::OtherSchema`] when it has a schema of another name;
-    /// [`Error::Invalid`] when the schema has views whose code is not here.
+    /// [`Error::Invalid`] when the schema has views whose code is not registered.
     pub(crate) async fn open(
         &self,
         name: DatabaseName,
         schema: Option<SchemaOffer>,
     ) -> Result<DatabaseHandle, Error> {
         match self {
-            Self::Alone(alone) => alone.open(name, schema).await,
+            Self::Standalone(standalone) => standalone.open(name, schema).await,
             Self::Clustered(cluster) => cluster.open(name, schema).await,
         }
     }
 
-    /// Deletes one with everything in it.
-    ///
-    /// # Errors
-    /// [`Error::UnknownDatabase`], and whatever a write comes to.
+    /// Deletes a database and all its data.
     pub(crate) async fn delete(&self, name: DatabaseName) -> Result<(), Error> {
         match self {
-            Self::Alone(alone) => alone.delete(name).await,
+            Self::Standalone(standalone) => standalone.delete(name).await,
             Self::Clustered(cluster) => cluster.delete(name).await,
         }
     }
 
-    /// The schema that one has, if any.
-    ///
-    /// # Errors
-    /// [`Error::UnknownDatabase`].
     pub(crate) async fn schema(&self, name: &DatabaseName) -> Result<Option<SchemaOffer>, Error> {
         match self {
-            Self::Alone(alone) => alone.schema(name),
+            Self::Standalone(standalone) => standalone.schema(name),
             Self::Clustered(cluster) => cluster.schema(name).await,
         }
     }
 
-    /// Carries a request out.
+    /// Executes a request.
     ///
     /// # Errors
-    /// Any [`Error`]; [`Error::UnknownDatabase`] also when the one of that name is another one.
+    /// Any [`Error`]. [`Error::UnknownDatabase`] also if the database was recreated since the handle was opened.
     pub(crate) async fn request(
         &self,
         database: &DatabaseHandle,
         request: Request,
-        terms: Terms,
+        options: RequestOptions,
     ) -> Result<(Response, Option<Position>), Error> {
         match self {
-            Self::Alone(alone) => {
-                let database = alone.find(database)?;
-                let response = alone.executor.carry_out(&database, request, terms.id).await?;
+            Self::Standalone(standalone) => {
+                let database = standalone.find(database)?;
+                let response = standalone
+                    .executor
+                    .execute(&database, request, options.id)
+                    .await?;
                 Ok((response, None))
             }
-            Self::Clustered(cluster) => cluster.request(database, request, terms).await,
+            Self::Clustered(cluster) => cluster.request(database, request, options).await,
         }
     }
 
@@ -138,9 +129,9 @@ impl Databases {
         id: Option<RequestId>,
     ) -> Result<(Response, Option<Position>), Error> {
         match self {
-            Self::Alone(alone) => {
-                let database = alone.find(database)?;
-                Ok((alone.executor.patch(&database, patch, id).await?, None))
+            Self::Standalone(standalone) => {
+                let database = standalone.find(database)?;
+                Ok((standalone.executor.patch(&database, patch, id).await?, None))
             }
             Self::Clustered(cluster) => cluster.patch(database, patch, id).await,
         }
@@ -156,39 +147,33 @@ impl Databases {
         consistency: Consistency,
     ) -> Result<(Vec<CollectionName>, Option<Position>), Error> {
         match self {
-            Self::Alone(alone) => Ok((read_collections(&alone.find(database)?).await?, None)),
+            Self::Standalone(standalone) => Ok((read_collections(&standalone.find(database)?).await?, None)),
             Self::Clustered(cluster) => cluster.collections(database, consistency).await,
         }
     }
 
-    /// Reads one document, unless its body is larger than `within` bytes.
-    ///
-    /// # Errors
-    /// As [`Databases::request`].
+    /// Reads one document unless its body exceeds `max_bytes`.
     pub(crate) async fn look_up(
         &self,
         database: &DatabaseHandle,
         (collection, id): (CollectionName, DocumentId),
-        within: usize,
+        max_bytes: usize,
         consistency: Consistency,
     ) -> Result<(Found, Option<Position>), Error> {
         match self {
-            Self::Alone(alone) => {
-                let database = alone.find(database)?;
-                Ok((database.get_within(&collection, &id, within).await?, None))
+            Self::Standalone(standalone) => {
+                let database = standalone.find(database)?;
+                Ok((database.get_within(&collection, &id, max_bytes).await?, None))
             }
             Self::Clustered(cluster) => {
                 cluster
-                    .look_up(database, (collection, id), within, consistency)
+                    .look_up(database, (collection, id), max_bytes, consistency)
                     .await
             }
         }
     }
 
-    /// Reads documents from one moment; `None` when they have more than [`MAX_PAGE_BYTES`] together.
-    ///
-    /// # Errors
-    /// As [`Databases::request`].
+    /// Reads documents from one snapshot. Returns `None` if they exceed [`MAX_PAGE_BYTES`] in total.
     pub(crate) async fn read_many(
         &self,
         database: &DatabaseHandle,
@@ -197,8 +182,8 @@ impl Databases {
         consistency: Consistency,
     ) -> Result<(Option<Vec<Document>>, Option<Position>), Error> {
         match self {
-            Self::Alone(alone) => {
-                let database = alone.find(database)?;
+            Self::Standalone(standalone) => {
+                let database = standalone.find(database)?;
                 let found = database
                     .get_multiple_within(collection, ids, MAX_PAGE_BYTES)
                     .await?;
@@ -208,60 +193,48 @@ impl Databases {
         }
     }
 
-    /// Subscribes to messages.
-    ///
-    /// # Errors
-    /// As [`Databases::request`].
     pub(crate) async fn subscribe(
         &self,
         database: &DatabaseHandle,
         patterns: Vec<TopicPattern>,
     ) -> Result<Messages, Error> {
         match self {
-            Self::Alone(alone) => {
-                let subscription = alone.find(database)?.subscribe_to(Ok(patterns)).await?;
-                Ok(Messages::Here(subscription))
+            Self::Standalone(standalone) => {
+                let subscription = standalone.find(database)?.subscribe_to(Ok(patterns)).await?;
+                Ok(Messages::Local(subscription))
             }
             Self::Clustered(cluster) => cluster
                 .subscribe(database, patterns)
                 .await
-                .map(Messages::OfCluster),
+                .map(Messages::Clustered),
         }
     }
 
-    /// Takes a snapshot.
-    ///
-    /// # Errors
-    /// As [`Databases::request`].
     pub(crate) async fn snapshot(
         &self,
         database: &DatabaseHandle,
         consistency: Consistency,
     ) -> Result<HeldSnapshot, Error> {
         match self {
-            Self::Alone(alone) => Ok(HeldSnapshot::Here(alone.find(database)?.snapshot().await?)),
+            Self::Standalone(standalone) => {
+                Ok(HeldSnapshot::Local(standalone.find(database)?.snapshot().await?))
+            }
             Self::Clustered(cluster) => cluster.snapshot(database, consistency).await,
         }
     }
 
-    /// Changes users, roles and API keys.
-    ///
-    /// # Errors
-    /// [`pliantdb_core::Rejection`]s of such changes, and whatever a write comes to.
+    /// Changes users, roles or API keys.
     pub(crate) async fn change_accounts(&self, change: AccountsChange) -> Result<(), Error> {
         match self {
-            Self::Alone(alone) => alone.change_accounts(change).await,
+            Self::Standalone(standalone) => standalone.change_accounts(change).await,
             Self::Clustered(cluster) => cluster.change_accounts(change).await,
         }
     }
 
-    /// Backs everything up to a place that may be used.
-    ///
-    /// # Errors
-    /// [`Error::Storage`], which says what failed; of a cluster [`Error::Unavailable`].
+    /// Backs up all databases. The caller must have checked that the destination is allowed.
     pub(crate) async fn back_up(&self, to: String) -> Result<BackupSummary, Error> {
         match self {
-            Self::Alone(alone) => alone.back_up(to).await,
+            Self::Standalone(standalone) => standalone.back_up(to).await,
             Self::Clustered(cluster) => cluster.back_up(to).await,
         }
     }
@@ -269,47 +242,47 @@ impl Databases {
     /// The users, roles and API keys.
     pub(crate) fn accounts(&self) -> Arc<SharedAccounts> {
         match self {
-            Self::Alone(alone) => alone.storage().accounts(),
+            Self::Standalone(standalone) => standalone.storage().accounts(),
             Self::Clustered(cluster) => Arc::clone(cluster.accounts()),
         }
     }
 
-    /// A session that has begun on another node, by what it is known.
+    /// Looks up a session on the other nodes by its token hash.
     pub(crate) async fn session(&self, hash: [u8; 32]) -> Option<SharedSession> {
         match self {
-            Self::Alone(_) => None,
+            Self::Standalone(_) => None,
             Self::Clustered(cluster) => cluster.session(hash).await,
         }
     }
 
-    /// Tells other nodes of a session, without waiting for them.
+    /// Sends a session to the other nodes in the background.
     pub(crate) fn share_session(&self, hash: [u8; 32], session: SharedSession) {
         match self {
-            Self::Alone(_) => {}
+            Self::Standalone(_) => {}
             Self::Clustered(cluster) => cluster.share_session(hash, session),
         }
     }
 
-    /// Ends a session on the other nodes that are there.
+    /// Ends a session on the other reachable nodes.
     pub(crate) async fn end_session(&self, hash: [u8; 32]) {
         match self {
-            Self::Alone(_) => {}
+            Self::Standalone(_) => {}
             Self::Clustered(cluster) => cluster.end_session(hash).await,
         }
     }
 
-    /// The cluster that the node is of; `None` for one that is alone.
+    /// `None` on a standalone node.
     pub(crate) fn cluster(&self) -> Option<&Arc<Cluster>> {
         match self {
-            Self::Alone(_) => None,
+            Self::Standalone(_) => None,
             Self::Clustered(cluster) => Some(cluster.cluster()),
         }
     }
 
-    /// The nodes that can be asked alike, and which of them leads a database.
+    /// The nodes that clients can connect to, and the database's leader.
     pub(crate) fn nodes(&self, database: Option<&DatabaseName>) -> Nodes {
         match self {
-            Self::Alone(_) => Nodes::default(),
+            Self::Standalone(_) => Nodes::default(),
             Self::Clustered(cluster) => cluster.nodes(database),
         }
     }
@@ -317,50 +290,47 @@ impl Databases {
     /// The time that request ids are compared with, in milliseconds since the Unix epoch.
     pub(crate) fn now_ms(&self) -> u64 {
         match self {
-            Self::Alone(alone) => alone.storage().now_ms(),
+            Self::Standalone(standalone) => standalone.storage().now_ms(),
             Self::Clustered(_) => Clustered::now_ms(),
         }
     }
 
-    /// Whether writes are taken at the moment. It may wait for the disk.
-    ///
-    /// # Errors
-    /// Why not.
+    /// Checks whether the node currently accepts writes. May block on disk I/O.
     pub(crate) fn writable(&self) -> Result<(), StorageError> {
         match self {
-            Self::Alone(alone) => alone.storage().writable(),
+            Self::Standalone(standalone) => standalone.storage().writable(),
             Self::Clustered(cluster) => cluster.writable(),
         }
     }
 
-    /// Whether this node has had, since it was started, what the nodes had by then that lead its databases.
+    /// Whether the local replicas have caught up with their leaders once since startup.
     pub(crate) fn has_caught_up(&self) -> bool {
         match self {
-            Self::Alone(_) => true,
+            Self::Standalone(_) => true,
             Self::Clustered(cluster) => cluster.has_caught_up(),
         }
     }
 
-    /// Lets other nodes lead what this one leads, for so long at most: it is about to stop.
-    pub(crate) async fn hand_over(&self, within: Duration) {
+    /// Transfers leadership of this node's groups before a shutdown, waiting at most `time_limit`.
+    pub(crate) async fn transfer_leadership(&self, time_limit: Duration) {
         match self {
-            Self::Alone(_) => {}
-            Self::Clustered(cluster) => cluster.hand_over(within).await,
+            Self::Standalone(_) => {}
+            Self::Clustered(cluster) => cluster.transfer_leadership(time_limit).await,
         }
     }
 
-    /// Takes no more writes, and sees to it that the next start is quick.
+    /// Stops accepting writes and flushes, so that the next start is fast.
     pub(crate) async fn close(&self) {
         match self {
-            Self::Alone(alone) => {
-                let storage = alone.storage().clone();
+            Self::Standalone(standalone) => {
+                let storage = standalone.storage().clone();
                 match tokio::task::spawn_blocking(move || storage.close()).await {
-                    // Logged when it happened.
+                    // Already logged when the storage failed.
                     Ok(Err(StorageError::Failed(_)) | Ok(())) => {}
                     Ok(Err(error)) => {
-                        tracing::error!(%error, "the storage was closed without a flush; nothing is lost");
+                        tracing::error!(%error, "Closed the storage without a flush; no data is lost");
                     }
-                    Err(error) => tracing::error!(%error, "closing the storage failed"),
+                    Err(error) => tracing::error!(%error, "Failed to close the storage"),
                 }
             }
             Self::Clustered(cluster) => cluster.close().await,
@@ -368,64 +338,54 @@ impl Databases {
     }
 }
 
-/// Messages for a subscriber.
+/// A subscriber's message stream.
 pub(crate) enum Messages {
-    /// Of a database of this node.
-    Here(AsyncSubscription),
-    /// Of one of the cluster.
-    OfCluster(Arc<Inbox>),
+    Local(AsyncSubscription),
+    Clustered(Arc<Inbox>),
 }
 
 impl Messages {
     /// Waits for the next message.
     ///
     /// # Errors
-    /// [`Error::Lagged`] when some were dropped. After any other error there are none.
+    /// [`Error::Lagged`] if messages were dropped. All other errors are final.
     pub(crate) async fn receive(&self) -> Result<Message, Error> {
         match self {
-            Self::Here(subscription) => subscription.receive().await,
-            Self::OfCluster(inbox) => inbox.receive_async().await,
+            Self::Local(subscription) => subscription.receive().await,
+            Self::Clustered(inbox) => inbox.receive_async().await,
         }
     }
 
-    /// The next message, if one has come already.
-    ///
-    /// # Errors
-    /// As [`Messages::receive`].
+    /// Like [`Messages::receive`], without waiting.
     pub(crate) fn try_receive(&self) -> Result<Option<Message>, Error> {
         match self {
-            Self::Here(subscription) => subscription.try_receive(),
-            Self::OfCluster(inbox) => inbox.try_receive(),
+            Self::Local(subscription) => subscription.try_receive(),
+            Self::Clustered(inbox) => inbox.try_receive(),
         }
     }
 
-    /// Ends it: whoever waits for a message hears that there are none.
-    pub(crate) fn end(&self) {
+    /// Closes the subscription and wakes any pending `receive`.
+    pub(crate) fn close(&self) {
         match self {
-            Self::Here(subscription) => subscription.end(),
-            Self::OfCluster(inbox) => inbox.close(),
+            Self::Local(subscription) => subscription.end(),
+            Self::Clustered(inbox) => inbox.close(),
         }
     }
 }
 
-/// A moment of a database. Clones are the same; the last one to be dropped lets go of it.
+/// A database snapshot. It is released when the last clone is dropped.
 #[derive(Clone)]
 pub(crate) enum HeldSnapshot {
-    /// Of a database that is here.
-    Here(AsyncDatabaseSnapshot),
-    /// Another node holds it.
-    Elsewhere(Arc<Borrowed>),
+    Local(AsyncDatabaseSnapshot),
+    /// Held by another node.
+    Remote(Arc<RemoteSnapshot>),
 }
 
 impl HeldSnapshot {
-    /// Reads from it.
-    ///
-    /// # Errors
-    /// Any [`Error`].
     pub(crate) async fn read(&self, request: Request) -> Result<Response, Error> {
         match self {
-            Self::Here(snapshot) => read_snapshot(snapshot, request).await,
-            Self::Elsewhere(borrowed) => borrowed.read(request).await,
+            Self::Local(snapshot) => read_snapshot(snapshot, request).await,
+            Self::Remote(remote) => remote.read(request).await,
         }
     }
 }

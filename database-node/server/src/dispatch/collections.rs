@@ -4,7 +4,7 @@ use pliantdb_core::access::{Action, Need, Resource};
 use pliantdb_core::protocol::{DatabaseHandle, Reply};
 use pliantdb_core::{Body, CollectionName, Consistency, Error, Position, Response};
 
-use super::{Answered, Dispatcher};
+use super::{Dispatcher, Outcome};
 use crate::access::Caller;
 
 /// A built-in API that returns the collection names as a JSON array. Client protocol 3 has no request for this.
@@ -38,10 +38,10 @@ impl Dispatcher {
         caller: &Caller,
         database: &DatabaseHandle,
         consistency: Consistency,
-    ) -> Result<Answered, Error> {
+    ) -> Result<Outcome, Error> {
         let (names, position) = self.collections(caller, database, consistency).await?;
         let names = Body::of(&names).map_err(Error::invalid)?;
         let reply = Reply::Response(Response::Called(Ok(names)));
-        Ok(Answered { reply, position })
+        Ok(Outcome { reply, position })
     }
 }

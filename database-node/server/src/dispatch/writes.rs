@@ -6,9 +6,9 @@ use pliantdb_core::access::{Action, Need, Resource};
 use pliantdb_core::protocol::{DatabaseHandle, Reply, ServerRequest};
 use pliantdb_core::{Error, RequestId};
 
-use super::{Answered, Dispatcher, Terms};
+use super::{Dispatcher, Outcome, RequestOptions};
 use crate::access::Caller;
-use crate::goes_on::GoesOn;
+use crate::detach::DetachOnDrop;
 use crate::idempotency::{self, Claim, IdempotencyKey};
 use crate::patch::Patch;
 use crate::request_memory::Reserved;
@@ -37,7 +37,7 @@ impl Write {
 }
 
 impl Dispatcher {
-    /// Executes a write, at most once per key. Like [`Dispatcher::ask_holding`], it continues if the future is dropped,
+    /// Executes a write, at most once per key. Like [`Dispatcher::dispatch_with_memory`], it continues if the future is dropped,
     /// and releases `memory` only when it has finished.
     pub(crate) fn write(
         self: &Arc<Self>,
@@ -46,23 +46,23 @@ impl Dispatcher {
         write: Write,
         key: Option<IdempotencyKey>,
         memory: Option<Reserved>,
-    ) -> impl Future<Output = Result<Answered, Error>> + Send + 'static {
+    ) -> impl Future<Output = Result<Outcome, Error>> + Send + 'static {
         let (dispatcher, caller) = (Arc::clone(self), caller.clone());
-        GoesOn::new(async move {
+        DetachOnDrop::new(async move {
             let _memory = memory;
             // Before the key is bound, which is a write too.
             let write = authorize(&caller, &database, write)?;
             let (write, id) = dispatcher.request_id(&caller, &database, write, key).await?;
-            let terms = Terms {
+            let options = RequestOptions {
                 id,
-                ..Terms::default()
+                ..RequestOptions::default()
             };
             let (response, position) = match write {
-                Write::Request(request) => dispatcher.databases.request(&database, request, terms).await?,
+                Write::Request(request) => dispatcher.databases.request(&database, request, options).await?,
                 Write::Patch(patch) => dispatcher.databases.patch(&database, patch, id).await?,
             };
             let reply = Reply::Response(response);
-            Ok(Answered { reply, position })
+            Ok(Outcome { reply, position })
         })
     }
 
@@ -95,9 +95,9 @@ fn authorize(caller: &Caller, database: &DatabaseHandle, write: Write) -> Result
         Write::Request(request) => {
             idempotency::check_namespace(&request)?;
             let database = database.clone();
-            let ask = ServerRequest::Request { database, request };
-            caller.check(&ask)?;
-            match ask {
+            let command = ServerRequest::Request { database, request };
+            caller.check(&command)?;
+            match command {
                 ServerRequest::Request { request, .. } => Ok(Write::Request(request)),
                 _ => Err(Error::unexpected_response()),
             }

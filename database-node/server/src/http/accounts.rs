@@ -20,46 +20,46 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::parameters::parse;
-use super::routes::{Answer, Content, GONE, Operation, created, ok};
+use super::routes::{Content, DELETED, Operation, Success, created, ok};
 use super::{Problem, body};
 use crate::access::Caller;
 use crate::app::App;
 use crate::connections::Peer;
-use crate::dispatch::Terms;
-use crate::metrics::{self, Door};
+use crate::dispatch::RequestOptions;
+use crate::metrics::{self, Protocol};
 
-const DONE: Answer = Answer {
+const DONE: Success = Success {
     status: 204,
-    about: "It is done.",
+    description: "Success.",
     content: Content::Nothing,
 };
 
-/// What gives credentials, and so needs none.
+/// The only operation here that needs no credentials.
 pub(super) const LOGIN: Operation = Operation {
     method: "post",
     path: "/v1/_login",
     id: "logIn",
     tag: "accounts",
-    summary: "Gives a session for a password: a token.",
+    summary: "Exchanges a user name and password for a session token.",
     handler: || post(log_in),
     parameters: &[],
     body: Some(("Login", true)),
-    answers: &[ok(Content::Json("Session"))],
+    successes: &[ok(Content::Json("Session"))],
     problems: &[429],
 };
 
-/// What needs credentials.
+/// The operations that require authentication.
 pub(super) const OPERATIONS: &[Operation] = &[
     Operation {
         method: "post",
         path: "/v1/_logout",
         id: "logOut",
         tag: "accounts",
-        summary: "Ends the session that asks.",
+        summary: "Ends the caller's session.",
         handler: || post(log_out),
         parameters: &[],
         body: None,
-        answers: &[GONE],
+        successes: &[DELETED],
         problems: &[422],
     },
     Operation {
@@ -67,11 +67,11 @@ pub(super) const OPERATIONS: &[Operation] = &[
         path: "/v1/_whoami",
         id: "whoAmI",
         tag: "accounts",
-        summary: "Who asks, and what they may do.",
+        summary: "Returns the caller's identity and permissions.",
         handler: || get(who_am_i),
         parameters: &[],
         body: None,
-        answers: &[ok(Content::Json("WhoAmI"))],
+        successes: &[ok(Content::Json("WhoAmI"))],
         problems: &[],
     },
     Operation {
@@ -79,11 +79,11 @@ pub(super) const OPERATIONS: &[Operation] = &[
         path: "/v1/_password",
         id: "changePassword",
         tag: "accounts",
-        summary: "Changes the password of the user who asks, and ends all sessions of theirs.",
+        summary: "Changes the caller's password and ends all their sessions.",
         handler: || put(change_password),
         parameters: &[],
         body: Some(("PasswordChange", true)),
-        answers: &[DONE],
+        successes: &[DONE],
         problems: &[409, 422, 429, 507],
     },
     Operation {
@@ -91,11 +91,11 @@ pub(super) const OPERATIONS: &[Operation] = &[
         path: "/v1/_users",
         id: "listUsers",
         tag: "accounts",
-        summary: "All users.",
+        summary: "Lists all users.",
         handler: || get(users),
         parameters: &[],
         body: None,
-        answers: &[ok(Content::Json("Users"))],
+        successes: &[ok(Content::Json("Users"))],
         problems: &[],
     },
     Operation {
@@ -103,11 +103,11 @@ pub(super) const OPERATIONS: &[Operation] = &[
         path: "/v1/_users/{name}",
         id: "setUser",
         tag: "accounts",
-        summary: "Creates or changes a user; what is left out stays as it is.",
+        summary: "Creates or updates a user. Omitted fields are unchanged.",
         handler: || put(set_user),
         parameters: &[],
         body: Some(("UserChange", true)),
-        answers: &[DONE],
+        successes: &[DONE],
         problems: &[404, 409, 422, 507],
     },
     Operation {
@@ -115,11 +115,11 @@ pub(super) const OPERATIONS: &[Operation] = &[
         path: "/v1/_users/{name}",
         id: "deleteUser",
         tag: "accounts",
-        summary: "Deletes a user, with their API keys.",
+        summary: "Deletes a user and their API keys.",
         handler: || delete(delete_user),
         parameters: &[],
         body: None,
-        answers: &[GONE],
+        successes: &[DELETED],
         problems: &[404, 409, 422, 507],
     },
     Operation {
@@ -127,11 +127,11 @@ pub(super) const OPERATIONS: &[Operation] = &[
         path: "/v1/_roles",
         id: "listRoles",
         tag: "accounts",
-        summary: "All roles, and what they allow.",
+        summary: "Lists all roles and their permissions.",
         handler: || get(roles),
         parameters: &[],
         body: None,
-        answers: &[ok(Content::Json("Roles"))],
+        successes: &[ok(Content::Json("Roles"))],
         problems: &[],
     },
     Operation {
@@ -139,11 +139,11 @@ pub(super) const OPERATIONS: &[Operation] = &[
         path: "/v1/_roles/{name}",
         id: "setRole",
         tag: "accounts",
-        summary: "Creates or changes a role.",
+        summary: "Creates or replaces a role.",
         handler: || put(set_role),
         parameters: &[],
         body: Some(("RoleChange", true)),
-        answers: &[DONE],
+        successes: &[DONE],
         problems: &[404, 409, 422, 507],
     },
     Operation {
@@ -151,11 +151,11 @@ pub(super) const OPERATIONS: &[Operation] = &[
         path: "/v1/_roles/{name}",
         id: "deleteRole",
         tag: "accounts",
-        summary: "Deletes a role that nobody has.",
+        summary: "Deletes a role that is not in use.",
         handler: || delete(delete_role),
         parameters: &[],
         body: None,
-        answers: &[GONE],
+        successes: &[DELETED],
         problems: &[404, 409, 422, 507],
     },
     Operation {
@@ -163,11 +163,11 @@ pub(super) const OPERATIONS: &[Operation] = &[
         path: "/v1/_keys",
         id: "listApiKeys",
         tag: "accounts",
-        summary: "All API keys, without the keys themselves.",
+        summary: "Lists all API keys, without their secrets.",
         handler: || get(keys),
         parameters: &[],
         body: None,
-        answers: &[ok(Content::Json("ApiKeys"))],
+        successes: &[ok(Content::Json("ApiKeys"))],
         problems: &[],
     },
     Operation {
@@ -175,11 +175,11 @@ pub(super) const OPERATIONS: &[Operation] = &[
         path: "/v1/_keys",
         id: "createApiKey",
         tag: "accounts",
-        summary: "Creates an API key, which is shown this once.",
+        summary: "Creates an API key. Its secret is returned only in this response.",
         handler: || post(create_key),
         parameters: &[],
         body: Some(("ApiKeyCreation", true)),
-        answers: &[created(Content::Json("ApiKeyCreated"))],
+        successes: &[created(Content::Json("ApiKeyCreated"))],
         problems: &[404, 409, 422, 507],
     },
     Operation {
@@ -191,7 +191,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
         handler: || delete(delete_key),
         parameters: &[],
         body: None,
-        answers: &[GONE],
+        successes: &[DELETED],
         problems: &[404, 409, 422, 507],
     },
 ];
@@ -213,7 +213,7 @@ async fn log_in(
     let Login { user, password } = read(&app, request).await?;
     let credentials = Credentials::Password { user, password };
     let peer = peer.map_or(Peer::UNKNOWN, |Extension(peer)| peer);
-    let (caller, session) = app.access().enter(Some(&credentials), peer.0).await?;
+    let (caller, session) = app.access().log_in(Some(&credentials), peer.0).await?;
     let token = session.as_ref().map(Secret::expose);
     Ok(Json(json!({ "user": caller.name(), "token": token })).into_response())
 }
@@ -223,7 +223,7 @@ async fn log_out(
     State(app): State<Arc<App>>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Response, Problem> {
-    done(&app, &caller, AccountsRequest::LogOut).await
+    execute_no_content(&app, &caller, AccountsRequest::LogOut).await
 }
 
 /// `GET /v1/_whoami`
@@ -231,7 +231,7 @@ async fn who_am_i(
     State(app): State<Arc<App>>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Response, Problem> {
-    match ask(&app, &caller, AccountsRequest::WhoAmI).await? {
+    match execute(&app, &caller, AccountsRequest::WhoAmI).await? {
         Reply::Accounts(AccountsReply::WhoAmI(me)) => Ok(Json(me).into_response()),
         _ => Err(Error::unexpected_response().into()),
     }
@@ -252,7 +252,7 @@ async fn change_password(
     request: Request,
 ) -> Result<Response, Problem> {
     let ChangePassword { old, new } = read(&app, request).await?;
-    done(&app, &caller, AccountsRequest::ChangePassword { old, new }).await
+    execute_no_content(&app, &caller, AccountsRequest::ChangePassword { old, new }).await
 }
 
 /// `GET /v1/_users`
@@ -260,7 +260,7 @@ async fn users(
     State(app): State<Arc<App>>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Response, Problem> {
-    let Reply::Accounts(AccountsReply::Users(users)) = ask(&app, &caller, AccountsRequest::Users).await?
+    let Reply::Accounts(AccountsReply::Users(users)) = execute(&app, &caller, AccountsRequest::Users).await?
     else {
         return Err(Error::unexpected_response().into());
     };
@@ -278,7 +278,7 @@ async fn users(
     Ok(Json(json!({ "users": users })).into_response())
 }
 
-/// The body of `PUT /v1/_users/{name}`. What is left out stays as it is.
+/// The body of `PUT /v1/_users/{name}`. Omitted fields are unchanged.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SetUser {
@@ -300,13 +300,13 @@ async fn set_user(
         roles,
         disabled,
     } = read(&app, request).await?;
-    let ask = AccountsRequest::SetUser {
+    let command = AccountsRequest::SetUser {
         name,
         password,
         roles,
         is_disabled: disabled,
     };
-    done(&app, &caller, ask).await
+    execute_no_content(&app, &caller, command).await
 }
 
 /// `DELETE /v1/_users/{name}`
@@ -316,7 +316,7 @@ async fn delete_user(
     Path(name): Path<String>,
 ) -> Result<Response, Problem> {
     let name = parse("user", name)?;
-    done(&app, &caller, AccountsRequest::DeleteUser { name }).await
+    execute_no_content(&app, &caller, AccountsRequest::DeleteUser { name }).await
 }
 
 /// `GET /v1/_roles`
@@ -324,7 +324,7 @@ async fn roles(
     State(app): State<Arc<App>>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Response, Problem> {
-    match ask(&app, &caller, AccountsRequest::Roles).await? {
+    match execute(&app, &caller, AccountsRequest::Roles).await? {
         Reply::Accounts(AccountsReply::Roles(roles)) => Ok(Json(json!({ "roles": roles })).into_response()),
         _ => Err(Error::unexpected_response().into()),
     }
@@ -346,7 +346,7 @@ async fn set_role(
 ) -> Result<Response, Problem> {
     let name = parse("role", name)?;
     let SetRole { permissions } = read(&app, request).await?;
-    done(&app, &caller, AccountsRequest::SetRole { name, permissions }).await
+    execute_no_content(&app, &caller, AccountsRequest::SetRole { name, permissions }).await
 }
 
 /// `DELETE /v1/_roles/{name}`
@@ -356,12 +356,12 @@ async fn delete_role(
     Path(name): Path<String>,
 ) -> Result<Response, Problem> {
     let name = parse("role", name)?;
-    done(&app, &caller, AccountsRequest::DeleteRole { name }).await
+    execute_no_content(&app, &caller, AccountsRequest::DeleteRole { name }).await
 }
 
-/// An API key as it is shown.
+/// An API key in a listing.
 #[derive(Serialize)]
-struct ShownKey {
+struct ListedKey {
     name: ApiKeyName,
     #[serde(skip_serializing_if = "Option::is_none")]
     user: Option<UserName>,
@@ -371,7 +371,7 @@ struct ShownKey {
     expires: Option<jiff::Timestamp>,
 }
 
-impl From<ApiKeyInfo> for ShownKey {
+impl From<ApiKeyInfo> for ListedKey {
     fn from(key: ApiKeyInfo) -> Self {
         let (user, roles) = match key.owner {
             KeyOwner::User(user) => (Some(user), None),
@@ -395,9 +395,9 @@ async fn keys(
     State(app): State<Arc<App>>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Response, Problem> {
-    match ask(&app, &caller, AccountsRequest::ApiKeys).await? {
+    match execute(&app, &caller, AccountsRequest::ApiKeys).await? {
         Reply::Accounts(AccountsReply::ApiKeys(keys)) => {
-            let keys: Vec<_> = keys.into_iter().map(ShownKey::from).collect();
+            let keys: Vec<_> = keys.into_iter().map(ListedKey::from).collect();
             Ok(Json(json!({ "keys": keys })).into_response())
         }
         _ => Err(Error::unexpected_response().into()),
@@ -430,7 +430,8 @@ async fn create_key(
         (Some(user), None) => KeyOwner::User(user),
         (None, Some(roles)) => KeyOwner::Roles(roles),
         _ => {
-            let detail = "an API key is a user's, or has roles of its own: give either \"user\" or \"roles\"";
+            let detail =
+                "an API key either belongs to a user or has its own roles: give either \"user\" or \"roles\"";
             return Err(Problem::invalid("user", "", detail));
         }
     };
@@ -440,7 +441,7 @@ async fn create_key(
         owner,
         lifetime,
     };
-    match ask(&app, &caller, create).await? {
+    match execute(&app, &caller, create).await? {
         Reply::Accounts(AccountsReply::ApiKey(key)) => {
             let created = json!({ "name": name, "key": key.expose() });
             Ok((StatusCode::CREATED, Json(created)).into_response())
@@ -453,7 +454,7 @@ fn lifetime(text: String) -> Result<Duration, Problem> {
     let parsed = text.parse::<SignedDuration>().ok();
     let parsed = parsed.and_then(|duration| Duration::try_from(duration).ok());
     parsed.filter(|duration| !duration.is_zero()).ok_or_else(|| {
-        let detail = "write a duration, as in 30m, 12h or 720h; leave it out for a key that does not expire";
+        let detail = "use a duration such as 30m, 12h or 720h, or omit it for a key that does not expire";
         Problem::invalid("expiresIn", &text, detail)
     })
 }
@@ -465,34 +466,40 @@ async fn delete_key(
     Path(name): Path<String>,
 ) -> Result<Response, Problem> {
     let name = parse("key", name)?;
-    done(&app, &caller, AccountsRequest::DeleteApiKey { name }).await
+    execute_no_content(&app, &caller, AccountsRequest::DeleteApiKey { name }).await
 }
 
-async fn ask(app: &App, caller: &Caller, ask: AccountsRequest) -> Result<Reply, Problem> {
-    let ask = ServerRequest::Accounts(ask);
-    let asked = app.metrics.asked(Door::Http, metrics::operation(&ask));
-    let asking = app.dispatcher().ask(caller, ask, Terms::default());
-    Ok(asked.when(asking).await?.reply)
+async fn execute(app: &App, caller: &Caller, command: AccountsRequest) -> Result<Reply, Problem> {
+    let command = ServerRequest::Accounts(command);
+    let tracker = app
+        .metrics
+        .track_operation(Protocol::Http, metrics::operation(&command));
+    let response = app
+        .dispatcher()
+        .dispatch(caller, command, RequestOptions::default());
+    Ok(tracker.observe(response).await?.reply)
 }
 
-async fn done(app: &App, caller: &Caller, of: AccountsRequest) -> Result<Response, Problem> {
-    ask(app, caller, of).await?;
+async fn execute_no_content(
+    app: &App,
+    caller: &Caller,
+    command: AccountsRequest,
+) -> Result<Response, Problem> {
+    execute(app, caller, command).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-/// The longest that is said of what is wrong with a body, in characters.
+/// The maximum length of a parse error in a response, in characters.
 const MAX_REASON: usize = 1000;
 
-/// The request's body as a `T`.
 pub(super) async fn read<T: DeserializeOwned>(app: &App, request: Request) -> Result<T, Problem> {
     let (body, _memory) = body::document(app, request).await?;
     read_body(&body)
 }
 
-/// A body as a `T`.
 pub(super) fn read_body<T: DeserializeOwned>(body: &Body) -> Result<T, Problem> {
-    let wrong = |reason: &str| {
-        let detail = format!("the body is not of the form that is asked for here: {reason}");
+    let invalid = |reason: &str| {
+        let detail = format!("the body does not have the expected structure: {reason}");
         Problem::new(
             StatusCode::BAD_REQUEST,
             "invalid-value",
@@ -501,12 +508,12 @@ pub(super) fn read_body<T: DeserializeOwned>(body: &Body) -> Result<T, Problem> 
         )
         .with("field", "body")
     };
-    // Of the members in their order, which would do for serde.
+    // Serde would accept an array as a struct's fields in order.
     if body.as_str().trim_start().starts_with('[') {
-        return Err(wrong("it is an array"));
+        return Err(invalid("it is an array"));
     }
     body.read().map_err(|error: serde_json::Error| {
         let reason: String = error.to_string().chars().take(MAX_REASON).collect();
-        wrong(&reason)
+        invalid(&reason)
     })
 }

@@ -14,20 +14,20 @@ use super::Problem;
 use crate::access::{Access, Caller};
 use crate::connections::Peer;
 
-/// Lets a request pass if it is known who asks; the [`Caller`] is an extension of it.
-pub(super) async fn identify(State(access): State<Access>, mut request: Request, next: Next) -> Response {
+/// Authenticates a request and attaches the [`Caller`] as an extension.
+pub(super) async fn authenticate(State(access): State<Access>, mut request: Request, next: Next) -> Response {
     let peer = request
         .extensions()
         .get::<Peer>()
         .map_or(Peer::UNKNOWN, |peer| *peer);
-    let credentials = presented(&request);
-    match access.identify(credentials.as_ref(), peer.0).await {
+    let credentials = parse_credentials(&request);
+    match access.authenticate(credentials.as_ref(), peer.0).await {
         Ok(caller) => {
             request.extensions_mut().insert(caller);
             next.run(request).await
         }
         Err(Error::Unauthenticated(_)) if credentials.is_none() => Problem::unauthorized(
-            "send the header \"Authorization: Bearer TOKEN\", or that of a user's name and password (Basic)",
+            "authentication is required: send the header \"Authorization: Bearer TOKEN\", or Basic credentials",
             "Bearer realm=\"pliantdb\"",
         )
         .into_response(),
@@ -35,8 +35,8 @@ pub(super) async fn identify(State(access): State<Access>, mut request: Request,
     }
 }
 
-/// Lets a request for metrics pass, after [`identify`].
-pub(super) async fn may_monitor(request: Request, next: Next) -> Response {
+/// Requires the permission to monitor. Must run after [`authenticate`].
+pub(super) async fn require_monitor(request: Request, next: Next) -> Response {
     let caller = request.extensions().get::<Caller>();
     let need = Need::Action(Action::Monitor, Resource::Server);
     match caller.map_or(Err(Error::unexpected_response()), |caller| {
@@ -48,7 +48,7 @@ pub(super) async fn may_monitor(request: Request, next: Next) -> Response {
 }
 
 /// The credentials in the request's one Authorization header. The scheme's case does not matter (RFC 9110).
-fn presented(request: &Request) -> Option<Credentials> {
+fn parse_credentials(request: &Request) -> Option<Credentials> {
     let mut headers = request.headers().get_all(AUTHORIZATION).iter();
     let (Some(header), None) = (headers.next(), headers.next()) else {
         return None;

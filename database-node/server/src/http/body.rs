@@ -13,14 +13,14 @@ use super::{Problem, gzip};
 use crate::app::App;
 use crate::request_memory::{Reserved, SMALL, shrink};
 
-/// How often a body is in memory while it is committed: as received, as a value, in the engine's batch and
-/// in its memtable.
+/// How many copies of a body are in memory during a commit: as received, as a value, in the engine's batch and in its
+/// memtable.
 const COPIES: usize = 4;
 
-/// Reads and checks the request's body, which is one JSON value. The memory that it takes is reserved before it is read.
+/// Reads a body and validates it as one JSON value. Memory is reserved before reading.
 pub(super) async fn document(app: &App, request: Request) -> Result<(Body, Reserved), Problem> {
     let (bytes, reserved) = bytes(app, request).await?;
-    // Checking a large body takes longer than a thread that serves connections should be held.
+    // Validating a large body would block a runtime thread for too long.
     let body = if bytes.len() <= SMALL {
         Body::parse(bytes)
     } else {
@@ -28,34 +28,34 @@ pub(super) async fn document(app: &App, request: Request) -> Result<(Body, Reser
             .await
             .map_err(|_| Problem::from(pliantdb_storage::StorageError::Closed))?
     };
-    Ok((body.map_err(no_json)?, reserved))
+    Ok((body.map_err(invalid_json)?, reserved))
 }
 
-/// The same for a small body, where there is nothing yet by which memory is reserved. It is to come within this time.
-pub(super) async fn small_document(request: Request, within: Duration) -> Result<Body, Problem> {
+/// Like [`document`], for a small body during startup, before the memory pools exist.
+pub(super) async fn small_document(request: Request, time_limit: Duration) -> Result<Body, Problem> {
     check_type(request.headers())?;
     let is_compressed = gzip::is_compressed(request.headers())?;
-    let receiving = tokio::time::timeout(within, receive(request.into_body(), 0, SMALL));
-    let mut bytes = receiving.await.map_err(|_| Problem::slow_body(within))??;
+    let receiving = tokio::time::timeout(time_limit, receive(request.into_body(), 0, SMALL));
+    let mut bytes = receiving.await.map_err(|_| Problem::slow_body(time_limit))??;
     if is_compressed {
         bytes = gzip::decompress(&bytes, SMALL)?;
     }
-    Body::parse(bytes).map_err(no_json)
+    Body::parse(bytes).map_err(invalid_json)
 }
 
-fn no_json(error: InvalidBody) -> Problem {
+fn invalid_json(error: InvalidBody) -> Problem {
     Problem::invalid_json(error.to_string(), error.line, error.column)
 }
 
-/// Reads the request's body, of which parts will be looked at one by one; nothing but its encoding is checked. The memory
-/// that it takes is reserved before it is read.
+/// Reads a body that the caller parses field by field, and checks only that it is UTF-8. Memory is reserved before
+/// reading.
 pub(super) async fn text(app: &App, request: Request) -> Result<(String, Reserved), Problem> {
     let (bytes, reserved) = bytes(app, request).await?;
     match String::from_utf8(bytes) {
         Ok(text) => Ok((text, reserved)),
-        // Which says where.
+        // The JSON parser's error includes the position.
         Err(error) => match Body::parse(error.into_bytes()) {
-            Err(error) => Err(no_json(error)),
+            Err(error) => Err(invalid_json(error)),
             Ok(body) => Ok((body.as_str().to_owned(), reserved)),
         },
     }
@@ -65,13 +65,13 @@ async fn bytes(app: &App, request: Request) -> Result<(Vec<u8>, Reserved), Probl
     check_type(request.headers())?;
     let is_compressed = gzip::is_compressed(request.headers())?;
     let limit = app.max_body_size;
-    let announced = announced_length(request.headers());
-    if announced.is_some_and(|length| length > limit as u64) {
+    let content_length = parse_content_length(request.headers());
+    if content_length.is_some_and(|length| length > limit as u64) {
         return Err(Problem::too_large(limit));
     }
-    // Of a request without a body nothing is announced, and nothing comes.
-    let announced = announced.or_else(|| request.body().is_end_stream().then_some(0));
-    let length = announced
+    // A request without a body has no Content-Length.
+    let content_length = content_length.or_else(|| request.body().is_end_stream().then_some(0));
+    let length = content_length
         .and_then(|length| usize::try_from(length).ok())
         .unwrap_or(limit);
     // Reserve for the worst case at once: requests that hold memory while waiting for more could deadlock.
@@ -98,7 +98,7 @@ async fn bytes(app: &App, request: Request) -> Result<(Vec<u8>, Reserved), Probl
 }
 
 async fn receive(mut body: HttpBody, length: usize, limit: usize) -> Result<Vec<u8>, Problem> {
-    // Only the pages that are written to are really taken.
+    // Pages that are not written take no memory.
     let mut bytes = Vec::with_capacity(length);
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| {
@@ -122,7 +122,7 @@ async fn receive(mut body: HttpBody, length: usize, limit: usize) -> Result<Vec<
     Ok(bytes)
 }
 
-fn announced_length(headers: &HeaderMap) -> Option<u64> {
+fn parse_content_length(headers: &HeaderMap) -> Option<u64> {
     headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 

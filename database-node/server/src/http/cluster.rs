@@ -1,4 +1,4 @@
-//! `/admin/v1/cluster`: how the cluster is, and changes of it.
+//! `/admin/v1/cluster`: cluster status and administration.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -20,12 +20,12 @@ use crate::access::Caller;
 use crate::app::App;
 use crate::cluster::{AdminError, Cluster};
 
-/// The routes, below which it is known who asks.
+/// The routes expect an authenticated [`Caller`].
 pub(super) fn router() -> Router<Arc<App>> {
     Router::new()
         .route("/admin/v1/cluster", get(status))
-        .route("/admin/v1/cluster/formation", post(form))
-        .route("/admin/v1/cluster/join-tokens", post(make_token))
+        .route("/admin/v1/cluster/formation", post(bootstrap))
+        .route("/admin/v1/cluster/join-tokens", post(create_join_token))
         .route("/admin/v1/cluster/nodes/{name}", delete(remove))
         .route("/admin/v1/cluster/nodes/{name}/drain", post(drain))
         .route("/admin/v1/cluster/nodes/{name}/undrain", post(undrain))
@@ -52,27 +52,28 @@ async fn status(
     Ok(Json(cluster(&app)?.status().await?).into_response())
 }
 
-/// `POST /admin/v1/cluster/formation`, of a node that serves: it is for one that does not yet ([`super::starting`]).
-async fn form(
+/// `POST /admin/v1/cluster/formation` on a running node, which always refuses. It only applies during
+/// [`super::startup`].
+async fn bootstrap(
     State(app): State<Arc<App>>,
     Extension(caller): Extension<Caller>,
 ) -> Result<StatusCode, Problem> {
-    may_change(&caller)?;
+    require_admin(&caller)?;
     cluster(&app)?;
-    Err(AdminError::Refused("this node is part of a cluster already".to_owned()).into())
+    Err(AdminError::Refused("this node is already part of a cluster".to_owned()).into())
 }
 
 /// `POST /admin/v1/cluster/join-tokens`
-async fn make_token(
+async fn create_join_token(
     State(app): State<Arc<App>>,
     Extension(caller): Extension<Caller>,
     request: Request,
 ) -> Result<Response, Problem> {
-    may_change(&caller)?;
-    let asked = read(&app, request).await?;
+    require_admin(&caller)?;
+    let body = read(&app, request).await?;
     let cluster = cluster(&app)?;
-    let making = async { cluster.join_token(asked).await };
-    let token = recorded(&caller, "make join token", None, making).await?;
+    let creating = async { cluster.join_token(body).await };
+    let token = audited(&caller, "make join token", None, creating).await?;
     Ok((StatusCode::CREATED, Json(token)).into_response())
 }
 
@@ -100,10 +101,10 @@ async fn set_draining(
     name: &str,
     is_draining: bool,
 ) -> Result<StatusCode, Problem> {
-    may_change(caller)?;
+    require_admin(caller)?;
     let draining = cluster(app)?.drain(name, is_draining);
     let action = if is_draining { "drain node" } else { "undrain node" };
-    recorded(caller, action, Some(name), draining).await?;
+    audited(caller, action, Some(name), draining).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -122,11 +123,11 @@ async fn remove(
     Path(name): Path<String>,
     removal: Result<Query<Removal>, QueryRejection>,
 ) -> Result<StatusCode, Problem> {
-    may_change(&caller)?;
-    let Removal { lost } = query(removal, "lost", "lost=true, or nothing")?;
+    require_admin(&caller)?;
+    let Removal { lost } = query(removal, "lost", "lost=true, or no parameter")?;
     let removing = cluster(&app)?.remove(&name, lost);
     let action = if lost { "remove lost node" } else { "remove node" };
-    recorded(&caller, action, Some(&name), removing).await?;
+    audited(&caller, action, Some(&name), removing).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -136,10 +137,12 @@ async fn set_mode(
     Extension(caller): Extension<Caller>,
     request: Request,
 ) -> Result<Response, Problem> {
-    may_change(&caller)?;
-    let wanted = read(&app, request).await?;
-    let setting = cluster(&app)?.set_mode(wanted);
-    Ok(begun(recorded(&caller, "set mode", None, setting).await?))
+    require_admin(&caller)?;
+    let desired = read(&app, request).await?;
+    let setting = cluster(&app)?.set_mode(desired);
+    Ok(switch_response(
+        audited(&caller, "set mode", None, setting).await?,
+    ))
 }
 
 /// `POST /admin/v1/cluster/promote`
@@ -148,17 +151,13 @@ async fn promote(
     Extension(caller): Extension<Caller>,
     request: Request,
 ) -> Result<Response, Problem> {
-    may_change(&caller)?;
-    let asked: pliantdb_core::admin::Promotion = read(&app, request).await?;
-    let name = asked.node.clone();
-    let action = if asked.force {
-        "promote by force"
-    } else {
-        "promote"
-    };
-    let promoting = cluster(&app)?.promote(asked);
-    Ok(begun(
-        recorded(&caller, action, name.as_deref(), promoting).await?,
+    require_admin(&caller)?;
+    let body: pliantdb_core::admin::Promotion = read(&app, request).await?;
+    let name = body.node.clone();
+    let action = if body.force { "promote by force" } else { "promote" };
+    let promoting = cluster(&app)?.promote(body);
+    Ok(switch_response(
+        audited(&caller, action, name.as_deref(), promoting).await?,
     ))
 }
 
@@ -168,9 +167,15 @@ async fn set_failover(
     Extension(caller): Extension<Caller>,
     request: Request,
 ) -> Result<StatusCode, Problem> {
-    may_change(&caller)?;
-    let wanted = read(&app, request).await?;
-    recorded(&caller, "set failover", None, cluster(&app)?.set_failover(wanted)).await?;
+    require_admin(&caller)?;
+    let desired = read(&app, request).await?;
+    audited(
+        &caller,
+        "set failover",
+        None,
+        cluster(&app)?.set_failover(desired),
+    )
+    .await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -180,10 +185,10 @@ async fn set_replication_factor(
     Extension(caller): Extension<Caller>,
     request: Request,
 ) -> Result<StatusCode, Problem> {
-    may_change(&caller)?;
-    let wanted = read(&app, request).await?;
-    let setting = cluster(&app)?.set_replication_factor(wanted);
-    recorded(&caller, "set replication factor", None, setting).await?;
+    require_admin(&caller)?;
+    let desired = read(&app, request).await?;
+    let setting = cluster(&app)?.set_replication_factor(desired);
+    audited(&caller, "set replication factor", None, setting).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -194,16 +199,20 @@ struct After {
     after: Option<String>,
 }
 
-/// `GET /admin/v1/cluster/lost-writes`: they are what users wrote, so who may read them may do anything.
+/// `GET /admin/v1/cluster/lost-writes`. It exposes user data, so it requires the permission to administer.
 async fn lost_writes(
     State(app): State<Arc<App>>,
     Extension(caller): Extension<Caller>,
     after: Result<Query<After>, QueryRejection>,
 ) -> Result<Response, Problem> {
-    may_change(&caller)?;
-    let After { after } = query(after, "after", "after=PLACE, or nothing")?;
+    require_admin(&caller)?;
+    let After { after } = query(
+        after,
+        "after",
+        "after=PLACE (the \"place\" of the last write received), or no parameter",
+    )?;
     let reading = cluster(&app)?.lost_writes(after.as_deref());
-    Ok(Json(recorded(&caller, "read lost writes", None, reading).await?).into_response())
+    Ok(Json(audited(&caller, "read lost writes", None, reading).await?).into_response())
 }
 
 /// The query of `DELETE /admin/v1/cluster/lost-writes`.
@@ -219,27 +228,27 @@ async fn forget_lost_writes(
     Extension(caller): Extension<Caller>,
     until: Result<Query<Until>, QueryRejection>,
 ) -> Result<StatusCode, Problem> {
-    may_change(&caller)?;
-    let right = "until=PLACE: that of the last write to forget";
-    let Until { until } = query(until, "until", right)?;
+    require_admin(&caller)?;
+    let expected = "until=PLACE (the \"place\" of the last write to discard)";
+    let Until { until } = query(until, "until", expected)?;
     let forgetting = cluster(&app)?.forget_lost_writes(&until);
-    recorded(&caller, "forget lost writes", None, forgetting).await?;
+    audited(&caller, "forget lost writes", None, forgetting).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// What the query says, which has one parameter, or what would be `right`.
+/// Extracts a query with one parameter. `expected` describes the valid form for the error.
 pub(super) fn query<T>(
-    asked: Result<Query<T>, QueryRejection>,
+    parsed: Result<Query<T>, QueryRejection>,
     name: &'static str,
-    right: &str,
+    expected: &str,
 ) -> Result<T, Problem> {
-    asked.map(|Query(asked)| asked).map_err(|error| {
-        let detail = format!("{}; the query has {right}", error.body_text());
+    parsed.map(|Query(parsed)| parsed).map_err(|error| {
+        let detail = format!("{}; expected {expected}", error.body_text());
         Problem::invalid(name, "", detail)
     })
 }
 
-fn begun(begun: StartedSwitch) -> Response {
+fn switch_response(begun: StartedSwitch) -> Response {
     let status = match begun.switch {
         Some(_) => StatusCode::ACCEPTED,
         None => StatusCode::OK,
@@ -247,30 +256,30 @@ fn begun(begun: StartedSwitch) -> Response {
     (status, Json(begun)).into_response()
 }
 
-pub(super) fn may_change(caller: &Caller) -> Result<(), Error> {
+pub(super) fn require_admin(caller: &Caller) -> Result<(), Error> {
     caller.check_need(&Need::Action(Action::Administer, Resource::Server))
 }
 
 pub(super) fn cluster(app: &App) -> Result<&Cluster, Problem> {
     app.cluster.as_deref().ok_or_else(|| {
-        let detail = "this node is alone: start it with nodesListen (--nodes-listen, PLIANT_NODES_LISTEN) to make it a node \
-                      of a cluster";
-        Problem::new(StatusCode::CONFLICT, "no-cluster", "The node is alone", detail)
+        let detail = "this node is standalone: start it with nodesListen (--nodes-listen, PLIANT_NODES_LISTEN) to \
+             make it a cluster node";
+        Problem::new(StatusCode::CONFLICT, "no-cluster", "The node is standalone", detail)
     })
 }
 
-/// Does it, and remembers who asked for it and what came of it.
-pub(super) async fn recorded<T>(
+/// Runs an operation and records it in the audit log.
+pub(super) async fn audited<T>(
     caller: &Caller,
     action: &str,
     node: Option<&str>,
-    doing: impl Future<Output = Result<T, AdminError>>,
+    operation: impl Future<Output = Result<T, AdminError>>,
 ) -> Result<T, AdminError> {
-    let done = doing.await;
+    let result = operation.await;
     let resource = node.map(|node| format!("node {}", pliantdb_core::shorten(node)));
-    let failed = done.as_ref().err().map(Error::invalid);
-    caller.record(action, None, resource.as_deref(), failed.as_ref());
-    done
+    let error = result.as_ref().err().map(Error::invalid);
+    caller.record(action, None, resource.as_deref(), error.as_ref());
+    result
 }
 
 impl From<AdminError> for Problem {
@@ -286,16 +295,16 @@ impl From<AdminError> for Problem {
             AdminError::Refused(_) => Self::new(
                 StatusCode::CONFLICT,
                 "refused",
-                "The cluster is not changed",
+                "The cluster change was refused",
                 detail,
             ),
-            AdminError::Undecided(_) => Self::new(
+            AdminError::Unavailable(_) => Self::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "undecided",
-                "Nobody decides about the cluster",
+                "The cluster cannot process changes right now",
                 detail,
             ),
-            AdminError::Unknown(_) => Self::new(
+            AdminError::UnknownOutcome(_) => Self::new(
                 StatusCode::GATEWAY_TIMEOUT,
                 "unknown-outcome",
                 "The outcome of the change is unknown",

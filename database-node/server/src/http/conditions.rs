@@ -8,13 +8,13 @@ use super::Problem;
 
 /// The entity tag of a revision.
 pub(super) fn etag(revision: Revision) -> HeaderValue {
-    // Hexadecimal digits in quotes always fit a header.
+    // Quoted hex digits are always a valid header value.
     HeaderValue::try_from(format!("\"{revision}\"")).unwrap_or(HeaderValue::from_static("\"\""))
 }
 
-/// What a write asks for. One revision, or `*`: the commit compares with one revision, so a list, which
-/// RFC 9110 would allow, is refused rather than half understood.
-pub(super) fn of_write(headers: &HeaderMap) -> Result<Precondition, Problem> {
+/// Parses the precondition of a write: one revision or `*`. RFC 9110 also allows a list, which is refused because a
+/// commit compares only one revision.
+pub(super) fn for_write(headers: &HeaderMap) -> Result<Precondition, Problem> {
     let (matching, none_matching) = (
         joined("If-Match", IF_MATCH, headers)?,
         joined("If-None-Match", IF_NONE_MATCH, headers)?,
@@ -27,7 +27,7 @@ pub(super) fn of_write(headers: &HeaderMap) -> Result<Precondition, Problem> {
         (None, Some(value)) => Err(Problem::invalid(
             "If-None-Match",
             value,
-            "a write understands If-None-Match: * only, which means: insert, do not replace",
+            "a write only supports If-None-Match: *, which inserts without replacing",
         )),
         (Some(value), Some(_)) => Err(Problem::invalid(
             "If-Match",
@@ -37,12 +37,12 @@ pub(super) fn of_write(headers: &HeaderMap) -> Result<Precondition, Problem> {
     }
 }
 
-/// Refuses conditions of a POST: there is nothing that they could be compared with.
-pub(super) fn of_post(headers: &HeaderMap) -> Result<(), Problem> {
+/// Refuses preconditions on a POST, which has no resource to compare them with.
+pub(super) fn reject_on_post(headers: &HeaderMap) -> Result<(), Problem> {
     for (field, name) in [("If-Match", IF_MATCH), ("If-None-Match", IF_NONE_MATCH)] {
         if let Some(value) = joined(field, name, headers)? {
-            let detail = "a POST writes under a new id, or says in its body what must hold, so there is nothing to compare \
-                          with: leave it out, or use PUT";
+            let detail = "a POST does not support conditional headers, because it creates a new id or carries its \
+                 preconditions in the body: remove the header, or use PUT";
             let close = HeaderValue::from_static("close");
             return Err(Problem::invalid(field, &value, detail).with_header(CONNECTION, close));
         }
@@ -50,15 +50,15 @@ pub(super) fn of_post(headers: &HeaderMap) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Whether a read is to be answered with the document.
+/// The result of evaluating a read's preconditions.
 pub(super) enum ReadCondition {
-    Answer,
+    Proceed,
     NotModified,
     Failed,
 }
 
-/// Looks at the conditions of a read, where lists and (for `If-None-Match`) weak tags are understood.
-pub(super) fn of_read(headers: &HeaderMap, current: Revision) -> Result<ReadCondition, Problem> {
+/// Evaluates the preconditions of a read. Supports lists, and weak tags in `If-None-Match`.
+pub(super) fn for_read(headers: &HeaderMap, current: Revision) -> Result<ReadCondition, Problem> {
     let strong = format!("\"{current}\"");
     if let Some(value) = joined("If-Match", IF_MATCH, headers)?
         && value != "*"
@@ -72,16 +72,16 @@ pub(super) fn of_read(headers: &HeaderMap, current: Revision) -> Result<ReadCond
     Ok(if matches {
         ReadCondition::NotModified
     } else {
-        ReadCondition::Answer
+        ReadCondition::Proceed
     })
 }
 
-/// Splits a list. A tag with a comma in it is not ours, and falls apart into pieces that are not either.
+/// Splits a list. A tag that contains a comma is split too, which is harmless because it cannot be a revision.
 fn tags(value: &str) -> impl Iterator<Item = &str> {
     value.split(',').map(str::trim)
 }
 
-/// A header as one text, as if it had been sent once.
+/// Joins all values of a header, as if it had been sent once.
 fn joined(field: &'static str, name: HeaderName, headers: &HeaderMap) -> Result<Option<String>, Problem> {
     let mut values = Vec::new();
     for value in headers.get_all(name) {
@@ -98,21 +98,23 @@ fn joined(field: &'static str, name: HeaderName, headers: &HeaderMap) -> Result<
 }
 
 fn one_revision(value: &str) -> Result<Revision, Problem> {
-    let wrong = |detail: &str| Problem::invalid("If-Match", value, detail);
+    let invalid = |detail: &str| Problem::invalid("If-Match", value, detail);
     if value.contains(',') {
-        return Err(wrong("a write understands one revision in If-Match, not a list"));
+        return Err(invalid(
+            "a write supports only one revision in If-Match, not a list",
+        ));
     }
     if value.starts_with("W/") {
-        return Err(wrong(
+        return Err(invalid(
             "If-Match compares strongly (RFC 9110), so a weak tag never matches; leave out the W/",
         ));
     }
     let tag = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
     let tag = tag.ok_or_else(|| {
-        wrong("If-Match must be * or an ETag in double quotes, as a read or write answered it")
+        invalid("If-Match must be * or an ETag in double quotes, as returned by a read or write")
     })?;
     tag.parse()
-        .map_err(|error: pliantdb_core::InvalidRevision| wrong(&error.to_string()))
+        .map_err(|error: pliantdb_core::InvalidRevision| invalid(&error.to_string()))
 }
 
 #[cfg(test)]
@@ -130,11 +132,11 @@ mod tests {
     }
 
     fn write(list: &[(HeaderName, &str)]) -> Option<Precondition> {
-        of_write(&headers(list)).ok()
+        for_write(&headers(list)).ok()
     }
 
     #[test]
-    fn writes_understand_one_revision_or_a_star() {
+    fn writes_accept_one_revision_or_a_wildcard() {
         assert_eq!(etag(REVISION), "\"0190f2a4c1d30000\"");
         assert_eq!(write(&[]), Some(Precondition::None));
         assert_eq!(
@@ -146,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_refuse_the_rest() {
+    fn writes_reject_other_conditions() {
         let good = "\"0190f2a4c1d30000\"";
         for value in [
             "",
@@ -164,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_understand_lists_and_weak_tags() {
+    fn reads_accept_lists_and_weak_tags() {
         for (name, value, expected) in [
             (IF_NONE_MATCH, "\"0190f2a4c1d30000\"", "not modified"),
             (IF_NONE_MATCH, "\"a,b\", W/\"0190f2a4c1d30000\"", "not modified"),
@@ -174,8 +176,8 @@ mod tests {
             (IF_MATCH, "\"x\", \"0190f2a4c1d30000\"", "answer"),
             (IF_MATCH, "W/\"0190f2a4c1d30000\"", "failed"),
         ] {
-            let found = match of_read(&headers(&[(name, value)]), REVISION).unwrap() {
-                ReadCondition::Answer => "answer",
+            let found = match for_read(&headers(&[(name, value)]), REVISION).unwrap() {
+                ReadCondition::Proceed => "answer",
                 ReadCondition::NotModified => "not modified",
                 ReadCondition::Failed => "failed",
             };
@@ -184,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn any_header() {
+    fn fuzz_headers() {
         let seeds = ["*", "\"0190f2a4c1d30000\"", "W/\"0190f2a4c1d30000\", \"a,b\""];
         let seeds = seeds.map(|seed| seed.as_bytes().to_vec());
         bolero::check!()
@@ -197,7 +199,7 @@ mod tests {
                         headers.append(if *is_match { IF_MATCH } else { IF_NONE_MATCH }, value);
                     }
                 }
-                let _ = (of_write(&headers), of_read(&headers, REVISION));
+                let _ = (for_write(&headers), for_read(&headers, REVISION));
             });
     }
 }

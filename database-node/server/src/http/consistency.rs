@@ -1,4 +1,4 @@
-//! How fresh what is read has to be, and how far the database had come: as headers.
+//! The headers for a read's consistency level and a response's log position.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -13,40 +13,40 @@ use pliantdb_core::{Consistency, Position};
 use super::Problem;
 use super::exchange::header;
 
-/// `linearizable`, `quorum` when most nodes are to confirm that, or `local` for what the node that is asked has.
+/// `linearizable`, `quorum` (confirmed by a majority) or `local` (the receiving node's replica).
 const CONSISTENCY: &str = "Consistency";
-/// How old that may be, in seconds.
+/// The maximum staleness of a local read, in seconds.
 const MAX_STALENESS: &str = "Max-Staleness";
-/// The position that what is read has to have, at least.
+/// The minimum log position that a read must reflect.
 const AT_LEAST: &str = "At-Least";
-/// The position of an answer.
+/// The log position that a response reflects.
 const POSITION: HeaderName = HeaderName::from_static("position");
 
-/// The longest staleness that can be asked for; more is no limit that anybody means.
-const MOST: Duration = Duration::from_secs(24 * 60 * 60);
+/// The upper bound for `Max-Staleness`, and its default.
+const STALENESS_LIMIT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// How far the database had come that answered a request, if it said so.
+/// Carries a response's log position from the handler to the middleware.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Told(Arc<OnceLock<Position>>);
+pub(super) struct ResponsePosition(Arc<OnceLock<Position>>);
 
-impl Told {
-    /// Notes what was said. A request that asks several things says of the first.
-    pub(super) fn note(&self, position: Option<Position>) {
+impl ResponsePosition {
+    /// Only the first position of a request is kept.
+    pub(super) fn record(&self, position: Option<Position>) {
         if let Some(position) = position {
             let _ = self.0.set(position);
         }
     }
 }
 
-/// Tells the client the position of its answer.
-pub(super) async fn tell<F: Future<Output = Response>>(
+/// Middleware that sets the `Position` response header.
+pub(super) async fn add_position_header<F: Future<Output = Response>>(
     mut request: Request,
     next: impl FnOnce(Request) -> F,
 ) -> Response {
-    let told = Told::default();
-    request.extensions_mut().insert(told.clone());
+    let slot = ResponsePosition::default();
+    request.extensions_mut().insert(slot.clone());
     let mut response = next(request).await;
-    let value = told
+    let value = slot
         .0
         .get()
         .map(|position| HeaderValue::try_from(position.to_string()));
@@ -56,17 +56,14 @@ pub(super) async fn tell<F: Future<Output = Response>>(
     response
 }
 
-/// How fresh a request wants what it reads.
-///
-/// # Errors
-/// [`Problem`] that names the header.
-pub(super) fn asked(parts: &Parts) -> Result<Consistency, Problem> {
+/// Parses the consistency level from the request headers.
+pub(super) fn from_headers(parts: &Parts) -> Result<Consistency, Problem> {
     let name: Option<String> = header(parts, CONSISTENCY, "linearizable, quorum or local")?;
     let seconds: Option<f64> = header(parts, MAX_STALENESS, "a number of seconds")?;
     let at_least: Option<Position> = header(
         parts,
         AT_LEAST,
-        "a position, as an answer's header Position has it",
+        "a position from the Position header of an earlier response",
     )?;
     let is_local = match name.as_deref() {
         None | Some("linearizable" | "quorum") => false,
@@ -79,19 +76,19 @@ pub(super) fn asked(parts: &Parts) -> Result<Consistency, Problem> {
     match (is_local, seconds, at_least) {
         (false, None, None) if name.as_deref() == Some("quorum") => Ok(Consistency::Quorum),
         (false, None, None) => Ok(Consistency::Linearizable),
-        (true, None, None) => Ok(Consistency::Within(MOST)),
+        (true, None, None) => Ok(Consistency::Within(STALENESS_LIMIT)),
         (true, Some(seconds), None) => match Duration::try_from_secs_f64(seconds) {
-            Ok(most) if most <= MOST => Ok(Consistency::Within(most)),
+            Ok(staleness) if staleness <= STALENESS_LIMIT => Ok(Consistency::Within(staleness)),
             _ => {
                 let detail = format!(
                     "{MAX_STALENESS} must be a number of seconds from 0 to {}",
-                    MOST.as_secs()
+                    STALENESS_LIMIT.as_secs()
                 );
                 Err(Problem::invalid(MAX_STALENESS, &seconds.to_string(), detail))
             }
         },
         (false, Some(seconds), _) => {
-            let detail = format!("{MAX_STALENESS} belongs to {CONSISTENCY}: local");
+            let detail = format!("{MAX_STALENESS} requires {CONSISTENCY}: local");
             Err(Problem::invalid(MAX_STALENESS, &seconds.to_string(), detail))
         }
         (false, None, Some(position)) if name.is_none() => Ok(Consistency::AtLeast(position)),

@@ -1,4 +1,4 @@
-//! Databases and what they are.
+//! Listing, creating, describing and deleting databases.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use super::{Problem, body, views};
 
 /// `GET /v1`
 pub(super) async fn list(exchange: Exchange) -> Result<Response, Problem> {
-    match exchange.ask(ServerRequest::Databases).await? {
+    match exchange.execute(ServerRequest::Databases).await? {
         Reply::Databases(databases) => Ok(Json(json!({ "databases": databases })).into_response()),
         _ => Err(unexpected()),
     }
@@ -30,31 +30,33 @@ pub(super) async fn list(exchange: Exchange) -> Result<Response, Problem> {
 pub(super) async fn create(exchange: Exchange, request: Request) -> Result<Response, Problem> {
     let name = exchange.database_name()?;
     let (text, _memory) = body::text(&exchange.app, request).await?;
-    let mut asked = Object::of_body(&text)?;
-    let schema = schema(&exchange, &mut asked)?;
-    asked.end()?;
+    let mut fields = Object::from_body(&text)?;
+    let schema = schema(&exchange, &mut fields)?;
+    fields.finish()?;
     let created = exchange
-        .ask(ServerRequest::CreateDatabase { name, schema })
+        .execute(ServerRequest::CreateDatabase { name, schema })
         .await?;
-    opened(StatusCode::CREATED, created)
+    handle_response(StatusCode::CREATED, created)
 }
 
 /// `PUT /v1/{db}/_schema`
 pub(super) async fn define(exchange: Exchange, request: Request) -> Result<Response, Problem> {
     let name = exchange.database_name()?;
     let (text, _memory) = body::text(&exchange.app, request).await?;
-    let mut asked = Object::of_body(&text)?;
-    let schema = schema(&exchange, &mut asked)?;
-    let schema = Some(asked.required("schema", schema)?);
-    asked.end()?;
-    let opened_with = exchange.ask(ServerRequest::OpenDatabase { name, schema }).await?;
-    opened(StatusCode::OK, opened_with)
+    let mut fields = Object::from_body(&text)?;
+    let schema = schema(&exchange, &mut fields)?;
+    let schema = Some(fields.required("schema", schema)?);
+    fields.finish()?;
+    let reply = exchange
+        .execute(ServerRequest::OpenDatabase { name, schema })
+        .await?;
+    handle_response(StatusCode::OK, reply)
 }
 
 /// `DELETE /v1/{db}`
 pub(super) async fn delete(exchange: Exchange) -> Result<StatusCode, Problem> {
     let name = exchange.database_name()?;
-    exchange.ask(ServerRequest::DeleteDatabase { name }).await?;
+    exchange.execute(ServerRequest::DeleteDatabase { name }).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -62,7 +64,10 @@ pub(super) async fn delete(exchange: Exchange) -> Result<StatusCode, Problem> {
 pub(super) async fn describe(exchange: Exchange) -> Result<Response, Problem> {
     let name = exchange.database_name()?;
     let schema = None;
-    let Reply::Database(database) = exchange.ask(ServerRequest::OpenDatabase { name, schema }).await? else {
+    let Reply::Database(database) = exchange
+        .execute(ServerRequest::OpenDatabase { name, schema })
+        .await?
+    else {
         return Err(unexpected());
     };
     let schema = exchange.app.dispatcher().schema_of(&database.name).await?;
@@ -86,16 +91,16 @@ pub(super) async fn describe(exchange: Exchange) -> Result<Response, Problem> {
         .into_iter()
         .map(|(name, views)| json!({ "name": name, "views": views }))
         .collect();
-    let mut answer = json!({
+    let mut description = json!({
         "name": database.name,
         "number": database.number,
         "schema": schema.map(|schema| schema.name),
         "collections": collections,
     });
     if is_partial {
-        answer["partial"] = Value::Bool(true);
+        description["partial"] = Value::Bool(true);
     }
-    Ok(Json(answer).into_response())
+    Ok(Json(description).into_response())
 }
 
 async fn describe_view(
@@ -119,22 +124,25 @@ async fn describe_view(
     }))
 }
 
-fn opened(status: StatusCode, reply: Reply) -> Result<Response, Problem> {
+fn handle_response(status: StatusCode, reply: Reply) -> Result<Response, Problem> {
     let Reply::Database(DatabaseHandle { name, number }) = reply else {
         return Err(unexpected());
     };
     Ok((status, Json(json!({ "name": name, "number": number }))).into_response())
 }
 
-/// The schema that a body asks for: with the views that it lists, else as the server knows it, else without views.
-fn schema(exchange: &Exchange, asked: &mut Object<'_>) -> Result<Option<SchemaOffer>, Problem> {
-    let name: Option<SchemaName> = asked.text("schema")?;
-    let views = asked.raw("views");
+/// Parses the schema of a request body. Without listed views, it uses the registered schema of that name, or else one
+/// without views.
+fn schema(exchange: &Exchange, fields: &mut Object<'_>) -> Result<Option<SchemaOffer>, Problem> {
+    let name: Option<SchemaName> = fields.string("schema")?;
+    let views = fields.raw("views");
     let Some(name) = name else {
         return match views {
-            Some(views) => {
-                Err(asked.wrong("views", views, "views are those of a schema: name it, as schema"))
-            }
+            Some(views) => Err(fields.invalid(
+                "views",
+                views,
+                "views belong to a schema: also set the field schema",
+            )),
             None => Ok(None),
         };
     };
@@ -153,11 +161,10 @@ fn schema(exchange: &Exchange, asked: &mut Object<'_>) -> Result<Option<SchemaOf
     }))
 }
 
-/// The view that a part of a body describes.
 fn read_view(mut view: Object<'_>) -> Result<ViewDefinition, Problem> {
-    let (collection, name) = (view.text("collection")?, view.text("name")?);
+    let (collection, name) = (view.string("collection")?, view.string("name")?);
     let version = view.raw("version").unwrap_or("0");
-    let policy: Option<String> = view.text("policy")?;
+    let policy: Option<String> = view.string("policy")?;
     let policy = policy.as_deref().unwrap_or("lazy");
     let policies = [ViewPolicy::Lazy, ViewPolicy::Eager, ViewPolicy::Unique];
     let read = ViewDefinition {
@@ -165,14 +172,14 @@ fn read_view(mut view: Object<'_>) -> Result<ViewDefinition, Problem> {
         name: view.required("name", name)?,
         version: version
             .parse()
-            .map_err(|_| view.wrong("version", version, "version must be a whole number"))?,
+            .map_err(|_| view.invalid("version", version, "version must be a whole number"))?,
         policy: policies
             .into_iter()
             .find(|known| policy_name(*known) == policy)
-            .ok_or_else(|| view.wrong("policy", policy, "policy must be lazy, eager or unique"))?,
+            .ok_or_else(|| view.invalid("policy", policy, "policy must be lazy, eager or unique"))?,
         reduces: view.flag("reduces")?.unwrap_or(false),
     };
-    view.end()?;
+    view.finish()?;
     Ok(read)
 }
 

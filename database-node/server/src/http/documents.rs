@@ -18,7 +18,7 @@ use super::conditions::{self, ReadCondition, etag};
 use super::exchange::{Exchange, unexpected};
 use super::{Problem, json, listing};
 use crate::executor::MAX_PAGE_BYTES;
-use crate::request_memory::{Reserved, SMALL, held};
+use crate::request_memory::{Reserved, SMALL, with_reservation};
 
 /// What must be encoded in a path segment: all but RFC 3986's unreserved characters.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC
@@ -27,10 +27,10 @@ const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'_')
     .remove(b'~');
 
-/// How often a document is in memory while it is read: in the engine's block and as the answer.
+/// How many copies of a document are in memory during a read: in the engine's block and in the response.
 const READ_COPIES: usize = 2;
 
-/// What a write answers.
+/// The response body of a write.
 #[derive(Serialize)]
 struct Written {
     id: DocumentId,
@@ -50,20 +50,20 @@ pub(super) async fn read(exchange: Exchange, headers: HeaderMap) -> Result<Respo
     let (document, reserved) = look_up(&exchange, database, &collection, &id).await?;
     let document = document.ok_or_else(missing)?;
     let tag = (ETAG, etag(document.revision));
-    match conditions::of_read(&headers, document.revision)? {
+    match conditions::for_read(&headers, document.revision)? {
         ReadCondition::NotModified => Ok((StatusCode::NOT_MODIFIED, [tag]).into_response()),
         ReadCondition::Failed => {
             let detail = format!(
-                "the document is at revision {}, which If-Match does not name",
+                "the document is at revision {}, which does not match If-Match",
                 document.revision
             );
             Err(Problem::precondition_failed(detail).with("currentRevision", document.revision.to_string()))
         }
-        ReadCondition::Answer => {
+        ReadCondition::Proceed => {
             let headers = [tag, (CONTENT_TYPE, HeaderValue::from_static("application/json"))];
             let bytes = document.body.into_bytes();
             let bytes = match reserved {
-                Some(reserved) => held(bytes, reserved),
+                Some(reserved) => with_reservation(bytes, reserved),
                 None => bytes.into(),
             };
             Ok((headers, bytes).into_response())
@@ -78,8 +78,8 @@ async fn look_up(
     collection: &CollectionName,
     id: &DocumentId,
 ) -> Result<(Option<Document>, Option<Reserved>), Problem> {
-    let look_up = |within| exchange.look_up(&database, collection, id, within);
-    // Small ones in one look-up.
+    let look_up = |max_bytes| exchange.look_up(&database, collection, id, max_bytes);
+    // A small document needs only one lookup.
     match look_up(SMALL).await? {
         Found::Nothing => Ok((None, None)),
         Found::Document(found) => Ok((Some(found), None)),
@@ -93,22 +93,21 @@ async fn look_up(
     }
 }
 
-/// The most documents that are read at once.
 const MAX_IDS: usize = 1000;
 
-/// `POST /v1/{db}/{collection}/_get`: several documents, from one moment.
+/// `POST /v1/{db}/{collection}/_get`: reads several documents from one snapshot.
 pub(super) async fn read_many(exchange: Exchange, request: Request) -> Result<Response, Problem> {
     let (database, collection) = (exchange.database()?, exchange.collection()?);
     let (text, memory) = super::body::text(&exchange.app, request).await?;
     let mut ids = Vec::new();
     for (at, id) in json::array("", &text)?.into_iter().enumerate() {
-        let place = format!("[{at}]");
-        let id: String = json::read(&place, id.get(), "a text")?;
+        let path = format!("[{at}]");
+        let id: String = json::read(&path, id.get(), "a string")?;
         let parsed = DocumentId::try_from(id.clone());
-        ids.push(parsed.map_err(|error| Problem::invalid(place, &id, error.to_string()))?);
+        ids.push(parsed.map_err(|error| Problem::invalid(path, &id, error.to_string()))?);
     }
     if ids.len() > MAX_IDS {
-        let detail = format!("{MAX_IDS} ids are the most");
+        let detail = format!("at most {MAX_IDS} ids can be read in one request");
         return Err(Problem::invalid("body", &format!("{} ids", ids.len()), detail));
     }
     // The response may need the whole pool, including the part that the body holds.
@@ -116,12 +115,11 @@ pub(super) async fn read_many(exchange: Exchange, request: Request) -> Result<Re
     let reserved = exchange.app.reserve(MAX_PAGE_BYTES, READ_COPIES).await?;
     let Some(documents) = exchange.read_many(database, collection, ids).await? else {
         let detail = format!(
-            "the documents have more than {MAX_PAGE_BYTES} bytes together, which is the most of an answer: ask for fewer at \
-             once"
+            "the documents exceed the response limit of {MAX_PAGE_BYTES} bytes: request fewer at a time"
         );
-        return Err(Problem::unfit(
+        return Err(Problem::unprocessable(
             "answer-too-large",
-            "The answer is too large",
+            "The response is too large",
             detail,
         ));
     };
@@ -135,7 +133,7 @@ pub(super) async fn read_many(exchange: Exchange, request: Request) -> Result<Re
 /// `PUT /v1/{db}/{collection}/{id}`
 pub(super) async fn write(exchange: Exchange, request: Request) -> Result<Response, Problem> {
     let (database, collection, id) = (exchange.database()?, exchange.collection()?, exchange.id()?);
-    let precondition = conditions::of_write(request.headers())?;
+    let precondition = conditions::for_write(request.headers())?;
     let (body, memory) = super::body::document(&exchange.app, request).await?;
     let action = ChangeAction::Put {
         id,
@@ -143,8 +141,8 @@ pub(super) async fn write(exchange: Exchange, request: Request) -> Result<Respon
         precondition,
     };
     let change = Change { collection, action };
-    let (status, _, answer) = put(&exchange, database, change, memory).await?;
-    Ok((status, answer).into_response())
+    let (status, _, response) = put(&exchange, database, change, memory).await?;
+    Ok((status, response).into_response())
 }
 
 /// `POST /v1/{db}/{collection}`
@@ -154,23 +152,23 @@ pub(super) async fn insert(exchange: Exchange, request: Request) -> Result<Respo
     let location = format!("/v1/{}/{collection}/", database.name);
     let action = ChangeAction::Insert { id: None, body };
     let change = Change { collection, action };
-    let (status, id, answer) = put(&exchange, database, change, memory).await?;
+    let (status, id, response) = put(&exchange, database, change, memory).await?;
     let location = format!("{location}{}", utf8_percent_encode(id.as_str(), SEGMENT));
     let location = HeaderValue::try_from(location).unwrap_or(HeaderValue::from_static("/"));
-    Ok((status, [(LOCATION, location)], answer).into_response())
+    Ok((status, [(LOCATION, location)], response).into_response())
 }
 
 /// `DELETE /v1/{db}/{collection}/{id}`
 pub(super) async fn delete(exchange: Exchange, headers: HeaderMap) -> Result<StatusCode, Problem> {
     let (database, collection, id) = (exchange.database()?, exchange.collection()?, exchange.id()?);
-    let precondition = conditions::of_write(&headers)?;
+    let precondition = conditions::for_write(&headers)?;
     let action = ChangeAction::Delete { id, precondition };
     let request = DatabaseRequest::Transact(vec![Change { collection, action }]);
     exchange.write(database, request, None).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Writes one document; gives its id and what to answer.
+/// Writes one document. Returns the status, its id and the response.
 async fn put(
     exchange: &Exchange,
     database: DatabaseHandle,
@@ -200,9 +198,9 @@ pub(super) fn written(
         true => StatusCode::CREATED,
         false => StatusCode::OK,
     };
-    let answer = Json(Written {
+    let json = Json(Written {
         id: id.clone(),
         revision: revision.to_string(),
     });
-    Ok((status, id, ([(ETAG, etag(revision))], answer)))
+    Ok((status, id, ([(ETAG, etag(revision))], json)))
 }

@@ -1,4 +1,4 @@
-//! Server-sent events (the HTML standard, section 9.2), for answers that go on.
+//! Server-sent events (the HTML standard, section 9.2), for streaming responses.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,27 +12,24 @@ use futures::stream;
 
 use crate::app::App;
 
-/// The type of such an answer.
 pub(super) const EVENT_STREAM: &str = "text/event-stream";
 
-/// How often something is sent, so that nobody on the way takes the connection for dead.
+/// The keep-alive interval, which stops proxies from closing an idle stream.
 pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
-/// What comes next.
 pub(super) enum Next {
-    /// An event, and more.
     Event(String),
-    /// An event, the last one.
+    /// The final event of the stream.
     Last(String),
 }
 
-/// An event as text. Its data may have several lines.
+/// Formats an event. `data` may span several lines.
 pub(super) fn event(name: &str, id: Option<&str>, data: &str) -> String {
     let mut text = format!("event: {name}\n");
     if let Some(id) = id {
         text.push_str(&format!("id: {id}\n"));
     }
-    // A line break within JSON is a space to it, however it is written.
+    // Clients rejoin the lines with `\n`, which JSON treats as whitespace.
     for line in data.split(['\n', '\r']) {
         text.push_str("data: ");
         text.push_str(line);
@@ -42,26 +39,26 @@ pub(super) fn event(name: &str, id: Option<&str>, data: &str) -> String {
     text
 }
 
-/// The last event, which says why there are no more.
+/// The final event, with the reason why the stream ends.
 pub(super) fn end(reason: &str) -> String {
     event("end", None, &serde_json::json!({ "reason": reason }).to_string())
 }
 
-/// What an asynchronous source gives, with itself to be asked again.
-type Given<S> = Pin<Box<dyn Future<Output = (Next, S)> + Send>>;
+/// Yields the next event, and returns the source for the next call.
+type NextFuture<S> = Pin<Box<dyn Future<Output = (Next, S)> + Send>>;
 
-/// Answers with events until the last one; when the server stops, with one that says so.
-pub(super) fn answer<S: Send + 'static>(
+/// Streams events until the last one, or until the server stops, which sends an `end` event.
+pub(super) fn respond<S: Send + 'static>(
     app: Arc<App>,
     source: S,
-    next: impl Fn(S) -> Given<S> + Send + 'static,
+    next: impl Fn(S) -> NextFuture<S> + Send + 'static,
 ) -> Response {
     let stream = stream::unfold((app, Some(source), next), |(app, source, next)| async move {
-        let given = next(source?);
+        let pending = next(source?);
         let (event, source) = tokio::select! {
             biased;
-            () = app.stopped() => (end("the server is shutting down; connect to another, or again in a moment"), None),
-            (event, source) = given => match event {
+            () = app.stopped() => (end("the server is shutting down; connect to another node, or retry shortly"), None),
+            (event, source) = pending => match event {
                 Next::Event(event) => (event, Some(source)),
                 Next::Last(event) => (event, None),
             },
@@ -78,7 +75,7 @@ pub(super) fn answer<S: Send + 'static>(
 #[cfg(test)]
 mod tests {
     #[test]
-    fn lines_stay_in_their_event() {
+    fn multiline_data_stays_in_one_event() {
         assert_eq!(
             super::event("message", Some("1"), "{\n\"a\":\r1}"),
             "event: message\nid: 1\ndata: {\ndata: \"a\":\ndata: 1}\n\n"

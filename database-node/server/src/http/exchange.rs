@@ -1,4 +1,4 @@
-//! One request and what it takes to answer it: who asks, of which database, and what the path names.
+//! The per-request context of a handler: the caller, the path parameters and the common headers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,27 +20,26 @@ use super::{Problem, conditions, consistency};
 use crate::access::Caller;
 use crate::app::App;
 use crate::databases::outdated_node;
-use crate::dispatch::{Answered, Terms, Write};
+use crate::dispatch::{Outcome, RequestOptions, Write};
 use crate::idempotency::{IdempotencyKey, key_reused};
-use crate::metrics::{self, Asked, Door};
+use crate::metrics::{self, OperationTracker, Protocol};
 use crate::patch::Patch;
 use crate::request_memory::Reserved;
 
-/// The header by which a write is made once.
 const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
-/// The header that says which database of a name is meant.
+/// Pins a request to one incarnation of a database name.
 const DATABASE_NUMBER: &str = "Database-Number";
 
 /// One request, without its query and body.
 pub(super) struct Exchange {
     pub(super) app: Arc<App>,
     pub(super) caller: Caller,
-    /// What stands for each parameter of the route.
+    /// The route's path parameters.
     segments: Vec<(String, String)>,
     number: Option<u32>,
     key: Option<IdempotencyKey>,
     consistency: Consistency,
-    told: consistency::Told,
+    response_position: consistency::ResponsePosition,
 }
 
 impl FromRequestParts<Arc<App>> for Exchange {
@@ -48,10 +47,10 @@ impl FromRequestParts<Arc<App>> for Exchange {
 
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
         if parts.method == Method::POST {
-            conditions::of_post(&parts.headers)?;
+            conditions::reject_on_post(&parts.headers)?;
         }
         let segments = Path::<Vec<(String, String)>>::from_request_parts(parts, app).await;
-        let Path(segments) = segments.map_err(|error| unreadable(parts, &error))?;
+        let Path(segments) = segments.map_err(|error| invalid_path(parts, &error))?;
         let caller = Extension::<Caller>::from_request_parts(parts, app).await;
         let Extension(caller) = caller.map_err(|_| Problem::from(Error::unexpected_response()))?;
         Ok(Self {
@@ -61,24 +60,24 @@ impl FromRequestParts<Arc<App>> for Exchange {
             number: header(
                 parts,
                 DATABASE_NUMBER,
-                "a whole number, as GET /v1/{database} answers it",
+                "a whole number, as returned by GET /v1/{database}",
             )?,
             key: header(
                 parts,
                 IDEMPOTENCY_KEY,
                 "1 to 255 printable ASCII characters, such as a new UUID for each write",
             )?,
-            consistency: consistency::asked(parts)?,
-            told: parts.extensions.get().cloned().unwrap_or_default(),
+            consistency: consistency::from_headers(parts)?,
+            response_position: parts.extensions.get().cloned().unwrap_or_default(),
         })
     }
 }
 
-/// A header that stands at most once.
+/// Parses a header that may appear at most once.
 pub(super) fn header<T: std::str::FromStr>(
     parts: &Parts,
     name: &'static str,
-    right: &str,
+    expected: &str,
 ) -> Result<Option<T>, Problem> {
     let mut values = parts.headers.get_all(name).iter();
     let Some(value) = values.next() else {
@@ -86,16 +85,22 @@ pub(super) fn header<T: std::str::FromStr>(
     };
     let text = String::from_utf8_lossy(value.as_bytes());
     let parsed = text.trim().parse().ok().filter(|_| values.next().is_none());
-    let wrong = || Problem::invalid(name, &text, format!("{name} must be given once, and be {right}"));
-    parsed.map(Some).ok_or_else(wrong)
+    let invalid = || {
+        Problem::invalid(
+            name,
+            &text,
+            format!("{name} must be given once, and be {expected}"),
+        )
+    };
+    parsed.map(Some).ok_or_else(invalid)
 }
 
-fn unreadable(parts: &Parts, error: &PathRejection) -> Problem {
+fn invalid_path(parts: &Parts, error: &PathRejection) -> Problem {
     let detail = format!("the path must be percent-encoded UTF-8: {error}");
     Problem::invalid("path", parts.uri.path(), detail)
 }
 
-/// What the path says.
+/// Path parameters.
 impl Exchange {
     fn segment<T: TryFrom<String, Error: std::fmt::Display>>(
         &self,
@@ -150,48 +155,56 @@ impl Exchange {
     }
 }
 
-/// What is asked.
+/// Executing requests.
 impl Exchange {
-    /// Counts a question.
-    pub(super) fn asked(&self, operation: &'static str) -> Asked<'_> {
-        self.app.metrics.asked(Door::Http, operation)
+    /// Starts tracking an operation in the metrics.
+    pub(super) fn track(&self, operation: &'static str) -> OperationTracker<'_> {
+        self.app.metrics.track_operation(Protocol::Http, operation)
     }
 
-    /// Asks the server, for as long as a request may take.
-    pub(super) async fn ask(&self, ask: ServerRequest) -> Result<Reply, Problem> {
+    /// Executes a server-level request within the request timeout.
+    pub(super) async fn execute(&self, command: ServerRequest) -> Result<Reply, Problem> {
         self.refuse_key()?;
-        let asked = self.asked(metrics::operation(&ask));
-        let asking = asked.when(self.app.dispatcher().ask(&self.caller, ask, self.terms()));
-        match tokio::time::timeout(self.app.request_timeout, asking).await {
-            Ok(answered) => Ok(self.told(answered?)),
+        let tracker = self.track(metrics::operation(&command));
+        let execution = tracker.observe(self.app.dispatcher().dispatch(
+            &self.caller,
+            command,
+            self.options(),
+        ));
+        match tokio::time::timeout(self.app.request_timeout, execution).await {
+            Ok(outcome) => Ok(self.finish(outcome?)),
             Err(_) => Err(Problem::unknown_outcome()),
         }
     }
 
-    /// Asks a database for something that changes nothing.
+    /// Executes a read-only request on a database.
     pub(super) async fn read(&self, database: DatabaseHandle, request: Request) -> Result<Response, Problem> {
         self.refuse_key()?;
         self.read_within(self.app.request_timeout, database, request)
             .await
     }
 
-    /// As [`Exchange::read`], with a time of its own.
+    /// Like [`Exchange::read`], with a custom timeout.
     pub(super) async fn read_within(
         &self,
         timeout: Duration,
         database: DatabaseHandle,
         request: Request,
     ) -> Result<Response, Problem> {
-        let ask = ServerRequest::Request { database, request };
-        let asked = self.asked(metrics::operation(&ask));
-        let asking = asked.when(self.app.dispatcher().ask(&self.caller, ask, self.terms()));
-        match tokio::time::timeout(timeout, asking).await {
-            Ok(answered) => response(self.told(answered?)),
+        let command = ServerRequest::Request { database, request };
+        let tracker = self.track(metrics::operation(&command));
+        let execution = tracker.observe(self.app.dispatcher().dispatch(
+            &self.caller,
+            command,
+            self.options(),
+        ));
+        match tokio::time::timeout(timeout, execution).await {
+            Ok(outcome) => response(self.finish(outcome?)),
             Err(_) => Err(Problem::timed_out(timeout)),
         }
     }
 
-    /// Reads documents from one moment; `None` when they are too large together.
+    /// Reads documents from one snapshot. Returns `None` if they are too large in total.
     pub(super) async fn read_many(
         &self,
         database: DatabaseHandle,
@@ -199,21 +212,20 @@ impl Exchange {
         ids: Vec<DocumentId>,
     ) -> Result<Option<Vec<Document>>, Problem> {
         self.refuse_key()?;
-        let asked = self.asked("get");
+        let tracker = self.track("get");
         let dispatcher = self.app.dispatcher();
         let reading = dispatcher.read_many(&self.caller, database, collection, ids, self.consistency);
-        match tokio::time::timeout(self.app.request_timeout, asked.when(reading)).await {
+        match tokio::time::timeout(self.app.request_timeout, tracker.observe(reading)).await {
             Ok(read) => {
                 let (found, position) = read?;
-                self.told.note(position);
+                self.response_position.record(position);
                 Ok(found)
             }
             Err(_) => Err(Problem::timed_out(self.app.request_timeout)),
         }
     }
 
-    /// Asks a database for a change. It goes on when nobody waits for it any longer, and only then its memory is given
-    /// back.
+    /// Executes a write. It continues after a timeout or a disconnect, and keeps `memory` until it completes.
     pub(super) async fn write(
         &self,
         database: DatabaseHandle,
@@ -223,20 +235,21 @@ impl Exchange {
         if !request.is_write() {
             self.refuse_key()?;
         }
-        let ask = ServerRequest::Request { database, request };
-        let asked = self.asked(metrics::operation(&ask));
-        let ask = match ask {
+        let command = ServerRequest::Request { database, request };
+        let tracker = self.track(metrics::operation(&command));
+        let command = match command {
             ServerRequest::Request { database, request } if self.key.is_some() => {
                 return self
-                    .commit(asked, database, Write::Request(request), memory)
+                    .commit(tracker, database, Write::Request(request), memory)
                     .await;
             }
-            ask => ask,
+            command => command,
         };
         let dispatcher = self.app.dispatcher();
-        let asking = asked.when(dispatcher.ask_holding(&self.caller, ask, self.terms(), memory));
-        match tokio::time::timeout(self.app.request_timeout, asking).await {
-            Ok(answered) => response(self.told(answered?)),
+        let execution =
+            tracker.observe(dispatcher.dispatch_with_memory(&self.caller, command, self.options(), memory));
+        match tokio::time::timeout(self.app.request_timeout, execution).await {
+            Ok(outcome) => response(self.finish(outcome?)),
             Err(_) => Err(Problem::unknown_outcome()),
         }
     }
@@ -248,13 +261,13 @@ impl Exchange {
         patch: Patch,
         memory: Reserved,
     ) -> Result<Response, Problem> {
-        self.commit(self.asked("patch"), database, Write::Patch(patch), Some(memory))
+        self.commit(self.track("patch"), database, Write::Patch(patch), Some(memory))
             .await
     }
 
     async fn commit(
         &self,
-        asked: Asked<'_>,
+        tracker: OperationTracker<'_>,
         database: DatabaseHandle,
         write: Write,
         memory: Option<Reserved>,
@@ -263,8 +276,8 @@ impl Exchange {
             .app
             .dispatcher()
             .write(&self.caller, database, write, self.key.clone(), memory);
-        match tokio::time::timeout(self.app.request_timeout, asked.when(writing)).await {
-            Ok(Ok(answered)) => response(self.told(answered)),
+        match tokio::time::timeout(self.app.request_timeout, tracker.observe(writing)).await {
+            Ok(Ok(outcome)) => response(self.finish(outcome)),
             Ok(Err(error)) => Err(match &self.key {
                 Some(IdempotencyKey::Opaque(key)) => key_problem(key, error),
                 Some(key) if error == key_reused() => key_problem(&key.to_string(), error),
@@ -279,14 +292,14 @@ impl Exchange {
         &self,
         database: &DatabaseHandle,
     ) -> Result<Option<Vec<CollectionName>>, Problem> {
-        let asked = self.asked("collections");
+        let tracker = self.track("collections");
         let listing = self
             .app
             .dispatcher()
             .collections(&self.caller, database, self.consistency);
-        match tokio::time::timeout(self.app.request_timeout, asked.when(listing)).await {
+        match tokio::time::timeout(self.app.request_timeout, tracker.observe(listing)).await {
             Ok(Ok((names, position))) => {
-                self.told.note(position);
+                self.response_position.record(position);
                 Ok(Some(names))
             }
             Ok(Err(error)) if error == outdated_node() => Ok(None),
@@ -295,48 +308,48 @@ impl Exchange {
         }
     }
 
-    /// Reads one document, unless its body is larger than `within` bytes.
+    /// Reads one document unless its body exceeds `max_bytes`.
     pub(super) async fn look_up(
         &self,
         database: &DatabaseHandle,
         collection: &CollectionName,
         id: &DocumentId,
-        within: usize,
+        max_bytes: usize,
     ) -> Result<Found, Problem> {
-        let asked = self.asked("get");
+        let tracker = self.track("get");
         let (dispatcher, key) = (self.app.dispatcher(), (collection.clone(), id.clone()));
-        let reading = dispatcher.look_up(&self.caller, database, key, within, self.consistency);
-        match tokio::time::timeout(self.app.request_timeout, asked.when(reading)).await {
+        let reading = dispatcher.look_up(&self.caller, database, key, max_bytes, self.consistency);
+        match tokio::time::timeout(self.app.request_timeout, tracker.observe(reading)).await {
             Ok(read) => {
                 let (found, position) = read?;
-                self.told.note(position);
+                self.response_position.record(position);
                 Ok(found)
             }
             Err(_) => Err(Problem::timed_out(self.app.request_timeout)),
         }
     }
 
-    fn terms(&self) -> Terms {
-        Terms {
+    fn options(&self) -> RequestOptions {
+        RequestOptions {
             id: None,
             consistency: self.consistency,
         }
     }
 
-    /// What was answered; the client is told of which moment.
-    fn told(&self, answered: Answered) -> Reply {
-        self.told.note(answered.position);
-        answered.reply
+    /// Records the position for the response header, and returns the reply.
+    fn finish(&self, outcome: Outcome) -> Reply {
+        self.response_position.record(outcome.position);
+        outcome.reply
     }
 
-    /// Refuses a promise that cannot be kept.
+    /// Refuses an idempotency key on a request that cannot honor it.
     fn refuse_key(&self) -> Result<(), Problem> {
         match &self.key {
             None => Ok(()),
             Some(key) => Err(Problem::invalid(
                 IDEMPOTENCY_KEY,
                 &key.to_string(),
-                "only writes of documents and keys can be made once: leave the header out",
+                "Idempotency-Key is only supported on writes of documents and keys: remove the header",
             )),
         }
     }
@@ -348,11 +361,11 @@ fn key_problem(key: &str, error: Error) -> Problem {
         Error::Rejected(Rejection::RequestExpired { .. }) => Problem::new(
             StatusCode::CONFLICT,
             "request-expired",
-            "The request is too old or ahead of its time",
+            "The request id has expired or is in the future",
             "this Idempotency-Key was first used more than five minutes ago (or the nodes' clocks differ by that much), \
              so its result is no longer known; nothing was written now. Read the current state, then use a new key",
         ),
-        error if error == key_reused() => Problem::unfit(
+        error if error == key_reused() => Problem::unprocessable(
             "idempotency-key-reused",
             "The idempotency key belongs to a different request",
             error.to_string(),
@@ -371,7 +384,7 @@ fn response(reply: Reply) -> Result<Response, Problem> {
     }
 }
 
-/// An answer of another kind than was asked for, which is a fault of this program.
+/// A response of the wrong kind, which indicates a bug in the server.
 pub(super) fn unexpected() -> Problem {
     Error::unexpected_response().into()
 }

@@ -1,4 +1,4 @@
-//! The feed of changes: page by page, or by server-sent events.
+//! The change feed, as pages or as server-sent events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,10 +20,10 @@ use super::events::{self, EVENT_STREAM, KEEP_ALIVE, Next};
 use super::exchange::{Exchange, unexpected};
 use super::parameters::Parameters;
 
-/// The header by which a browser goes on where it was.
+/// The header with which a browser resumes a stream.
 const LAST_EVENT_ID: &str = "Last-Event-ID";
 
-/// The longest time that a request waits for a change.
+/// The maximum duration of a long poll.
 const MAX_WAIT: Duration = Duration::from_secs(60);
 
 /// `GET /v1/{db}/_changes?after=&from=&limit=&wait=`
@@ -42,7 +42,7 @@ pub(super) async fn changes(
         return Ok(Json(page_json(&page)).into_response());
     }
     if wait.is_some() {
-        let detail = "events are sent as they come: leave wait out";
+        let detail = "wait does not apply to an event stream: omit it";
         return Err(Problem::invalid(
             "wait",
             parameters.get("wait").unwrap_or_default(),
@@ -52,35 +52,35 @@ pub(super) async fn changes(
     if let Some(last) = headers.get(LAST_EVENT_ID) {
         let last = String::from_utf8_lossy(last.as_bytes());
         let cursor = last.parse::<FeedCursor>();
-        let wrong = |error: InvalidFeedCursor| Problem::invalid(LAST_EVENT_ID, &last, error.to_string());
-        from = FeedStart::After(cursor.map_err(wrong)?);
+        let invalid = |error: InvalidFeedCursor| Problem::invalid(LAST_EVENT_ID, &last, error.to_string());
+        from = FeedStart::After(cursor.map_err(invalid)?);
     }
-    // Whatever is wrong with it is found before the answer begins.
+    // Read once before streaming, so that errors get a proper status code.
     let first = read(&exchange, &database, from, limit, Duration::ZERO).await?;
     let app = Arc::clone(&exchange.app);
-    let follower = Follower {
+    let stream = FeedStream {
         exchange,
         database,
         limit,
         first: Some(first.clone()),
         next: first.next,
     };
-    Ok(events::answer(app, follower, |mut follower| {
+    Ok(events::respond(app, stream, |mut stream| {
         Box::pin(async move {
-            let next = follower.next().await;
-            (next, follower)
+            let next = stream.next().await;
+            (next, stream)
         })
     }))
 }
 
-/// Where to begin: `after` a cursor, or `from` the oldest change or now.
+/// Parses the start: `after` a cursor, or `from` the oldest change or now.
 fn start(parameters: &Parameters) -> Result<FeedStart, Problem> {
     match (parameters.parsed("after")?, parameters.get("from")) {
         (Some(cursor), None) => Ok(FeedStart::After(cursor)),
         (None, None | Some("oldest")) => Ok(FeedStart::Oldest),
         (None, Some("now")) => Ok(FeedStart::Now),
         (Some(_), Some(value)) => {
-            let detail = "begin after a cursor or from oldest or now, not both";
+            let detail = "give either after or from, not both";
             Err(Problem::invalid("from", value, detail))
         }
         (None, Some(value)) => Err(Problem::invalid("from", value, "from must be oldest or now")),
@@ -102,17 +102,17 @@ async fn read(
     }
 }
 
-/// Sends a feed on.
-struct Follower {
+/// Streams a feed as events.
+struct FeedStream {
     exchange: Exchange,
     database: DatabaseHandle,
     limit: usize,
-    /// What was read before the answer began.
+    /// The page that was read before the response began.
     first: Option<ChangesPage>,
     next: FeedCursor,
 }
 
-impl Follower {
+impl FeedStream {
     async fn next(&mut self) -> Next {
         let page = match self.first.take() {
             Some(page) => Ok(page),
@@ -126,7 +126,7 @@ impl Follower {
                 self.next = page.next;
                 let id = page.next.to_string();
                 match page.transactions.is_empty() {
-                    // An event without data is none, and its id counts.
+                    // An event without data is not dispatched, but still updates the client's last event id.
                     true => Next::Event(format!(": keep-alive\nid: {id}\n\n")),
                     false => {
                         let data = page_json(&page).to_string();

@@ -1,5 +1,4 @@
-//! What a request's headers must and must not say, whatever its route: who it is for, how its body is framed, and
-//! that it does not come from a foreign web page.
+//! Header checks for every request: the host, the framing of the body, and cross-origin protection.
 
 use std::borrow::Cow;
 
@@ -12,12 +11,11 @@ use axum::response::{IntoResponse, Response};
 
 use super::Problem;
 
-/// Whether no token is asked for: then any web page in a browser on this machine could write here, and, when its
-/// name is made to resolve to a loopback address (DNS rebinding), read.
+/// Whether authentication is off. Any web page in a local browser could then write, and with DNS rebinding also read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Unprotected(pub(super) bool);
 
-/// Wraps every request.
+/// Middleware for every request.
 pub(super) async fn check<F: Future<Output = Response>>(
     unprotected: Unprotected,
     request: Request,
@@ -45,12 +43,12 @@ fn check_framing(request: &Request) -> Result<(), Problem> {
     let hosts = headers.get_all(HOST).iter().count();
     // RFC 9112, section 3.2.
     if hosts > 1 || (hosts == 0 && request.version() == Version::HTTP_11) {
-        let detail = "send exactly one header Host";
+        let detail = "send exactly one Host header";
         return Err(Problem::invalid("Host", &text(headers, HOST), detail));
     }
     let encodings = text(headers, TRANSFER_ENCODING);
     if !encodings.is_empty() && !encodings.eq_ignore_ascii_case("chunked") {
-        let detail = "a body may be chunked, and have no other transfer encoding";
+        let detail = "the only supported Transfer-Encoding is chunked";
         let (name, title) = (
             "unsupported-transfer-encoding",
             "The transfer encoding is not supported",
@@ -59,9 +57,9 @@ fn check_framing(request: &Request) -> Result<(), Problem> {
             .with("field", "Transfer-Encoding")
             .with("value", pliantdb_core::shorten(&encodings)));
     }
-    // RFC 9110, section 14.5: a part must not be taken for the whole.
+    // RFC 9110, section 14.5: partial content must not be mistaken for the full representation.
     if matches!(*request.method(), Method::PUT | Method::PATCH) && headers.contains_key(CONTENT_RANGE) {
-        let detail = "a document is written whole: leave out Content-Range";
+        let detail = "partial writes are not supported: remove Content-Range";
         return Err(Problem::invalid(
             "Content-Range",
             &text(headers, CONTENT_RANGE),
@@ -78,7 +76,7 @@ fn check_browser(request: &Request, Unprotected(unprotected): Unprotected) -> Re
         Problem::new(
             StatusCode::FORBIDDEN,
             "foreign-origin",
-            "The request may come from a foreign web page",
+            "The request may be cross-origin",
             detail,
         )
         .with("field", field)
@@ -86,21 +84,25 @@ fn check_browser(request: &Request, Unprotected(unprotected): Unprotected) -> Re
     };
     if unprotected {
         if headers.contains_key(HOST) && !is_loopback(&host) {
-            let detail = "without a token only the hosts localhost, 127.0.0.1 and [::1] are served: use one of them, or \
-                          configure a token";
+            let detail = "without authentication, only the hosts localhost, 127.0.0.1 and [::1] are served: use one \
+                 of them, or configure a token";
             return Err(foreign("Host", &host, detail));
         }
         let own = origin.strip_prefix("http://");
         if headers.contains_key(ORIGIN) && !own.is_some_and(|own| own.eq_ignore_ascii_case(&host)) {
-            let detail = "without a token no web page of another origin is served: configure a token";
+            let detail = "without authentication, cross-origin requests are refused: configure a token";
             return Err(foreign("Origin", &origin, detail));
         }
     }
-    // Such a type cannot be sent by a page of another origin without asking first, and that is never granted.
+    // A JSON content type forces a CORS preflight, which the server never grants.
     let writes = matches!(*request.method(), Method::POST | Method::PUT | Method::PATCH);
     if writes && headers.contains_key(ORIGIN) && !headers.contains_key(CONTENT_TYPE) {
-        let detail = "a web page must say what it sends: add Content-Type: application/json";
-        let (name, title) = ("unsupported-media-type", "The body is not JSON by its headers");
+        let detail =
+            "a write from a browser must declare its content type: add Content-Type: application/json";
+        let (name, title) = (
+            "unsupported-media-type",
+            "The content type or encoding is not supported",
+        );
         return Err(
             Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, name, title, detail)
                 .with("field", "Content-Type"),
@@ -109,7 +111,7 @@ fn check_browser(request: &Request, Unprotected(unprotected): Unprotected) -> Re
     Ok(())
 }
 
-/// Whether a Host names this machine, with any port.
+/// Whether a `Host` value is a loopback name, with any port.
 fn is_loopback(host: &str) -> bool {
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
@@ -118,7 +120,7 @@ fn is_loopback(host: &str) -> bool {
     name.eq_ignore_ascii_case("localhost") || name == "127.0.0.1" || name == "[::1]"
 }
 
-/// A header as one text.
+/// Joins all values of a header.
 fn text(headers: &HeaderMap, name: HeaderName) -> Cow<'_, str> {
     let mut values = headers.get_all(&name).into_iter();
     let text = |value: &'_ HeaderValue| String::from_utf8_lossy(value.as_bytes()).trim().to_owned();
@@ -140,7 +142,7 @@ mod tests {
     use super::is_loopback;
 
     #[test]
-    fn knows_the_names_of_this_machine() {
+    fn recognizes_loopback_hosts() {
         for host in [
             "localhost",
             "LOCALHOST:1",

@@ -1,4 +1,4 @@
-//! Whether the server is alive and ready, and its metrics.
+//! Liveness, readiness and metrics.
 
 use std::sync::Arc;
 
@@ -13,20 +13,20 @@ use super::Problem;
 use crate::app::App;
 use crate::metrics;
 
-/// 200 as long as the process answers at all: a restart helps when it does not.
+/// Returns 200 whenever the process responds.
 pub(super) async fn alive() -> &'static str {
     "ok\n"
 }
 
-/// 200 when requests are served, else 503 with the reason. A full disk refuses writes but serves reads and
-/// deletes, which make room: taking the node out of service would take those away too.
+/// Returns 200 if the node serves requests, otherwise 503 with the reason. A node with a full disk stays ready, because
+/// it still serves reads, and the deletes that free space.
 pub(super) async fn ready(State(app): State<Arc<App>>) -> Result<&'static str, Problem> {
-    if app.is_leaving() {
+    if app.is_draining() {
         return Err(not_ready("the server is shutting down"));
     }
     if !app.databases.has_caught_up() {
         return Err(not_ready(
-            "this node was started, and does not have all yet that its databases had then",
+            "this node is still catching up with its databases' leaders after starting",
         ));
     }
     let databases = app.databases.clone();
@@ -37,29 +37,28 @@ pub(super) async fn ready(State(app): State<Arc<App>>) -> Result<&'static str, P
         Err(error) => {
             tracing::debug!(%error, "not ready");
             Err(not_ready(
-                "the storage takes no writes at the moment; the server's log says why",
+                "the storage is not accepting writes; see the server log for details",
             ))
         }
     }
 }
 
-/// The answer while requests are not to come here, and why.
 pub(super) fn not_ready(detail: impl Into<String>) -> Problem {
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, "not-ready", "Not ready", detail)
 }
 
-/// The metrics.
+/// `GET /metrics`
 pub(super) async fn metrics(State(app): State<Arc<App>>) -> Result<Response, Problem> {
     let metrics = Arc::clone(&app.metrics);
     let failed = || {
         Problem::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             "metrics-failed",
-            "No metrics",
+            "The metrics cannot be encoded",
             "encoding failed",
         )
     };
-    // What it measures may wait for the disk.
+    // Collecting may block on disk I/O.
     let text = tokio::task::spawn_blocking(move || metrics.text()).await;
     let text = text.map_err(|_| failed())?.map_err(|_| failed())?;
     Ok(([(CONTENT_TYPE, metrics::CONTENT_TYPE)], text).into_response())

@@ -1,4 +1,4 @@
-//! JSON in bodies, member by member, so that an error names the one that is wrong.
+//! Parses JSON bodies field by field, so that errors name the offending field.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -8,20 +8,20 @@ use serde_json::value::RawValue;
 
 use super::Problem;
 
-/// An object whose members are taken one after the other.
+/// An object whose fields are consumed one at a time.
 pub(super) struct Object<'j> {
-    /// Where it is in the body, such as `[2].insert`; empty for the body itself.
-    place: String,
+    /// The object's path in the body, such as `[2].insert`. Empty for the body itself.
+    path: String,
     members: BTreeMap<String, &'j RawValue>,
     known: Vec<&'static str>,
 }
 
 impl<'j> Object<'j> {
-    /// The whole body; an empty one is an object without members.
-    pub(super) fn of_body(text: &'j str) -> Result<Self, Problem> {
+    /// Parses the whole body. An empty body counts as an empty object.
+    pub(super) fn from_body(text: &'j str) -> Result<Self, Problem> {
         match text.is_empty() {
             true => Ok(Self {
-                place: String::new(),
+                path: String::new(),
                 members: BTreeMap::new(),
                 known: Vec::new(),
             }),
@@ -29,32 +29,32 @@ impl<'j> Object<'j> {
         }
     }
 
-    /// The object at a place of the body.
-    pub(super) fn read(place: String, json: &'j str) -> Result<Self, Problem> {
-        let members = read(&place, json, "an object")?;
+    /// Parses the object at `path`.
+    pub(super) fn read(path: String, json: &'j str) -> Result<Self, Problem> {
+        let members = read(&path, json, "an object")?;
         Ok(Self {
-            place,
+            path,
             members,
             known: Vec::new(),
         })
     }
 
-    /// Where a member is in the body.
+    /// The full path of a field.
     fn field(&self, name: &str) -> String {
-        match self.place.as_str() {
+        match self.path.as_str() {
             "" => name.to_owned(),
-            place => format!("{place}.{name}"),
+            path => format!("{path}.{name}"),
         }
     }
 
-    /// A member as it is.
+    /// Takes a field as raw JSON.
     pub(super) fn raw(&mut self, name: &'static str) -> Option<&'j str> {
         self.known.push(name);
         self.members.remove(name).map(RawValue::get)
     }
 
-    /// A member that is a text of a certain kind.
-    pub(super) fn text<T: TryFrom<String, Error: Display>>(
+    /// Takes a string field and converts it to `T`.
+    pub(super) fn string<T: TryFrom<String, Error: Display>>(
         &mut self,
         name: &'static str,
     ) -> Result<Option<T>, Problem> {
@@ -62,20 +62,20 @@ impl<'j> Object<'j> {
         let Some(json) = self.raw(name) else {
             return Ok(None);
         };
-        let text: String = read(&field, json, "a text")?;
+        let text: String = read(&field, json, "a string")?;
         let value = T::try_from(text.clone());
         let value = value.map_err(|error| Problem::invalid(field, &text, error.to_string()));
         value.map(Some)
     }
 
-    /// A member that is true or false.
+    /// Takes a boolean field.
     pub(super) fn flag(&mut self, name: &'static str) -> Result<Option<bool>, Problem> {
         let field = self.field(name);
         let json = self.raw(name);
         json.map(|json| read(&field, json, "true or false")).transpose()
     }
 
-    /// A member that is any JSON, byte for byte.
+    /// Takes a field with any JSON value, preserving its bytes.
     pub(super) fn body(&mut self, name: &'static str) -> Result<Option<Body>, Problem> {
         let field = self.field(name);
         let Some(json) = self.raw(name) else {
@@ -86,7 +86,7 @@ impl<'j> Object<'j> {
             .map_err(|error| Problem::invalid(field, json, error.to_string()))
     }
 
-    /// A member that cannot be left out.
+    /// Fails if a required field is missing.
     pub(super) fn required<T>(&self, name: &'static str, value: Option<T>) -> Result<T, Problem> {
         value.ok_or_else(|| {
             let field = self.field(name);
@@ -95,14 +95,14 @@ impl<'j> Object<'j> {
         })
     }
 
-    /// A problem with a member.
-    pub(super) fn wrong(&self, name: &'static str, value: &str, detail: impl Into<String>) -> Problem {
+    /// An error about a field.
+    pub(super) fn invalid(&self, name: &'static str, value: &str, detail: impl Into<String>) -> Problem {
         Problem::invalid(self.field(name), value, detail)
     }
 
-    /// Takes the only member of an object: its name and where its own members are.
+    /// Takes the only field, which must be one of `known`, and returns its name and its value as an object.
     pub(super) fn only(self, known: &[&'static str]) -> Result<(&'static str, Object<'j>), Problem> {
-        let right = || format!("it must be an object with exactly one of {}", known.join(", "));
+        let expected = || format!("it must be an object with exactly one of {}", known.join(", "));
         let names: Vec<_> = self.members.keys().map(String::as_str).collect();
         let found = match names.as_slice() {
             [name] => known.iter().find(|known| *known == name),
@@ -111,40 +111,37 @@ impl<'j> Object<'j> {
         let member = found.and_then(|name| Some((*name, *self.members.get(*name)?)));
         match member {
             Some((name, json)) => Ok((name, Object::read(self.field(name), json.get())?)),
-            None => Err(Problem::invalid(self.place.clone(), &names.join(", "), right())),
+            None => Err(Problem::invalid(self.path.clone(), &names.join(", "), expected())),
         }
     }
 
-    /// Refuses members that were not taken.
-    pub(super) fn end(self) -> Result<(), Problem> {
+    /// Fails if any field was not consumed.
+    pub(super) fn finish(self) -> Result<(), Problem> {
         match self.members.keys().next() {
             None => Ok(()),
             Some(name) => {
-                let detail = format!(
-                    "there is no member of that name here; known are {}",
-                    self.known.join(", ")
-                );
+                let detail = format!("unknown field; the known fields are {}", self.known.join(", "));
                 Err(Problem::invalid(self.field(name), name, detail))
             }
         }
     }
 }
 
-/// The parts of an array at a place of the body.
-pub(super) fn array<'j>(place: &str, json: &'j str) -> Result<Vec<&'j RawValue>, Problem> {
-    read(place, json, "an array")
+/// The elements of the array at `path`.
+pub(super) fn array<'j>(path: &str, json: &'j str) -> Result<Vec<&'j RawValue>, Problem> {
+    read(path, json, "an array")
 }
 
-/// JSON as a type, called `right` in messages.
+/// Parses JSON as a `T`. `expected` describes the type in errors.
 pub(super) fn read<'j, T: serde::Deserialize<'j>>(
-    place: &str,
+    path: &str,
     json: &'j str,
-    right: &str,
+    expected: &str,
 ) -> Result<T, Problem> {
     serde_json::from_str(json).map_err(|error| {
         if error.is_data() {
-            let place = if place.is_empty() { "body" } else { place };
-            return Problem::invalid(place, json, format!("{place} must be {right}: {error}"));
+            let path = if path.is_empty() { "body" } else { path };
+            return Problem::invalid(path, json, format!("{path} must be {expected}: {error}"));
         }
         let detail = format!("the body is not valid JSON: {error}");
         Problem::invalid_json(detail, error.line(), error.column())

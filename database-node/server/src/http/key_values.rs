@@ -18,9 +18,9 @@ use super::json::Object;
 use super::listing::MAX_BYTES;
 use super::parameters::{self, Parameters};
 use super::{Problem, body};
-use crate::request_memory::{Reserved, SMALL, held};
+use crate::request_memory::{Reserved, SMALL, with_reservation};
 
-/// The longest time to live: some 292 years.
+/// About 292 years.
 const MAX_TTL: Duration = Duration::from_secs(9_223_372_036);
 
 /// `GET /v1/{db}/_kv/{namespace}/{key}`
@@ -33,10 +33,10 @@ pub(super) async fn read(exchange: Exchange) -> Result<Response, Problem> {
     match exchange.read(exchange.database()?, request).await? {
         DatabaseResponse::Value(Some(value)) => {
             let value = value.into_bytes();
-            // How many large ones wait for clients that are slow to read them is limited.
+            // The reservation bounds the memory that slow clients can hold.
             let body = match value.len() {
                 ..=SMALL => value.into(),
-                length => held(value, exchange.app.reserve(length, 1).await?),
+                length => with_reservation(value, exchange.app.reserve(length, 1).await?),
             };
             Ok(([(CONTENT_TYPE, "application/json")], body).into_response())
         }
@@ -62,13 +62,13 @@ pub(super) async fn list(exchange: Exchange, query: RawQuery) -> Result<Response
         limit: parameters.limit()?,
         max_bytes: parameters.number("max_bytes", MAX_BYTES)?.unwrap_or(MAX_BYTES),
     };
-    // The page and the answer made of it; the first value can be larger.
+    // Room for the page and its encoded response. The first value may exceed `max_bytes`.
     let bytes = 2 * listing.max_bytes + exchange.app.max_body_size;
     let reserved = exchange.app.reserve(bytes, 1).await?;
     let request = DatabaseRequest::ListKeys { namespace, listing };
     match exchange.read(database, request).await? {
         DatabaseResponse::Keys(page) => {
-            let body = held(encode(&page), reserved);
+            let body = with_reservation(encode(&page), reserved);
             Ok(([(CONTENT_TYPE, "application/json")], body).into_response())
         }
         _ => Err(unexpected()),
@@ -106,16 +106,16 @@ pub(super) async fn delete(exchange: Exchange, query: RawQuery) -> Result<Respon
 /// `POST /v1/{db}/_kv/{namespace}/{key}/_increment`: `{"by": 1}`
 pub(super) async fn increment(exchange: Exchange, request: Request) -> Result<Response, Problem> {
     let (text, memory) = body::text(&exchange.app, request).await?;
-    let mut asked = Object::of_body(&text)?;
-    let by = asked.raw("by").unwrap_or("1");
+    let mut fields = Object::from_body(&text)?;
+    let by = fields.raw("by").unwrap_or("1");
     let by = Number::from_json(by).ok_or_else(|| {
-        asked.wrong(
+        fields.invalid(
             "by",
             by,
-            "by must be a number: a whole one of 64 bits with a sign, or any with a fraction or exponent",
+            "by must be a signed 64-bit integer, or a number with a fraction or an exponent",
         )
     })?;
-    asked.end()?;
+    fields.finish()?;
     let outcome = outcome(&exchange, KeyAction::Increment { by }, Some(memory)).await?;
     let value = outcome.current.ok_or_else(unexpected)?;
     let body = format!("{{\"value\":{}}}", value.as_str());
@@ -125,13 +125,13 @@ pub(super) async fn increment(exchange: Exchange, request: Request) -> Result<Re
 /// `POST /v1/{db}/_kv/{namespace}/{key}/_expire`: `{"ttl": "10s"}`, or `{}` for never.
 pub(super) async fn expire(exchange: Exchange, request: Request) -> Result<Response, Problem> {
     let (text, memory) = body::text(&exchange.app, request).await?;
-    let mut asked = Object::of_body(&text)?;
-    let ttl: Option<String> = asked.text("ttl")?;
+    let mut fields = Object::from_body(&text)?;
+    let ttl: Option<String> = fields.string("ttl")?;
     let expiry = match ttl {
         Some(ttl) => Expiry::After(parameters::duration("ttl", &ttl, MAX_TTL)?),
         None => Expiry::Never,
     };
-    asked.end()?;
+    fields.finish()?;
     let outcome = outcome(&exchange, KeyAction::Expire { expiry }, Some(memory)).await?;
     Ok(Json(json!({ "status": status_name(outcome.status) })).into_response())
 }
@@ -144,7 +144,7 @@ fn expiry(parameters: &Parameters) -> Result<Expiry, Problem> {
         (Some(_), true) => Err(Problem::invalid(
             "keep_ttl",
             "true",
-            "give a ttl or keep the one there is, not both",
+            "give either ttl or keep_ttl, not both",
         )),
     }
 }
@@ -162,13 +162,13 @@ fn condition(parameters: &Parameters) -> Result<KeyCondition, Problem> {
         (false, false, Some(value)) => match Body::try_from(value.to_owned()) {
             Ok(value) => Ok(KeyCondition::Equals(value)),
             Err(error) => {
-                let detail = format!("if_equals must be the JSON that the key is to have: {error}");
+                let detail = format!("if_equals must be the expected value as JSON: {error}");
                 Err(Problem::invalid("if_equals", value, detail))
             }
         },
         (present, ..) => {
             let name = if present { "if_present" } else { "if_vacant" };
-            let detail = "there can be one condition: if_present, if_vacant or if_equals";
+            let detail = "give only one of if_present, if_vacant and if_equals";
             Err(Problem::invalid(name, "true", detail))
         }
     }
@@ -190,7 +190,7 @@ async fn outcome(
     }
 }
 
-/// Sets or deletes, and answers with what was done.
+/// Sets or deletes a key, and responds with the resulting status.
 async fn change(
     exchange: &Exchange,
     parameters: &Parameters,

@@ -10,9 +10,9 @@ use serde_json::json;
 use super::Problem;
 use super::exchange::{Exchange, unexpected};
 use super::parameters::Parameters;
-use crate::request_memory::{Reserved, held};
+use crate::request_memory::{Reserved, with_reservation};
 
-/// The most bytes of bodies and ids on a page.
+/// The maximum total size of the bodies and ids on a page.
 pub(super) const MAX_BYTES: usize = 4 << 20;
 
 /// `GET /v1/{db}/{collection}?prefix=&after=&limit=&order=&max_bytes=`
@@ -21,7 +21,7 @@ pub(super) async fn list(exchange: Exchange, query: RawQuery) -> Result<Response
     let mut listing = parse(query)?;
     listing.max_first = listing.max_bytes;
     loop {
-        // The page, the answer made of it, and the one document that the engine holds.
+        // The page, its encoded response, and the one document that the engine holds.
         let bytes = 2 * listing.max_bytes.max(listing.max_first) + exchange.app.max_body_size;
         let reserved = exchange.app.reserve(bytes, 1).await?;
         let request = Request::List {
@@ -33,7 +33,7 @@ pub(super) async fn list(exchange: Exchange, query: RawQuery) -> Result<Response
         };
         match found.too_large {
             None => return Ok(page(found, reserved)),
-            // Again with room for it, which is not asked for while holding some: two could wait for each other.
+            // Retry with a larger reservation. Growing it while holding this one could deadlock.
             Some(size) => listing.max_first = size,
         }
     }
@@ -61,7 +61,7 @@ fn parse(query: RawQuery) -> Result<Listing, Problem> {
     })
 }
 
-/// Which documents.
+/// Parses the parameters that select documents.
 fn read(parameters: &Parameters) -> Result<Listing, Problem> {
     Ok(Listing {
         prefix: parameters.get("prefix").unwrap_or_default().to_owned(),
@@ -71,9 +71,9 @@ fn read(parameters: &Parameters) -> Result<Listing, Problem> {
     })
 }
 
-/// A page as an answer, which holds its memory until it is sent.
+/// Builds a page's response, which holds its memory reservation until it is sent.
 pub(super) fn page(page: Page, reserved: Reserved) -> Response {
-    let body = held(encode(page), reserved);
+    let body = with_reservation(encode(page), reserved);
     ([(CONTENT_TYPE, "application/json")], body).into_response()
 }
 
@@ -109,7 +109,7 @@ mod tests {
     use crate::http::parameters::MAX_LIMIT;
 
     #[test]
-    fn encodes_bodies_as_they_are() {
+    fn encodes_bodies_verbatim() {
         let document = |id: &str, body: &str| Document {
             id: id.parse().unwrap(),
             revision: Revision::at(Timestamp::from_bits(1)),
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn any_query() {
+    fn fuzz_query() {
         let seeds = [
             "prefix=a%2Fb&after=x&limit=7",
             "limit=1000",

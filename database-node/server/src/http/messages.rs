@@ -1,4 +1,4 @@
-//! Messages: publishing, and listening by server-sent events.
+//! Publishing messages, and subscribing with server-sent events.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::parameters::{Parameters, parse};
 use super::{Problem, body};
 use crate::dispatch::Subscription;
 
-/// The most patterns of one subscription.
+/// Per subscription.
 const MAX_PATTERNS: usize = 100;
 
 /// `POST /v1/{db}/_topics/{topic}`: the message is the body.
@@ -38,7 +38,7 @@ pub(super) async fn subscribe(exchange: Exchange, query: RawQuery) -> Result<Res
         .collect::<Result<_, _>>()?;
     if patterns.is_empty() || patterns.len() > MAX_PATTERNS {
         let detail = format!(
-            "give 1 to {MAX_PATTERNS} topics or patterns of topics, as in ?topic=orders.*&topic=users.**"
+            "give 1 to {MAX_PATTERNS} topics or topic patterns, such as ?topic=orders.*&topic=users.**"
         );
         return Err(Problem::invalid(
             "topic",
@@ -48,8 +48,8 @@ pub(super) async fn subscribe(exchange: Exchange, query: RawQuery) -> Result<Res
     }
     let dispatcher = exchange.app.dispatcher();
     let subscribing = dispatcher.subscribe(&exchange.caller, database, patterns);
-    let subscription = exchange.asked("subscribe").when(subscribing).await?;
-    Ok(events::answer(
+    let subscription = exchange.track("subscribe").observe(subscribing).await?;
+    Ok(events::respond(
         Arc::clone(&exchange.app),
         subscription,
         |subscription| {

@@ -1,4 +1,4 @@
-//! HTTP: which route leads where.
+//! The HTTP routers.
 
 mod accounts;
 mod apis;
@@ -27,11 +27,11 @@ mod patch;
 mod problem;
 mod rebalance;
 mod routes;
-mod starting;
+mod startup;
 #[cfg(feature = "test-hooks")]
 mod test_hooks;
 mod transactions;
-mod unread;
+mod unread_body;
 mod views;
 
 use std::sync::Arc;
@@ -46,22 +46,22 @@ use pliantdb_core::protocol::WEBSOCKET_PATH;
 use crate::access::Access;
 use crate::app::App;
 use crate::metrics::Metrics;
-use crate::starting::Starting;
+use crate::startup_progress::StartupProgress;
 use crate::websocket;
 pub(crate) use problem::Problem;
 
-/// What clients use.
+/// The routes of the client listener.
 pub(crate) fn api(app: Arc<App>) -> Router {
     let protected = routes::router()
         .method_not_allowed_fallback(problem::method_not_allowed)
         .fallback(problem::unknown_route)
-        .layer(from_fn_with_state(app.access().clone(), auth::identify));
+        .layer(from_fn_with_state(app.access().clone(), auth::authenticate));
     let unprotected = framing::Unprotected(app.access().is_open());
-    // Its clients say who they are in their first message.
+    // WebSocket clients authenticate in their first message.
     let websocket = Router::new()
         .route(WEBSOCKET_PATH, get(websocket::upgrade))
         .method_not_allowed_fallback(problem::method_not_allowed);
-    finish(
+    with_middleware(
         protected
             .merge(health())
             .merge(websocket)
@@ -72,24 +72,24 @@ pub(crate) fn api(app: Arc<App>) -> Router {
     )
 }
 
-/// What operators use.
+/// The routes of the admin listener.
 pub(crate) fn admin(app: Arc<App>) -> Router {
     let metrics = Router::new()
         .route("/metrics", get(health::metrics))
         .method_not_allowed_fallback(problem::method_not_allowed);
     let metrics = match app.protect_admin {
         true => metrics
-            .layer(from_fn(auth::may_monitor))
-            .layer(from_fn_with_state(app.access().clone(), auth::identify)),
+            .layer(from_fn(auth::require_monitor))
+            .layer(from_fn_with_state(app.access().clone(), auth::authenticate)),
         false => metrics,
     };
     let cluster = cluster::router().merge(rebalance::router());
     #[cfg(feature = "test-hooks")]
     let cluster = cluster.merge(test_hooks::router());
     // Cluster changes require authentication, on loopback too.
-    let cluster = cluster.layer(from_fn_with_state(app.access().clone(), auth::identify));
+    let cluster = cluster.layer(from_fn_with_state(app.access().clone(), auth::authenticate));
     let unprotected = framing::Unprotected(app.access().is_open() || !app.protect_admin);
-    finish(
+    with_middleware(
         metrics
             .merge(cluster)
             .merge(health())
@@ -100,15 +100,15 @@ pub(crate) fn admin(app: Arc<App>) -> Router {
     )
 }
 
-/// What operators use before the server serves. `is_local` says whether only this machine reaches it.
-pub(crate) fn starting(
-    state: Arc<Starting>,
+/// The routes of the admin listener during startup. `is_local` is whether it listens on loopback.
+pub(crate) fn startup(
+    state: Arc<StartupProgress>,
     access: Access,
     metrics: Arc<Metrics>,
     is_local: bool,
 ) -> Router {
     let unprotected = framing::Unprotected(is_local);
-    finish(starting::router(access), metrics, unprotected, state)
+    with_middleware(startup::router(access), metrics, unprotected, state)
 }
 
 fn health() -> Router<Arc<App>> {
@@ -118,27 +118,26 @@ fn health() -> Router<Arc<App>> {
         .method_not_allowed_fallback(problem::method_not_allowed)
 }
 
-/// What every request passes, whatever its route.
-fn finish<S: Clone + Send + Sync + 'static>(
+fn with_middleware<S: Clone + Send + Sync + 'static>(
     routes: Router<S>,
     metrics: Arc<Metrics>,
     unprotected: framing::Unprotected,
     state: S,
 ) -> Router {
     routes
-        .layer(from_fn_with_state((metrics, unprotected), pass))
+        .layer(from_fn_with_state((metrics, unprotected), common_middleware))
         .with_state(state)
 }
 
-/// One layer for all that is done for every request: each layer costs several allocations, and those of the layers within it
-/// again.
-async fn pass(
+/// All common middleware in one layer, because each layer costs several allocations, and repeats those of its inner
+/// layers.
+async fn common_middleware(
     State((metrics, unprotected)): State<(Arc<Metrics>, framing::Unprotected)>,
     request: Request,
     next: Next,
 ) -> Response {
     let checked = move |request| framing::check(unprotected, request, |request| next.run(request));
-    let told = |request| consistency::tell(request, checked);
-    let read = |request| unread::discard_unread(request, told);
+    let with_position = |request| consistency::add_position_header(request, checked);
+    let read = |request| unread_body::discard_unread(request, with_position);
     observe::observe(&metrics, request, read).await
 }

@@ -1,4 +1,4 @@
-//! What is noted of each request: an id, the metrics and, when asked for, a line in the log.
+//! Request ids, metrics, spans and debug logs for every request.
 
 use std::time::Instant;
 
@@ -12,10 +12,10 @@ use crate::metrics::Metrics;
 use crate::traces;
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
-/// The longest id that is taken over from a client.
+/// The maximum length of a client-supplied request id.
 const MAX_ID_LENGTH: usize = 64;
 
-/// Wraps every request of every listener.
+/// Middleware for every request on every listener.
 pub(super) async fn observe<F: Future<Output = Response>>(
     metrics: &Metrics,
     request: Request,
@@ -29,13 +29,13 @@ pub(super) async fn observe<F: Future<Output = Response>>(
     let span = tracing::info_span!("request", id = id.to_str().unwrap_or_default(), method, route);
     traces::continue_trace(&span, request.headers());
     let mut response = {
-        let _in_flight = metrics.request_begins();
+        let _in_flight = metrics.track_request();
         next(request).instrument(span.clone()).await
     };
     let (status, duration) = (response.status().as_u16(), start.elapsed());
     metrics.request(route, method, status, duration);
-    tracing::debug!(parent: &span, status, seconds = duration.as_secs_f64(), "answered");
-    traces::note_status(&span, status);
+    tracing::debug!(parent: &span, status, seconds = duration.as_secs_f64(), "Request completed");
+    traces::record_status(&span, status);
     if response.status().is_server_error() {
         traces::mark_failed(&span, "the server failed the request");
     }
@@ -43,23 +43,23 @@ pub(super) async fn observe<F: Future<Output = Response>>(
     response
 }
 
-/// The client's id, if it is one that can stand in a log; else a new one.
+/// Uses the client's request id if it is safe to log, and otherwise generates one.
 fn request_id(request: &Request) -> HeaderValue {
-    let fits = |id: &&HeaderValue| {
+    let is_safe = |id: &&HeaderValue| {
         let id = id.as_bytes();
         (1..=MAX_ID_LENGTH).contains(&id.len())
             && id
                 .iter()
                 .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(byte))
     };
-    let own = request.headers().get(REQUEST_ID).filter(fits).cloned();
-    own.unwrap_or_else(|| {
+    let supplied = request.headers().get(REQUEST_ID).filter(is_safe).cloned();
+    supplied.unwrap_or_else(|| {
         let id = uuid::Uuid::now_v7().to_string();
         HeaderValue::try_from(id).unwrap_or(HeaderValue::from_static("none"))
     })
 }
 
-/// The method as a label, of which there must not be many.
+/// The value of the `method` label. Its cardinality must stay low.
 fn name(method: &Method) -> &'static str {
     match *method {
         Method::GET => "GET",

@@ -1,4 +1,4 @@
-//! The OpenAPI document, made of the table of routes.
+//! The OpenAPI document, generated from the route table.
 
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
@@ -8,35 +8,44 @@ use super::accounts::LOGIN;
 use super::events::EVENT_STREAM;
 use super::openapi_schemas as schemas;
 use super::patch::MERGE_PATCH;
-use super::routes::{Answer, Content, Operation, Parameter, operations};
+use super::routes::{Content, Operation, Parameter, Success, operations};
 use crate::VERSION;
 
-/// The problems that every request can come to.
+/// The error responses that any operation can return.
 const PROBLEMS: [(u16, &str); 6] = [
-    (400, "Something in the request is wrong; `field` says what."),
-    (401, "No token, or one that is not valid."),
-    (403, "Who asks may not do that, or a foreign web page asks."),
-    (500, "The server failed; its log says why."),
-    (503, "The server is busy, or shutting down: nothing was done."),
-    (504, "There was no answer in time."),
+    (400, "The request is invalid. `field` names the offending part."),
+    (401, "The credentials are missing or invalid."),
+    (
+        403,
+        "The caller lacks permission, or the request is cross-origin.",
+    ),
+    (500, "The server failed. See its log for details."),
+    (
+        503,
+        "The server is busy or shutting down. The request was not executed.",
+    ),
+    (
+        504,
+        "The request timed out. A write may or may not have been applied.",
+    ),
 ];
 
-/// Those that only some can come to.
+/// The error responses that operations list individually.
 const SPECIAL_PROBLEMS: [(u16, &str); 11] = [
-    (404, "There is no such thing."),
+    (404, "The resource does not exist."),
     (408, "The body did not arrive in time."),
-    (409, "It contradicts what is there."),
-    (410, "The changes are no longer kept."),
-    (412, "The precondition does not hold."),
+    (409, "The request conflicts with the current state."),
+    (410, "The requested changes are no longer retained."),
+    (412, "The precondition failed."),
     (413, "The body is too large."),
     (415, "The Content-Type or Content-Encoding is not supported."),
-    (422, "It cannot be carried out."),
+    (422, "The request is well-formed but cannot be executed."),
     (429, "Too many attempts."),
     (501, "The transfer encoding is not supported."),
     (507, "The disk is full."),
 ];
 
-/// Those of every request with a body.
+/// The error responses of every operation with a request body.
 const BODY_PROBLEMS: [u16; 4] = [408, 413, 415, 501];
 
 /// `GET /openapi.json`
@@ -121,36 +130,36 @@ fn parameter(parameter: &Parameter) -> Value {
     let schema: Value = serde_json::from_str(parameter.schema).unwrap_or_default();
     json!({
         "name": parameter.name,
-        "in": parameter.place,
-        // One that may be given several times must be given once.
+        "in": parameter.location,
+        // A repeatable parameter is required at least once.
         "required": schema.get("minItems").is_some(),
-        "description": parameter.about,
+        "description": parameter.description,
         "schema": schema,
     })
 }
 
 fn responses(operation: &Operation) -> Map<String, Value> {
-    let answers = operation.answers.iter().map(|answer| {
-        let described = answer_json(operation, answer);
-        (answer.status.to_string(), described)
+    let successes = operation.successes.iter().map(|success| {
+        let described = describe_success(operation, success);
+        (success.status.to_string(), described)
     });
-    let can_come = |status: u16| {
+    let is_possible = |status: u16| {
         operation.problems.contains(&status) || (operation.body.is_some() && BODY_PROBLEMS.contains(&status))
     };
-    let special = SPECIAL_PROBLEMS.iter().filter(|(status, _)| can_come(*status));
-    let problems = PROBLEMS.iter().chain(special).map(|(status, about)| {
+    let special = SPECIAL_PROBLEMS.iter().filter(|(status, _)| is_possible(*status));
+    let problems = PROBLEMS.iter().chain(special).map(|(status, description)| {
         let content = json!({ "application/problem+json": { "schema": reference("Problem") } });
-        let described = json!({ "description": about, "content": content });
+        let described = json!({ "description": description, "content": content });
         (status.to_string(), described)
     });
-    answers.chain(problems).collect()
+    successes.chain(problems).collect()
 }
 
-fn answer_json(operation: &Operation, answer: &Answer) -> Value {
+fn describe_success(operation: &Operation, success: &Success) -> Value {
     let of = |schema| json!({ "schema": reference(schema) });
     let events = || json!({ "schema": { "type": "string" } });
-    let mut described = json!({ "description": answer.about });
-    let content = match answer.content {
+    let mut described = json!({ "description": success.description });
+    let content = match success.content {
         Content::Nothing => None,
         Content::Json(schema) => Some(json!({ "application/json": of(schema) })),
         Content::Events => Some(json!({ EVENT_STREAM: events() })),
@@ -180,9 +189,9 @@ mod tests {
 
     use super::{build, operations};
 
-    /// Everything that is referred to is there, and every text that is to be JSON is.
+    /// Every `$ref` resolves, and every parameter schema is valid JSON.
     #[test]
-    fn is_whole() {
+    fn document_is_consistent() {
         fn references<'v>(value: &'v Value, found: &mut BTreeSet<&'v str>) {
             match value {
                 Value::Object(object) => {
@@ -204,6 +213,6 @@ mod tests {
             serde_json::from_str::<Value>(parameter.schema).unwrap();
         }
         let ids: BTreeSet<_> = operations().map(|operation| operation.id).collect();
-        assert_eq!(ids.len(), operations().count(), "each has an id of its own");
+        assert_eq!(ids.len(), operations().count(), "operation ids are unique");
     }
 }

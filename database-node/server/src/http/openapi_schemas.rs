@@ -1,14 +1,14 @@
-//! What requests and answers look like, as JSON schemas (2020-12).
+//! JSON Schemas (2020-12) of the request and response bodies.
 
 use serde_json::{Value, json};
 
-/// What a text without control characters consists of.
+/// Matches any character except control characters.
 const VISIBLE: &str = "[^\\u0000-\\u001f\\u007f-\\u009f]";
 
-/// A word of a topic.
+/// Matches one segment of a topic.
 const WORD: &str = "[^\\s\\u0000-\\u001f\\u007f-\\u009f.*]+";
 
-/// All, by name.
+/// All schemas, by name.
 pub(super) fn all() -> Value {
     let mut all = names();
     for part in [databases(), documents(), views(), others(), accounts()] {
@@ -23,7 +23,7 @@ fn reference(name: &str) -> Value {
     json!({ "$ref": format!("#/components/schemas/{name}") })
 }
 
-/// An object whose members must be there, but for those in `optional`.
+/// An object schema with `required` and `optional` properties, and no others.
 fn object(required: Value, optional: Value) -> Value {
     let (Value::Object(required), Value::Object(optional)) = (required, optional) else {
         return Value::Null;
@@ -43,7 +43,7 @@ fn list(of: Value) -> Value {
     json!({ "type": "array", "items": of })
 }
 
-fn text() -> Value {
+fn string() -> Value {
     json!({ "type": "string" })
 }
 
@@ -74,14 +74,14 @@ fn names() -> Value {
         "Revision": { "type": "string", "pattern": "^[0-9a-f]{16}$" },
         "Problem": {
             "type": "object",
-            "description": "What was wrong and what would be right (RFC 9457).",
+            "description": "An error response: what failed and how to fix it (RFC 9457).",
             "properties": {
                 "type": { "type": "string", "format": "uri" },
-                "title": text(),
+                "title": string(),
                 "status": { "type": "integer" },
-                "detail": text(),
-                "field": { "type": "string", "description": "What of the request is wrong." },
-                "value": { "type": "string", "description": "The value that is wrong, shortened." },
+                "detail": string(),
+                "field": { "type": "string", "description": "The invalid part of the request." },
+                "value": { "type": "string", "description": "The invalid value, shortened." },
             },
             "required": ["type", "title", "status", "detail"],
         },
@@ -114,7 +114,7 @@ fn databases() -> Value {
     );
     let schema = reference("Name");
     let views = json!({
-        "description": "The views of the version that is meant; those of the last that the server has if not given.",
+        "description": "The views that identify the schema version. Defaults to the version that was registered last on the server.",
         "type": "array",
         "items": offered,
     });
@@ -123,14 +123,14 @@ fn databases() -> Value {
         "DatabaseHandle": object(
             json!({
                 "name": reference("Name"),
-                "number": { "type": "integer", "description": "Tells it from others that had its name before." },
+                "number": { "type": "integer", "description": "Distinguishes the database from deleted ones of the same name." },
             }),
             json!({}),
         ),
         "Database": object(
             json!({
                 "name": reference("Name"),
-                "number": { "type": "integer", "description": "Tells it from others that had its name before." },
+                "number": { "type": "integer", "description": "Distinguishes the database from deleted ones of the same name." },
                 "schema": { "anyOf": [reference("Name"), { "type": "null" }] },
                 "collections": list(collection),
             }),
@@ -148,17 +148,17 @@ fn databases() -> Value {
 
 fn documents() -> Value {
     let id = || reference("DocumentId");
-    let place = json!({ "collection": reference("Name"), "id": id() });
+    let target = json!({ "collection": reference("Name"), "id": id() });
     let with_body = json!({ "collection": reference("Name"), "id": id(), "body": reference("AnyJson") });
     let revision = json!({ "revision": reference("Revision") });
     let change = |kind: &str, change: Value| object(json!({ kind: change }), json!({}));
     let inserted = json!({ "collection": reference("Name"), "body": reference("AnyJson") });
-    let check = |what: Value| {
-        let (Value::Object(mut place), Value::Object(what)) = (place.clone(), what) else {
+    let check = |condition: Value| {
+        let (Value::Object(mut target), Value::Object(condition)) = (target.clone(), condition) else {
             return Value::Null;
         };
-        place.extend(what);
-        object(Value::Object(place), json!({}))
+        target.extend(condition);
+        object(Value::Object(target), json!({}))
     };
     let written = json!({ "type": "string", "enum": ["created", "updated"] });
     let other = json!({ "type": "string", "enum": ["deleted", "checked"] });
@@ -171,13 +171,13 @@ fn documents() -> Value {
         ),
         "Documents": object(
             json!({ "documents": list(reference("Document")) }),
-            json!({ "next": { "type": "string", "description": "The `after` of the next page." } }),
+            json!({ "next": { "type": "string", "description": "Pass this as `after` to get the next page." } }),
         ),
         "Change": { "oneOf": [
             change("insert", object(inserted, json!({ "id": id() }))),
             change("update", object(with_body.clone(), revision.clone())),
             change("overwrite", object(with_body, json!({}))),
-            change("delete", object(place.clone(), revision.clone())),
+            change("delete", object(target.clone(), revision.clone())),
             change("check", json!({ "oneOf": [check(revision), check(json!({ "exists": { "type": "boolean" } }))] })),
         ] },
         "Transaction": { "type": "array", "items": reference("Change"), "maxItems": 100_000 },
@@ -200,7 +200,7 @@ fn views() -> Value {
     let group = object(json!({ "key": key, "value": reference("AnyJson") }), json!({}));
     json!({
         "ViewAnswer": { "oneOf": [
-            object(json!({ "rows": list(row) }), json!({ "next": text() })),
+            object(json!({ "rows": list(row) }), json!({ "next": string() })),
             object(json!({ "value": reference("AnyJson") }), json!({})),
             object(json!({ "groups": list(group) }), json!({})),
         ] },
@@ -216,7 +216,7 @@ fn views() -> Value {
                 }),
                 json!({}),
             ),
-            object(json!({ "state": { "const": "failed" }, "reason": text() }), json!({})),
+            object(json!({ "state": { "const": "failed" }, "reason": string() }), json!({})),
         ] },
     })
 }
@@ -237,7 +237,7 @@ fn others() -> Value {
         json!({}),
     );
     json!({
-        "Keys": object(json!({ "keys": list(key) }), json!({ "next": text() })),
+        "Keys": object(json!({ "keys": list(key) }), json!({ "next": string() })),
         "KeyChanged": object(json!({ "status": status }), json!({ "previous": reference("AnyJson") })),
         "Increment": object(json!({}), json!({ "by": { "type": "number", "default": 1 } })),
         "Incremented": object(json!({ "value": { "type": "number" } }), json!({})),
@@ -245,11 +245,11 @@ fn others() -> Value {
             json!({}),
             json!({ "ttl": {
                 "type": "string",
-                "description": "How long it is to live, such as `10s`; for ever if not given.",
+                "description": "The time to live, such as `10s`. If omitted, the value never expires.",
                 "pattern": "^[0-9]{1,6}(ms|s|m|h)$",
             } }),
         ),
-        "Changes": object(json!({ "transactions": list(transaction), "next": text() }), json!({})),
+        "Changes": object(json!({ "transactions": list(transaction), "next": string() }), json!({})),
     })
 }
 
@@ -259,12 +259,12 @@ fn accounts() -> Value {
     let permissions = || {
         let permission = json!({
             "type": "string",
-            "description": "What is allowed on what, such as `read,write on collection shop/orders`.",
+            "description": "Actions on a resource, such as `read,write on collection shop/orders`.",
         });
         list(permission)
     };
     let password = || json!({ "type": "string", "minLength": 8 });
-    // What may be left out may be null too.
+    // Optional fields also accept null.
     let or_null = |schema: Value| json!({ "anyOf": [schema, { "type": "null" }] });
     let user = object(
         json!({ "name": reference("Name"), "roles": names(), "disabled": flag(), "hasPassword": flag() }),
@@ -275,7 +275,7 @@ fn accounts() -> Value {
         json!({}),
     );
     let owner = || json!({ "user": reference("Name"), "roles": names() });
-    let shown = |more: Value| {
+    let listed_key = |more: Value| {
         let (Value::Object(mut owner), Value::Object(more)) = (owner(), more) else {
             return Value::Null;
         };
@@ -283,17 +283,17 @@ fn accounts() -> Value {
         object(json!({ "name": reference("Name") }), Value::Object(owner))
     };
     json!({
-        "Login": object(json!({ "user": text(), "password": text() }), json!({})),
-        "Session": object(json!({ "user": text(), "token": text() }), json!({})),
+        "Login": object(json!({ "user": string(), "password": string() }), json!({})),
+        "Session": object(json!({ "user": string(), "token": string() }), json!({})),
         "WhoAmI": object(
             json!({
-                "name": text(),
+                "name": string(),
                 "user": { "anyOf": [reference("Name"), { "type": "null" }] },
                 "permissions": permissions(),
             }),
             json!({}),
         ),
-        "PasswordChange": object(json!({ "old": text(), "new": password() }), json!({})),
+        "PasswordChange": object(json!({ "old": string(), "new": password() }), json!({})),
         "Users": object(json!({ "users": list(user) }), json!({})),
         "UserChange": object(
             json!({}),
@@ -306,7 +306,7 @@ fn accounts() -> Value {
         "Roles": object(json!({ "roles": list(role) }), json!({})),
         "RoleChange": object(json!({ "permissions": permissions() }), json!({})),
         "ApiKeys": object(
-            json!({ "keys": list(shown(json!({ "expires": { "type": "string", "format": "date-time" } }))) }),
+            json!({ "keys": list(listed_key(json!({ "expires": { "type": "string", "format": "date-time" } }))) }),
             json!({}),
         ),
         "ApiKeyCreation": object(
@@ -317,6 +317,6 @@ fn accounts() -> Value {
                 "expiresIn": or_null(json!({ "type": "string", "pattern": "^[1-9][0-9]{0,5}(s|m|h)$" })),
             }),
         ),
-        "ApiKeyCreated": object(json!({ "name": reference("Name"), "key": text() }), json!({})),
+        "ApiKeyCreated": object(json!({ "name": reference("Name"), "key": string() }), json!({})),
     })
 }

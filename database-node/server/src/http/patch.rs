@@ -16,7 +16,7 @@ pub(super) const MERGE_PATCH: &str = "application/merge-patch+json";
 
 pub(super) async fn patch(exchange: Exchange, request: Request) -> Result<Response, Problem> {
     let (database, collection, id) = (exchange.database()?, exchange.collection()?, exchange.id()?);
-    let precondition = conditions::of_write(request.headers())?;
+    let precondition = conditions::for_write(request.headers())?;
     if precondition == Precondition::Absent {
         let detail = "PATCH changes an existing document; use PUT to create one";
         return Err(Problem::invalid("If-None-Match", "*", detail));

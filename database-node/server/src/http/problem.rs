@@ -1,4 +1,4 @@
-//! Every error a client sees: `application/problem+json` (RFC 9457).
+//! HTTP error responses, as `application/problem+json` (RFC 9457).
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -12,14 +12,14 @@ use pliantdb_storage::store::StoreError;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-/// What the names of problems are appended to.
+/// The prefix of every problem's `type` URI.
 const TYPE_BASE: &str = "https://pliantdb.dev/problems/";
 
-/// An answer that says what was wrong and what would be right.
+/// An error response that states what failed and how to fix it.
 #[derive(Debug)]
 pub(crate) struct Problem {
     status: StatusCode,
-    /// The last part of the type's URI; clients may tell problems apart by it.
+    /// The last segment of the `type` URI. Clients match on it.
     name: &'static str,
     title: &'static str,
     detail: String,
@@ -44,7 +44,7 @@ impl Problem {
         }
     }
 
-    /// A part of the request, called `field`, that has an impossible value.
+    /// The part of the request named `field` has an invalid value.
     pub(crate) fn invalid(field: impl Into<String>, value: &str, detail: impl Into<String>) -> Self {
         Self::new(
             StatusCode::BAD_REQUEST,
@@ -56,7 +56,6 @@ impl Problem {
         .with("value", shorten(value))
     }
 
-    /// A body that is not JSON.
     pub(crate) fn invalid_json(detail: impl Into<String>, line: usize, column: usize) -> Self {
         Self::new(
             StatusCode::BAD_REQUEST,
@@ -69,7 +68,7 @@ impl Problem {
         .with("column", column)
     }
 
-    /// More work than the server takes on at once.
+    /// The server is overloaded.
     pub(crate) fn busy(detail: &str) -> Self {
         Self::new(
             StatusCode::SERVICE_UNAVAILABLE,
@@ -80,21 +79,20 @@ impl Problem {
         .with_header(RETRY_AFTER, HeaderValue::from_static("1"))
     }
 
-    /// No node can answer at the moment, or none that is fresh enough.
+    /// No node can serve the request right now, or none is fresh enough.
     pub(crate) fn unavailable(detail: String) -> Self {
         Self::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "unavailable",
-            "No node can answer that at the moment",
+            "No node can serve the request right now",
             detail,
         )
         .with_header(RETRY_AFTER, HeaderValue::from_static("1"))
     }
 
-    /// A commit that nobody waits for any longer.
+    /// A write timed out.
     pub(crate) fn unknown_outcome() -> Self {
-        let detail = "the commit took longer than the request timeout, and may or may not still be made: read the \
-                      document before trying again";
+        let detail = "the commit exceeded the request timeout and may still be applied: read the document before retrying";
         Self::new(
             StatusCode::GATEWAY_TIMEOUT,
             "unknown-outcome",
@@ -103,25 +101,24 @@ impl Problem {
         )
     }
 
-    /// A read that nobody waits for any longer.
+    /// A read timed out.
     pub(crate) fn timed_out(timeout: Duration) -> Self {
         let detail = format!(
-            "there was no answer within {timeout:?}; if a view is being built, try again when it is, or ask with \
-             freshness=stale"
+            "the request timed out after {timeout:?}; if a view is being built, retry when it is ready, or \
+             use freshness=stale"
         );
         Self::new(
             StatusCode::GATEWAY_TIMEOUT,
             "timed-out",
-            "The answer took too long",
+            "The request timed out",
             detail,
         )
     }
 
-    /// A commit that broke off.
+    /// A commit was interrupted.
     fn failed_commit() -> Self {
-        let detail = "the server could not write to its disk, or in a cluster the node that leads the database was replaced \
-                      meanwhile, and the write may or may not have been made: read the document before trying again, in a \
-                      moment";
+        let detail = "the write may or may not have been applied, because the server could not write to its disk or \
+             the database's leader changed: read the document before retrying";
         Self::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             "unknown-outcome",
@@ -136,7 +133,7 @@ impl Problem {
             .with_header(RETRY_AFTER, HeaderValue::from_static("1"))
     }
 
-    /// A body that does not arrive.
+    /// The request body did not arrive in time.
     pub(crate) fn slow_body(timeout: Duration) -> Self {
         let detail = format!("the request's body did not arrive within {timeout:?}");
         Self::new(
@@ -147,10 +144,10 @@ impl Problem {
         )
     }
 
-    /// A larger body than is allowed.
     pub(crate) fn too_large(limit: usize) -> Self {
-        let detail =
-            format!("the request's body is larger than {limit} bytes, which is the most (maxBodySize)");
+        let detail = format!(
+            "the request's body exceeds the limit of {limit} bytes (maxBodySize); send less per request"
+        );
         Self::new(
             StatusCode::PAYLOAD_TOO_LARGE,
             "body-too-large",
@@ -173,13 +170,16 @@ impl Problem {
 
     /// A body in a format that the route does not accept, according to the header `field`.
     pub(crate) fn unsupported_media_type(field: &'static str, value: &str, detail: &str) -> Self {
-        let (name, title) = ("unsupported-media-type", "The body is not JSON by its headers");
+        let (name, title) = (
+            "unsupported-media-type",
+            "The content type or encoding is not supported",
+        );
         Self::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, name, title, detail)
             .with("field", field)
             .with("value", shorten(value))
     }
 
-    /// No token, or a wrong one.
+    /// The credentials are missing or invalid.
     pub(crate) fn unauthorized(detail: &str, challenge: &'static str) -> Self {
         Self::new(
             StatusCode::UNAUTHORIZED,
@@ -190,24 +190,22 @@ impl Problem {
         .with_header(WWW_AUTHENTICATE, HeaderValue::from_static(challenge))
     }
 
-    /// What is wrong, in words.
     pub(super) fn detail(&self) -> &str {
         &self.detail
     }
 
-    /// A member of its own, if it has it.
+    /// Gets an extension member.
     pub(super) fn member(&self, name: &str) -> Option<&Value> {
         let found = self.members.iter().find(|(found, _)| *found == name);
         found.map(|(_, value)| value)
     }
 
-    /// Adds a member of its own to the object.
+    /// Adds an extension member.
     pub(crate) fn with(mut self, name: &'static str, value: impl Into<Value>) -> Self {
         self.members.push((name, value.into()));
         self
     }
 
-    /// Adds a header to the answer.
     pub(crate) fn with_header(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.headers.push((name, value));
         self
@@ -218,9 +216,9 @@ impl Problem {
     }
 }
 
-/// The JSON of a problem.
+/// The serialized form of a problem.
 #[derive(Serialize)]
-struct Object {
+struct ProblemBody {
     r#type: String,
     title: &'static str,
     status: u16,
@@ -231,7 +229,7 @@ struct Object {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let object = Object {
+        let object = ProblemBody {
             r#type: format!("{TYPE_BASE}{}", self.name),
             title: self.title,
             status: self.status.as_u16(),
@@ -243,7 +241,7 @@ impl IntoResponse for Problem {
                 .collect(),
         };
         let content_type = [(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"))];
-        // Strings and numbers can always be written.
+        // Serializing strings and numbers cannot fail.
         let text = serde_json::to_string(&object).unwrap_or_default();
         let mut response = (self.status, content_type, text).into_response();
         response.headers_mut().extend(self.headers);
@@ -257,7 +255,7 @@ impl From<Rejection> for Problem {
         match rejection {
             Rejection::UnknownDatabase { database } => unknown_database(detail, database.as_str()),
             Rejection::DatabaseExists { database } => {
-                Self::conflict("database-exists", "The database exists", detail)
+                Self::conflict("database-exists", "The database already exists", detail)
                     .with("database", database.as_str())
             }
             Rejection::UnknownDocument { collection, id } => Self::unknown_document(detail)
@@ -271,7 +269,7 @@ impl From<Rejection> for Problem {
                 view,
                 id,
                 existing,
-            } => Self::conflict("not-unique", "Another document has the key", detail)
+            } => Self::conflict("not-unique", "Another document has the same unique key", detail)
                 .with("collection", collection.as_str())
                 .with("view", view.as_str())
                 .with("id", id.as_str())
@@ -280,7 +278,7 @@ impl From<Rejection> for Problem {
                 database,
                 current,
                 wanted,
-            } => Self::conflict("other-schema", "The database has another schema", detail)
+            } => Self::conflict("other-schema", "The database has a different schema", detail)
                 .with("database", database.as_str())
                 .with("current", current.as_str())
                 .with("wanted", wanted.as_str()),
@@ -292,7 +290,7 @@ impl From<Rejection> for Problem {
             ),
             Rejection::RequestExpired { .. } => Self::conflict(
                 "request-expired",
-                "The request is too old or ahead of its time",
+                "The request id has expired or is in the future",
                 detail,
             ),
             Rejection::UnknownUser { .. } => Self::not_found("unknown-user", "There is no such user", detail),
@@ -300,19 +298,23 @@ impl From<Rejection> for Problem {
             Rejection::UnknownApiKey { .. } => {
                 Self::not_found("unknown-key", "There is no such API key", detail)
             }
-            Rejection::ApiKeyExists { .. } => Self::conflict("key-exists", "The API key exists", detail),
-            Rejection::BuiltInRole { .. } => Self::conflict("built-in-role", "The role is built in", detail),
-            Rejection::RoleInUse { .. } => Self::conflict("role-in-use", "Somebody has the role", detail),
-            Rejection::LastAdministrator { .. } => {
-                Self::conflict("last-administrator", "Nobody else administers the server", detail)
+            Rejection::ApiKeyExists { .. } => {
+                Self::conflict("key-exists", "The API key already exists", detail)
             }
-            // A client names no shard, so it has nothing to correct: the node asks the right one, or is to be asked again.
+            Rejection::BuiltInRole { .. } => Self::conflict("built-in-role", "The role is built in", detail),
+            Rejection::RoleInUse { .. } => Self::conflict("role-in-use", "The role is in use", detail),
+            Rejection::LastAdministrator { .. } => Self::conflict(
+                "last-administrator",
+                "The change would remove the last administrator",
+                detail,
+            ),
+            // Clients do not choose shards, so there is nothing for them to correct except to retry.
             Rejection::WrongShard { .. } | Rejection::NotOfShard => Self::busy(&detail),
             Rejection::NotCountable {
                 namespace,
                 key,
                 reason,
-            } => Self::conflict("not-countable", "The value cannot be counted with", detail)
+            } => Self::conflict("not-countable", "The value cannot be incremented", detail)
                 .with("namespace", namespace.as_str())
                 .with("key", key.as_str())
                 .with("reason", reason),
@@ -321,7 +323,6 @@ impl From<Rejection> for Problem {
 }
 
 impl Problem {
-    /// A document that is not there.
     pub(crate) fn unknown_document(detail: String) -> Self {
         Self::not_found("unknown-document", "There is no such document", detail)
     }
@@ -330,12 +331,11 @@ impl Problem {
         Self::new(StatusCode::CONFLICT, kind, title, detail)
     }
 
-    /// A condition of the request that does not hold.
     pub(crate) fn precondition_failed(detail: String) -> Self {
         Self::new(
             StatusCode::PRECONDITION_FAILED,
             "precondition-failed",
-            "The precondition does not hold",
+            "The precondition failed",
             detail,
         )
     }
@@ -353,37 +353,37 @@ impl From<StorageError> for Problem {
             StorageError::UnknownDatabase(name) => unknown_database(detail, name.as_str()),
             StorageError::Busy => Self::busy(&detail),
             StorageError::Closed => {
-                Self::stopping("the server is shutting down; use another node, or try again in a moment")
+                Self::stopping("the server is shutting down; use another node, or retry shortly")
             }
             // The path of the data directory is for the operator's log, not for clients.
             StorageError::DiskFull { free, needed, .. } => {
                 let detail = format!(
-                    "the server's disk is nearly full: {free} bytes are free, and {needed} must be for this write. \
-                     Reads and deletes go on; writes do when there is room again"
+                    "the server's disk is nearly full: {free} bytes are free, but this write requires \
+                     {needed}. Reads and deletes still work, and writes resume when space is freed"
                 );
                 Self::disk_full(detail)
             }
             StorageError::Commit(_) => {
-                // The storage logs it once, when it begins.
-                tracing::debug!(error = detail, "a commit failed");
+                // The storage logs the error once, when the failures begin.
+                tracing::debug!(error = detail, "Commit failed");
                 Self::failed_commit()
             }
             StorageError::Failed(_) => {
-                tracing::debug!(error = detail, "a write came after the storage failed");
+                tracing::debug!(error = detail, "Rejected a write because the storage has failed");
                 Self::stopping(
-                    "the storage failed and the server stops; nothing was written. Try again in a moment",
+                    "the storage failed and the server is shutting down; nothing was written. Retry shortly",
                 )
             }
             StorageError::Store(StoreError::NoSpace(_)) => {
-                tracing::debug!(error = detail, "the disk is full");
+                tracing::debug!(error = detail, "The disk is full");
                 Self::disk_full("the server's disk is full; nothing was written".to_owned())
             }
             StorageError::Store(StoreError::Corrupt(_)) => {
-                tracing::error!(error = detail, "stored data is corrupt");
+                tracing::error!(error = detail, "Stored data is corrupt");
                 Self::corrupt()
             }
             _ => {
-                tracing::error!(error = detail, "the storage failed");
+                tracing::error!(error = detail, "Storage failed");
                 Self::storage_failed()
             }
         }
@@ -405,13 +405,13 @@ impl From<Error> for Problem {
                 Self::not_found("unknown-api", "There is no such API", detail).with("api", api.as_str())
             }
             Error::Invalid(_) | Error::ReadOnlySnapshot(_) | Error::SnapshotExpired { .. } => {
-                Self::unfit("unfit-request", "The request cannot be carried out", detail)
+                Self::unprocessable("unfit-request", "The request cannot be executed", detail)
             }
             Error::OtherType {
                 collection,
                 id,
                 reason,
-            } => Self::unfit_document(detail)
+            } => Self::invalid_document(detail)
                 .with("collection", collection.as_str())
                 .with("id", id.as_str())
                 .with("reason", reason),
@@ -419,7 +419,7 @@ impl From<Error> for Problem {
                 collection,
                 id,
                 natural,
-            } => Self::unfit_document(detail)
+            } => Self::invalid_document(detail)
                 .with("collection", collection.as_str())
                 .with("id", id.as_str())
                 .with("naturalId", natural.as_str()),
@@ -427,24 +427,24 @@ impl From<Error> for Problem {
                 collection,
                 view,
                 reason,
-            } => Self::unfit("view-failed", "The view failed", detail)
+            } => Self::unprocessable("view-failed", "The view failed", detail)
                 .with("collection", collection.as_str())
                 .with("view", view.as_str())
                 .with("reason", reason),
             Error::CursorExpired => Self::new(
                 StatusCode::GONE,
                 "cursor-expired",
-                "The changes are no longer kept",
+                "The changes are no longer retained",
                 detail,
             ),
             Error::Api { api, .. } => {
-                // What it was may be for the operator only.
-                tracing::error!(error = detail, "an API failed");
-                let detail = format!("the API {api} failed; the server's log says why");
+                // The cause may be sensitive, so it is only logged.
+                tracing::error!(error = detail, "Custom API failed");
+                let detail = format!("the API {api} failed; see the server log for details");
                 Self::internal("api-failed", "The API failed", detail).with("api", api.as_str())
             }
             Error::AnswerTooLarge { .. } => {
-                Self::unfit("answer-too-large", "The answer is too large", detail)
+                Self::unprocessable("answer-too-large", "The response is too large", detail)
             }
             Error::Busy => Self::busy(&detail),
             Error::Unauthenticated(_) => {
@@ -460,23 +460,23 @@ impl From<Error> for Problem {
             Error::Closed => StorageError::Closed.into(),
             Error::TimedOut => Self::unknown_outcome(),
             Error::UnknownOutcome(_) => {
-                // The storage logs it once, when it begins.
-                tracing::debug!(error = detail, "a commit failed");
+                // The storage logs the error once, when the failures begin.
+                tracing::debug!(error = detail, "Commit failed");
                 Self::failed_commit()
             }
             // The path of the data directory is for the operator's log, not for clients.
             Error::DiskFull(_) => {
-                tracing::debug!(error = detail, "the disk is full");
-                let detail = "the server's disk is nearly full; nothing was written. Reads and deletes go on; writes do \
-                              when there is room again";
+                tracing::debug!(error = detail, "The disk is full");
+                let detail = "the server's disk is nearly full; nothing was written. Reads and deletes still work, \
+                     and writes resume when space is freed";
                 Self::disk_full(detail.to_owned())
             }
             Error::Corrupt(_) => {
-                tracing::error!(error = detail, "stored data is corrupt");
+                tracing::error!(error = detail, "Stored data is corrupt");
                 Self::corrupt()
             }
             Error::Lagged(_) | Error::Unreachable(_) | Error::Disconnected(_) | Error::Storage(_) => {
-                tracing::error!(error = detail, "the storage failed");
+                tracing::error!(error = detail, "Storage failed");
                 Self::storage_failed()
             }
         }
@@ -484,16 +484,16 @@ impl From<Error> for Problem {
 }
 
 impl Problem {
-    /// A document that is not of the type of its collection.
-    fn unfit_document(detail: String) -> Self {
-        Self::unfit(
+    /// A document does not match its collection's type.
+    fn invalid_document(detail: String) -> Self {
+        Self::unprocessable(
             "unfit-document",
-            "The document does not fit its collection",
+            "The document does not match its collection's type",
             detail,
         )
     }
 
-    pub(super) fn unfit(name: &'static str, title: &'static str, detail: String) -> Self {
+    pub(super) fn unprocessable(name: &'static str, title: &'static str, detail: String) -> Self {
         Self::new(StatusCode::UNPROCESSABLE_ENTITY, name, title, detail)
     }
 
@@ -502,19 +502,19 @@ impl Problem {
     }
 
     fn corrupt() -> Self {
-        let detail = "stored data is damaged; the server's log says where".to_owned();
-        Self::internal("corrupt-data", "Stored data is damaged", detail)
+        let detail = "stored data is corrupt; see the server log for details".to_owned();
+        Self::internal("corrupt-data", "Stored data is corrupt", detail)
     }
 }
 
 impl Problem {
-    /// What it was is for the log, not for clients.
+    /// The cause is only logged, not sent to the client.
     fn storage_failed() -> Self {
         Self::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             "storage-failed",
             "The storage failed",
-            "the storage failed; the server's log says why",
+            "the storage failed; see the server log for details",
         )
     }
 
@@ -528,19 +528,20 @@ impl Problem {
     }
 }
 
-/// The answer where there is no route.
+/// The fallback for unknown paths.
 pub(crate) async fn unknown_route(uri: Uri) -> Problem {
     let detail = format!(
-        "nothing is at {:?}; documents are at /v1/{{database}}/{{collection}}/{{id}}, with \"/\" in an id written as %2F",
+        "no route matches {:?}; documents are at /v1/{{database}}/{{collection}}/{{id}}, with \"/\" in an id \
+         written as %2F",
         shorten(uri.path())
     );
-    Problem::not_found("unknown-route", "There is nothing here", detail)
+    Problem::not_found("unknown-route", "There is no such route", detail)
 }
 
-/// The answer where the route has no such method; axum adds the header Allow.
+/// The fallback for unsupported methods. axum adds the `Allow` header.
 pub(crate) async fn method_not_allowed(method: Method) -> Problem {
     let detail = format!(
-        "{:?} is not possible here; the header Allow says what is",
+        "the method {:?} is not allowed on this route; the Allow header lists the supported methods",
         shorten(method.as_str())
     );
     Problem::new(

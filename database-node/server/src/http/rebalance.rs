@@ -14,7 +14,7 @@ use pliantdb_core::{DatabaseName, Error, Rejection};
 use serde::Deserialize;
 
 use super::accounts::read;
-use super::cluster::{cluster, may_change, query, recorded};
+use super::cluster::{audited, cluster, query, require_admin};
 use super::{Problem, problem};
 use crate::access::Caller;
 use crate::app::App;
@@ -37,7 +37,7 @@ pub(super) fn router() -> Router<Arc<App>> {
         .method_not_allowed_fallback(problem::method_not_allowed)
 }
 
-fn may_monitor(caller: &Caller) -> Result<(), Error> {
+fn require_monitor(caller: &Caller) -> Result<(), Error> {
     caller.check_need(&Need::Action(Action::Monitor, Resource::Server))
 }
 
@@ -55,7 +55,7 @@ async fn status(
     State(app): State<Arc<App>>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Json<RebalanceStatus>, Problem> {
-    may_monitor(&caller)?;
+    require_monitor(&caller)?;
     Ok(Json(cluster(&app)?.rebalance_status().await?))
 }
 
@@ -64,10 +64,10 @@ async fn configure(
     Extension(caller): Extension<Caller>,
     request: Request,
 ) -> Result<Json<Settings>, Problem> {
-    may_change(&caller)?;
+    require_admin(&caller)?;
     let change = cluster(&app)?.configure_rebalancing(read(&app, request).await?);
     Ok(Json(
-        recorded(&caller, "configure rebalancing", None, change).await?,
+        audited(&caller, "configure rebalancing", None, change).await?,
     ))
 }
 
@@ -77,10 +77,10 @@ async fn set_permit(
     Path(id): Path<String>,
     request: Request,
 ) -> Result<StatusCode, Problem> {
-    may_change(&caller)?;
+    require_admin(&caller)?;
     let permit = read(&app, request).await?;
     let change = cluster(&app)?.set_permit(plan_id(&id)?, Some(permit));
-    recorded(&caller, "permit rebalance", None, change).await?;
+    audited(&caller, "permit rebalance", None, change).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -89,9 +89,9 @@ async fn revoke_permit(
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Result<StatusCode, Problem> {
-    may_change(&caller)?;
+    require_admin(&caller)?;
     let change = cluster(&app)?.set_permit(plan_id(&id)?, None);
-    recorded(&caller, "revoke rebalance permit", None, change).await?;
+    audited(&caller, "revoke rebalance permit", None, change).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -100,9 +100,9 @@ async fn cancel(
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Result<StatusCode, Problem> {
-    may_change(&caller)?;
+    require_admin(&caller)?;
     let change = cluster(&app)?.cancel_plan(plan_id(&id)?);
-    recorded(&caller, "cancel rebalance", None, change).await?;
+    audited(&caller, "cancel rebalance", None, change).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -111,7 +111,7 @@ async fn explain(
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
 ) -> Result<Json<Explanation>, Problem> {
-    may_monitor(&caller)?;
+    require_monitor(&caller)?;
     let (cluster, name) = (cluster(&app)?, database_name(&name)?);
     if !cluster.has_database(&name) {
         return Err(Error::UnknownDatabase(name).into());
@@ -135,9 +135,9 @@ async fn set_placement(
     options: Result<Query<PlacementOptions>, QueryRejection>,
     request: Request,
 ) -> Result<Json<Explanation>, Problem> {
-    may_change(&caller)?;
+    require_admin(&caller)?;
     let PlacementOptions { create, dry_run } =
-        query(options, "create", "create=true, dryRun=true, or nothing")?;
+        query(options, "create", "create=true, dryRun=true, or no parameter")?;
     let (cluster, name) = (cluster(&app)?, database_name(&name)?);
     let placement = read(&app, request).await?;
     let exists = cluster.has_database(&name);
@@ -172,7 +172,7 @@ async fn delete_database(
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
 ) -> Result<StatusCode, Problem> {
-    may_change(&caller)?;
+    require_admin(&caller)?;
     cluster(&app)?;
     let name = database_name(&name)?;
     let result = app.databases.delete(name.clone()).await;
@@ -192,8 +192,8 @@ async fn set_topology(
     Path(name): Path<String>,
     request: Request,
 ) -> Result<StatusCode, Problem> {
-    may_change(&caller)?;
+    require_admin(&caller)?;
     let change = cluster(&app)?.set_topology(&name, read(&app, request).await?);
-    recorded(&caller, "set topology", Some(&name), change).await?;
+    audited(&caller, "set topology", Some(&name), change).await?;
     Ok(StatusCode::NO_CONTENT)
 }

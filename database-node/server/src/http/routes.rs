@@ -1,4 +1,4 @@
-//! Every route that clients have: the one table of which the router is made, and the document at `/openapi.json`.
+//! The table of client routes, from which both the router and `/openapi.json` are built.
 
 use std::sync::Arc;
 
@@ -10,61 +10,60 @@ use super::{
 };
 use crate::app::App;
 
-/// A method of a path.
+/// One method on one path.
 pub(super) struct Operation {
     /// In lower case.
     pub(super) method: &'static str,
-    /// As axum writes it, which is as OpenAPI does.
+    /// In the syntax that axum and OpenAPI share.
     pub(super) path: &'static str,
-    /// What programs that are generated from the document call it.
+    /// The OpenAPI `operationId`, which generated clients use as a name.
     pub(super) id: &'static str,
     pub(super) tag: &'static str,
     pub(super) summary: &'static str,
     pub(super) handler: fn() -> MethodRouter<Arc<App>>,
-    /// Of the query and in headers.
+    /// Query parameters and headers.
     pub(super) parameters: &'static [Parameter],
-    /// The schema of the body it takes, and whether there must be one.
+    /// The request body's schema, and whether the body is required.
     pub(super) body: Option<(&'static str, bool)>,
-    pub(super) answers: &'static [Answer],
-    /// The statuses of the problems that it can come to, beside those that every request can.
+    pub(super) successes: &'static [Success],
+    /// The error statuses, in addition to those that any operation can return.
     pub(super) problems: &'static [u16],
 }
 
-/// A parameter of a query, or a header.
+/// A query parameter or a header.
 pub(super) struct Parameter {
     pub(super) name: &'static str,
     /// `query` or `header`.
-    pub(super) place: &'static str,
+    pub(super) location: &'static str,
     /// Its JSON schema.
     pub(super) schema: &'static str,
-    pub(super) about: &'static str,
+    pub(super) description: &'static str,
 }
 
-/// What an operation comes to when it succeeds.
-pub(super) struct Answer {
+/// A successful response.
+pub(super) struct Success {
     pub(super) status: u16,
-    pub(super) about: &'static str,
+    pub(super) description: &'static str,
     pub(super) content: Content,
 }
 
-/// What an answer holds.
+/// The body of a response.
 pub(super) enum Content {
     Nothing,
-    /// JSON of a schema among the components.
+    /// JSON that matches the named component schema.
     Json(&'static str),
-    /// JSON of a schema, or events that hold such.
+    /// The same, or server-sent events that carry it.
     JsonOrEvents(&'static str),
-    /// Events.
+    /// Server-sent events.
     Events,
 }
 
-/// Everything that there is.
 pub(super) fn operations() -> impl Iterator<Item = &'static Operation> {
-    let needing = OPERATIONS.iter().chain(accounts::OPERATIONS);
-    needing.chain([&accounts::LOGIN])
+    let authenticated = OPERATIONS.iter().chain(accounts::OPERATIONS);
+    authenticated.chain([&accounts::LOGIN])
 }
 
-/// The routes that need credentials.
+/// The routes that require authentication.
 pub(super) fn router() -> Router<Arc<App>> {
     OPERATIONS
         .iter()
@@ -72,7 +71,7 @@ pub(super) fn router() -> Router<Arc<App>> {
         .fold(Router::new(), add)
 }
 
-/// The route that gives them.
+/// The login route, which does not.
 pub(super) fn login() -> Router<Arc<App>> {
     add(Router::new(), &accounts::LOGIN)
 }
@@ -81,77 +80,81 @@ fn add(router: Router<Arc<App>>, operation: &Operation) -> Router<Arc<App>> {
     router.route(operation.path, (operation.handler)())
 }
 
-const fn query(name: &'static str, schema: &'static str, about: &'static str) -> Parameter {
-    let place = "query";
+const fn query(name: &'static str, schema: &'static str, description: &'static str) -> Parameter {
+    let location = "query";
     Parameter {
         name,
-        place,
+        location,
         schema,
-        about,
+        description,
     }
 }
 
-const fn header(name: &'static str, schema: &'static str, about: &'static str) -> Parameter {
-    let place = "header";
+const fn header(name: &'static str, schema: &'static str, description: &'static str) -> Parameter {
+    let location = "header";
     Parameter {
         name,
-        place,
+        location,
         schema,
-        about,
+        description,
     }
 }
 
-pub(super) const fn ok(content: Content) -> Answer {
-    let (status, about) = (200, "It is done.");
-    Answer {
+pub(super) const fn ok(content: Content) -> Success {
+    let (status, description) = (200, "Success.");
+    Success {
         status,
-        about,
+        description,
         content,
     }
 }
 
-pub(super) const fn created(content: Content) -> Answer {
-    let (status, about) = (201, "It is new.");
-    Answer {
+pub(super) const fn created(content: Content) -> Success {
+    let (status, description) = (201, "Created.");
+    Success {
         status,
-        about,
+        description,
         content,
     }
 }
 
-pub(super) const GONE: Answer = Answer {
+pub(super) const DELETED: Success = Success {
     status: 204,
-    about: "It is gone.",
+    description: "Deleted.",
     content: Content::Nothing,
 };
 
-const TEXT: &str = r#"{"type": "string"}"#;
+const STRING: &str = r#"{"type": "string"}"#;
 const FLAG: &str = r#"{"type": "boolean", "default": false}"#;
 const LIMIT: Parameter = query(
     "limit",
     r#"{"type": "integer", "minimum": 1, "maximum": 1000, "default": 100}"#,
-    "At most so many.",
+    "The maximum number of results.",
 );
 const ORDER: Parameter = query(
     "order",
     r#"{"type": "string", "enum": ["asc", "desc"], "default": "asc"}"#,
-    "Which way.",
+    "The sort order.",
 );
 const MAX_BYTES: Parameter = query(
     "max_bytes",
     r#"{"type": "integer", "minimum": 1, "maximum": 4194304, "default": 4194304}"#,
-    "A page ends before what would make it larger than so many bytes, unless that is its first.",
+    "The maximum size of a page in bytes. A page always includes its first result, even if that is larger.",
 );
-const PREFIX: Parameter = query("prefix", TEXT, "Only those that begin with this.");
+const PREFIX: Parameter = query(
+    "prefix",
+    STRING,
+    "Returns only results that start with this prefix.",
+);
 const AFTER_ID: Parameter = query(
     "after",
     r##"{"$ref": "#/components/schemas/DocumentId"}"##,
-    "Only those behind this one in the order: the `next` of the page before.",
+    "Starts after this id. Pass the `next` of the previous page.",
 );
 const AFTER_KEY: Parameter = query(
     "after",
     r##"{"$ref": "#/components/schemas/KeyName"}"##,
-    "Only those behind this one in the order: the `next` of the page before.",
+    "Starts after this key. Pass the `next` of the previous page.",
 );
 const IDEMPOTENCY_KEY: Parameter = header(
     "Idempotency-Key",
@@ -163,49 +166,50 @@ const REVISION_TAG: &str = r#"{"type": "string", "pattern": "^(\\*|\"[0-9a-f]{16
 const IF_MATCH: Parameter = header(
     "If-Match",
     REVISION_TAG,
-    "Only if this is the document's revision, in double quotes; `*`: only if it exists.",
+    "Requires the document to have this revision, in double quotes. `*` requires it to exist.",
 );
 const IF_NONE_MATCH: Parameter = header(
     "If-None-Match",
     r#"{"type": "string", "enum": ["*"]}"#,
-    "`*`: only if there is no such document.",
+    "`*` requires that the document does not exist.",
 );
 
-/// JSON in a parameter is a text to OpenAPI.
+/// OpenAPI describes a JSON-valued parameter as a string.
 const KEY: Parameter = query(
     "key",
-    TEXT,
-    "Only entries with this key, as JSON: `\"UK\"`, `36`, `[\"UK\",36]`.",
+    STRING,
+    "Selects the entries with this key, as JSON: `\"UK\"`, `36`, `[\"UK\",36]`.",
 );
 const KEYS: Parameter = query(
     "keys",
-    TEXT,
-    "Only entries with one of these keys: a JSON array of them.",
+    STRING,
+    "Selects the entries with any of these keys, as a JSON array.",
 );
 const KEY_PREFIX: Parameter = query(
     "prefix",
-    TEXT,
-    "Only entries whose key begins with this: a text in quotes, or an array of the first parts.",
+    STRING,
+    "Selects the entries whose key starts with this prefix: a quoted string, or an array of the key's \
+     leading parts.",
 );
-const START: Parameter = query("start", TEXT, "Only entries from this key on, as JSON.");
-const START_EXCLUSIVE: Parameter = query("start_exclusive", FLAG, "Without the key `start` itself.");
-const END: Parameter = query("end", TEXT, "Only entries before this key, as JSON.");
-const END_INCLUSIVE: Parameter = query("end_inclusive", FLAG, "With the key `end` itself.");
+const START: Parameter = query("start", STRING, "The inclusive lower bound of the keys, as JSON.");
+const START_EXCLUSIVE: Parameter = query("start_exclusive", FLAG, "Makes `start` exclusive.");
+const END: Parameter = query("end", STRING, "The exclusive upper bound of the keys, as JSON.");
+const END_INCLUSIVE: Parameter = query("end_inclusive", FLAG, "Makes `end` inclusive.");
 
 const DURATION: &str = r#"{"type": "string", "pattern": "^[0-9]{1,2}(ms|s)$", "examples": ["10s"]}"#;
 
-/// Those that are about databases and what is in them.
+/// The operations on databases and their contents.
 const OPERATIONS: &[Operation] = &[
     Operation {
         method: "get",
         path: "/v1",
         id: "listDatabases",
         tag: "databases",
-        summary: "The names of all databases.",
+        summary: "Lists the names of all databases.",
         handler: || get(databases::list),
         parameters: &[],
         body: None,
-        answers: &[ok(Content::Json("Databases"))],
+        successes: &[ok(Content::Json("Databases"))],
         problems: &[],
     },
     Operation {
@@ -213,11 +217,11 @@ const OPERATIONS: &[Operation] = &[
         path: "/v1/{db}",
         id: "describeDatabase",
         tag: "databases",
-        summary: "The database's schema, and the collections and views that the caller has a permission on.",
+        summary: "Returns the database's schema, and the collections and views that the caller has a permission on.",
         handler: || get(databases::describe),
         parameters: &[],
         body: None,
-        answers: &[ok(Content::Json("Database"))],
+        successes: &[ok(Content::Json("Database"))],
         problems: &[404],
     },
     Operation {
@@ -225,11 +229,11 @@ const OPERATIONS: &[Operation] = &[
         path: "/v1/{db}",
         id: "createDatabase",
         tag: "databases",
-        summary: "Creates a database, with a schema if one is named.",
+        summary: "Creates a database, optionally with a schema.",
         handler: || put(databases::create),
         parameters: &[],
         body: Some(("SchemaChoice", false)),
-        answers: &[created(Content::Json("DatabaseHandle"))],
+        successes: &[created(Content::Json("DatabaseHandle"))],
         problems: &[409, 422, 507],
     },
     Operation {
@@ -237,11 +241,11 @@ const OPERATIONS: &[Operation] = &[
         path: "/v1/{db}",
         id: "deleteDatabase",
         tag: "databases",
-        summary: "Deletes a database with everything in it.",
+        summary: "Deletes a database and all its data.",
         handler: || delete(databases::delete),
         parameters: &[],
         body: None,
-        answers: &[GONE],
+        successes: &[DELETED],
         problems: &[404, 422],
     },
     Operation {
@@ -249,11 +253,11 @@ const OPERATIONS: &[Operation] = &[
         path: "/v1/{db}/_schema",
         id: "defineSchema",
         tag: "databases",
-        summary: "Gives a database a schema, or another version of its schema.",
+        summary: "Sets a database's schema, or changes its version.",
         handler: || put(databases::define),
         parameters: &[],
         body: Some(("SchemaChange", true)),
-        answers: &[ok(Content::Json("DatabaseHandle"))],
+        successes: &[ok(Content::Json("DatabaseHandle"))],
         problems: &[404, 409, 422, 507],
     },
     Operation {
@@ -261,11 +265,11 @@ const OPERATIONS: &[Operation] = &[
         path: "/v1/{db}/_transaction",
         id: "transact",
         tag: "documents",
-        summary: "Changes documents, of several collections, together or not at all. Each change sees those before it.",
+        summary: "Atomically changes documents in one or more collections. Each change sees the preceding ones.",
         handler: || post(transactions::transact),
         parameters: &[IDEMPOTENCY_KEY],
         body: Some(("Transaction", true)),
-        answers: &[ok(Content::Json("Outcomes"))],
+        successes: &[ok(Content::Json("Outcomes"))],
         problems: &[404, 409, 412, 422, 507],
     },
     Operation {
@@ -273,11 +277,11 @@ const OPERATIONS: &[Operation] = &[
         path: "/v1/{db}/_topics/{topic}",
         id: "publish",
         tag: "messages",
-        summary: "Sends a message to all who listen to its topic now.",
+        summary: "Publishes a message to the topic's current subscribers.",
         handler: || post(messages::publish),
         parameters: &[],
         body: Some(("AnyJson", true)),
-        answers: &[ok(Content::Json("Receivers"))],
+        successes: &[ok(Content::Json("Receivers"))],
         problems: &[404],
     },
     Operation {
@@ -285,15 +289,15 @@ const OPERATIONS: &[Operation] = &[
         path: "/v1/{db}/_subscribe",
         id: "subscribe",
         tag: "messages",
-        summary: "Listens to topics, by server-sent events: `message`, `lagged` when some were dropped, and `end`.",
+        summary: "Subscribes to topics with server-sent events: `message`, `lagged` if messages were dropped, and `end`.",
         handler: || get(messages::subscribe),
         parameters: &[query(
             "topic",
             r##"{"type": "array", "minItems": 1, "maxItems": 100, "items": {"$ref": "#/components/schemas/TopicPattern"}}"##,
-            "A topic, or a pattern in which `*` stands for any one word, and `**` at the end for one or more; several times.",
+            "A topic or a pattern. `*` matches one word, and a trailing `**` matches one or more. Can be repeated.",
         )],
         body: None,
-        answers: &[ok(Content::Events)],
+        successes: &[ok(Content::Events)],
         problems: &[404],
     },
     Operation {
@@ -301,14 +305,18 @@ const OPERATIONS: &[Operation] = &[
         path: "/v1/{db}/_changes",
         id: "changes",
         tag: "changes",
-        summary: "What was changed, in the order of the commits; with `Accept: text/event-stream`, as it happens.",
+        summary: "Lists changes in commit order. With `Accept: text/event-stream`, streams them as they happen.",
         handler: || get(feed::changes),
         parameters: &[
-            query("after", TEXT, "Go on here: the `next` of the page before."),
+            query(
+                "after",
+                STRING,
+                "Resumes after this cursor. Pass the `next` of the previous page.",
+            ),
             query(
                 "from",
                 r#"{"type": "string", "enum": ["oldest", "now"], "default": "oldest"}"#,
-                "Begin with the oldest change that is kept, or with what comes.",
+                "Starts at the oldest retained change, or with the next new one.",
             ),
             LIMIT,
             query(
@@ -316,10 +324,14 @@ const OPERATIONS: &[Operation] = &[
                 DURATION,
                 "How long to wait for a change if there is none, up to 60s.",
             ),
-            header("Last-Event-ID", TEXT, "For events: go on behind this one."),
+            header(
+                "Last-Event-ID",
+                STRING,
+                "Resumes an event stream after this event.",
+            ),
         ],
         body: None,
-        answers: &[ok(Content::JsonOrEvents("Changes"))],
+        successes: &[ok(Content::JsonOrEvents("Changes"))],
         problems: &[404, 410, 422],
     },
     Operation {
@@ -327,11 +339,11 @@ const OPERATIONS: &[Operation] = &[
         path: "/v1/{db}/_kv/{namespace}",
         id: "listKeys",
         tag: "key-value",
-        summary: "Keys with their values, in order.",
+        summary: "Lists keys and their values, in key order.",
         handler: || get(key_values::list),
         parameters: &[PREFIX, AFTER_KEY, LIMIT, ORDER, MAX_BYTES],
         body: None,
-        answers: &[ok(Content::Json("Keys"))],
+        successes: &[ok(Content::Json("Keys"))],
         problems: &[404],
     },
     Operation {
@@ -339,11 +351,11 @@ const OPERATIONS: &[Operation] = &[
         path: "/v1/{db}/_kv/{namespace}/{key}",
         id: "getKey",
         tag: "key-value",
-        summary: "The value of a key.",
+        summary: "Returns the value of a key.",
         handler: || get(key_values::read),
         parameters: &[],
         body: None,
-        answers: &[ok(Content::Json("AnyJson"))],
+        successes: &[ok(Content::Json("AnyJson"))],
         problems: &[404],
     },
     Operation {
@@ -351,31 +363,31 @@ const OPERATIONS: &[Operation] = &[
         path: "/v1/{db}/_kv/{namespace}/{key}",
         id: "setKey",
         tag: "key-value",
-        summary: "Sets the value of a key, unless a condition does not hold.",
+        summary: "Sets the value of a key, optionally under a condition.",
         handler: || put(key_values::set),
         parameters: &[
             query(
                 "ttl",
                 DURATION,
-                "How long it is to live, also as in `1h 30m`; for ever if not given.",
+                "The time to live, such as `10s` or `1h 30m`. If omitted, the value never expires.",
             ),
-            query(
-                "keep_ttl",
-                FLAG,
-                "It is to live as long as the value before was to.",
-            ),
-            query("if_present", FLAG, "Only if there is a value."),
-            query("if_vacant", FLAG, "Only if there is none."),
+            query("keep_ttl", FLAG, "Keeps the expiry of the previous value."),
+            query("if_present", FLAG, "Requires the key to exist."),
+            query("if_vacant", FLAG, "Requires that the key does not exist."),
             query(
                 "if_equals",
-                TEXT,
-                "Only if there is this value: JSON, byte for byte.",
+                STRING,
+                "Requires the current value to equal this JSON, byte for byte.",
             ),
-            query("return_previous", FLAG, "Answers with the value before, too."),
+            query(
+                "return_previous",
+                FLAG,
+                "Includes the previous value in the response.",
+            ),
             IDEMPOTENCY_KEY,
         ],
         body: Some(("AnyJson", true)),
-        answers: &[
+        successes: &[
             ok(Content::Json("KeyChanged")),
             created(Content::Json("KeyChanged")),
         ],
@@ -386,19 +398,23 @@ const OPERATIONS: &[Operation] = &[
         path: "/v1/{db}/_kv/{namespace}/{key}",
         id: "deleteKey",
         tag: "key-value",
-        summary: "Removes a key, unless a condition does not hold.",
+        summary: "Deletes a key, optionally under a condition.",
         handler: || delete(key_values::delete),
         parameters: &[
             query(
                 "if_equals",
-                TEXT,
-                "Only if there is this value: JSON, byte for byte.",
+                STRING,
+                "Requires the current value to equal this JSON, byte for byte.",
             ),
-            query("return_previous", FLAG, "Answers with the value before, too."),
+            query(
+                "return_previous",
+                FLAG,
+                "Includes the previous value in the response.",
+            ),
             IDEMPOTENCY_KEY,
         ],
         body: None,
-        answers: &[ok(Content::Json("KeyChanged"))],
+        successes: &[ok(Content::Json("KeyChanged"))],
         problems: &[404, 409, 422, 507],
     },
     Operation {
@@ -406,11 +422,11 @@ const OPERATIONS: &[Operation] = &[
         path: "/v1/{db}/_kv/{namespace}/{key}/_increment",
         id: "incrementKey",
         tag: "key-value",
-        summary: "Adds to a number; no value counts as 0. When it expires stays.",
+        summary: "Increments a number. A missing value counts as 0. The expiry is unchanged.",
         handler: || post(key_values::increment),
         parameters: &[IDEMPOTENCY_KEY],
         body: Some(("Increment", false)),
-        answers: &[ok(Content::Json("Incremented"))],
+        successes: &[ok(Content::Json("Incremented"))],
         problems: &[404, 409, 422, 507],
     },
     Operation {
@@ -422,7 +438,7 @@ const OPERATIONS: &[Operation] = &[
         handler: || post(key_values::expire),
         parameters: &[IDEMPOTENCY_KEY],
         body: Some(("Expire", false)),
-        answers: &[ok(Content::Json("KeyChanged"))],
+        successes: &[ok(Content::Json("KeyChanged"))],
         problems: &[404, 409, 422, 507],
     },
     Operation {
@@ -430,11 +446,11 @@ const OPERATIONS: &[Operation] = &[
         path: "/v1/{db}/{collection}",
         id: "listDocuments",
         tag: "documents",
-        summary: "Documents in the order of their ids.",
+        summary: "Lists documents in id order.",
         handler: || get(listing::list),
         parameters: &[PREFIX, AFTER_ID, LIMIT, ORDER, MAX_BYTES],
         body: None,
-        answers: &[ok(Content::Json("Documents"))],
+        successes: &[ok(Content::Json("Documents"))],
         problems: &[404],
     },
     Operation {
@@ -442,11 +458,11 @@ const OPERATIONS: &[Operation] = &[
         path: "/v1/{db}/{collection}",
         id: "insertDocument",
         tag: "documents",
-        summary: "Writes a new document under an id that is made for it.",
+        summary: "Creates a document with a generated id.",
         handler: || post(documents::insert),
         parameters: &[IDEMPOTENCY_KEY],
         body: Some(("AnyJson", true)),
-        answers: &[created(Content::Json("Written"))],
+        successes: &[created(Content::Json("Written"))],
         problems: &[404, 409, 412, 422, 507],
     },
     Operation {
@@ -454,11 +470,11 @@ const OPERATIONS: &[Operation] = &[
         path: "/v1/{db}/{collection}/_count",
         id: "countDocuments",
         tag: "documents",
-        summary: "How many documents there are.",
+        summary: "Counts documents.",
         handler: || get(listing::count),
         parameters: &[PREFIX, AFTER_ID, ORDER],
         body: None,
-        answers: &[ok(Content::Json("Count"))],
+        successes: &[ok(Content::Json("Count"))],
         problems: &[404],
     },
     Operation {
@@ -466,11 +482,11 @@ const OPERATIONS: &[Operation] = &[
         path: "/v1/{db}/{collection}/_get",
         id: "getDocuments",
         tag: "documents",
-        summary: "Several documents, as they were at one moment. Those that do not exist are left out.",
+        summary: "Returns several documents from one snapshot. Missing documents are omitted.",
         handler: || post(documents::read_many),
         parameters: &[],
         body: Some(("DocumentIds", true)),
-        answers: &[ok(Content::Json("Documents"))],
+        successes: &[ok(Content::Json("Documents"))],
         problems: &[404, 422],
     },
     Operation {
@@ -478,18 +494,22 @@ const OPERATIONS: &[Operation] = &[
         path: "/v1/{db}/{collection}/{id}",
         id: "getDocument",
         tag: "documents",
-        summary: "A document, byte for byte as it was written.",
+        summary: "Returns a document, byte for byte as it was written.",
         handler: || get(documents::read),
         parameters: &[
-            header("If-Match", TEXT, "Only if one of these is its revision."),
-            header("If-None-Match", TEXT, "Only if none of these is its revision."),
+            header("If-Match", STRING, "Requires the revision to be one of these."),
+            header(
+                "If-None-Match",
+                STRING,
+                "Returns 304 if the revision is one of these.",
+            ),
         ],
         body: None,
-        answers: &[
+        successes: &[
             ok(Content::Json("AnyJson")),
-            Answer {
+            Success {
                 status: 304,
-                about: "The revision is still the one that If-None-Match names.",
+                description: "Not modified: the revision matches If-None-Match.",
                 content: Content::Nothing,
             },
         ],
@@ -500,11 +520,11 @@ const OPERATIONS: &[Operation] = &[
         path: "/v1/{db}/{collection}/{id}",
         id: "putDocument",
         tag: "documents",
-        summary: "Writes a document whole.",
+        summary: "Creates or replaces a document.",
         handler: || put(documents::write),
         parameters: &[IF_MATCH, IF_NONE_MATCH, IDEMPOTENCY_KEY],
         body: Some(("AnyJson", true)),
-        answers: &[ok(Content::Json("Written")), created(Content::Json("Written"))],
+        successes: &[ok(Content::Json("Written")), created(Content::Json("Written"))],
         problems: &[404, 409, 412, 422, 507],
     },
     Operation {
@@ -516,7 +536,7 @@ const OPERATIONS: &[Operation] = &[
         handler: || patch(super::patch::patch),
         parameters: &[IF_MATCH, IDEMPOTENCY_KEY],
         body: Some(("AnyJson", true)),
-        answers: &[ok(Content::Json("Written"))],
+        successes: &[ok(Content::Json("Written"))],
         problems: &[404, 409, 412, 422, 507],
     },
     Operation {
@@ -528,7 +548,7 @@ const OPERATIONS: &[Operation] = &[
         handler: || delete(documents::delete),
         parameters: &[IF_MATCH, IF_NONE_MATCH, IDEMPOTENCY_KEY],
         body: None,
-        answers: &[GONE],
+        successes: &[DELETED],
         problems: &[404, 409, 412, 422, 507],
     },
     Operation {
@@ -536,7 +556,8 @@ const OPERATIONS: &[Operation] = &[
         path: "/v1/{db}/{collection}/_views/{view}",
         id: "queryView",
         tag: "views",
-        summary: "Entries of a view; with `reduce=true` one value for them, with `group=true` one for each key.",
+        summary: "Queries a view's entries. `reduce=true` reduces them to one value, and `group=true` to one \
+             value per key.",
         handler: || get(views::query),
         parameters: &[
             KEY,
@@ -548,18 +569,23 @@ const OPERATIONS: &[Operation] = &[
             END_INCLUSIVE,
             ORDER,
             LIMIT,
-            query("after", TEXT, "Go on here: the `next` of the page before."),
+            query(
+                "after",
+                STRING,
+                "Resumes after this cursor. Pass the `next` of the previous page.",
+            ),
             query(
                 "freshness",
                 r#"{"type": "string", "enum": ["current", "stale"], "default": "current"}"#,
-                "`current` shows what was committed before, and waits for a view that is built; `stale` waits for nothing.",
+                "`current` reflects all earlier commits and waits if the view is being built. `stale` does \
+                 not wait.",
             ),
-            query("with_docs", FLAG, "With the document of each entry."),
-            query("reduce", FLAG, "One value for all entries."),
-            query("group", FLAG, "One value for each key."),
+            query("with_docs", FLAG, "Includes each entry's document."),
+            query("reduce", FLAG, "Reduces all entries to one value."),
+            query("group", FLAG, "Reduces the entries to one value per key."),
         ],
         body: None,
-        answers: &[ok(Content::Json("ViewAnswer"))],
+        successes: &[ok(Content::Json("ViewAnswer"))],
         problems: &[404, 422, 507],
     },
     Operation {
@@ -567,7 +593,7 @@ const OPERATIONS: &[Operation] = &[
         path: "/v1/{db}/{collection}/_views/{view}",
         id: "deleteMatching",
         tag: "views",
-        summary: "Deletes the documents behind entries of a view; those that are changed meanwhile stay.",
+        summary: "Deletes the documents of the selected view entries. Documents that change concurrently are kept.",
         handler: || delete(views::delete),
         parameters: &[
             KEY,
@@ -581,12 +607,16 @@ const OPERATIONS: &[Operation] = &[
             query(
                 "limit",
                 r#"{"type": "integer", "minimum": 1}"#,
-                "Of at most so many entries.",
+                "The maximum number of entries to select.",
             ),
-            query("all", FLAG, "Of all entries: needed when nothing selects some."),
+            query(
+                "all",
+                FLAG,
+                "Selects all entries. Required if no keys are selected.",
+            ),
         ],
         body: None,
-        answers: &[ok(Content::Json("Deleted"))],
+        successes: &[ok(Content::Json("Deleted"))],
         problems: &[404, 409, 422, 507],
     },
     Operation {
@@ -594,11 +624,11 @@ const OPERATIONS: &[Operation] = &[
         path: "/v1/{db}/{collection}/_views/{view}/_status",
         id: "viewStatus",
         tag: "views",
-        summary: "How a view is doing.",
+        summary: "Returns the build status of a view.",
         handler: || get(views::status),
         parameters: &[],
         body: None,
-        answers: &[ok(Content::Json("ViewStatus"))],
+        successes: &[ok(Content::Json("ViewStatus"))],
         problems: &[404, 422],
     },
     Operation {
@@ -606,11 +636,11 @@ const OPERATIONS: &[Operation] = &[
         path: "/api/{name}",
         id: "callDefaultApiByQuery",
         tag: "apis",
-        summary: "Calls a custom API of the database `default`; the parameters are the members of the request.",
+        summary: "Calls a custom API of the database `default`. The query parameters are the fields of the request.",
         handler: || get(apis::call_by_query),
         parameters: &[],
         body: None,
-        answers: &[ok(Content::Json("AnyJson"))],
+        successes: &[ok(Content::Json("AnyJson"))],
         problems: &[404, 422],
     },
     Operation {
@@ -622,7 +652,7 @@ const OPERATIONS: &[Operation] = &[
         handler: || post(apis::call),
         parameters: &[],
         body: Some(("AnyJson", true)),
-        answers: &[ok(Content::Json("AnyJson"))],
+        successes: &[ok(Content::Json("AnyJson"))],
         problems: &[404, 422],
     },
     Operation {
@@ -630,11 +660,11 @@ const OPERATIONS: &[Operation] = &[
         path: "/api/{db}/{name}",
         id: "callApiByQuery",
         tag: "apis",
-        summary: "Calls a custom API; the parameters are the members of the request.",
+        summary: "Calls a custom API. The query parameters are the fields of the request.",
         handler: || get(apis::call_by_query),
         parameters: &[],
         body: None,
-        answers: &[ok(Content::Json("AnyJson"))],
+        successes: &[ok(Content::Json("AnyJson"))],
         problems: &[404, 422],
     },
     Operation {
@@ -646,7 +676,7 @@ const OPERATIONS: &[Operation] = &[
         handler: || post(apis::call),
         parameters: &[],
         body: Some(("AnyJson", true)),
-        answers: &[ok(Content::Json("AnyJson"))],
+        successes: &[ok(Content::Json("AnyJson"))],
         problems: &[404, 422],
     },
     Operation {
@@ -654,11 +684,11 @@ const OPERATIONS: &[Operation] = &[
         path: "/openapi.json",
         id: "openApi",
         tag: "server",
-        summary: "This document.",
+        summary: "Returns this OpenAPI document.",
         handler: || get(openapi::document),
         parameters: &[],
         body: None,
-        answers: &[ok(Content::Json("AnyJson"))],
+        successes: &[ok(Content::Json("AnyJson"))],
         problems: &[],
     },
 ];

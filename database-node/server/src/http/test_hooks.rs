@@ -10,7 +10,7 @@ use pliantdb_cluster::node::SwitchHold;
 
 use super::Problem;
 use super::accounts::read;
-use super::cluster::{cluster, may_change};
+use super::cluster::{cluster, require_admin};
 use crate::access::Caller;
 use crate::app::App;
 use crate::cluster::AdminError;
@@ -26,9 +26,9 @@ async fn hold_switches(
     Extension(caller): Extension<Caller>,
     request: Request,
 ) -> Result<StatusCode, Problem> {
-    may_change(&caller)?;
+    require_admin(&caller)?;
     let hold: Option<SwitchHold> = read(&app, request).await?;
     let held = cluster(&app)?.member().handle().hold_switches(hold);
-    held.map_err(|stopped| AdminError::Undecided(stopped.to_string()))?;
+    held.map_err(|stopped| AdminError::Unavailable(stopped.to_string()))?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -1,4 +1,4 @@
-//! Several changes at once.
+//! Multi-document transactions.
 
 use axum::Json;
 use axum::extract::Request;
@@ -17,7 +17,7 @@ use super::{Problem, body};
 pub(super) async fn transact(exchange: Exchange, request: Request) -> Result<Response, Problem> {
     let database = exchange.database()?;
     let (text, memory) = body::text(&exchange.app, request).await?;
-    // Looking at a large one takes longer than a thread that serves connections should be held.
+    // Parsing a large body would block a runtime thread for too long.
     let changes = match text.len() {
         ..=crate::request_memory::SMALL => read(&text),
         _ => tokio::task::spawn_blocking(move || read(&text))
@@ -25,11 +25,11 @@ pub(super) async fn transact(exchange: Exchange, request: Request) -> Result<Res
             .map_err(|_| Problem::from(pliantdb_core::Error::Closed))?,
     }?;
     let ids: Vec<_> = changes.iter().map(|change| id(&change.action).cloned()).collect();
-    let answer = exchange
+    let response = exchange
         .write(database, DatabaseRequest::Transact(changes), Some(memory))
         .await
         .map_err(|problem| with_index(problem, &ids))?;
-    match answer {
+    match response {
         DatabaseResponse::Transacted(outcomes) => {
             let outcomes: Vec<_> = outcomes.iter().map(outcome).collect();
             Ok(Json(json!({ "outcomes": outcomes })).into_response())
@@ -38,14 +38,14 @@ pub(super) async fn transact(exchange: Exchange, request: Request) -> Result<Res
     }
 }
 
-/// Adds which change a problem is about, where only one can be meant.
+/// Adds the index of the failed change, if the problem's id identifies exactly one.
 fn with_index(problem: Problem, ids: &[Option<DocumentId>]) -> Problem {
     let Some(id) = problem.member("id").and_then(Value::as_str) else {
         return problem;
     };
-    let is_meant = |of: &&Option<DocumentId>| of.as_ref().is_some_and(|of| of.as_str() == id);
-    match ids.iter().filter(is_meant).count() {
-        1 => match ids.iter().position(|of| is_meant(&of)) {
+    let has_id = |other: &&Option<DocumentId>| other.as_ref().is_some_and(|other| other.as_str() == id);
+    match ids.iter().filter(has_id).count() {
+        1 => match ids.iter().position(|other| has_id(&other)) {
             Some(index) => problem.with("index", index),
             None => problem,
         },
@@ -78,7 +78,7 @@ fn outcome(outcome: &ChangeOutcome) -> Value {
     }
 }
 
-/// The changes that a body asks for.
+/// Parses a transaction body.
 fn read(text: &str) -> Result<Vec<Change>, Problem> {
     let changes = json::array("", text)?.into_iter().enumerate();
     changes
@@ -86,16 +86,16 @@ fn read(text: &str) -> Result<Vec<Change>, Problem> {
             let change = Object::read(format!("[{at}]"), json.get())?;
             let (kind, mut change) = change.only(&["insert", "update", "overwrite", "delete", "check"])?;
             let read = read_change(kind, &mut change)?;
-            change.end()?;
+            change.finish()?;
             Ok(read)
         })
         .collect()
 }
 
 fn read_change(kind: &str, change: &mut Object<'_>) -> Result<Change, Problem> {
-    let collection = change.text("collection")?;
+    let collection = change.string("collection")?;
     let collection = change.required("collection", collection)?;
-    let id: Option<DocumentId> = change.text("id")?;
+    let id: Option<DocumentId> = change.string("id")?;
     if kind == "insert" {
         let body = change.body("body")?;
         let body = change.required("body", body)?;
@@ -128,24 +128,25 @@ fn read_change(kind: &str, change: &mut Object<'_>) -> Result<Change, Problem> {
 }
 
 fn revision(change: &mut Object<'_>) -> Result<Option<Revision>, Problem> {
-    let Some(text) = change.text::<String>("revision")? else {
+    let Some(text) = change.string::<String>("revision")? else {
         return Ok(None);
     };
     let revision = text.parse();
-    let wrong = |error: pliantdb_core::InvalidRevision| change.wrong("revision", &text, error.to_string());
-    revision.map(Some).map_err(wrong)
+    let invalid =
+        |error: pliantdb_core::InvalidRevision| change.invalid("revision", &text, error.to_string());
+    revision.map(Some).map_err(invalid)
 }
 
-/// What must hold: a revision, or whether the document exists.
+/// Parses the precondition of a `check`: a revision, or whether the document exists.
 fn check(change: &mut Object<'_>) -> Result<Precondition, Problem> {
     match (revision(change)?, change.flag("exists")?) {
         (Some(revision), None) => Ok(Precondition::Revision(revision)),
         (None, Some(true)) => Ok(Precondition::Exists),
         (None, Some(false)) => Ok(Precondition::Absent),
-        _ => Err(change.wrong(
+        _ => Err(change.invalid(
             "exists",
             "",
-            "a check needs either the revision that the document is to have, or exists: true or false",
+            "a check needs either the expected revision, or exists: true or false",
         )),
     }
 }
@@ -157,7 +158,7 @@ mod tests {
     use super::read;
 
     #[test]
-    fn bodies_stay_as_they_are() {
+    fn preserves_bodies_verbatim() {
         let deep = "[".repeat(128) + &"]".repeat(128);
         for body in [" {\"x\": 1.50, \"x\": 2} ", &deep] {
             let text = format!("[{{\"insert\": {{\"collection\": \"c\", \"body\": {body}}}}}]");
@@ -176,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn any_transaction() {
+    fn fuzz_transaction() {
         let seeds = [
             r#"[{"insert": {"collection": "c", "id": "a", "body": {"x": [1.5, "é"]}}}]"#,
             r#"[{"update": {"collection": "c", "id": "a", "body": 1, "revision": "0190f2a4c1d30000"}}, {"delete": {"collection": "c", "id": "b"}}]"#,

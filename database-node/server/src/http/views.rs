@@ -1,4 +1,4 @@
-//! Views: entries, reduced values, and the documents behind them.
+//! Querying and reducing views, and deleting the documents that they select.
 
 use axum::Json;
 use axum::extract::RawQuery;
@@ -15,10 +15,10 @@ use super::Problem;
 use super::exchange::{Exchange, unexpected};
 use super::listing::{MAX_BYTES, encode_document};
 use super::parameters::Parameters;
-use crate::request_memory::held;
+use crate::request_memory::with_reservation;
 
-/// What selects entries.
-const SELECTING: [&str; 7] = [
+/// The parameters that select entries.
+const SELECTORS: [&str; 7] = [
     "key",
     "keys",
     "prefix",
@@ -31,7 +31,7 @@ const SELECTING: [&str; 7] = [
 /// `GET /v1/{db}/{collection}/_views/{view}`
 pub(super) async fn query(exchange: Exchange, query: RawQuery) -> Result<Response, Problem> {
     let known = [
-        SELECTING.as_slice(),
+        SELECTORS.as_slice(),
         &[
             "order",
             "limit",
@@ -54,7 +54,8 @@ pub(super) async fn query(exchange: Exchange, query: RawQuery) -> Result<Respons
                 .iter()
                 .find_map(|name| Some((*name, parameters.get(name)?)))
             {
-                let detail = format!("{name} is for entries: leave it out with reduce and group");
+                let detail =
+                    format!("{name} only applies when listing entries: omit it with reduce or group");
                 return Err(Problem::invalid(name, value, detail));
             }
             reduce(&exchange, database, query, is_grouped).await
@@ -70,7 +71,7 @@ async fn rows(
     with_documents: bool,
 ) -> Result<Response, Problem> {
     query.limit = Some(parameters.limit()?);
-    // The entries and the answer made of them; one of the documents can be larger.
+    // The entries and their encoded response. One document may exceed the page size.
     let documents = if with_documents {
         2 * exchange.app.max_body_size
     } else {
@@ -84,8 +85,12 @@ async fn rows(
     let DatabaseResponse::Rows(rows) = exchange.read(database, request).await? else {
         return Err(unexpected());
     };
-    let answer = encode(&rows).ok_or_else(unexpected)?;
-    Ok(([(CONTENT_TYPE, "application/json")], held(answer, reserved)).into_response())
+    let body = encode(&rows).ok_or_else(unexpected)?;
+    Ok((
+        [(CONTENT_TYPE, "application/json")],
+        with_reservation(body, reserved),
+    )
+        .into_response())
 }
 
 async fn reduce(
@@ -102,30 +107,31 @@ async fn reduce(
     let DatabaseResponse::Groups(groups) = exchange.read(database, request).await? else {
         return Err(unexpected());
     };
-    let answer = match is_grouped {
+    let body = match is_grouped {
         true => encode_groups(&groups),
         false => groups
             .first()
             .map(|group| [b"{\"value\":", group.value.as_slice(), b"}"].concat()),
     };
-    let answer = held(answer.ok_or_else(unexpected)?, reserved);
-    Ok(([(CONTENT_TYPE, "application/json")], answer).into_response())
+    let body = with_reservation(body.ok_or_else(unexpected)?, reserved);
+    Ok(([(CONTENT_TYPE, "application/json")], body).into_response())
 }
 
-/// `DELETE /v1/{db}/{collection}/_views/{view}`: the documents behind the entries.
+/// `DELETE /v1/{db}/{collection}/_views/{view}`: deletes the documents of the selected entries.
 pub(super) async fn delete(exchange: Exchange, query: RawQuery) -> Result<Response, Problem> {
-    let known = [SELECTING.as_slice(), &["order", "limit", "all"]].concat();
+    let known = [SELECTORS.as_slice(), &["order", "limit", "all"]].concat();
     let (database, parameters) = (exchange.database()?, Parameters::read(query, &known)?);
     let mut query = read(&exchange, &parameters)?;
     query.limit = parameters.number("limit", usize::MAX)?;
     let all = parameters.flag("all")?;
     match (&query.keys, all) {
         (KeySelection::All, false) => {
-            let detail = "this would delete every document of the view: select some, as with key=\"UK\", or say all=true";
+            let detail = "this would delete every document of the view: select entries, for example with key=\"UK\", \
+                 or confirm with all=true";
             return Err(Problem::invalid("all", "", detail));
         }
         (KeySelection::Range(..) | KeySelection::These(_), true) => {
-            let detail = "select some documents, or say all=true, not both";
+            let detail = "give either a key selection or all=true, not both";
             return Err(Problem::invalid("all", "true", detail));
         }
         _ => {}
@@ -151,7 +157,6 @@ pub(super) async fn status(exchange: Exchange) -> Result<Response, Problem> {
     }
 }
 
-/// How a view is doing.
 pub(super) fn status_json(status: &ViewStatus) -> Value {
     match status {
         ViewStatus::Ready => json!({ "state": "ready" }),
@@ -171,17 +176,17 @@ pub(super) fn status_json(status: &ViewStatus) -> Value {
     }
 }
 
-/// The query that parameters ask for, without a limit.
+/// Parses a query, except for its limit.
 fn read(exchange: &Exchange, parameters: &Parameters) -> Result<Query, Problem> {
     let after = parameters.get("after").map(|text| {
-        let wrong = || {
+        let invalid = || {
             Problem::invalid(
                 "after",
                 text,
-                "after must be the next of the page before, as it was",
+                "after must be the unmodified \"next\" value of the previous page",
             )
         };
-        read_cursor(text).ok_or_else(wrong)
+        read_cursor(text).ok_or_else(invalid)
     });
     Ok(Query {
         collection: exchange.collection()?,
@@ -201,26 +206,26 @@ fn read(exchange: &Exchange, parameters: &Parameters) -> Result<Query, Problem> 
     })
 }
 
-/// The keys that parameters ask for.
+/// Parses the key selection.
 fn selection(parameters: &Parameters) -> Result<KeySelection, Problem> {
     let json = |name: &'static str, read: fn(&str) -> Result<Vec<u8>, InvalidKeyJson>| {
         let value = parameters.get(name)?;
-        Some(read(value).map_err(|error| wrong_key(name, value, &error)))
+        Some(read(value).map_err(|error| invalid_key(name, value, &error)))
     };
-    let ways = [
+    let selectors = [
         &["key"] as &[_],
         &["keys"],
         &["prefix"],
         &["start", "start_exclusive", "end", "end_inclusive"],
     ];
-    let is_given = |way: &&&[&str]| way.iter().any(|name| parameters.get(name).is_some());
-    let mut given = ways.iter().filter(is_given);
+    let is_given = |selector: &&&[&str]| selector.iter().any(|name| parameters.get(name).is_some());
+    let mut given = selectors.iter().filter(is_given);
     if let (Some(_), Some(second)) = (given.next(), given.next()) {
         let name = second
             .iter()
             .find(|name| parameters.get(name).is_some())
             .unwrap_or(&"key");
-        let detail = "select by one of key, keys, prefix, or start and end";
+        let detail = "select entries with only one of key, keys, prefix, or start and end";
         return Err(Problem::invalid(
             *name,
             parameters.get(name).unwrap_or_default(),
@@ -231,12 +236,12 @@ fn selection(parameters: &Parameters) -> Result<KeySelection, Problem> {
         return Ok(KeySelection::These(vec![key?]));
     }
     if let Some(value) = parameters.get("keys") {
-        let keys = key_json::read_many(value).map_err(|error| wrong_key("keys", value, &error))?;
+        let keys = key_json::read_many(value).map_err(|error| invalid_key("keys", value, &error))?;
         return Ok(KeySelection::These(keys));
     }
     if let Some(value) = parameters.get("prefix") {
         let (start, end) =
-            key_json::read_prefix(value).map_err(|error| wrong_key("prefix", value, &error))?;
+            key_json::read_prefix(value).map_err(|error| invalid_key("prefix", value, &error))?;
         return Ok(KeySelection::Range(start, end));
     }
     let (start, end) = (
@@ -248,11 +253,7 @@ fn selection(parameters: &Parameters) -> Result<KeySelection, Problem> {
         ("end_inclusive", "end", end.is_some()),
     ] {
         if parameters.flag(flag)? && !has_bound {
-            return Err(Problem::invalid(
-                flag,
-                "true",
-                format!("{flag} says how {bound} is meant: add {bound}"),
-            ));
+            return Err(Problem::invalid(flag, "true", format!("{flag} requires {bound}")));
         }
     }
     let end_inclusive = parameters.flag("end_inclusive")?;
@@ -274,11 +275,11 @@ fn selection(parameters: &Parameters) -> Result<KeySelection, Problem> {
     }
 }
 
-fn wrong_key(name: &'static str, value: &str, error: &InvalidKeyJson) -> Problem {
+fn invalid_key(name: &'static str, value: &str, error: &InvalidKeyJson) -> Problem {
     Problem::invalid(name, value, error.to_string())
 }
 
-/// A place in a view as a text, in which whoever reads it should see nothing.
+/// Encodes a position in a view as an opaque string.
 fn write_cursor(cursor: &RowCursor) -> String {
     cursor.0.iter().map(|byte| format!("{byte:02x}")).collect()
 }
@@ -349,11 +350,11 @@ mod tests {
     use super::*;
 
     fn select(query: &str) -> Result<KeySelection, Problem> {
-        selection(&Parameters::read(RawQuery(Some(query.to_owned())), &SELECTING)?)
+        selection(&Parameters::read(RawQuery(Some(query.to_owned())), &SELECTORS)?)
     }
 
     #[test]
-    fn selects_by_one_way() {
+    fn accepts_only_one_selector() {
         let key = |n: u8| n.encoded();
         assert_eq!(select("").unwrap(), KeySelection::All);
         assert_eq!(select("key=1").unwrap(), KeySelection::These(vec![key(1)]));
@@ -373,7 +374,7 @@ mod tests {
             select("end=3").unwrap(),
             KeySelection::Range(vec![], Some(key(3)))
         );
-        for wrong in [
+        for invalid in [
             "key=UK",
             "key=1&keys=[]",
             "prefix=\"a\"&start=1",
@@ -383,22 +384,22 @@ mod tests {
             "prefix=1",
             "end=1&end_inclusive=yes",
         ] {
-            assert!(select(wrong).is_err(), "{wrong}");
+            assert!(select(invalid).is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn cursors_come_back() {
+    fn cursors_round_trip() {
         let cursor = RowCursor(vec![0, 0x1f, 0xff]);
         assert_eq!(write_cursor(&cursor), "001fff");
         assert_eq!(read_cursor("001fff"), Some(cursor));
-        for wrong in ["", "0", "0g", "é"] {
-            assert_eq!(read_cursor(wrong), None, "{wrong}");
+        for invalid in ["", "0", "0g", "é"] {
+            assert_eq!(read_cursor(invalid), None, "{invalid}");
         }
     }
 
     #[test]
-    fn any_selection() {
+    fn fuzz_selection() {
         let seeds = [
             "key=\"UK\"",
             "keys=[1,[2,null]]",

@@ -1,4 +1,4 @@
-//! What is shown of the cluster that the node is of.
+//! Cluster metrics.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -30,56 +30,56 @@ struct ReplicaLabels {
 type NodeGauges = Family<NodeLabels, Gauge<f64, std::sync::atomic::AtomicU64>>;
 type ReplicaGauges = Family<ReplicaLabels, Gauge<f64, std::sync::atomic::AtomicU64>>;
 
-/// A cluster that is looked at when someone asks. It is not kept by this.
-pub(super) struct Watched(Weak<Cluster>);
+/// Collects cluster metrics on each scrape, without keeping the cluster alive.
+pub(super) struct ClusterCollector(Weak<Cluster>);
 
-impl Watched {
+impl ClusterCollector {
     pub(super) fn new(cluster: &Arc<Cluster>) -> Self {
         Self(Arc::downgrade(cluster))
     }
 }
 
-impl fmt::Debug for Watched {
+impl fmt::Debug for ClusterCollector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Watched")
+        f.write_str("ClusterCollector")
     }
 }
 
-/// What the node knows by itself, and what it sees of the others when it leads the group that knows about the cluster.
-struct Looked {
+/// This node's replicas and, if it is the meta leader, the other nodes' reports.
+struct Sample {
     meta: Arc<Meta>,
-    own: Vec<ReplicaReport>,
-    supervises: bool,
-    seen: Vec<(NodeId, Duration, Vec<ReplicaReport>)>,
+    local: Vec<ReplicaReport>,
+    is_meta_leader: bool,
+    reports: Vec<(NodeId, Duration, Vec<ReplicaReport>)>,
 }
 
-fn look(cluster: &Cluster) -> Option<Looked> {
+fn take_sample(cluster: &Cluster) -> Option<Sample> {
     let handle = cluster.member().handle();
-    let looked = handle.inspect(|node| {
-        let seen = node.overview();
-        Some(Looked {
+    let sample = handle.inspect(|node| {
+        let reports = node.overview();
+        Some(Sample {
             meta: node.shared_meta()?,
-            own: node.replicas(),
-            supervises: seen.is_some(),
-            seen: seen
+            local: node.replicas(),
+            is_meta_leader: reports.is_some(),
+            reports: reports
                 .into_iter()
                 .flatten()
-                .map(|(node, (silent, replicas))| (node, silent, replicas))
+                .map(|(node, (last_contact, replicas))| (node, last_contact, replicas))
                 .collect(),
         })
     });
-    looked.ok().flatten()
+    sample.ok().flatten()
 }
 
-impl Collector for Watched {
+impl Collector for ClusterCollector {
     fn encode(&self, mut encoder: DescriptorEncoder) -> Result<(), fmt::Error> {
         let Some(cluster) = self.0.upgrade() else {
             return Ok(());
         };
         counters(&cluster, &mut encoder)?;
-        match look(&cluster) {
-            Some(looked) => replicas(&looked, &mut encoder),
-            // It has not joined yet, or has stopped.
+        match take_sample(&cluster) {
+            Some(sample) => replicas(&sample, &mut encoder),
+            // The node has not joined yet, or has stopped.
             None => Ok(()),
         }
     }
@@ -91,7 +91,7 @@ fn counters(cluster: &Cluster, encoder: &mut DescriptorEncoder<'_>) -> Result<()
         .certificate_expires()
         .duration_since(SystemTime::now());
     let metric = ConstGauge::new(expires.unwrap_or_default().as_secs_f64());
-    let help = "Time until the certificate expires that the node shows other nodes";
+    let help = "Time until the certificate for traffic between nodes expires";
     let (name, unit) = ("cluster_certificate_expires", Some(Unit::Seconds));
     metric.encode(encoder.encode_descriptor(name, help, unit.as_ref(), metric.metric_type())?)?;
     let mut counter = |name: &str, help: &str, unit: Option<Unit>, value: u64| {
@@ -99,25 +99,25 @@ fn counters(cluster: &Cluster, encoder: &mut DescriptorEncoder<'_>) -> Result<()
         metric.encode(encoder.encode_descriptor(name, help, unit.as_ref(), metric.metric_type())?)
     };
     let log = cluster.member().handle().log_counters();
-    let help = "Syncs of the log of all groups to disk";
+    let help = "Disk syncs of the Raft log, which all groups share";
     counter("cluster_log_syncs", help, None, log.syncs)?;
-    let help = "Writes to the log of all groups: what waited together is one";
+    let help = "Batched writes to the Raft log";
     counter("cluster_log_writes", help, None, log.writes)?;
-    let help = "Written to the log of all groups";
+    let help = "Bytes written to the Raft log";
     counter("cluster_log_written", help, Some(Unit::Bytes), log.bytes)?;
     let network = cluster.member().network().counters();
-    let help = "Envelopes sent to other nodes";
+    let help = "Envelopes (message batches) sent to other nodes";
     counter("cluster_envelopes_sent", help, None, network.envelopes_sent)?;
-    let help = "Envelopes received from other nodes";
+    let help = "Envelopes (message batches) received from other nodes";
     counter(
         "cluster_envelopes_received",
         help,
         None,
         network.envelopes_received,
     )?;
-    let help = "Envelopes sent to other nodes";
+    let help = "Bytes of envelopes sent to other nodes";
     counter("cluster_sent", help, Some(Unit::Bytes), network.bytes_sent)?;
-    let help = "Envelopes received from other nodes";
+    let help = "Bytes of envelopes received from other nodes";
     counter(
         "cluster_received",
         help,
@@ -130,19 +130,20 @@ fn counters(cluster: &Cluster, encoder: &mut DescriptorEncoder<'_>) -> Result<()
         network.dropped_no_connection,
         network.dropped_too_large,
     ];
-    let help = "Messages to other nodes that were dropped: too many waited, or there was no way";
+    let help = "Outgoing messages dropped because the queue was full, the node was unreachable or the message was \
+         too large";
     counter("cluster_messages_dropped", help, None, dropped.iter().sum())?;
-    let help = "Envelopes of other nodes that came while too many waited, and were dropped";
+    let help = "Incoming envelopes dropped because the queue was full";
     let dropped = cluster.member().handle().event_loop_counters().dropped;
     counter("cluster_envelopes_dropped", help, None, dropped)?;
-    let help = "Connections to other nodes that could not be made";
+    let help = "Failed connection attempts to other nodes";
     counter(
         "cluster_connections_failed",
         help,
         None,
         network.connections_failed,
     )?;
-    let help = "Connections of others that were refused";
+    let help = "Incoming connections from other nodes that were refused";
     counter(
         "cluster_connections_refused",
         help,
@@ -152,90 +153,94 @@ fn counters(cluster: &Cluster, encoder: &mut DescriptorEncoder<'_>) -> Result<()
     let events = cluster.member().events();
     let help = "Times that this node became the leader of a group";
     counter("cluster_leaderships", help, None, events.leaderships)?;
-    let help = "Replicas of this node that had to stop";
+    let help = "Times that a replica on this node halted";
     counter("cluster_halts", help, None, events.halted)?;
-    let help = "Groups that were forced to go on with the replica of this node alone";
+    let help = "Forced failovers of a group to this node's replica. Each may have lost unreplicated writes";
     counter("cluster_forced", help, None, events.forced)?;
-    let help = "Entries that only this node had, and that are lost since others went on without it";
+    let help = "Unreplicated log entries on this node that were lost in a forced failover";
     counter("cluster_entries_lost", help, None, events.entries_lost)?;
-    let help = "Replicas of this node that were brought by a snapshot";
+    let help = "Snapshots installed by replicas on this node";
     counter(
         "cluster_snapshots_installed",
         help,
         None,
         events.snapshots_installed,
     )?;
-    let help = "Times that the clock of another node was found to run out of bound";
+    let help = "Times that another node's clock was found to exceed the drift bound";
     counter("cluster_clock_drifts", help, None, events.clock_drifts)
 }
 
-fn replicas(looked: &Looked, encoder: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+fn replicas(sample: &Sample, encoder: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
     let mut gauge = |name: &str, help: &str, value: usize| {
         let metric = ConstGauge::new(value as f64);
         metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
     };
-    let help = "Whether this node decides about the cluster: 1 or 0";
-    gauge("cluster_supervises", help, usize::from(looked.supervises))?;
-    let leads = looked
-        .own
+    let help = "Whether this node is the meta leader: 1 or 0";
+    gauge("cluster_supervises", help, usize::from(sample.is_meta_leader))?;
+    let leads = sample
+        .local
         .iter()
         .filter(|replica| is_leader(replica) && replica.group != META);
     let help = "Databases that this node leads";
     gauge("cluster_databases_led", help, leads.count())?;
-    let held = looked.own.iter().filter(|replica| replica.group != META);
+    let held = sample.local.iter().filter(|replica| replica.group != META);
     let help = "Databases of which this node has a replica";
     gauge("cluster_replicas", help, held.count())?;
-    let halted = looked.own.iter().filter(|replica| replica.halted.is_some());
-    let help = "Replicas of this node that have stopped";
+    let halted = sample.local.iter().filter(|replica| replica.halted.is_some());
+    let help = "Halted replicas on this node";
     gauge("cluster_replicas_halted", help, halted.count())?;
-    gauge("cluster_nodes", "Nodes of the cluster", looked.meta.nodes().len())?;
-    let settled = looked.meta.groups().values().filter(|group| !group.is_settled());
-    let help = "Groups that are not yet where they are to be";
-    gauge("cluster_groups_unsettled", help, settled.count())?;
+    gauge("cluster_nodes", "Nodes in the cluster", sample.meta.nodes().len())?;
+    let unsettled = sample.meta.groups().values().filter(|group| !group.is_settled());
+    let help = "Groups whose leader or membership has not yet reached its target";
+    gauge("cluster_groups_unsettled", help, unsettled.count())?;
     let help = "Replica moves and leader transfers that are running in the cluster";
     gauge(
         "cluster_moves_running",
         help,
-        looked.meta.rebalancing().moves.len(),
+        sample.meta.rebalancing().moves.len(),
     )?;
-    let help = "Whether a change of mode or leader is under way: 1 or 0";
+    let help = "Whether a mode or leader switch is in progress: 1 or 0";
     gauge(
         "cluster_switching",
         help,
-        usize::from(looked.meta.switch().is_some()),
+        usize::from(sample.meta.switch().is_some()),
     )?;
-    if !looked.supervises {
+    if !sample.is_meta_leader {
         return Ok(());
     }
-    let (silent, lag) = (NodeGauges::default(), ReplicaGauges::default());
-    for (node, since, replicas) in &looked.seen {
-        let Some(record) = looked.meta.nodes().get(node) else {
+    let (last_contact, lag) = (NodeGauges::default(), ReplicaGauges::default());
+    for (node, since, replicas) in &sample.reports {
+        let Some(record) = sample.meta.nodes().get(node) else {
             continue;
         };
         let labels = NodeLabels {
             node: record.name.clone(),
         };
-        silent.get_or_create(&labels).set(since.as_secs_f64());
+        last_contact.get_or_create(&labels).set(since.as_secs_f64());
         for replica in replicas {
-            let group = looked.meta.group(replica.group);
-            // Of one that the node has no more, the last report stays.
+            let group = sample.meta.group(replica.group);
+            // A node's last report remains after its replica was removed.
             let group = group.filter(|group| group.replicas.get(node) == Some(&replica.replica));
             if let Some(shard) = group.and_then(|group| group.shard.as_ref()) {
                 let labels = ReplicaLabels {
                     node: record.name.clone(),
                     database: shard.database.to_string(),
                 };
-                lag.get_or_create(&labels).set(behind(looked, replica) as f64);
+                lag.get_or_create(&labels)
+                    .set(replica_lag(sample, replica) as f64);
             }
         }
     }
-    let help = "Time since a node was heard by this one, which decides about the cluster";
+    let help = "Time since the last contact with a node. Reported by the meta leader only";
     let unit = Some(Unit::Seconds);
-    let descriptor =
-        encoder.encode_descriptor("cluster_node_silent", help, unit.as_ref(), silent.metric_type())?;
-    silent.encode(descriptor)?;
-    let help = "Entries by which a node's replica of a database is behind the leader, as this node has heard, which decides \
-                about the cluster";
+    let descriptor = encoder.encode_descriptor(
+        "cluster_node_silent",
+        help,
+        unit.as_ref(),
+        last_contact.metric_type(),
+    )?;
+    last_contact.encode(descriptor)?;
+    let help = "Log entries by which a node's replica of a database lags its leader. Reported by the meta leader only";
     let descriptor =
         encoder.encode_descriptor("cluster_replica_lag_entries", help, None, lag.metric_type())?;
     lag.encode(descriptor)
@@ -245,8 +250,8 @@ fn is_leader(replica: &ReplicaReport) -> bool {
     replica.role == Role::Leader && replica.halted.is_none()
 }
 
-fn behind(looked: &Looked, replica: &ReplicaReport) -> u64 {
-    let all = looked.seen.iter().flat_map(|(_, _, replicas)| replicas);
+fn replica_lag(sample: &Sample, replica: &ReplicaReport) -> u64 {
+    let all = sample.reports.iter().flat_map(|(_, _, replicas)| replicas);
     let leaders = all.filter(|other| {
         other.group == replica.group && other.incarnation == replica.incarnation && is_leader(other)
     });

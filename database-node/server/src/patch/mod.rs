@@ -238,8 +238,8 @@ mod tests {
     async fn patch_with_conflicts(database: &Database, conflicts: u32) -> Result<Response, Error> {
         let Patch { collection, id, .. } = patch();
         let reads = Cell::new(0);
-        let read = |within| {
-            let found = database.get_within(&collection, &id, within).unwrap();
+        let read = |max_bytes| {
+            let found = database.get_within(&collection, &id, max_bytes).unwrap();
             reads.set(reads.get() + 1);
             if reads.get() <= conflicts {
                 let other = body(&format!(r#"{{"other":{}}}"#, reads.get()));

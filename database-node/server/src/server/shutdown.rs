@@ -19,15 +19,15 @@ impl Running {
     }
 
     /// Shuts down within the shutdown timeout. `http` resolves when all HTTP connections are closed.
-    pub(super) async fn end(mut self, http: impl Future<Output = ()>) {
+    pub(super) async fn shutdown(mut self, http: impl Future<Output = ()>) {
         let deadline = Instant::now() + self.settings.shutdown_timeout;
-        self.app.leave();
+        self.app.start_draining();
         self.transfer_leadership().await;
         self.app.stop();
         self.stop.cancel();
         let cluster = self.app.cluster.as_ref().filter(|_| self.transfer_on_shutdown);
         let finished = async {
-            tokio::join!(http, self.app.websockets.end(), async {
+            tokio::join!(http, self.app.websockets.shutdown(), async {
                 let _ = (&mut self.quic).await;
             });
             // Last, because local requests may depend on this node's replies to others.
@@ -36,10 +36,10 @@ impl Running {
             }
         };
         if timeout_at(deadline, finished).await.is_err() {
-            tracing::warn!("requests were still in flight after the shutdown timeout; they are cut off");
+            tracing::warn!("The shutdown timeout expired; aborting the requests in flight");
             self.quic.abort();
         }
-        self.following.clear();
+        self.watchers.clear();
         self.app.databases.close().await;
     }
 
@@ -52,6 +52,6 @@ impl Running {
             // Groups with other voters need a few round trips, even if the promotion used up the budget.
             budget = budget.saturating_sub(start.elapsed()).max(budget / 8);
         }
-        self.app.databases.hand_over(budget).await;
+        self.app.databases.transfer_leadership(budget).await;
     }
 }

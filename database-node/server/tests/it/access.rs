@@ -1,4 +1,4 @@
-//! The token.
+//! Authentication with a static token, and origin checks without one.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ fn bearer(token: &str) -> String {
 }
 
 #[test]
-fn is_asked_for_everywhere_but_by_probes() {
+fn token_is_required_except_for_probes() {
     let folder = tempfile::tempdir().unwrap();
     let file = token_file(folder.path(), TOKEN);
     let node = Node::start_with(
@@ -90,7 +90,7 @@ fn protects_metrics_only_off_loopback() {
 }
 
 #[test]
-fn changes_without_a_restart() {
+fn token_reloads_without_restart() {
     let folder = tempfile::tempdir().unwrap();
     let file = token_file(folder.path(), TOKEN);
     let node = Node::start_with(&folder.path().join("data"), &["--token-file", &file]);
@@ -99,9 +99,9 @@ fn changes_without_a_restart() {
         node.send("GET", "/v1/default/c", &[("Authorization", &authorization)], "")
             .status
     };
-    let until = |what: &str, holds: &dyn Fn() -> bool| {
+    let wait_until = |what: &str, condition: &dyn Fn() -> bool| {
         let start = Instant::now();
-        while !holds() {
+        while !condition() {
             assert!(
                 start.elapsed() < Duration::from_secs(15),
                 "{what}: {}",
@@ -110,15 +110,17 @@ fn changes_without_a_restart() {
             std::thread::sleep(Duration::from_millis(50));
         }
     };
-    // A file that is no good changes nothing.
+    // An invalid token file is ignored.
     std::fs::write(&file, "short").unwrap();
-    until("it notices", &|| node.log().contains("stays in force"));
+    wait_until("the invalid file is logged", &|| {
+        node.log().contains("stays in force")
+    });
     assert_eq!(status(TOKEN), 200);
-    // As Kubernetes does it: a new file under the old name.
+    // Replace the file by rename, as Kubernetes does.
     let new = folder.path().join("new");
     std::fs::write(&new, "another-token-entirely").unwrap();
     std::fs::rename(&new, &file).unwrap();
-    until("it takes the new one", &|| {
+    wait_until("the new token is accepted", &|| {
         status("another-token-entirely") == 200
     });
     assert_eq!(status(TOKEN), 401);
@@ -126,7 +128,7 @@ fn changes_without_a_restart() {
 }
 
 #[test]
-fn is_needed_off_loopback() {
+fn non_loopback_listener_requires_token() {
     for (arguments, setting) in [
         (&["--listen", "0.0.0.0:0"][..], "listen is 0.0.0.0:0"),
         (&["--listen", "[::]:0"], "listen is [::]:0"),
@@ -143,7 +145,7 @@ fn is_needed_off_loopback() {
 }
 
 #[test]
-fn must_be_worth_something() {
+fn short_or_missing_token_file_is_rejected() {
     let folder = tempfile::tempdir().unwrap();
     for content in ["", "too-short"] {
         let file = token_file(folder.path(), content);
@@ -168,7 +170,7 @@ fn must_be_worth_something() {
 }
 
 #[test]
-fn without_one_no_web_page_gets_in() {
+fn without_token_foreign_origin_and_host_are_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::start(&folder.path().join("data"));
     let own = node.address.to_string();
@@ -204,7 +206,7 @@ fn without_one_no_web_page_gets_in() {
 }
 
 #[test]
-fn with_one_names_and_origins_do_not_matter() {
+fn with_token_any_origin_and_host_are_accepted() {
     let folder = tempfile::tempdir().unwrap();
     let file = token_file(folder.path(), TOKEN);
     let node = Node::start_with(&folder.path().join("data"), &["--token-file", &file]);

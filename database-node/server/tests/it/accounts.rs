@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::node::{Answer, Node};
+use crate::node::{HttpResponse, Node};
 
 const PASSWORD: &str = "correct horse battery";
 
-/// Sends JSON with credentials, if there are any.
-fn send(node: &Node, credentials: &str, method: &str, path: &str, body: &Value) -> Answer {
+/// Sends a JSON request. Empty `credentials` omit the `Authorization` header.
+fn send(node: &Node, credentials: &str, method: &str, path: &str, body: &Value) -> HttpResponse {
     let body = match body {
         Value::Null => String::new(),
         body => body.to_string(),
@@ -24,19 +24,19 @@ fn send(node: &Node, credentials: &str, method: &str, path: &str, body: &Value) 
     node.send(method, path, headers, &body)
 }
 
-fn login(node: &Node, user: &str, password: &str) -> Answer {
+fn login(node: &Node, user: &str, password: &str) -> HttpResponse {
     let body = json!({ "user": user, "password": password });
     send(node, "", "POST", "/v1/_login", &body)
 }
 
-/// The header of a new session.
+/// Logs in and returns the session's `Authorization` header.
 fn session(node: &Node, user: &str) -> String {
-    let answer = login(node, user, PASSWORD);
-    assert_eq!(answer.status, 200, "{}", answer.body);
-    format!("Bearer {}", answer.json()["token"].as_str().unwrap())
+    let response = login(node, user, PASSWORD);
+    assert_eq!(response.status, 200, "{}", response.body);
+    format!("Bearer {}", response.json()["token"].as_str().unwrap())
 }
 
-/// A node with the administrator "root", and the header of a session of hers.
+/// Starts a node with the administrator "root". Also returns root's `Authorization` header.
 pub(crate) fn start(data: &Path) -> (Node, String) {
     let node = Node::start(data);
     let root = json!({ "password": PASSWORD, "roles": ["administrator"] });
@@ -54,23 +54,23 @@ pub(crate) fn api_key_with(node: &Node, root: &str, name: &str, permissions: &[&
     format!("Bearer {}", created.json()["key"].as_str().unwrap())
 }
 
-fn ok(answer: Answer) -> Answer {
-    assert!(answer.status < 300, "{} {}", answer.status, answer.body);
-    answer
+fn ok(response: HttpResponse) -> HttpResponse {
+    assert!(response.status < 300, "{} {}", response.status, response.body);
+    response
 }
 
 #[test]
-fn the_first_user_closes_the_door() {
+fn first_user_enables_authentication() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let mut node = Node::start(&data);
     assert_eq!(node.get("/v1/_whoami").json()["name"], "everybody");
-    for useless in [
+    for non_admin in [
         json!({ "roles": ["administrator"] }),
         json!({ "password": PASSWORD, "roles": ["writer"] }),
         json!({ "password": PASSWORD, "roles": ["administrator"], "disabled": true }),
     ] {
-        let refused = send(&node, "", "PUT", "/v1/_users/ada", &useless);
+        let refused = send(&node, "", "PUT", "/v1/_users/ada", &non_admin);
         assert!(
             refused.status >= 400 && refused.body.contains("first user"),
             "{}",
@@ -89,7 +89,7 @@ fn the_first_user_closes_the_door() {
     );
     let refused = send(&node, &ada, "DELETE", "/v1/_users/ada", &Value::Null);
     refused.problem(409, "last-administrator");
-    // Sessions end with the server, users do not; and now it may be reached from elsewhere.
+    // Users survive a restart and sessions do not. With a user, the node may listen beyond loopback.
     node.terminate();
     node.wait();
     let node = Node::start_with(&data, &["--listen", "0.0.0.0:0"]);
@@ -102,7 +102,7 @@ fn the_first_user_closes_the_door() {
 }
 
 #[test]
-fn every_request_about_accounts_asks_for_its_permission() {
+fn account_requests_require_administer_permission() {
     let folder = tempfile::tempdir().unwrap();
     let (node, root) = start(&folder.path().join("data"));
     let everything_else =
@@ -113,7 +113,7 @@ fn every_request_about_accounts_asks_for_its_permission() {
         let user = json!({ "password": PASSWORD, "roles": [name] });
         ok(send(&node, &root, "PUT", &format!("/v1/_users/{name}"), &user));
     }
-    let (all_but, just) = (session(&node, "all-but"), session(&node, "just"));
+    let (non_admin, admin_only) = (session(&node, "all-but"), session(&node, "just"));
     for (method, path, body) in [
         ("GET", "/v1/_users", Value::Null),
         (
@@ -134,20 +134,20 @@ fn every_request_about_accounts_asks_for_its_permission() {
         ("DELETE", "/v1/_users/x", Value::Null),
     ] {
         send(&node, "", method, path, &body).problem(401, "unauthorized");
-        let denied = send(&node, &all_but, method, path, &body).problem(403, "denied");
+        let denied = send(&node, &non_admin, method, path, &body).problem(403, "denied");
         let detail = denied["detail"].as_str().unwrap();
         assert!(detail.contains("administer on server"), "{detail}");
-        let allowed = ok(send(&node, &just, method, path, &body));
+        let allowed = ok(send(&node, &admin_only, method, path, &body));
         assert!(
             !allowed.body.contains("argon2"),
-            "no hash is given away: {}",
+            "the response leaks a password hash: {}",
             allowed.body
         );
     }
 }
 
 #[test]
-fn who_is_disabled_is_out_at_once() {
+fn disabling_user_revokes_access_immediately() {
     let folder = tempfile::tempdir().unwrap();
     let (node, root) = start(&folder.path().join("data"));
     let user = json!({ "password": PASSWORD, "roles": ["reader"] });
@@ -161,9 +161,9 @@ fn who_is_disabled_is_out_at_once() {
     ));
     let key = format!("Bearer {}", key.json()["key"].as_str().unwrap());
     let ada = session(&node, "ada");
-    let who = |credentials: &str| send(&node, credentials, "GET", "/v1/_whoami", &Value::Null);
+    let whoami = |credentials: &str| send(&node, credentials, "GET", "/v1/_whoami", &Value::Null);
     for credentials in [&ada, &key] {
-        assert_eq!(who(credentials).json()["user"], "ada");
+        assert_eq!(whoami(credentials).json()["user"], "ada");
     }
     ok(send(
         &node,
@@ -173,7 +173,7 @@ fn who_is_disabled_is_out_at_once() {
         &json!({ "disabled": true }),
     ));
     for credentials in [&ada, &key] {
-        who(credentials).problem(401, "unauthorized");
+        whoami(credentials).problem(401, "unauthorized");
     }
     login(&node, "ada", PASSWORD).problem(401, "unauthorized");
     ok(send(
@@ -183,9 +183,9 @@ fn who_is_disabled_is_out_at_once() {
         "/v1/_users/ada",
         &json!({ "disabled": false }),
     ));
-    assert_eq!(who(&key).status, 200);
-    // Roles are looked at each time.
-    let permissions = |credentials: &str| who(credentials).json()["permissions"].to_string();
+    assert_eq!(whoami(&key).status, 200);
+    // Roles are resolved on every request.
+    let permissions = |credentials: &str| whoami(credentials).json()["permissions"].to_string();
     assert!(permissions(&key).contains("read"));
     ok(send(
         &node,
@@ -195,23 +195,23 @@ fn who_is_disabled_is_out_at_once() {
         &json!({ "roles": [] }),
     ));
     assert_eq!(permissions(&key), "[]");
-    // A key goes with its user.
+    // Deleting a user deletes their keys.
     ok(send(&node, &root, "DELETE", "/v1/_users/ada", &Value::Null));
-    who(&key).problem(401, "unauthorized");
+    whoami(&key).problem(401, "unauthorized");
     let keys = ok(send(&node, &root, "GET", "/v1/_keys", &Value::Null)).json();
     assert_eq!(keys["keys"], json!([]));
 }
 
 #[test]
-fn a_session_ends_with_its_password_or_when_it_is_logged_out() {
+fn logout_and_password_change_end_sessions() {
     let folder = tempfile::tempdir().unwrap();
     let (node, root) = start(&folder.path().join("data"));
     let user = json!({ "password": PASSWORD, "roles": ["reader"] });
     ok(send(&node, &root, "PUT", "/v1/_users/ada", &user));
-    let who = |credentials: &str| send(&node, credentials, "GET", "/v1/_whoami", &Value::Null).status;
+    let whoami = |credentials: &str| send(&node, credentials, "GET", "/v1/_whoami", &Value::Null).status;
     let (one, another) = (session(&node, "ada"), session(&node, "ada"));
     ok(send(&node, &one, "POST", "/v1/_logout", &Value::Null));
-    assert_eq!((who(&one), who(&another)), (401, 200));
+    assert_eq!((whoami(&one), whoami(&another)), (401, 200));
     let change = |old: &str, new: &str| {
         let body = json!({ "old": old, "new": new });
         send(&node, &another, "PUT", "/v1/_password", &body)
@@ -221,13 +221,13 @@ fn a_session_ends_with_its_password_or_when_it_is_logged_out() {
     assert!(short.status == 422 || short.status == 400, "{}", short.body);
     assert!(short.body.contains("at least 8"), "{}", short.body);
     ok(change(PASSWORD, "another password"));
-    assert_eq!(who(&another), 401);
+    assert_eq!(whoami(&another), 401);
     login(&node, "ada", PASSWORD).problem(401, "unauthorized");
     assert_eq!(login(&node, "ada", "another password").status, 200);
-    // Basic, whose scheme may be spelt as one likes; "ada:another password" and "ada:wrong".
-    assert_eq!(who("basic YWRhOmFub3RoZXIgcGFzc3dvcmQ="), 200);
-    assert_eq!(who("Basic YWRhOndyb25n"), 401);
-    // Nothing of it is in the log.
+    // The Basic scheme is case-insensitive. The values are "ada:another password" and "ada:wrong".
+    assert_eq!(whoami("basic YWRhOmFub3RoZXIgcGFzc3dvcmQ="), 200);
+    assert_eq!(whoami("Basic YWRhOndyb25n"), 401);
+    // Passwords and session tokens are never logged.
     assert!(!node.log().contains("another password") && !node.log().contains("session_"));
     let no_session = send(
         &node,
@@ -250,7 +250,7 @@ fn an_api_key_is_shown_once_and_expires() {
     assert_eq!(key.status, 201);
     let key = key.json()["key"].as_str().unwrap().to_owned();
     assert!(key.starts_with("pliant_") && key.len() == 50, "{key}");
-    let who = || {
+    let whoami = || {
         send(
             &node,
             &format!("Bearer {key}"),
@@ -259,29 +259,32 @@ fn an_api_key_is_shown_once_and_expires() {
             &Value::Null,
         )
     };
-    let me = who().json();
+    let me = whoami().json();
     assert_eq!((&me["name"], &me["user"]), (&"key short".into(), &Value::Null));
-    let shown = ok(send(&node, &root, "GET", "/v1/_keys", &Value::Null));
+    let listed = ok(send(&node, &root, "GET", "/v1/_keys", &Value::Null));
     assert!(
-        !shown.body.contains(&key) && shown.json()["keys"][0]["expires"].is_string(),
+        !listed.body.contains(&key) && listed.json()["keys"][0]["expires"].is_string(),
         "{}",
-        shown.body
+        listed.body
     );
     create(json!({ "name": "short", "roles": ["reader"] })).problem(409, "key-exists");
     create(json!({ "name": "x", "roles": ["nothing"] })).problem(404, "unknown-role");
     create(json!({ "name": "x" })).problem(400, "invalid-value");
     create(json!({ "name": "x", "roles": [], "expiresIn": "soon" })).problem(400, "invalid-value");
     let start = Instant::now();
-    while who().status == 200 {
-        assert!(start.elapsed() < Duration::from_secs(10), "it does not expire");
+    while whoami().status == 200 {
+        assert!(
+            start.elapsed() < Duration::from_secs(10),
+            "the key did not expire"
+        );
         std::thread::sleep(Duration::from_millis(50));
     }
-    who().problem(401, "unauthorized");
+    whoami().problem(401, "unauthorized");
     assert!(!node.log().contains(&key));
 }
 
 #[test]
-fn roles_say_what_is_wrong_with_them() {
+fn invalid_role_requests_are_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let (node, root) = start(&folder.path().join("data"));
     let set = |name: &str, body: Value| send(&node, &root, "PUT", &format!("/v1/_roles/{name}"), &body);
@@ -332,7 +335,7 @@ fn roles_say_what_is_wrong_with_them() {
 }
 
 #[test]
-fn who_gives_no_credentials_may_what_anonymous_may() {
+fn unauthenticated_requests_use_anonymous_role() {
     let folder = tempfile::tempdir().unwrap();
     let (node, root) = start(&folder.path().join("data"));
     node.get("/v1/_whoami").problem(401, "unauthorized");
@@ -356,7 +359,7 @@ fn who_gives_no_credentials_may_what_anonymous_may() {
 }
 
 #[test]
-fn guessing_is_slowed_down() {
+fn failed_logins_are_throttled() {
     let folder = tempfile::tempdir().unwrap();
     let (node, _) = start(&folder.path().join("data"));
     for _ in 0..5 {
@@ -379,7 +382,7 @@ fn guessing_is_slowed_down() {
 }
 
 #[test]
-fn what_happens_to_accounts_is_written_down() {
+fn account_events_are_audit_logged() {
     let folder = tempfile::tempdir().unwrap();
     let (data, audit) = (folder.path().join("data"), folder.path().join("audit"));
     let node = Node::start_with(&data, &["--audit-log", audit.to_str().unwrap()]);
@@ -397,7 +400,7 @@ fn what_happens_to_accounts_is_written_down() {
     let ada = session(&node, "ada");
     send(&node, &ada, "GET", "/v1/_users", &Value::Null).problem(403, "denied");
     send(&node, &root, "DELETE", "/v1/_users/nobody", &Value::Null).problem(404, "unknown-user");
-    // Moved away, it is begun anew.
+    // Log rotation: after a rename and SIGHUP, the node creates a new file.
     let old = folder.path().join("audit.1");
     std::fs::rename(&audit, &old).unwrap();
     node.signal(rustix::process::Signal::HUP);
@@ -407,14 +410,14 @@ fn what_happens_to_accounts_is_written_down() {
         .lines()
         .map(|line| serde_json::from_str(line).unwrap())
         .collect();
-    let told: Vec<_> = lines
+    let events: Vec<_> = lines
         .iter()
         .map(|line| {
             ["caller", "action", "resource", "result"].map(|field| line[field].as_str().unwrap_or(""))
         })
         .collect();
     assert_eq!(
-        told,
+        events,
         [
             ["everybody", "set user", "user root", "allowed"],
             ["root", "login", "", "allowed"],

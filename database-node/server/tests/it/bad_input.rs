@@ -1,4 +1,4 @@
-//! Everything a client can get wrong has an answer that names it.
+//! Invalid HTTP requests get an error response that names the cause.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::node::Node;
 
 #[test]
-fn names_the_part_that_is_wrong() {
+fn error_names_invalid_path_segment() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
     let long = "x".repeat(64);
@@ -70,24 +70,24 @@ fn refuses_bodies_that_are_not_json() {
         ("Content-Type", "nonsense"),
         ("Content-Encoding", "br"),
     ] {
-        let answer = node.send("PUT", "/v1/default/c/a", &[(header, value)], "1");
-        let problem = answer.problem(415, "unsupported-media-type");
+        let response = node.send("PUT", "/v1/default/c/a", &[(header, value)], "1");
+        let problem = response.problem(415, "unsupported-media-type");
         assert_eq!(
             (problem["field"].as_str(), problem["value"].as_str()),
             (Some(header), Some(value))
         );
     }
-    let answer = node.send(
+    let response = node.send(
         "PUT",
         "/v1/default/c/a",
         &[("Content-Type", "application/merge-patch+json")],
         "1",
     );
-    assert_eq!(answer.status, 201);
+    assert_eq!(response.status, 201);
 }
 
 #[test]
-fn refuses_methods_and_says_which_there_are() {
+fn unsupported_method_returns_allow_header() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
     for (method, path, allow) in [
@@ -96,9 +96,9 @@ fn refuses_methods_and_says_which_there_are() {
         ("DELETE", "/v1/default/c", "GET,HEAD,POST"),
         ("POST", "/healthz", "GET,HEAD"),
     ] {
-        let answer = node.send(method, path, &[], "");
-        answer.problem(405, "method-not-allowed");
-        assert_eq!(answer.header("allow"), allow);
+        let response = node.send(method, path, &[], "");
+        response.problem(405, "method-not-allowed");
+        assert_eq!(response.header("allow"), allow);
     }
 }
 
@@ -120,14 +120,14 @@ fn limits_the_size_of_bodies() {
     let chunked =
         node.raw(format!("{head}Transfer-Encoding: chunked\r\n\r\n{chunk}{chunk}0\r\n\r\n").as_bytes());
     assert!(chunked.starts_with("HTTP/1.1 413"), "{chunked}");
-    // A client that sends much more than it may still reads why.
+    // A client that far exceeds the limit can still read the error.
     node.put("/v1/default/c/a", &body(2 << 20))
         .problem(413, "body-too-large");
     assert_eq!(node.get("/v1/default/c/a").body.len(), 1024);
 }
 
 #[test]
-fn a_refused_body_does_not_end_the_connection() {
+fn rejected_body_keeps_connection_open() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
     let body = "x".repeat(300_000);
@@ -141,22 +141,25 @@ fn a_refused_body_does_not_end_the_connection() {
             body.len()
         );
         let next = "GET /healthz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-        let answers = node.raw(format!("{refused}{next}").as_bytes());
-        assert!(answers.starts_with(&format!("HTTP/1.1 {status}")), "{answers}");
-        assert!(answers.contains("HTTP/1.1 200"), "{path}: {answers}");
+        let responses = node.raw(format!("{refused}{next}").as_bytes());
+        assert!(
+            responses.starts_with(&format!("HTTP/1.1 {status}")),
+            "{responses}"
+        );
+        assert!(responses.contains("HTTP/1.1 200"), "{path}: {responses}");
     }
-    // Who waits to be asked for the body is not asked, and told that the connection ends.
+    // With `Expect: 100-continue`, the server rejects without reading the body and closes the connection.
     let head =
         "PUT /nothing HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\nExpect: 100-continue\r\n\r\n";
-    let answer = node.raw(head.as_bytes());
+    let response = node.raw(head.as_bytes());
     assert!(
-        answer.starts_with("HTTP/1.1 404") && answer.contains("connection: close"),
-        "{answer}"
+        response.starts_with("HTTP/1.1 404") && response.contains("connection: close"),
+        "{response}"
     );
 }
 
 #[test]
-fn a_client_that_does_not_read_is_cut_off() {
+fn client_that_does_not_read_is_disconnected() {
     let data = tempfile::tempdir().unwrap();
     let limits = [
         "--max-connections",
@@ -166,7 +169,7 @@ fn a_client_that_does_not_read_is_cut_off() {
         "--header-timeout",
         "300ms",
     ];
-    // Written by a node that has the time for it, on a machine that is busy too.
+    // Write with the default timeouts, which a busy host can meet.
     let mut node = Node::start(data.path());
     let large = format!("\"{}\"", "x".repeat(15 << 20));
     assert_eq!(node.put("/v1/default/c/large", &large).status, 201);
@@ -179,7 +182,11 @@ fn a_client_that_does_not_read_is_cut_off() {
     stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
     stream.read_exact(&mut [0; 12]).unwrap();
     let start = Instant::now();
-    assert_eq!(node.get("/healthz").status, 200, "it gets the only place");
+    assert_eq!(
+        node.get("/healthz").status,
+        200,
+        "the only connection permit is released"
+    );
     assert!(
         start.elapsed() > Duration::from_millis(500),
         "{:?}",
@@ -188,7 +195,7 @@ fn a_client_that_does_not_read_is_cut_off() {
 }
 
 #[test]
-fn answers_nonsense_or_hangs_up() {
+fn malformed_http_is_rejected() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
     let many_headers = (0..200).map(|n| format!("x-{n}: 1\r\n")).collect::<String>();
@@ -218,35 +225,36 @@ fn answers_nonsense_or_hangs_up() {
             "HTTP/1.1 400",
         ),
     ] {
-        let answer = node.raw(request.as_bytes());
+        let response = node.raw(request.as_bytes());
         let start = &request[..request.len().min(60)];
-        assert!(answer.starts_with(expected), "{start:?}: {answer}");
+        assert!(response.starts_with(expected), "{start:?}: {response}");
     }
     assert_eq!(node.get("/healthz").status, 200);
 }
 
 #[test]
-fn does_not_wait_for_slow_clients_for_ever() {
+fn slow_clients_time_out() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start_with(
         data.path(),
         &["--header-timeout", "300ms", "--request-timeout", "300ms"],
     );
-    let ends_soon = |bytes: &str| {
+    let read_until_closed = |bytes: &str| {
         let start = Instant::now();
         let mut stream = TcpStream::connect(node.address).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
         stream.write_all(bytes.as_bytes()).unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
         assert!(start.elapsed() < Duration::from_secs(5), "{bytes}");
-        answer
+        response
     };
-    ends_soon("");
-    ends_soon("GET /v1/default/c/a HTTP/1.1\r\nHo");
-    let idle = ends_soon("GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    read_until_closed("");
+    read_until_closed("GET /v1/default/c/a HTTP/1.1\r\nHo");
+    let idle = read_until_closed("GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n");
     assert!(idle.starts_with("HTTP/1.1 200"), "{idle}");
-    let half = ends_soon("PUT /v1/default/c/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 10\r\n\r\n[1,");
+    let half =
+        read_until_closed("PUT /v1/default/c/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 10\r\n\r\n[1,");
     assert!(
         half.starts_with("HTTP/1.1 408") && half.contains("request-timeout"),
         "{half}"
@@ -254,7 +262,7 @@ fn does_not_wait_for_slow_clients_for_ever() {
 }
 
 #[test]
-fn serves_no_more_connections_than_it_may() {
+fn enforces_max_connections() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start_with(data.path(), &["--max-connections", "2", "--header-timeout", "1s"]);
     let idle = (0..2)
@@ -262,7 +270,11 @@ fn serves_no_more_connections_than_it_may() {
         .collect::<Vec<_>>();
     std::thread::sleep(Duration::from_millis(100));
     let start = Instant::now();
-    assert_eq!(node.get("/healthz").status, 200, "it waits for a place");
+    assert_eq!(
+        node.get("/healthz").status,
+        200,
+        "the request waits for a connection permit"
+    );
     assert!(
         start.elapsed() > Duration::from_millis(500),
         "{:?}",
@@ -273,7 +285,7 @@ fn serves_no_more_connections_than_it_may() {
 }
 
 #[test]
-fn refuses_framing_that_others_may_read_differently() {
+fn rejects_ambiguous_framing() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
     let put = "PUT /v1/default/c/a HTTP/1.1\r\n";
@@ -314,24 +326,24 @@ fn refuses_framing_that_others_may_read_differently() {
             "invalid-value",
         ),
     ] {
-        let answer = node.raw(request.as_bytes());
+        let response = node.raw(request.as_bytes());
         assert!(
-            answer.starts_with(&format!("HTTP/1.1 {status}")),
-            "{request}: {answer}"
+            response.starts_with(&format!("HTTP/1.1 {status}")),
+            "{request}: {response}"
         );
-        assert!(answer.contains(name), "{request}: {answer}");
-        assert!(answer.contains("connection: close"), "{request}: {answer}");
+        assert!(response.contains(name), "{request}: {response}");
+        assert!(response.contains("connection: close"), "{request}: {response}");
     }
     assert_eq!(
         node.get("/v1/default/c").body,
         "{\"documents\":[]}",
         "nothing was written"
     );
-    // Read by the transfer encoding, and nothing that follows is taken for a request.
+    // Transfer-Encoding takes precedence, and the trailing bytes are not parsed as a second request.
     let both = format!(
         "{put}Host: localhost\r\nContent-Length: 4\r\nTransfer-Encoding: chunked\r\n{chunk}GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n"
     );
-    let answer = node.raw(both.as_bytes());
-    assert!(answer.contains("connection: close"), "{answer}");
-    assert_eq!(answer.matches("HTTP/1.1").count(), 1, "{answer}");
+    let response = node.raw(both.as_bytes());
+    assert!(response.contains("connection: close"), "{response}");
+    assert_eq!(response.matches("HTTP/1.1").count(), 1, "{response}");
 }

@@ -1,4 +1,4 @@
-//! Certificates that change while clients are at work.
+//! Certificate rotation under client load.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -21,7 +21,7 @@ use crate::node::{Node, command};
 #[collection(name = "counts")]
 struct Count(u64);
 
-/// An authority that clients trust, and where it writes certificates to.
+/// A CA that clients trust, and the directory for its certificates.
 struct Authority {
     folder: PathBuf,
     issuer: Issuer<'static, KeyPair>,
@@ -44,20 +44,20 @@ impl Authority {
         self.folder.join(name)
     }
 
-    /// Writes another certificate and its key over the last; gives the certificate.
+    /// Issues a certificate and key, overwrites the previous files, and returns the certificate.
     fn replace(&self) -> CertificateDer<'static> {
         let key = KeyPair::generate().unwrap();
         let names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
         let parameters = CertificateParams::new(names).unwrap();
         let certificate = parameters.signed_by(&key, &self.issuer).unwrap();
-        // One after the other, as an operator might do it: between them they do not belong together.
+        // Two separate writes, as in a manual rotation: in between, the certificate and key do not match.
         std::fs::write(self.file("certificate.pem"), certificate.pem()).unwrap();
         std::fs::write(self.file("key.pem"), key.serialize_pem()).unwrap();
         certificate.der().clone()
     }
 }
 
-/// A connection by HTTPS that is kept.
+/// A keep-alive HTTPS connection.
 struct Https(BufReader<StreamOwned<ClientConnection, TcpStream>>);
 
 impl Https {
@@ -79,7 +79,7 @@ impl Https {
         Self(BufReader::new(StreamOwned::new(connection, stream)))
     }
 
-    /// The status of a request's answer.
+    /// Sends a PUT and returns the response status.
     fn put(&mut self, path: &str, body: &str) -> u16 {
         let request = format!(
             "PUT {path} HTTP/1.1\r\nhost: localhost\r\ncontent-length: {}\r\n\r\n{body}",
@@ -104,11 +104,11 @@ impl Https {
         status.split(' ').nth(1).unwrap().parse().unwrap()
     }
 
-    /// What the server showed.
+    /// The certificate that the server presented.
     fn certificate(&mut self) -> CertificateDer<'static> {
         self.put("/v1/default/counts/https-new", "0");
-        let shown = self.0.get_ref().conn.peer_certificates().unwrap();
-        shown[0].clone().into_owned()
+        let presented = self.0.get_ref().conn.peer_certificates().unwrap();
+        presented[0].clone().into_owned()
     }
 }
 
@@ -125,7 +125,7 @@ fn trusting(trust: Trust) -> Options {
     }
 }
 
-/// Writes and reads until it is to stop; every request must succeed.
+/// Writes and reads until `stop` is set. Every request must succeed.
 fn work(database: &RemoteDatabase, name: &DocumentId, stop: &AtomicBool, done: &AtomicUsize) {
     let counts = database.collection::<Count>();
     for n in 0.. {
@@ -138,8 +138,8 @@ fn work(database: &RemoteDatabase, name: &DocumentId, stop: &AtomicBool, done: &
     }
 }
 
-/// Waits until new connections to a port are shown this certificate.
-fn is_shown_at(
+/// Waits until `address` presents this certificate to new connections.
+fn wait_for_certificate_at(
     address: SocketAddr,
     node: &Node,
     authority: &Authority,
@@ -153,12 +153,15 @@ fn is_shown_at(
     }
 }
 
-/// Waits until new connections by every door are shown this certificate.
-fn is_shown(node: &Node, authority: &Authority, certificate: &CertificateDer<'static>) {
-    is_shown_at(node.address, node, authority, certificate);
-    let known = trusting(Trust::Fingerprint(fingerprint(certificate)));
+/// Waits until every protocol presents this certificate to new connections.
+fn wait_for_certificate(node: &Node, authority: &Authority, certificate: &CertificateDer<'static>) {
+    wait_for_certificate_at(node.address, node, authority, certificate);
+    let pinned = trusting(Trust::Fingerprint(fingerprint(certificate)));
     for url in urls(node) {
-        Client::connect(&url, known.clone()).unwrap().databases().unwrap();
+        Client::connect(&url, pinned.clone())
+            .unwrap()
+            .databases()
+            .unwrap();
     }
 }
 
@@ -171,7 +174,7 @@ fn urls(node: &Node) -> [String; 2] {
 }
 
 #[test]
-fn no_request_fails_while_certificates_change() {
+fn no_request_fails_during_certificate_rotation() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new(folder.path());
     let mut last = authority.replace();
@@ -191,52 +194,52 @@ fn no_request_fails_while_certificates_change() {
         .arg("--key-file")
         .arg(authority.file("key.pem"));
     let node = Node::spawn(command);
-    is_shown(&node, &authority, &last);
+    wait_for_certificate(&node, &authority, &last);
 
     let (stop, done) = (AtomicBool::new(false), [const { AtomicUsize::new(0) }; 3]);
     let pem = authority.file("authority.pem");
     std::thread::scope(|scope| {
         let (stop, done) = (&stop, &done);
-        let mut working = Vec::new();
+        let mut workers = Vec::new();
         for (url, done) in urls(&node).into_iter().zip(done) {
             let client = Client::connect(&url, trusting(Trust::Authorities(pem.clone()))).unwrap();
             let database = client.database::<Count>("default").unwrap();
             let name: DocumentId = url.split(':').next().unwrap().parse().unwrap();
-            working.push(scope.spawn(move || work(&database, &name, stop, done)));
+            workers.push(scope.spawn(move || work(&database, &name, stop, done)));
         }
         let mut https = Https::connect(node.address, &pem);
-        working.push(scope.spawn(move || {
+        workers.push(scope.spawn(move || {
             while !stop.load(Ordering::Relaxed) {
                 assert!(https.put("/v1/default/counts/https", "1") < 300);
                 done[2].fetch_add(1, Ordering::Relaxed);
             }
         }));
-        // Whatever becomes of this thread, the others end.
+        // Rotate on a separate thread, so that the workers are stopped even if it panics.
         let changes = scope.spawn(|| {
             for _ in 0..2 {
                 let before = std::mem::replace(&mut last, authority.replace());
-                is_shown(&node, &authority, &last);
-                let gone = trusting(Trust::Fingerprint(fingerprint(&before)));
+                wait_for_certificate(&node, &authority, &last);
+                let stale_pin = trusting(Trust::Fingerprint(fingerprint(&before)));
                 for url in urls(&node) {
-                    let refused = Client::connect(&url, gone.clone()).map(drop).unwrap_err();
+                    let refused = Client::connect(&url, stale_pin.clone()).map(drop).unwrap_err();
                     assert!(matches!(refused, Error::Unreachable(_)), "{refused:?}");
                 }
             }
-            // A key of another certificate, and then none at all.
+            // First a mismatched key, then a missing one.
             let other = KeyPair::generate().unwrap();
             std::fs::write(authority.file("key.pem"), other.serialize_pem()).unwrap();
             node.wait_for_log("the last good certificate stays in use");
-            is_shown(&node, &authority, &last);
+            wait_for_certificate(&node, &authority, &last);
             std::fs::remove_file(authority.file("key.pem")).unwrap();
             std::fs::write(authority.file("certificate.pem"), "nonsense").unwrap();
             std::thread::sleep(Duration::from_secs(6));
-            is_shown(&node, &authority, &last);
+            wait_for_certificate(&node, &authority, &last);
             last = authority.replace();
-            is_shown(&node, &authority, &last);
+            wait_for_certificate(&node, &authority, &last);
         });
         let changed = changes.join();
         stop.store(true, Ordering::Relaxed);
-        for worker in working {
+        for worker in workers {
             worker.join().unwrap();
         }
         changed.unwrap();
@@ -244,13 +247,13 @@ fn no_request_fails_while_certificates_change() {
             assert!(done.load(Ordering::Relaxed) > 100, "{done:?}");
         }
     });
-    let complaints = node.log().matches("the last good certificate stays").count();
-    // Once for each time that it went wrong: with the pair that was half replaced when it was looked at, perhaps.
-    assert!((1..=4).contains(&complaints), "{}", node.log());
+    let warnings = node.log().matches("the last good certificate stays").count();
+    // One warning per invalid state, possibly including pairs that were read half replaced.
+    assert!((1..=4).contains(&warnings), "{}", node.log());
 }
 
 #[test]
-fn the_admin_port_has_a_certificate_of_its_own() {
+fn admin_listener_has_separate_certificate() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new(folder.path());
     let first = authority.replace();
@@ -263,27 +266,31 @@ fn the_admin_port_has_a_certificate_of_its_own() {
         key.to_str().unwrap(),
     ];
     let node = Node::start_with(&folder.path().join("data"), &files);
-    is_shown_at(node.admin, &node, &authority, &first);
-    assert_eq!(node.get("/healthz").status, 200, "clients go on without TLS");
-    let ask = |more: &[&str]| {
+    wait_for_certificate_at(node.admin, &node, &authority, &first);
+    assert_eq!(
+        node.get("/healthz").status,
+        200,
+        "the client listener stays plaintext"
+    );
+    let cluster_status = |extra_args: &[&str]| {
         let admin = format!("https://{}", node.admin);
-        let asked = command()
+        let output = command()
             .args(["cluster", "status", "--admin", &admin])
-            .args(more)
+            .args(extra_args)
             .output()
             .unwrap();
-        (asked.status.code(), String::from_utf8(asked.stderr).unwrap())
+        (output.status.code(), String::from_utf8(output.stderr).unwrap())
     };
-    let (code, error) = ask(&["--admin-authority", pem.to_str().unwrap()]);
+    let (code, error) = cluster_status(&["--admin-authority", pem.to_str().unwrap()]);
     assert_eq!(code, Some(1), "{error}");
     assert!(error.contains("this node is alone"), "{error}");
-    assert_eq!(ask(&[]).0, Some(4), "the system does not know the authority");
-    let (code, error) = ask(&["--admin-authority", key.to_str().unwrap()]);
+    assert_eq!(cluster_status(&[]).0, Some(4), "the system does not trust the CA");
+    let (code, error) = cluster_status(&["--admin-authority", key.to_str().unwrap()]);
     assert_eq!(code, Some(3), "{error}");
     assert!(
         error.contains("--admin-authority") && error.contains("key.pem"),
         "{error}"
     );
     let second = authority.replace();
-    is_shown_at(node.admin, &node, &authority, &second);
+    wait_for_certificate_at(node.admin, &node, &authority, &second);
 }

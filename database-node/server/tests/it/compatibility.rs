@@ -1,4 +1,4 @@
-//! Data written by earlier releases opens whole. `e2e/write-fixture` writes the archives in `tests/fixtures`.
+//! Data written by earlier releases opens intact. `e2e/write-fixture` writes the archives in `tests/fixtures`.
 
 use std::io::ErrorKind;
 use std::net::UdpSocket;
@@ -153,7 +153,7 @@ fn assert_view_catches_up(directory: &Path) {
 }
 
 /// Serves a copy of the directory `standalone`.
-fn assert_whole(fixture: &Fixture, directory: &str) {
+fn assert_intact(fixture: &Fixture, directory: &str) {
     let mut node = fixture.serve(directory, &[]);
     fixture.assert_served_by("standalone", &node);
     assert_writable(&node);
@@ -163,12 +163,12 @@ fn assert_whole(fixture: &Fixture, directory: &str) {
 }
 
 fn standalone_directory_opens(fixture: &Fixture) {
-    assert_whole(fixture, "standalone");
+    assert_intact(fixture, "standalone");
 }
 
 fn backup_restores(fixture: &Fixture) {
     fixture.run(&["restore", "--from", "backup", "--data", "restored"]);
-    assert_whole(fixture, "restored");
+    assert_intact(fixture, "restored");
 }
 
 fn encrypted_directory_opens(fixture: &Fixture) {
@@ -225,7 +225,7 @@ fn cluster_restarts(fixture: &Fixture) {
     assert_rebalancing_state(fixture, &nodes[2]);
 }
 
-/// A cluster of apply version 1 rises to version 2 with default settings. A later one keeps what it had.
+/// A cluster at apply version 1 upgrades to version 2 with default settings. A newer fixture keeps its settings.
 fn assert_rebalancing_state(fixture: &Fixture, node: &Node) {
     let get = |path: &str| {
         node.admin_get(&format!("/admin/v1/cluster{path}"), &[BEARER])

@@ -1,13 +1,13 @@
-//! Databases.
+//! Creating, describing and deleting databases.
 
 use serde_json::json;
 
 use crate::accounts::{api_key_with, start};
 use crate::node::Node;
-use crate::served::Served;
+use crate::test_server::TestServer;
 
 #[test]
-fn come_and_go() {
+fn create_describe_and_delete() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
     assert_eq!(node.get("/v1").json(), json!({ "databases": ["default"] }));
@@ -43,28 +43,29 @@ fn come_and_go() {
     numbered("GET").problem(404, "unknown-database");
     node.get("/v1/a/c/d").problem(404, "unknown-document");
     node.send("GET", "/v1/a/c/d", &[("Database-Number", "one")], "")
-        .wrong("Database-Number", "one");
+        .invalid("Database-Number", "one");
 }
 
 #[test]
-fn say_what_is_wrong() {
+fn invalid_create_requests_are_rejected() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
-    node.put("/v1/_a", "").wrong("database", "_a");
-    node.put("/v1/a", "[]").wrong("body", "[]");
-    node.put("/v1/a", "{\"schema\": 7}").wrong("schema", "7");
-    node.put("/v1/a", "{\"schema\": \"_\"}").wrong("schema", "_");
-    node.put("/v1/a", "{\"scheme\": \"s\"}").wrong("scheme", "scheme");
-    node.put("/v1/a", "{\"views\": []}").wrong("views", "[]");
+    node.put("/v1/_a", "").invalid("database", "_a");
+    node.put("/v1/a", "[]").invalid("body", "[]");
+    node.put("/v1/a", "{\"schema\": 7}").invalid("schema", "7");
+    node.put("/v1/a", "{\"schema\": \"_\"}").invalid("schema", "_");
+    node.put("/v1/a", "{\"scheme\": \"s\"}")
+        .invalid("scheme", "scheme");
+    node.put("/v1/a", "{\"views\": []}").invalid("views", "[]");
     node.put("/v1/a", "{").problem(400, "invalid-json");
     let with_view = |view: &str| node.put("/v1/a", &format!("{{\"schema\": \"s\", \"views\": [{view}]}}"));
-    with_view("{\"name\": \"v\"}").wrong("views[0].collection", "");
-    with_view("{\"collection\": \"c\", \"name\": \"v\", \"version\": -1}").wrong("views[0].version", "-1");
-    with_view("{\"collection\": \"c\", \"name\": \"v\", \"policy\": \"x\"}").wrong("views[0].policy", "x");
+    with_view("{\"name\": \"v\"}").invalid("views[0].collection", "");
+    with_view("{\"collection\": \"c\", \"name\": \"v\", \"version\": -1}").invalid("views[0].version", "-1");
+    with_view("{\"collection\": \"c\", \"name\": \"v\", \"policy\": \"x\"}").invalid("views[0].policy", "x");
     let unknown = with_view("{\"collection\": \"c\", \"name\": \"v\"}");
     let detail = unknown.problem(422, "unfit-request")["detail"].to_string();
     assert!(detail.contains("does not have the code"), "{detail}");
-    node.put("/v1/default/_schema", "").wrong("schema", "");
+    node.put("/v1/default/_schema", "").invalid("schema", "");
     assert_eq!(
         node.get("/v1").json()["databases"],
         json!(["default"]),
@@ -73,11 +74,11 @@ fn say_what_is_wrong() {
 }
 
 #[test]
-fn tell_of_their_views() {
-    let served = Served::start();
-    // Which waits until it is built.
-    assert_eq!(served.get("/v1/shop/users/_views/by-place").status, 200);
-    let described = served.get("/v1/shop").json();
+fn description_lists_views() {
+    let server = TestServer::start();
+    // A query waits until the view is built.
+    assert_eq!(server.get("/v1/shop/users/_views/by-place").status, 200);
+    let described = server.get("/v1/shop").json();
     assert_eq!(described["schema"], "shop");
     let collection = &described["collections"][0];
     assert_eq!(collection["name"], "users");
@@ -91,7 +92,7 @@ fn tell_of_their_views() {
 }
 
 #[test]
-fn lists_the_collections_with_documents_that_the_caller_has_a_permission_on() {
+fn lists_only_nonempty_permitted_collections() {
     let data = tempfile::tempdir().unwrap();
     let (node, root) = start(data.path());
     let send = |credentials: &str, method, path: &str, body| {

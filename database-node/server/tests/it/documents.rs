@@ -1,9 +1,9 @@
-//! One document: written, read, replaced, deleted, on conditions.
+//! Reads and writes of single documents, including conditional requests.
 
 use crate::node::Node;
 
 #[test]
-fn lives_from_insert_to_delete() {
+fn insert_read_replace_and_delete() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
     let path = "/v1/default/users/ada";
@@ -42,12 +42,12 @@ fn lives_from_insert_to_delete() {
     assert_eq!(again.status, 201);
     assert!(
         again.header("etag") > replaced.header("etag"),
-        "a revision never comes back"
+        "a revision is never reused"
     );
 }
 
 #[test]
-fn obeys_conditions() {
+fn honours_conditional_headers() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
     let path = "/v1/default/users/ada";
@@ -126,7 +126,7 @@ fn only_one_of_many_inserts_wins() {
 }
 
 #[test]
-fn gets_an_id_when_it_has_none() {
+fn post_generates_id() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
     let inserted = node.send(
@@ -181,7 +181,7 @@ fn ids_are_percent_decoded_segments() {
 }
 
 #[test]
-fn may_be_any_json_and_large() {
+fn accepts_any_json_value_up_to_size_limit() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
     let large = format!("\"{}\"", "x".repeat((16 << 20) - 2));

@@ -7,7 +7,7 @@ use pliantdb_client::blocking::Client;
 use pliantdb_client::{Credentials, Options, Secret, StorageConnection};
 use pliantdb_conformance::ports::lasting_address;
 
-use crate::node::{Node, agent, ask, serve};
+use crate::node::{Node, agent, http_request, serve};
 
 const TOKEN: &str = "correct-horse-battery-staple";
 const IPV4: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -22,11 +22,14 @@ fn families() -> Vec<IpAddr> {
 }
 
 /// Starts a node whose client and admin listeners are configured as `0.0.0.0`.
-fn start(folder: &Path, name: &str, dual_stack: &str, more: &[&str]) -> Node {
+fn start(folder: &Path, name: &str, dual_stack: &str, extra_args: &[&str]) -> Node {
     let token = folder.join("token");
     std::fs::write(&token, TOKEN).unwrap();
     let listeners = ["--listen", "--quic-listen", "--admin-listen"].map(|flag| [flag, "0.0.0.0:0"]);
-    let mut command = serve(&folder.join(name), &[listeners.as_flattened(), more].concat());
+    let mut command = serve(
+        &folder.join(name),
+        &[listeners.as_flattened(), extra_args].concat(),
+    );
     command
         .env("PLIANT_TOKEN_FILE", token)
         .env("PLIANT_DUAL_STACK", dual_stack);
@@ -43,7 +46,7 @@ fn wildcard_listeners_serve_both_families_and_log_plain_addresses() {
         let at = |listener: SocketAddr| SocketAddr::new(ip, listener.port());
         for listener in [node.address, node.admin] {
             assert_eq!(
-                ask(&agent(), at(listener), "GET", "/healthz", &[], "")
+                http_request(&agent(), at(listener), "GET", "/healthz", &[], "")
                     .unwrap()
                     .status,
                 200
@@ -78,7 +81,7 @@ fn wildcard_listeners_stay_ipv4_only_unless_enabled() {
 #[test]
 fn nodes_replicate_across_families() {
     let folder = tempfile::tempdir().unwrap();
-    let member = |name: &str, advertise: IpAddr, more: &[&str]| {
+    let member = |name: &str, advertise: IpAddr, extra_args: &[&str]| {
         let (listen, advertise) = (
             format!("0.0.0.0:{}", lasting_address().port()),
             advertise.to_string(),
@@ -91,18 +94,18 @@ fn nodes_replicate_across_families() {
             "--advertise",
             &advertise,
         ];
-        start(folder.path(), name, "true", &[&own[..], more].concat())
+        start(folder.path(), name, "true", &[&own[..], extra_args].concat())
     };
     let a = member("a", families().pop().unwrap(), &[]);
     a.wait_until_ready();
-    let given = a
+    let join_token = a
         .admin_send("POST", "/admin/v1/cluster/join-tokens", &[], "{}")
         .json();
     let token = folder.path().join("join-token");
-    std::fs::write(&token, given["token"].as_str().unwrap()).unwrap();
+    std::fs::write(&token, join_token["token"].as_str().unwrap()).unwrap();
     let join = [
         "--join",
-        given["seeds"][0].as_str().unwrap(),
+        join_token["seeds"][0].as_str().unwrap(),
         "--join-token-file",
         token.to_str().unwrap(),
     ];

@@ -1,4 +1,4 @@
-//! What was acknowledged is there, whatever ended the process.
+//! Acknowledged writes survive however the process ends.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,7 +13,7 @@ use crate::node::{Node, command};
 /// What the node acknowledged: the ETag of each document, or `None` when it was deleted.
 type Acknowledged = BTreeMap<String, Option<String>>;
 
-/// Writes from many threads until the node is gone, which `signal` sees to; returns what was acknowledged.
+/// Writes from many threads, stops the node with `signal`, and returns the acknowledged writes.
 fn write_until(node: &mut Node, round: usize, signal: Signal, after: Duration) -> Acknowledged {
     let acknowledged = Mutex::new(Acknowledged::new());
     let stop = AtomicBool::new(false);
@@ -34,7 +34,7 @@ fn write_until(node: &mut Node, round: usize, signal: Signal, after: Duration) -
                     assert_eq!(written.status, 201, "{}", written.body);
                     let mut state = Some(written.header("etag").to_owned());
                     if n % 5 == 4 {
-                        // Until it is answered nobody can say which of the two states is the right one.
+                        // If the delete gets no response, its outcome is unknown, so record nothing.
                         match node.try_send("DELETE", &path, &[], "") {
                             Ok(deleted) if deleted.status == 204 => state = None,
                             _ => return,
@@ -56,23 +56,23 @@ fn check(data: &Path, acknowledged: &Acknowledged) {
     let node = Node::start(data);
     assert!(!acknowledged.is_empty());
     for (id, state) in acknowledged {
-        let answer = node.get(&format!("/v1/default/c/{id}"));
+        let response = node.get(&format!("/v1/default/c/{id}"));
         match state {
             Some(etag) => {
                 assert_eq!(
-                    (answer.status, answer.header("etag")),
+                    (response.status, response.header("etag")),
                     (200, etag.as_str()),
                     "{id} is lost"
                 );
-                assert!(answer.body.starts_with(&format!("\"{id} ")), "{id} is damaged");
+                assert!(response.body.starts_with(&format!("\"{id} ")), "{id} is damaged");
             }
-            None => assert_eq!(answer.status, 404, "{id} is back"),
+            None => assert_eq!(response.status, 404, "{id} reappeared"),
         }
     }
 }
 
 #[test]
-fn survives_kill_9_again_and_again() {
+fn survives_repeated_kill_9() {
     let data = tempfile::tempdir().unwrap();
     let mut all = Acknowledged::new();
     for round in 0..6 {
@@ -95,16 +95,16 @@ fn survives_sigterm_under_load() {
     check(data.path(), &acknowledged);
 }
 
-/// A file that may not grow any more is a write that fails in the middle, as on a broken disk.
+/// A file size limit makes a write fail partway, as a broken disk would.
 #[test]
-fn a_failed_write_ends_the_process_and_recovery_decides() {
+fn failed_write_exits_and_restart_recovers_acknowledged_writes() {
     let data = tempfile::tempdir().unwrap();
     drop(Node::start(data.path()));
     let node = command();
     let mut limited = std::process::Command::new("sh");
     limited
         .env_clear()
-        // In blocks of 512 bytes (or of 1024, by the shell). With the signal ignored the write itself fails.
+        // The unit is 512 or 1024 bytes, depending on the shell. With SIGXFSZ ignored, the write returns an error.
         .args(["-c", "trap '' XFSZ; ulimit -f 1000; exec \"$0\" \"$@\""])
         .arg(node.get_program())
         .args(["serve", "--log-format", "json", "--data"])
@@ -121,13 +121,13 @@ fn a_failed_write_ends_the_process_and_recovery_decides() {
     let body = |n: usize| format!("\"{n} {}\"", "x".repeat(20_000));
     let mut acknowledged = 0;
     loop {
-        let answer = node.put(&format!("/v1/default/c/{acknowledged}"), &body(acknowledged));
-        if answer.status != 201 {
-            answer.problem(500, "unknown-outcome");
+        let response = node.put(&format!("/v1/default/c/{acknowledged}"), &body(acknowledged));
+        if response.status != 201 {
+            response.problem(500, "unknown-outcome");
             break;
         }
         acknowledged += 1;
-        assert!(acknowledged < 200, "nothing fails");
+        assert!(acknowledged < 200, "no write failed");
     }
     assert!(acknowledged > 10, "{acknowledged}");
     assert_eq!(node.wait().code(), Some(1), "{}", node.log());

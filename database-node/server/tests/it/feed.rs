@@ -1,14 +1,14 @@
-//! The feed of changes.
+//! The change feed.
 
 use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::messages::Events;
+use crate::messages::EventStream;
 use crate::node::Node;
 
 #[test]
-fn tells_what_was_changed() {
+fn pages_and_long_polls_changes() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
     let first = node.put("/v1/default/c/a", "1").json();
@@ -45,12 +45,12 @@ fn tells_what_was_changed() {
 }
 
 #[test]
-fn goes_on_as_events() {
+fn streams_and_resumes_server_sent_events() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
     node.put("/v1/default/c/a", "1");
     let accept = "Accept: text/event-stream\r\n";
-    let mut events = Events::of(node.address, "/v1/default/_changes", accept);
+    let mut events = EventStream::open(node.address, "/v1/default/_changes", accept);
     let first = events.until(|line| line.starts_with("data: "));
     assert!(
         first.contains("event: changes") && first.contains("\"id\":\"a\""),
@@ -64,14 +64,14 @@ fn goes_on_as_events() {
     node.put("/v1/default/c/b", "1");
     assert!(events.event("changes").contains("\"id\":\"b\""));
     drop(events);
-    // As a browser goes on by itself.
+    // Resume as a browser's EventSource does.
     let resumed = format!("{accept}Last-Event-ID: {id}\r\n");
-    let mut events = Events::of(node.address, "/v1/default/_changes?from=oldest", &resumed);
+    let mut events = EventStream::open(node.address, "/v1/default/_changes?from=oldest", &resumed);
     assert!(events.event("changes").contains("\"id\":\"b\""));
 }
 
 #[test]
-fn names_what_is_wrong() {
+fn rejects_invalid_parameters() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
     let next = node.get("/v1/default/_changes").json()["next"]
@@ -88,18 +88,18 @@ fn names_what_is_wrong() {
         ("since=1", "query", "since"),
     ] {
         node.get(&format!("/v1/default/_changes?{query}"))
-            .wrong(field, value);
+            .invalid(field, value);
     }
     let accept = ("Accept", "text/event-stream");
     node.send("GET", "/v1/default/_changes?wait=1s", &[accept], "")
-        .wrong("wait", "1s");
+        .invalid("wait", "1s");
     node.send(
         "GET",
         "/v1/default/_changes",
         &[accept, ("Last-Event-ID", "x")],
         "",
     )
-    .wrong("Last-Event-ID", "x");
+    .invalid("Last-Event-ID", "x");
     node.put("/v1/other", "");
     node.get(&format!("/v1/other/_changes?after={next}"))
         .problem(422, "unfit-request");

@@ -34,7 +34,7 @@ fn raises_the_soft_limit() {
 }
 
 #[test]
-fn refuses_a_hopeless_limit_before_touching_the_data() {
+fn rejects_too_low_limit_before_touching_data() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let output = serve_under("-n 16", &data).output().unwrap();

@@ -3,11 +3,11 @@
 use serde_json::json;
 
 use crate::accounts::{api_key_with, start};
-use crate::node::{Answer, Node};
+use crate::node::{HttpResponse, Node};
 
 const COUNTER: &str = "/v1/default/_kv/n/k/_increment";
 
-fn send(node: &Node, key: &str, method: &str, path: &str, body: &str) -> Answer {
+fn send(node: &Node, key: &str, method: &str, path: &str, body: &str) -> HttpResponse {
     node.send(method, path, &[("Idempotency-Key", key)], body)
 }
 
@@ -74,7 +74,7 @@ fn a_key_with_a_different_request_is_refused() {
     assert_eq!(send(&node, "k", "PUT", "/v1/other/c/a", "1").status, 201);
 
     send(&node, &"k".repeat(256), "PUT", path, "1").problem(400, "invalid-value");
-    send(&node, "k", "POST", "/v1/default/_topics/t", "1").wrong("Idempotency-Key", "k");
+    send(&node, "k", "POST", "/v1/default/_topics/t", "1").invalid("Idempotency-Key", "k");
     let bindings = "/v1/default/_kv/pliantdb.idempotency-keys";
     node.get(bindings).problem(422, "unfit-request");
     node.put(&format!("{bindings}/k"), "1")

@@ -92,7 +92,7 @@ fn lists_in_order() {
 }
 
 #[test]
-fn names_what_is_wrong() {
+fn rejects_invalid_parameters() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
     for (query, field, value) in [
@@ -108,19 +108,19 @@ fn names_what_is_wrong() {
         ("lifetime=2", "query", "lifetime"),
     ] {
         node.put(&format!("/v1/default/_kv/n/k?{query}"), "1")
-            .wrong(field, value);
+            .invalid(field, value);
     }
-    node.put("/v1/default/_kv/_n/k", "1").wrong("namespace", "_n");
-    node.put("/v1/default/_kv/n/%00", "1").wrong("key", "\0");
+    node.put("/v1/default/_kv/_n/k", "1").invalid("namespace", "_n");
+    node.put("/v1/default/_kv/n/%00", "1").invalid("key", "\0");
     node.put("/v1/default/_kv/n/k", "x").problem(400, "invalid-json");
     node.put("/v1/nope/_kv/n/k", "1").problem(404, "unknown-database");
-    node.get("/v1/default/_kv/n?limit=0").wrong("limit", "0");
-    node.get("/v1/default/_kv/n?after=").wrong("after", "");
+    node.get("/v1/default/_kv/n?limit=0").invalid("limit", "0");
+    node.get("/v1/default/_kv/n?after=").invalid("after", "");
     let post = |path: &str, body: &str| node.send("POST", &format!("/v1/default/_kv/n/k/{path}"), &[], body);
-    post("_increment", "{\"by\": \"1\"}").wrong("by", "\"1\"");
-    post("_increment", "{\"to\": 1}").wrong("to", "to");
-    post("_expire", "{\"ttl\": 10}").wrong("ttl", "10");
-    post("_expire", "{\"ttl\": \"x\"}").wrong("ttl", "x");
+    post("_increment", "{\"by\": \"1\"}").invalid("by", "\"1\"");
+    post("_increment", "{\"to\": 1}").invalid("to", "to");
+    post("_expire", "{\"ttl\": 10}").invalid("ttl", "10");
+    post("_expire", "{\"ttl\": \"x\"}").invalid("ttl", "x");
     let get = node.send("PATCH", "/v1/default/_kv/n/k", &[], "");
     get.problem(405, "method-not-allowed");
     assert_eq!(get.header("allow"), "GET,HEAD,PUT,DELETE");

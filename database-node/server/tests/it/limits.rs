@@ -1,4 +1,4 @@
-//! What the doors for programs bound: how long snapshots live, how much is read at once, and what messages take of memory.
+//! QUIC and WebSocket limits: snapshot lifetime, read size and message memory.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -32,7 +32,7 @@ async fn open(url: &str) -> AsyncRemoteDatabase {
 }
 
 #[test]
-fn a_snapshot_lives_as_long_as_it_may() {
+fn snapshot_expires_after_its_lifetime() {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::start_with(&folder.path().join("data"), &["--snapshot-lifetime", "1s"]);
     for url in [node.quic_url(), node.websocket_url()] {
@@ -52,7 +52,7 @@ fn a_snapshot_lives_as_long_as_it_may() {
 }
 
 #[test]
-fn many_documents_are_read_up_to_a_size() {
+fn multi_get_has_a_size_limit() {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::start_with(&folder.path().join("data"), &["--max-body-size", "32Mi"]);
     runtime().block_on(async {
@@ -68,26 +68,29 @@ fn many_documents_are_read_up_to_a_size() {
             notes.overwrite(id, note(4)).await.unwrap();
         }
         let snapshot = database.snapshot().await.unwrap();
-        let at_once = snapshot.collection::<Note>();
-        for found in [notes.get_multiple(&ids).await, at_once.get_multiple(&ids).await] {
+        let snapshot_notes = snapshot.collection::<Note>();
+        for found in [
+            notes.get_multiple(&ids).await,
+            snapshot_notes.get_multiple(&ids).await,
+        ] {
             let error = found.unwrap_err().to_string();
             assert!(error.contains("ask for fewer at once"), "{error}");
         }
         for found in [
             notes.get_multiple(&ids[..3]).await,
-            at_once.get_multiple(&ids[..3]).await,
+            snapshot_notes.get_multiple(&ids[..3]).await,
         ] {
             assert_eq!(found.unwrap().len(), 3);
         }
-        // Pages and single documents have no such bound.
+        // The limit does not apply to pages or single documents.
         assert_eq!(notes.list().all().await.unwrap().len(), 5);
         notes.overwrite(&ids[0], note(20)).await.unwrap();
         assert!(notes.get(&ids[0]).await.unwrap().is_some());
     });
 }
 
-/// A server in this process whose large messages may take 8 MiB together, which is as much as the largest of them has.
-struct Small {
+/// An in-process server with an 8 MiB pool for large messages, which equals its maximum message size.
+struct SmallServer {
     http: SocketAddr,
     quic: SocketAddr,
     quic_url: String,
@@ -97,15 +100,15 @@ struct Small {
     serving: tokio::task::JoinHandle<Result<(), StorageError>>,
 }
 
-impl Small {
+impl SmallServer {
     async fn start(request_timeout: &str) -> Self {
         let data = tempfile::tempdir().unwrap();
-        let free = || Some("127.0.0.1:0".to_owned());
+        let any_port = || Some("127.0.0.1:0".to_owned());
         let inputs = Inputs {
             data: Some(data.path().to_owned()),
-            listen: free(),
-            quic_listen: free(),
-            admin_listen: free(),
+            listen: any_port(),
+            quic_listen: any_port(),
+            admin_listen: any_port(),
             max_body_size: Some("8Mi".parse().unwrap()),
             request_timeout: Some(request_timeout.to_owned()),
             ..Inputs::default()
@@ -129,10 +132,10 @@ impl Small {
     }
 
     async fn raw(&self) -> RawQuic {
-        RawQuic::welcomed(self.quic, self.data.path()).await
+        RawQuic::connect(self.quic, self.data.path()).await
     }
 
-    async fn end(self) {
+    async fn shutdown(self) {
         self.stop.send(()).unwrap();
         self.serving.await.unwrap().unwrap();
     }
@@ -145,42 +148,42 @@ fn mebibyte() -> Note {
 }
 
 #[test]
-fn a_large_message_takes_memory_for_what_it_is() {
+fn large_message_reserves_only_its_declared_size() {
     runtime().block_on(async {
-        let server = Small::start("30s").await;
+        let server = SmallServer::start("30s").await;
         let slow = server.raw().await;
-        let mut begun = Vec::new();
+        let mut stalled = Vec::new();
         for _ in 0..4 {
-            begun.push(slow.begin_large(100 << 10).await);
+            stalled.push(slow.begin_large(100 << 10).await);
         }
         let database = open(&server.quic_url).await;
         let writing = database.collection::<Note>().insert(mebibyte());
         let written = tokio::time::timeout(Duration::from_secs(10), writing).await;
-        assert!(written.expect("it does not wait for those who are slow").is_ok());
-        drop((begun, slow, database));
-        server.end().await;
+        assert!(written.expect("the write does not wait for slow senders").is_ok());
+        drop((stalled, slow, database));
+        server.shutdown().await;
     });
 }
 
 #[test]
-fn no_room_for_a_question_is_its_answer_and_not_the_end_of_the_connection() {
+fn exhausted_memory_returns_busy_and_keeps_connection() {
     runtime().block_on(async {
-        let server = Small::start("2s").await;
+        let server = SmallServer::start("2s").await;
         let database = open(&server.websocket_url).await;
         let snapshot = database.snapshot().await.unwrap();
-        // All the room for as long as one may be slow, and then all of it again.
+        // Two stalled senders each hold the whole pool in turn, until they time out.
         let (slow, slow_too) = (server.raw().await, server.raw().await);
-        let begun = (
+        let stalled = (
             slow.begin_large(8 << 20).await,
             slow_too.begin_large(8 << 20).await,
         );
         tokio::time::sleep(Duration::from_millis(500)).await;
         let written = database.collection::<Note>().insert(mebibyte()).await;
         assert!(matches!(written, Err(Error::Busy)), "{written:?}");
-        // It would have gone with its connection.
+        // The snapshot is still usable, so the connection stayed open.
         assert_eq!(snapshot.collection::<Note>().list().count().await, Ok(0));
-        drop((begun, slow, slow_too, snapshot, database));
-        server.end().await;
+        drop((stalled, slow, slow_too, snapshot, database));
+        server.shutdown().await;
     });
 }
 
@@ -192,7 +195,7 @@ fn a_request_does_not_wait_for_its_own_memory() {
     use crate::gzip::{gzip, request};
 
     runtime().block_on(async {
-        let server = Small::start("2s").await;
+        let server = SmallServer::start("2s").await;
         let line = "POST /v1/default/notes/_get";
         let ids = serde_json::to_vec(&(0..100).map(|id| id.to_string()).collect::<Vec<_>>()).unwrap();
         let chunked = format!(
@@ -206,6 +209,6 @@ fn a_request_does_not_wait_for_its_own_memory() {
             stream.read_to_string(&mut response).await.unwrap();
             assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
         }
-        server.end().await;
+        server.shutdown().await;
     });
 }

@@ -1,4 +1,4 @@
-//! Listings, page by page.
+//! Paginated document listings.
 
 use crate::node::Node;
 
@@ -11,7 +11,7 @@ fn ids(page: &serde_json::Value) -> Vec<String> {
 }
 
 #[test]
-fn goes_through_a_collection_in_order() {
+fn paginates_in_id_order() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
     assert_eq!(node.get("/v1/default/empty").body, "{\"documents\":[]}");
@@ -58,7 +58,7 @@ fn goes_through_a_collection_in_order() {
 }
 
 #[test]
-fn bounds_its_answers() {
+fn limits_page_bytes() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
     let body = format!("\"{}\"", "x".repeat(1 << 20));
@@ -70,7 +70,7 @@ fn bounds_its_answers() {
 }
 
 #[test]
-fn refuses_impossible_parameters() {
+fn rejects_invalid_parameters() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
     for (query, field, value) in [

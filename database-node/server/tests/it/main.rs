@@ -1,4 +1,4 @@
-//! Tests of the real `pliant-node`, each with processes of its own on free ports.
+//! Tests of the real `pliant-node` binary. Each test starts its own processes on free ports.
 
 #![allow(clippy::expect_used, clippy::panic, clippy::unwrap_used, reason = "tests")]
 
@@ -12,7 +12,6 @@ mod cluster;
 mod compatibility;
 mod databases;
 mod documents;
-mod doors;
 mod dual_stack;
 mod durability;
 mod feed;
@@ -29,11 +28,12 @@ mod openapi;
 mod operations;
 mod patch;
 mod permissions;
+mod protocols;
 mod raw_quic;
 mod readme;
-mod served;
 mod shutdown;
 mod startup;
+mod test_server;
 mod traces;
 mod transactions;
 mod views;

@@ -1,4 +1,4 @@
-//! Encryption, backups, dumps and checks, as they are used from the command line.
+//! Encryption, backups, dumps and integrity checks from the command line.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -8,7 +8,7 @@ use std::process::Output;
 use crate::node::{Node, command, run};
 
 /// Runs a command that must succeed, and returns what it printed.
-fn done(arguments: &[&str]) -> String {
+fn run_ok(arguments: &[&str]) -> String {
     let output = run(arguments);
     assert!(output.status.success(), "{arguments:?}: {}", text(&output.stderr));
     assert_eq!(text(&output.stderr), "");
@@ -16,7 +16,7 @@ fn done(arguments: &[&str]) -> String {
 }
 
 /// Runs a command that must fail with one line and exit code 1.
-fn refused(arguments: &[&str]) -> String {
+fn run_failing(arguments: &[&str]) -> String {
     one_line(&run(arguments))
 }
 
@@ -52,16 +52,16 @@ fn files(path: &Path) -> Vec<PathBuf> {
     all.collect()
 }
 
-fn holds(path: &Path, text: &str) -> bool {
-    let holds = |file: PathBuf| {
+fn contains(path: &Path, text: &str) -> bool {
+    let contains = |file: PathBuf| {
         let bytes = fs::read(file).unwrap();
         bytes.windows(text.len()).any(|window| window == text.as_bytes())
     };
-    files(path).into_iter().any(holds)
+    files(path).into_iter().any(contains)
 }
 
 #[test]
-fn an_encrypted_node_from_backup_to_dump() {
+fn encrypted_backup_restore_rotate_and_dump() {
     let root = tempfile::tempdir().unwrap();
     let path = |name: &str| root.path().join(name).to_str().unwrap().to_owned();
     let (data, backups, restored) = (path("data"), path("backups"), path("restored"));
@@ -73,7 +73,7 @@ fn an_encrypted_node_from_backup_to_dump() {
     let node = Node::start_with(Path::new(&data), &["--master-key-file", &key]);
     let document = "/v1/default/people/ada";
     assert_eq!(node.put(document, r#"{"engine": "analytical"}"#).status, 201);
-    let error = refused(&[
+    let error = run_failing(&[
         "backup",
         "--data",
         &data,
@@ -84,15 +84,15 @@ fn an_encrypted_node_from_backup_to_dump() {
     ]);
     assert!(error.contains("in use"), "{error}");
     stop(node);
-    assert!(!holds(Path::new(&data), "analytical"));
+    assert!(!contains(Path::new(&data), "analytical"));
 
-    // Every way to give a wrong key, or none.
-    let error = refused(&["dump", "--data", &data]);
+    // A missing, wrong, ambiguous or world-readable key is rejected.
+    let error = run_failing(&["dump", "--data", &data]);
     assert!(
         error.contains("is encrypted") && error.contains("local-"),
         "{error}"
     );
-    let error = refused(&["check-data", "--data", &data, "--master-key-file", &other]);
+    let error = run_failing(&["check-data", "--data", &data, "--master-key-file", &other]);
     assert!(error.contains("was given"), "{error}");
     let both = command()
         .args(["check-data", "--data", &data, "--master-key-file", &key])
@@ -105,7 +105,7 @@ fn an_encrypted_node_from_backup_to_dump() {
         "{error}"
     );
     fs::set_permissions(&other, fs::Permissions::from_mode(0o644)).unwrap();
-    let error = refused(&["check-data", "--data", &data, "--master-key-file", &other]);
+    let error = run_failing(&["check-data", "--data", &data, "--master-key-file", &other]);
     assert!(
         error.contains("mode 644") && error.contains("chmod 400"),
         "{error}"
@@ -123,7 +123,7 @@ fn an_encrypted_node_from_backup_to_dump() {
         "{found}"
     );
 
-    let made = done(&[
+    let backed_up = run_ok(&[
         "backup",
         "--data",
         &data,
@@ -132,8 +132,8 @@ fn an_encrypted_node_from_backup_to_dump() {
         "--master-key-file",
         &key,
     ]);
-    assert!(made.starts_with("backup 20"), "{made}");
-    let again = done(&[
+    assert!(backed_up.starts_with("backup 20"), "{backed_up}");
+    let again = run_ok(&[
         "backup",
         "--data",
         &data,
@@ -143,20 +143,20 @@ fn an_encrypted_node_from_backup_to_dump() {
         &key,
     ]);
     assert!(again.contains("of which"), "{again}");
-    let name = made.split([' ', ':']).nth(1).unwrap();
-    assert!(!holds(Path::new(&backups), "analytical"));
-    let verified = done(&["restore", "--from", &backups, "--verify"]);
+    let name = backed_up.split([' ', ':']).nth(1).unwrap();
+    assert!(!contains(Path::new(&backups), "analytical"));
+    let verified = run_ok(&["restore", "--from", &backups, "--verify"]);
     assert!(verified.contains("is whole"), "{verified}");
-    let done_restoring = done(&[
+    let restore_output = run_ok(&[
         "restore", "--from", &backups, "--backup", name, "--data", &restored,
     ]);
     assert!(
-        done_restoring.contains(name) && done_restoring.contains("master key local-"),
-        "{done_restoring}"
+        restore_output.contains(name) && restore_output.contains("master key local-"),
+        "{restore_output}"
     );
-    let error = refused(&["restore", "--from", &backups, "--data", &restored]);
+    let error = run_failing(&["restore", "--from", &backups, "--data", &restored]);
     assert!(error.contains("not empty"), "{error}");
-    let error = refused(&[
+    let error = run_failing(&[
         "restore",
         "--from",
         &backups,
@@ -175,19 +175,19 @@ fn an_encrypted_node_from_backup_to_dump() {
         "--master-key-file",
         &key,
     ];
-    done(&[&rotate[..], &["--new-master-key-file", &other]].concat());
+    run_ok(&[&rotate[..], &["--new-master-key-file", &other]].concat());
     let node = Node::start_with(Path::new(&restored), &["--master-key-file", &other]);
     assert_eq!(node.get(document).body, r#"{"engine": "analytical"}"#);
     stop(node);
 
-    // To a directory that is not encrypted.
+    // Dump and load into an unencrypted directory.
     let (dump, plain) = (path("dump.jsonl"), path("plain"));
     let dumping = ["dump", "--data", &restored, "--master-key-file", &other];
-    done(&[&dumping[..], &["--to", &dump]].concat());
-    assert_eq!(fs::read_to_string(&dump).unwrap(), done(&dumping));
-    let error = refused(&[&dumping[..], &["--to", &dump]].concat());
+    run_ok(&[&dumping[..], &["--to", &dump]].concat());
+    assert_eq!(fs::read_to_string(&dump).unwrap(), run_ok(&dumping));
+    let error = run_failing(&[&dumping[..], &["--to", &dump]].concat());
     assert!(error.contains("cannot create"), "{error}");
-    let loaded = done(&["load", "--data", &plain, "--from", &dump]);
+    let loaded = run_ok(&["load", "--data", &plain, "--from", &dump]);
     assert!(loaded.contains("1 databases with 1 documents"), "{loaded}");
     let node = Node::start(Path::new(&plain));
     assert_eq!(node.get(document).body, r#"{"engine": "analytical"}"#);
@@ -195,7 +195,7 @@ fn an_encrypted_node_from_backup_to_dump() {
 }
 
 #[test]
-fn damage_is_reported_and_nothing_is_made_by_mistake() {
+fn reports_corruption_and_failed_commands_create_nothing() {
     let root = tempfile::tempdir().unwrap();
     let path = |name: &str| root.path().join(name).to_str().unwrap().to_owned();
     let (data, missing) = (path("data"), path("missing"));
@@ -204,19 +204,19 @@ fn damage_is_reported_and_nothing_is_made_by_mistake() {
         &["check-data", "--data", &missing],
         &["backup", "--data", &missing, "--to", &path("backups")],
     ] {
-        let error = refused(arguments);
+        let error = run_failing(arguments);
         assert!(error.contains(&missing), "{error}");
         assert!(!Path::new(&missing).exists());
     }
     let dump = path("dump");
     fs::write(&dump, "{\"pliantdbDump\":1}\n{\"database\":\"default\"}\n").unwrap();
-    let error = refused(&["load", "--data", &missing, "--from", &dump]);
+    let error = run_failing(&["load", "--data", &missing, "--from", &dump]);
     assert!(error.contains("line 2"), "{error}");
     assert!(
         !Path::new(&missing).exists(),
-        "a dump is checked before anything is made"
+        "the dump is validated before the directory is created"
     );
-    let error = refused(&["backup", "--data", &data, "--to", "ftp://elsewhere/x"]);
+    let error = run_failing(&["backup", "--data", &data, "--to", "ftp://elsewhere/x"]);
     assert!(error.contains("ftp://elsewhere/x"), "{error}");
 
     let node = Node::start(Path::new(&data));

@@ -1,4 +1,4 @@
-//! Messages, by server-sent events.
+//! Publish/subscribe over server-sent events.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -8,12 +8,12 @@ use serde_json::json;
 
 use crate::node::Node;
 
-/// An answer that goes on.
-pub(crate) struct Events(BufReader<TcpStream>);
+/// A server-sent event stream.
+pub(crate) struct EventStream(BufReader<TcpStream>);
 
-impl Events {
-    /// Asks for it, and reads its head.
-    pub(crate) fn of(address: SocketAddr, path: &str, headers: &str) -> Self {
+impl EventStream {
+    /// Sends the request and reads the response headers.
+    pub(crate) fn open(address: SocketAddr, path: &str, headers: &str) -> Self {
         let mut stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
         write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n").unwrap();
@@ -24,12 +24,15 @@ impl Events {
         events
     }
 
-    /// The lines up to one, which is the last.
+    /// Reads up to and including the first line that matches.
     pub(crate) fn until(&mut self, is_last: impl Fn(&str) -> bool) -> String {
         let mut text = String::new();
         loop {
             let mut line = String::new();
-            assert!(self.0.read_line(&mut line).unwrap() > 0, "it ended: {text}");
+            assert!(
+                self.0.read_line(&mut line).unwrap() > 0,
+                "the stream ended: {text}"
+            );
             text.push_str(&line);
             if is_last(&line) {
                 return text;
@@ -37,13 +40,12 @@ impl Events {
         }
     }
 
-    /// The next event with that name, to its data.
+    /// Skips to the next event with this name and returns its first data line.
     pub(crate) fn event(&mut self, name: &str) -> String {
         self.until(|line| line.trim() == format!("event: {name}"));
         self.until(|line| line.starts_with("data: "))
     }
 
-    /// Reads to the end.
     pub(crate) fn rest(mut self) -> String {
         let mut rest = String::new();
         let _ = std::io::Read::read_to_string(&mut self.0, &mut rest);
@@ -52,18 +54,18 @@ impl Events {
 }
 
 fn publish(node: &Node, topic: &str, payload: &str) -> u64 {
-    let answer = node.send("POST", &format!("/v1/default/_topics/{topic}"), &[], payload);
-    assert_eq!(answer.status, 200, "{}", answer.body);
-    answer.json()["receivers"].as_u64().unwrap()
+    let response = node.send("POST", &format!("/v1/default/_topics/{topic}"), &[], payload);
+    assert_eq!(response.status, 200, "{}", response.body);
+    response.json()["receivers"].as_u64().unwrap()
 }
 
 #[test]
-fn reach_who_listens() {
+fn delivers_to_matching_subscribers() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
     assert_eq!(publish(&node, "orders.created", "1"), 0);
-    let mut orders = Events::of(node.address, "/v1/default/_subscribe?topic=orders.*", "");
-    let mut all = Events::of(
+    let mut orders = EventStream::open(node.address, "/v1/default/_subscribe?topic=orders.*", "");
+    let mut all = EventStream::open(
         node.address,
         "/v1/default/_subscribe?topic=users.**&topic=orders.created",
         "",
@@ -86,23 +88,27 @@ fn reach_who_listens() {
     drop(orders);
     let start = Instant::now();
     while publish(&node, "orders.created", "2") != 1 {
-        assert!(start.elapsed() < Duration::from_secs(10), "it is still counted");
+        assert!(
+            start.elapsed() < Duration::from_secs(10),
+            "the disconnected subscriber is still counted"
+        );
         std::thread::sleep(Duration::from_millis(10));
     }
     node.put("/v1/other", "");
-    let mut other = Events::of(node.address, "/v1/other/_subscribe?topic=**", "");
+    let mut other = EventStream::open(node.address, "/v1/other/_subscribe?topic=**", "");
     node.send("DELETE", "/v1/other", &[], "");
     assert!(other.event("end").contains("the database is closed"));
     other.rest();
 }
 
 #[test]
-fn tell_a_slow_listener_what_it_missed() {
+fn slow_subscriber_gets_lagged_event() {
     let data = tempfile::tempdir().unwrap();
-    // Who reads nothing for that long is not slow but gone, and publishing may take more than the usual 30 s.
+    // A subscriber that reads nothing for the request timeout is disconnected, and publishing may exceed the default 30
+    // s.
     let node = Node::start_with(data.path(), &["--request-timeout", "10m"]);
-    let mut slow = Events::of(node.address, "/v1/default/_subscribe?topic=t", "");
-    // More than the sockets between take.
+    let mut slow = EventStream::open(node.address, "/v1/default/_subscribe?topic=t", "");
+    // More than the socket buffers hold.
     let large = format!("\"{}\"", "x".repeat(64 << 10));
     for _ in 0..1400 {
         publish(&node, "t", &large);
@@ -117,11 +123,11 @@ fn tell_a_slow_listener_what_it_missed() {
 }
 
 #[test]
-fn do_not_hold_up_the_end() {
+fn streams_do_not_delay_shutdown() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Node::start(data.path());
-    let mut messages = Events::of(node.address, "/v1/default/_subscribe?topic=**", "");
-    let mut changes = Events::of(
+    let mut messages = EventStream::open(node.address, "/v1/default/_subscribe?topic=**", "");
+    let mut changes = EventStream::open(
         node.address,
         "/v1/default/_changes",
         "Accept: text/event-stream\r\n",
@@ -135,24 +141,24 @@ fn do_not_hold_up_the_end() {
 }
 
 #[test]
-fn name_what_is_wrong() {
+fn rejects_invalid_topics() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
     for topic in ["a..b", "a.*", "a%20b"] {
         let value = topic.replace("%20", " ");
         node.send("POST", &format!("/v1/default/_topics/{topic}"), &[], "1")
-            .wrong("topic", &value);
+            .invalid("topic", &value);
     }
     node.send("POST", "/v1/default/_topics/t", &[], "x")
         .problem(400, "invalid-json");
-    node.get("/v1/default/_subscribe").wrong("topic", "0 of them");
+    node.get("/v1/default/_subscribe").invalid("topic", "0 of them");
     let many = vec!["topic=a"; 101].join("&");
     node.get(&format!("/v1/default/_subscribe?{many}"))
-        .wrong("topic", "101 of them");
+        .invalid("topic", "101 of them");
     node.get("/v1/default/_subscribe?topic=a&topic=**.a")
-        .wrong("topic", "**.a");
+        .invalid("topic", "**.a");
     node.get("/v1/default/_subscribe?topics=a")
-        .wrong("query", "topics");
+        .invalid("query", "topics");
     node.get("/v1/nope/_subscribe?topic=a")
         .problem(404, "unknown-database");
     let wrong = node.get("/v1/default/_topics/t");

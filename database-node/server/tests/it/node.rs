@@ -13,10 +13,10 @@ use nix::unistd::Pid;
 use pliantdb_conformance::ports::lasting_address;
 use serde_json::Value;
 
-/// How long anything may take before a test fails.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// The timeout of every wait in these tests.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The command with nothing from this process's environment.
+/// A `pliant-node` command with an empty environment.
 pub(crate) fn command() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_pliant-node"));
     command.env_clear().stdin(Stdio::null());
@@ -38,7 +38,7 @@ pub(crate) fn serve(data: &Path, arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs a command that is expected to end by itself.
+/// Runs a command to completion.
 pub(crate) fn run(arguments: &[&str]) -> Output {
     command().args(arguments).output().unwrap()
 }
@@ -51,15 +51,15 @@ pub(crate) struct Node {
     pub(crate) admin: SocketAddr,
     pub(crate) quic: SocketAddr,
     pub(crate) fingerprint: String,
-    /// The token that its admin port is shown.
+    /// The bearer token for admin requests.
     pub(crate) token: Option<&'static str>,
     agent: ureq::Agent,
 }
 
-/// A thread that stands still until this is dropped.
-struct Held(Pid);
+/// A thread that is suspended with ptrace until this is dropped.
+struct SuspendedThread(Pid);
 
-impl Drop for Held {
+impl Drop for SuspendedThread {
     fn drop(&mut self) {
         let _ = ptrace::detach(self.0, None);
     }
@@ -78,20 +78,19 @@ impl Node {
         Self::start_with(data, &[])
     }
 
-    /// The same, with more arguments.
     pub(crate) fn start_with(data: &Path, arguments: &[&str]) -> Self {
         Self::spawn(serve(data, arguments))
     }
 
-    /// Waits until a prepared command, which must log JSON, listens.
+    /// Spawns `command`, which must log JSON, and waits until it accepts clients.
     pub(crate) fn spawn(command: Command) -> Self {
-        let mut node = Self::begin(command);
-        node.listen();
+        let mut node = Self::launch(command);
+        node.wait_for_listeners();
         node
     }
 
-    /// Waits until the admin port of a prepared command answers, which must log JSON.
-    pub(crate) fn begin(mut command: Command) -> Self {
+    /// Spawns `command`, which must log JSON, and waits only for the admin listener.
+    pub(crate) fn launch(mut command: Command) -> Self {
         let mut child = command
             .stderr(Stdio::piped())
             .stdout(Stdio::null())
@@ -99,10 +98,10 @@ impl Node {
             .unwrap();
         let stderr = child.stderr.take().unwrap();
         let log = Arc::new(Mutex::new(String::new()));
-        follow(stderr, Arc::clone(&log));
+        collect_log(stderr, Arc::clone(&log));
         let unknown = SocketAddr::from(([0, 0, 0, 0], 0));
         let agent = agent();
-        // From here on the process is ended if anything fails.
+        // From here on, `Drop` kills the process if anything panics.
         let mut node = Self {
             child,
             log,
@@ -113,24 +112,24 @@ impl Node {
             token: None,
             agent,
         };
-        let starting = node.hear("starting");
+        let starting = node.wait_for_message("starting");
         node.admin = starting["admin_address"].as_str().unwrap().parse().unwrap();
         node
     }
 
-    /// Waits until it listens to clients.
-    pub(crate) fn listen(&mut self) {
-        let listening = self.hear("listening");
+    /// Waits until the client listeners are up, and records their addresses.
+    pub(crate) fn wait_for_listeners(&mut self) {
+        let listening = self.wait_for_message("listening");
         self.address = listening["address"].as_str().unwrap().parse().unwrap();
         self.quic = listening["quic_address"].as_str().unwrap().parse().unwrap();
         self.fingerprint = listening["fingerprint"].as_str().unwrap().to_owned();
     }
 
-    /// Waits for a line of the log with this message.
-    fn hear(&mut self, message: &str) -> Value {
+    /// Waits for a log line with exactly this message, and returns it.
+    fn wait_for_message(&mut self, message: &str) -> Value {
         let start = Instant::now();
         loop {
-            let has_ended = self.child.try_wait().unwrap().is_some();
+            let has_exited = self.child.try_wait().unwrap().is_some();
             let log = self.log();
             let mut lines = log
                 .lines()
@@ -139,7 +138,7 @@ impl Node {
                 return line;
             }
             assert!(
-                !has_ended && start.elapsed() < PATIENCE,
+                !has_exited && start.elapsed() < TIMEOUT,
                 "not logged: {message}: {log}"
             );
             std::thread::sleep(Duration::from_millis(5));
@@ -155,11 +154,11 @@ impl Node {
         self.log.lock().unwrap().clone()
     }
 
-    /// Waits until the log says so.
+    /// Waits until the log contains `text`.
     pub(crate) fn wait_for_log(&self, text: &str) {
         let start = Instant::now();
         while !self.log().contains(text) {
-            assert!(start.elapsed() < PATIENCE, "not logged: {text}: {}", self.log());
+            assert!(start.elapsed() < TIMEOUT, "not logged: {text}: {}", self.log());
             std::thread::sleep(Duration::from_millis(5));
         }
     }
@@ -169,19 +168,19 @@ impl Node {
         rustix::process::kill_process(id, signal).unwrap();
     }
 
-    /// Does something while a thread of it stands still; the others go on.
-    pub(crate) fn without_thread<T>(&self, name: &str, run: impl FnOnce() -> T) -> T {
+    /// Calls `run` while the node's thread `name` is suspended. Its other threads keep running.
+    pub(crate) fn with_thread_suspended<T>(&self, name: &str, run: impl FnOnce() -> T) -> T {
         let threads = std::fs::read_dir(format!("/proc/{}/task", self.child.id())).unwrap();
         let mut threads = threads.map(|thread| thread.unwrap().path());
         let thread = threads.find(|thread| {
-            let called = std::fs::read_to_string(thread.join("comm"));
-            called.is_ok_and(|called| called.trim() == name)
+            let comm = std::fs::read_to_string(thread.join("comm"));
+            comm.is_ok_and(|comm| comm.trim() == name)
         });
         let id = thread.as_ref().unwrap().file_name().unwrap().to_str().unwrap();
         let id = Pid::from_raw(id.parse().unwrap());
         ptrace::attach(id).unwrap();
-        // Also when what is done fails: nobody could end a process of which a thread is held.
-        let _held = Held(id);
+        // Detach even if `run` panics: a process with a traced thread cannot be reaped.
+        let _suspended = SuspendedThread(id);
         waitpid(id, Some(WaitPidFlag::__WALL)).unwrap();
         run()
     }
@@ -190,42 +189,45 @@ impl Node {
         self.signal(rustix::process::Signal::TERM);
     }
 
-    /// Ends it as a crash would.
+    /// Sends SIGKILL and waits for the exit.
     pub(crate) fn kill(&mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
     }
 
-    /// Ends it as it should end.
+    /// Shuts the node down gracefully and waits for the exit.
     pub(crate) fn stop(&mut self) {
         self.terminate();
         self.wait();
     }
 
-    /// Its address for QUIC clients.
     pub(crate) fn quic_url(&self) -> String {
         format!("pliant://{}?fingerprint={}", self.quic, self.fingerprint)
     }
 
-    /// Its address for WebSocket clients.
     pub(crate) fn websocket_url(&self) -> String {
         format!("ws://{}", self.address)
     }
 
-    /// Waits for its end.
     pub(crate) fn wait(&mut self) -> ExitStatus {
         let start = Instant::now();
-        while start.elapsed() < PATIENCE {
+        while start.elapsed() < TIMEOUT {
             if let Some(status) = self.child.try_wait().unwrap() {
                 return status;
             }
             std::thread::sleep(Duration::from_millis(5));
         }
-        panic!("it does not end: {}", self.log());
+        panic!("the node did not exit: {}", self.log());
     }
 
-    /// Sends a request to the client port, and `panic`s when there is no answer.
-    pub(crate) fn send(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Answer {
+    /// Sends a request to the client listener. Panics if there is no response.
+    pub(crate) fn send(
+        &self,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: &str,
+    ) -> HttpResponse {
         self.try_send(method, path, headers, body)
             .unwrap_or_else(|error| panic!("{method} {path}: {error}"))
     }
@@ -236,19 +238,19 @@ impl Node {
         path: &str,
         headers: &[(&str, &str)],
         body: &str,
-    ) -> Result<Answer, ureq::Error> {
-        self.to(self.address, method, path, headers, body)
+    ) -> Result<HttpResponse, ureq::Error> {
+        self.send_to(self.address, method, path, headers, body)
     }
 
-    pub(crate) fn get(&self, path: &str) -> Answer {
+    pub(crate) fn get(&self, path: &str) -> HttpResponse {
         self.send("GET", path, &[], "")
     }
 
-    pub(crate) fn put(&self, path: &str, body: &str) -> Answer {
+    pub(crate) fn put(&self, path: &str, body: &str) -> HttpResponse {
         self.send("PUT", path, &[], body)
     }
 
-    /// Waits until a line is among the metrics.
+    /// Waits until the metrics contain this exact line.
     pub(crate) fn wait_for_metric(&self, line: &str) {
         let start = Instant::now();
         loop {
@@ -256,79 +258,74 @@ impl Node {
             if metrics.lines().any(|found| found == line) {
                 return;
             }
-            assert!(start.elapsed() < PATIENCE, "{line} is not among {metrics}");
+            assert!(start.elapsed() < TIMEOUT, "{line} is not among {metrics}");
             std::thread::sleep(Duration::from_millis(100));
         }
     }
 
-    /// Reads from the admin port.
-    pub(crate) fn admin_get(&self, path: &str, headers: &[(&str, &str)]) -> Answer {
+    pub(crate) fn admin_get(&self, path: &str, headers: &[(&str, &str)]) -> HttpResponse {
         self.admin_send("GET", path, headers, "")
     }
 
-    /// Waits until it is ready.
     pub(crate) fn wait_until_ready(&self) {
         let start = Instant::now();
         while self.admin_get("/readyz", &[]).status != 200 {
-            assert!(start.elapsed() < PATIENCE, "it is not ready: {}", self.log());
+            assert!(start.elapsed() < TIMEOUT, "the node is not ready: {}", self.log());
             std::thread::sleep(Duration::from_millis(20));
         }
     }
 
-    /// Sends a request to the admin port.
     pub(crate) fn admin_send(
         &self,
         method: &str,
         path: &str,
         headers: &[(&str, &str)],
         body: &str,
-    ) -> Answer {
+    ) -> HttpResponse {
         let bearer = self.token.map(|token| format!("Bearer {token}"));
         let bearer = bearer.iter().map(|bearer| ("Authorization", bearer.as_str()));
         let headers: Vec<_> = headers.iter().copied().chain(bearer).collect();
-        self.to(self.admin, method, path, &headers, body).unwrap()
+        self.send_to(self.admin, method, path, &headers, body).unwrap()
     }
 
-    fn to(
+    fn send_to(
         &self,
         address: SocketAddr,
         method: &str,
         path: &str,
         headers: &[(&str, &str)],
         body: &str,
-    ) -> Result<Answer, ureq::Error> {
-        ask(&self.agent, address, method, path, headers, body)
+    ) -> Result<HttpResponse, ureq::Error> {
+        http_request(&self.agent, address, method, path, headers, body)
     }
 
-    /// Sends bytes as they are, and reads until the node closes the connection.
+    /// Sends raw bytes and reads until the node closes the connection.
     pub(crate) fn raw(&self, bytes: &[u8]) -> String {
         let mut stream = TcpStream::connect(self.address).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         stream.write_all(bytes).unwrap();
-        let mut answer = Vec::new();
-        let _ = stream.read_to_end(&mut answer);
-        String::from_utf8_lossy(&answer).into_owned()
+        let mut response = Vec::new();
+        let _ = stream.read_to_end(&mut response);
+        String::from_utf8_lossy(&response).into_owned()
     }
 }
 
-/// What sends requests.
 pub(crate) fn agent() -> ureq::Agent {
     ureq::Agent::config_builder()
         .http_status_as_error(false)
-        .timeout_global(Some(PATIENCE))
+        .timeout_global(Some(TIMEOUT))
         .build()
         .new_agent()
 }
 
-/// Sends a request.
-pub(crate) fn ask(
+pub(crate) fn http_request(
     agent: &ureq::Agent,
     mut address: SocketAddr,
     method: &str,
     path: &str,
     headers: &[(&str, &str)],
     body: &str,
-) -> Result<Answer, ureq::Error> {
+) -> Result<HttpResponse, ureq::Error> {
     if address.ip().is_unspecified() {
         address.set_ip([127, 0, 0, 1].into());
     }
@@ -347,15 +344,14 @@ pub(crate) fn ask(
         .with_config()
         .limit(64 << 20)
         .read_to_string()?;
-    Ok(Answer {
+    Ok(HttpResponse {
         status: response.status().as_u16(),
         headers: response.headers().clone(),
         body,
     })
 }
 
-/// Collects the log.
-fn follow(stderr: impl Read + Send + 'static, log: Arc<Mutex<String>>) {
+fn collect_log(stderr: impl Read + Send + 'static, log: Arc<Mutex<String>>) {
     std::thread::spawn(move || {
         for line in BufReader::new(stderr).lines() {
             let Ok(line) = line else { return };
@@ -366,15 +362,14 @@ fn follow(stderr: impl Read + Send + 'static, log: Arc<Mutex<String>>) {
     });
 }
 
-/// What came back.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct HttpResponse {
     pub(crate) status: u16,
     headers: ureq::http::HeaderMap,
     pub(crate) body: String,
 }
 
-impl Answer {
+impl HttpResponse {
     pub(crate) fn header(&self, name: &str) -> &str {
         self.headers.get(name).map_or("", |value| value.to_str().unwrap())
     }
@@ -383,8 +378,8 @@ impl Answer {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {}", self.body))
     }
 
-    /// Checks that it is a problem with this field and value.
-    pub(crate) fn wrong(&self, field: &str, value: &str) {
+    /// Asserts an `invalid-value` problem with this field and value.
+    pub(crate) fn invalid(&self, field: &str, value: &str) {
         let problem = self.problem(400, "invalid-value");
         assert_eq!(
             (problem["field"].as_str(), problem["value"].as_str()),
@@ -393,7 +388,7 @@ impl Answer {
         );
     }
 
-    /// Checks that it is a problem of this kind, and returns it.
+    /// Asserts a problem document of this status and type, and returns it.
     pub(crate) fn problem(&self, status: u16, name: &str) -> Value {
         assert_eq!(self.status, status, "{}", self.body);
         assert_eq!(self.header("content-type"), "application/problem+json");

@@ -4,21 +4,21 @@ use std::collections::BTreeSet;
 
 use crate::node::Node;
 
-/// Every operation that it tells of is there, and what it does not tell of is not.
+/// Every documented operation exists, and every other method on a documented path returns 405.
 #[test]
-fn tells_of_what_there_is() {
+fn document_matches_routes() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
-    let answer = node.get("/openapi.json");
+    let response = node.get("/openapi.json");
     assert_eq!(
-        (answer.status, answer.header("content-type")),
+        (response.status, response.header("content-type")),
         (200, "application/json")
     );
-    let document = answer.json();
+    let document = response.json();
     assert_eq!(document["openapi"], "3.1.0");
     for (path, item) in document["paths"].as_object().unwrap() {
-        let told: BTreeSet<_> = item.as_object().unwrap().keys().map(String::as_str).collect();
-        // Names with which nothing is done.
+        let documented: BTreeSet<_> = item.as_object().unwrap().keys().map(String::as_str).collect();
+        // Names that do not exist, so the requests have no effect.
         let path = path
             .replace("{db}", "nowhere")
             .replace("{collection}", "c")
@@ -34,18 +34,23 @@ fn tells_of_what_there_is() {
         let mut allowed: BTreeSet<_> = allowed.split(',').collect();
         assert_eq!(allowed.remove("head"), allowed.contains("get"), "{path}");
         allowed.insert("parameters");
-        assert_eq!(told, allowed, "{path}");
+        assert_eq!(documented, allowed, "{path}");
         for method in ["GET", "PUT", "POST", "PATCH", "DELETE"] {
-            let is_told = told.contains(method.to_lowercase().as_str());
-            // Creating it is the one thing that can be done with a database that is nowhere.
+            let is_documented = documented.contains(method.to_lowercase().as_str());
+            // Skip the one request that would succeed, by creating the database.
             if path == "/v1/nowhere" && method == "PUT" {
                 continue;
             }
-            let answer = node.send(method, &path, &[], "");
-            assert_eq!(answer.status != 405, is_told, "{method} {path}: {}", answer.body);
-            if is_told {
+            let response = node.send(method, &path, &[], "");
+            assert_eq!(
+                response.status != 405,
+                is_documented,
+                "{method} {path}: {}",
+                response.body
+            );
+            if is_documented {
                 let responses = &item[method.to_lowercase().as_str()]["responses"];
-                let status = answer.status.to_string();
+                let status = response.status.to_string();
                 assert!(responses.get(&status).is_some(), "{method} {path} {status}");
             }
         }

@@ -1,4 +1,4 @@
-//! What an operator sees: probes, metrics, the log, a full disk.
+//! Observability: probes, metrics, logs, and behaviour on a full disk.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -33,13 +33,13 @@ fn metrics_count_what_happened() {
     });
     node.get("/nothing/here");
     node.send("OPTIONS", "/v1/default/c/x", &[], "");
-    let answer = node.admin_get("/metrics", &[]);
+    let response = node.admin_get("/metrics", &[]);
     assert!(
-        answer
+        response
             .header("content-type")
             .starts_with("application/openmetrics-text")
     );
-    let metrics = answer.body;
+    let metrics = response.body;
     assert!(metrics.ends_with("# EOF\n"));
     let document = "route=\"/v1/{db}/{collection}/{id}\"";
     let of = |series: &str| value(&metrics, series);
@@ -65,10 +65,10 @@ fn metrics_count_what_happened() {
         of("pliantdb_http_requests_total{route=\"unmatched\",method=\"GET\",status=\"404\"}"),
         1.0
     );
-    assert_eq!(of("pliantdb_http_requests_in_flight"), 1.0, "this one");
+    assert_eq!(of("pliantdb_http_requests_in_flight"), 1.0, "the scrape itself");
     assert_eq!(of("pliantdb_documents_written_total"), 200.0);
-    // 200 writes and the creation of the database `default`; how many share a commit, and so a sync, is up to the
-    // scheduler. That those which wait do is tested on the storage.
+    // 200 writes plus the creation of the database `default`. Scheduling decides how many share a commit and its sync.
+    // The storage tests cover group commit.
     assert_eq!(of("pliantdb_commit_batch_size_sum"), 201.0);
     assert!((1.0..=201.0).contains(&of("pliantdb_commit_batch_size_count")));
     assert_eq!(
@@ -79,12 +79,14 @@ fn metrics_count_what_happened() {
     assert!(of("pliantdb_process_resident_memory_bytes") > 1e6);
     assert!(of("pliantdb_uptime_seconds") > 0.0);
     assert!(metrics.contains("pliantdb_build_info{version="));
-    assert!(node.get("/metrics").status == 404, "not on the clients' port");
+    assert!(
+        node.get("/metrics").status == 404,
+        "the client listener has no metrics"
+    );
 }
 
-/// What docs/metrics.md calls metrics, without the labels.
-/// The metrics that are documented: of any node, or those that only one of a cluster has.
-fn documented(of_cluster: bool) -> BTreeSet<String> {
+/// The metric names in docs/metrics.md: either the cluster-only ones or all others.
+fn documented(cluster_only: bool) -> BTreeSet<String> {
     let page = include_str!("../../../../docs/metrics.md");
     let cells = page
         .lines()
@@ -92,12 +94,12 @@ fn documented(of_cluster: bool) -> BTreeSet<String> {
     let series = cells.flat_map(|cell| cell.split("`, `"));
     series
         .map(|series| series.split(['{', '`']).next().unwrap().to_owned())
-        .filter(|series| series.starts_with("pliantdb_cluster_") == of_cluster)
+        .filter(|series| series.starts_with("pliantdb_cluster_") == cluster_only)
         .collect()
 }
 
-/// The metrics that a node shows.
-fn shown(node: &Node) -> BTreeSet<String> {
+/// The metric names that a node exports.
+fn exported(node: &Node) -> BTreeSet<String> {
     let metrics = node.admin_get("/metrics", &[]).body;
     let types = metrics
         .lines()
@@ -112,24 +114,24 @@ fn shown(node: &Node) -> BTreeSet<String> {
 }
 
 #[test]
-fn every_metric_of_a_cluster_is_documented_too() {
+fn cluster_metrics_match_docs() {
     let data = tempfile::tempdir().unwrap();
     let clustering = ["--nodes-listen", "127.0.0.1:0", "--node-name", "first"];
     let node = Node::start_with(&data.path().join("data"), &clustering);
     node.put("/v1/default/c/a", "1");
-    let is_of_cluster = |name: &String| name.starts_with("pliantdb_cluster_");
-    let shown: BTreeSet<_> = shown(&node).into_iter().filter(is_of_cluster).collect();
-    assert_eq!(shown, documented(true));
+    let is_cluster_metric = |name: &String| name.starts_with("pliantdb_cluster_");
+    let exported: BTreeSet<_> = exported(&node).into_iter().filter(is_cluster_metric).collect();
+    assert_eq!(exported, documented(true));
 }
 
 #[test]
-fn every_metric_is_documented_and_every_documented_one_is_there() {
+fn node_metrics_match_docs() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start_with(data.path(), &["--max-connections", "1"]);
     node.put("/v1/default/c/a", "1");
     node.get("/v1/default/c/a");
     node.get("/v1/nothing/c?limit=1");
-    // The second finds no place.
+    // The second connection exceeds the limit.
     let options = || Options {
         connect_timeout: Duration::from_secs(2),
         ..Options::default()
@@ -139,7 +141,7 @@ fn every_metric_is_documented_and_every_documented_one_is_there() {
     assert!(Client::connect(&node.quic_url(), options()).is_err());
 
     let metrics = node.admin_get("/metrics", &[]).body;
-    assert_eq!(shown(&node), documented(false));
+    assert_eq!(exported(&node), documented(false));
     for (series, count) in [
         (
             "pliantdb_operation_duration_seconds_count{door=\"Http\",operation=\"transact\"}",
@@ -176,10 +178,10 @@ fn refused_logins_are_counted() {
     std::fs::write(&token, "a-token-of-sufficient-length").unwrap();
     let folder = data.path().join("data");
     let node = Node::start_with(&folder, &["--token-file", token.to_str().unwrap()]);
-    let ask = |header: &str| node.send("GET", "/v1", &[("Authorization", header)], "").status;
-    assert_eq!(ask("Bearer another-token-of-some-length"), 401);
-    assert_eq!(ask("Basic YWRhOm5vcGU="), 401);
-    assert_eq!(ask("Bearer a-token-of-sufficient-length"), 200);
+    let status = |header: &str| node.send("GET", "/v1", &[("Authorization", header)], "").status;
+    assert_eq!(status("Bearer another-token-of-some-length"), 401);
+    assert_eq!(status("Basic YWRhOm5vcGU="), 401);
+    assert_eq!(status("Bearer a-token-of-sufficient-length"), 200);
     let metrics = node.admin_get("/metrics", &[]).body;
     assert_eq!(value(&metrics, "pliantdb_logins_refused_total"), 2.0);
 }
@@ -189,13 +191,13 @@ fn requests_have_ids() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start_with(data.path(), &["--log-level", "debug"]);
     let id = |sent: &str| {
-        let answer = node.send(
+        let response = node.send(
             "GET",
             "/v1/default/secrets/a?limit=hush",
             &[("X-Request-Id", sent)],
             "",
         );
-        answer.header("x-request-id").to_owned()
+        response.header("x-request-id").to_owned()
     };
     assert_eq!(id("my-request.1_2"), "my-request.1_2");
     let long = "x".repeat(65);
@@ -213,15 +215,15 @@ fn requests_have_ids() {
             .all(|line| serde_json::from_str::<serde_json::Value>(line).is_ok()),
         "{log}"
     );
-    let answered = log.lines().find(|line| line.contains("my-request.1_2")).unwrap();
+    let request_line = log.lines().find(|line| line.contains("my-request.1_2")).unwrap();
     for part in ["\"status\":", "/v1/{db}/{collection}/{id}"] {
-        assert!(answered.contains(part), "{answered}");
+        assert!(request_line.contains(part), "{request_line}");
     }
     assert!(!log.contains("the content of a document"), "no bodies in the log");
 }
 
 #[test]
-fn a_disk_without_room_refuses_writes_only() {
+fn full_disk_rejects_only_writes() {
     let data = tempfile::tempdir().unwrap();
     let start = |reserve: &str| Node::start_with(data.path(), &["--min-free-space", reserve]);
     for id in ["a", "b"] {
@@ -232,15 +234,15 @@ fn a_disk_without_room_refuses_writes_only() {
     node.put("/v1/default/c/a", "2").problem(507, "disk-full");
     node.send("POST", "/v1/default/c", &[], "2")
         .problem(507, "disk-full");
-    assert_eq!(node.get("/v1/default/c/a").body, "1", "reads go on");
+    assert_eq!(node.get("/v1/default/c/a").body, "1", "reads still work");
     assert_eq!(node.get("/v1/default/c").status, 200);
     assert_eq!(
         node.send("DELETE", "/v1/default/c/b", &[], "").status,
         204,
-        "deletes make room"
+        "deletes are allowed because they free space"
     );
     let ready = node.get("/readyz");
-    assert_eq!(ready.status, 200, "reads and deletes are still wanted");
+    assert_eq!(ready.status, 200, "the node still serves reads and deletes");
     assert!(ready.body.contains("writes are refused"), "{}", ready.body);
     assert_eq!(node.get("/healthz").status, 200);
     drop(node);

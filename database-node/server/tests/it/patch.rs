@@ -2,13 +2,13 @@
 
 use serde_json::json;
 
-use crate::node::{Answer, Node};
-use crate::served::Served;
+use crate::node::{HttpResponse, Node};
+use crate::test_server::TestServer;
 
 const PATH: &str = "/v1/default/c/a";
 const MERGE_PATCH: (&str, &str) = ("Content-Type", "application/merge-patch+json");
 
-fn patch(node: &Node, headers: &[(&str, &str)], body: &str) -> Answer {
+fn patch(node: &Node, headers: &[(&str, &str)], body: &str) -> HttpResponse {
     node.send("PATCH", PATH, headers, body)
 }
 
@@ -80,7 +80,7 @@ fn refusals_leave_the_document_unchanged() {
         "{too_large}"
     );
     patch(&node, &[], "{").problem(400, "invalid-json");
-    patch(&node, &[("If-None-Match", "*")], "{}").wrong("If-None-Match", "*");
+    patch(&node, &[("If-None-Match", "*")], "{}").invalid("If-None-Match", "*");
     let operations = r#"[{"op": "remove", "path": "/b"}]"#;
     for media_type in ["application/json-patch+json", "application/json"] {
         let refused = patch(&node, &[("Content-Type", media_type)], operations);
@@ -121,20 +121,20 @@ fn a_retry_returns_the_first_result_after_the_document_changed() {
 
 #[test]
 fn the_result_is_checked_against_the_schema_and_indexed() {
-    let served = Served::start();
+    let server = TestServer::start();
     for name in ["ada", "alan"] {
         let user = json!({"email": name, "country": "UK", "age": 36}).to_string();
         assert_eq!(
-            served
+            server
                 .send("PUT", &format!("/v1/shop/users/{name}"), &user)
                 .status,
             201
         );
     }
-    let patch = |body| served.send("PATCH", "/v1/shop/users/ada", body);
+    let patch = |body| server.send("PATCH", "/v1/shop/users/ada", body);
     patch(r#"{"age": null}"#).problem(422, "unfit-document");
     patch(r#"{"email": "alan"}"#).problem(409, "not-unique");
     assert_eq!(patch(r#"{"country": "IT"}"#).status, 200);
-    let rows = served.get("/v1/shop/users/_views/by-place").json();
+    let rows = server.get("/v1/shop/users/_views/by-place").json();
     assert_eq!(rows["rows"][0]["key"], json!(["IT", 36]));
 }

@@ -1,4 +1,4 @@
-//! Who may ask what, by QUIC and WebSocket: both doors, and everything that can be asked.
+//! Authorization of every request type over every protocol.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,34 +28,34 @@ fn connect(address: &str, user: &str) -> Result<Client, Error> {
     Client::connect(address, options)
 }
 
-/// Somebody at a door.
-enum Asking {
-    /// By QUIC or WebSocket.
-    Connected(Client),
-    /// By HTTP, with each request.
+/// An authenticated client of any protocol.
+enum Caller {
+    /// QUIC or WebSocket.
+    Native(Client),
+    /// HTTP, with credentials on every request.
     Http(http::Client),
 }
 
-impl Asking {
-    /// `None` when the door has no way to ask that.
-    fn ask(&self, asked: ServerRequest) -> Option<Result<(), Error>> {
+impl Caller {
+    /// Returns `None` if the protocol cannot express the request.
+    fn send(&self, request: ServerRequest) -> Option<Result<(), Error>> {
         match self {
-            Self::Connected(client) => Some(ask(client, asked)),
-            Self::Http(client) => client.ask(&asked),
+            Self::Native(client) => Some(message(client, request)),
+            Self::Http(client) => client.ask(&request),
         }
     }
 }
 
-/// A user at each of the doors.
-fn at_doors(node: &Node, user: &str) -> [Asking; 3] {
-    let [quic, websocket] = doors(node).map(|door| Asking::Connected(connect(&door, user).unwrap()));
+/// One client per protocol, logged in as `user`.
+fn callers(node: &Node, user: &str) -> [Caller; 3] {
+    let [quic, websocket] = urls(node).map(|url| Caller::Native(connect(&url, user).unwrap()));
     let basic = format!("Basic {}", STANDARD.encode(format!("{user}:{PASSWORD}")));
     let http = http::Client::new(node.address).with_authorization(basic);
-    [quic, websocket, Asking::Http(http)]
+    [quic, websocket, Caller::Http(http)]
 }
 
-/// How clients reach a node.
-fn doors(node: &Node) -> [String; 2] {
+/// The node's QUIC and WebSocket URLs.
+fn urls(node: &Node) -> [String; 2] {
     [node.quic_url(), node.websocket_url()]
 }
 
@@ -76,11 +76,11 @@ fn set_role(client: &Client, name: &str, permissions: Vec<Permission>) {
     assert_eq!(client.request(ServerRequest::Accounts(set)), Ok(Reply::Done));
 }
 
-/// A connection of the first user, an administrator.
+/// Creates the first user, an administrator, and connects as that user.
 fn root(node: &Node) -> Client {
     let open = Client::connect(&node.quic_url(), Options::default()).unwrap();
     set_user(&open, "root", Some(administrator().as_str()));
-    // Nobody in particular may do nothing any more.
+    // Once a user exists, unauthenticated requests are rejected.
     assert!(matches!(open.databases(), Err(Error::Unauthenticated(_))));
     assert!(matches!(
         Client::connect(&node.quic_url(), Options::default()),
@@ -93,26 +93,26 @@ fn permissions(texts: &[&str]) -> Vec<Permission> {
     texts.iter().map(|text| text.parse().unwrap()).collect()
 }
 
-/// Asks by way of a door, also for what the client has methods of its own for.
-fn ask(client: &Client, ask: ServerRequest) -> Result<(), Error> {
-    match ask {
-        // Of the client's own, which it takes first.
+/// Sends a request, using the client's own API where a raw request would not work.
+fn message(client: &Client, message: ServerRequest) -> Result<(), Error> {
+    match message {
+        // A snapshot belongs to its connection, so take one first.
         ServerRequest::RequestAt { request, .. } => {
             let database = client.database::<()>("shop")?.snapshot()?;
             match request {
                 Request::Reduce(_) => database.collection::<Order>().list().all().map(drop),
-                _ => panic!("the example is another"),
+                _ => panic!("unexpected example request"),
             }
         }
         ServerRequest::Request { database, request } => {
             let database = DatabaseName::clone(&database.name);
-            let ask = ServerRequest::Request {
+            let message = ServerRequest::Request {
                 database: database.into(),
                 request,
             };
-            client.request(ask).map(drop)
+            client.request(message).map(drop)
         }
-        ask => client.request(ask).map(drop),
+        message => client.request(message).map(drop),
     }
 }
 
@@ -121,7 +121,7 @@ fn ask(client: &Client, ask: ServerRequest) -> Result<(), Error> {
 struct Order(u32);
 
 #[test]
-fn everything_asks_for_its_permission_at_every_door() {
+fn every_request_checks_its_permission_on_every_protocol() {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::start(&folder.path().join("data"));
     let root = root(&node);
@@ -129,45 +129,46 @@ fn everything_asks_for_its_permission_at_every_door() {
         set_role(&root, name, Vec::new());
         set_user(&root, name, Some(name));
     }
-    let doors = ["QUIC", "WebSocket", "HTTP"].into_iter();
-    let asking = at_doors(&node, "with")
-        .into_iter()
-        .zip(at_doors(&node, "without"));
-    for (door, (with, without)) in doors.zip(asking) {
+    let protocols = ["QUIC", "WebSocket", "HTTP"].into_iter();
+    let caller_pairs = callers(&node, "with").into_iter().zip(callers(&node, "without"));
+    for (protocol, (with, without)) in protocols.zip(caller_pairs) {
         let mut kinds = BTreeSet::new();
-        for (asked, enough) in examples::table() {
-            kinds.insert(examples::kind(&asked));
-            // It is there for those that may look.
+        for (request, sufficient) in examples::table() {
+            kinds.insert(examples::kind(&request));
+            // Earlier examples may have deleted the database.
             let _ = root.create_database::<()>("shop");
-            if enough.is_empty() {
-                // Everybody may, and it would end the connection.
+            if sufficient.is_empty() {
+                // Needs no permission, and would end the connection.
                 continue;
             }
-            // What only a connection knows the database of needs just what it would without a snapshot.
-            let enough = match &asked {
+            // A read from a snapshot needs the same permission as a plain read.
+            let sufficient = match &request {
                 ServerRequest::RequestAt { .. } => &["read on collection shop/orders"],
-                _ => enough,
+                _ => sufficient,
             };
-            set_role(&root, "with", permissions(enough));
-            let Some(result) = with.ask(asked.clone()) else {
-                let belongs = matches!(
-                    asked,
+            set_role(&root, "with", permissions(sufficient));
+            let Some(result) = with.send(request.clone()) else {
+                let is_native_only = matches!(
+                    request,
                     ServerRequest::Snapshot { .. }
                         | ServerRequest::RequestAt { .. }
                         | ServerRequest::Backup { .. }
                 );
-                assert!(belongs && door == "HTTP", "{door} has no way to ask {asked:?}");
+                assert!(
+                    is_native_only && protocol == "HTTP",
+                    "{protocol} cannot express {request:?}"
+                );
                 continue;
             };
             assert!(
                 !matches!(result, Err(Error::Denied(_) | Error::Unauthenticated(_))),
-                "{door}: {asked:?} with {enough:?}: {result:?}"
+                "{protocol}: {request:?} with {sufficient:?}: {result:?}"
             );
-            for need in needed(&asked) {
+            for need in needed(&request) {
                 let lacking = match need {
-                    // Any would do, so there is none.
+                    // Any permission on the database would suffice, so grant none on it.
                     Need::Any(_) => vec!["all on server".parse().unwrap()],
-                    _ if matches!(asked, ServerRequest::RequestAt { .. }) => {
+                    _ if matches!(request, ServerRequest::RequestAt { .. }) => {
                         permissions(&["all on keys shop/*"])
                     }
                     Need::Action(needed, _) => Action::ALL
@@ -177,30 +178,33 @@ fn everything_asks_for_its_permission_at_every_door() {
                         .collect(),
                 };
                 set_role(&root, "without", lacking);
-                if matches!(asked, ServerRequest::OpenDatabase { schema: Some(_), .. }) {
-                    // The schema that it has anyway would be no change.
+                if matches!(request, ServerRequest::OpenDatabase { schema: Some(_), .. }) {
+                    // Recreate the database, because setting the schema that it already has needs no permission.
                     root.delete_database("shop").unwrap();
                     drop(root.create_database::<()>("shop").unwrap());
                 }
-                let result = without.ask(asked.clone());
+                let result = without.send(request.clone());
                 assert!(
                     matches!(&result, Some(Err(Error::Denied(why))) if why.contains("needs the permission")),
-                    "{door}: {asked:?} without {need}: {result:?}"
+                    "{protocol}: {request:?} without {need}: {result:?}"
                 );
             }
         }
-        assert!(kinds.into_iter().eq(0..examples::KINDS), "one is missing");
+        assert!(
+            kinds.into_iter().eq(0..examples::KINDS),
+            "a request kind has no example"
+        );
     }
 }
 
 #[test]
-fn who_is_disabled_loses_what_they_have_at_once() {
+fn disabling_user_revokes_open_connections() {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::start(&folder.path().join("data"));
     let root = root(&node);
-    for door in doors(&node) {
+    for url in urls(&node) {
         set_user(&root, "ada", Some("writer"));
-        let ada = connect(&door, "ada").unwrap();
+        let ada = connect(&url, "ada").unwrap();
         let database = ada.database::<()>("default").unwrap();
         let topic = "news".parse().unwrap();
         let news = database.subscribe(&["news"]).unwrap();
@@ -238,11 +242,11 @@ fn who_is_disabled_loses_what_they_have_at_once() {
         refused(ada.databases().unwrap_err());
         refused(snapshot.collection::<Order>().list().all().unwrap_err());
         publish("two");
-        // The subscription has ended, and what was sent since is not received.
+        // The subscription is closed, and later messages are not delivered.
         assert_eq!(news.receive().unwrap_err(), Error::Closed);
-        refused(connect(&door, "ada").map(drop).unwrap_err());
+        refused(connect(&url, "ada").map(drop).unwrap_err());
         disable(false);
         std::thread::sleep(Duration::from_millis(10));
-        assert!(ada.databases().is_ok(), "the connection is there");
+        assert!(ada.databases().is_ok(), "the connection stayed open");
     }
 }

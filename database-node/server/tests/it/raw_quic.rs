@@ -1,4 +1,4 @@
-//! A connection by QUIC that says what it is told to.
+//! A QUIC connection that sends arbitrary bytes.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -14,7 +14,7 @@ use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
-/// One that the server has welcomed.
+/// A connection that has completed the handshake.
 pub(crate) struct RawQuic {
     connection: Connection,
     _lane: (SendStream, RecvStream),
@@ -22,8 +22,8 @@ pub(crate) struct RawQuic {
 }
 
 impl RawQuic {
-    /// Connects to a server with its own certificate.
-    pub(crate) async fn welcomed(address: SocketAddr, data: &Path) -> Self {
+    /// Connects to a server, trusting the self-signed certificate in `data`.
+    pub(crate) async fn connect(address: SocketAddr, data: &Path) -> Self {
         let mut roots = RootCertStore::empty();
         let certificate = CertificateDer::from_pem_file(own_files(data).certificate).unwrap();
         roots.add(certificate).unwrap();
@@ -64,7 +64,7 @@ impl RawQuic {
         }
     }
 
-    /// Begins a message of that length that has a stream of its own, and goes no further.
+    /// Opens a stream, announces a message of `length` bytes, and stalls after the first few.
     pub(crate) async fn begin_large(&self, length: u32) -> SendStream {
         let mut stream = self.connection.open_uni().await.unwrap();
         stream.write_all(&length.to_be_bytes()).await.unwrap();

@@ -1,4 +1,4 @@
-//! What the README shows of a server, run as it stands there.
+//! Runs the README's server examples verbatim.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -8,9 +8,9 @@ use crate::node::Node;
 const README: &str = include_str!("../../../../README.md");
 const RUST: &str = include_str!("../../../client/examples/quickstart.rs");
 
-/// The commands behind a mark.
-fn commands(mark: &str) -> &'static str {
-    let (_, rest) = README.split_once(&format!("<!-- run: {mark} -->")).unwrap();
+/// The shell block after a `<!-- run: … -->` marker.
+fn commands(marker: &str) -> &'static str {
+    let (_, rest) = README.split_once(&format!("<!-- run: {marker} -->")).unwrap();
     let (_, rest) = rest.split_once("```sh\n").unwrap();
     rest.split_once("```").unwrap().0
 }
@@ -33,7 +33,7 @@ fn text(output: &Output) -> String {
 }
 
 #[test]
-fn curl_the_shell_and_rust_meet_the_same_database() {
+fn curl_shell_and_rust_examples_share_one_database() {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::start(&folder.path().join("data"));
     let url = node.quic_url();
@@ -52,11 +52,11 @@ fn curl_the_shell_and_rust_meet_the_same_database() {
     assert!(bash(&curl).contains("\"Ada\""));
     assert!(bash(commands("shell")).contains("Alan"));
 
-    // It is an example, so that it is compiled and can be run.
-    let (_, shown) = RUST.split_once("\n\n").unwrap();
+    // The README's Rust program is also a Cargo example, so that it can be built and run.
+    let (_, source) = RUST.split_once("\n\n").unwrap();
     assert!(
-        README.contains(shown),
-        "the README shows another program than client/examples/quickstart.rs"
+        README.contains(source),
+        "the README's program differs from client/examples/quickstart.rs"
     );
     let quickstart = program("examples/quickstart");
     if !quickstart.exists() {
@@ -81,5 +81,5 @@ fn curl_the_shell_and_rust_meet_the_same_database() {
         assert!(listed.contains(name), "{listed}");
     }
     let visits = node.get("/v1/default/_kv/visits/home");
-    assert_eq!(visits.body, "3", "each of them has counted");
+    assert_eq!(visits.body, "3", "each client increments once");
 }

@@ -1,4 +1,4 @@
-//! Stopping.
+//! Graceful shutdown.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -25,7 +25,7 @@ fn half_a_put(node: &Node) -> TcpStream {
 }
 
 #[test]
-fn finishes_what_is_in_flight() {
+fn completes_in_flight_requests() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Node::start(data.path());
     let mut stream = half_a_put(&node);
@@ -37,16 +37,16 @@ fn finishes_what_is_in_flight() {
     assert_eq!(node.admin_get("/healthz", &[]).status, 200);
     assert!(TcpStream::connect(node.address).is_err(), "no new connections");
     stream.write_all(b"1]").unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    assert!(answer.starts_with("HTTP/1.1 201"), "{answer}");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    assert!(response.starts_with("HTTP/1.1 201"), "{response}");
     assert!(node.wait().success());
     assert!(node.log().contains("stopped"), "{}", node.log());
     assert_eq!(Node::start(data.path()).get("/v1/default/c/half").body, "[1]");
 }
 
 #[test]
-fn does_not_wait_longer_than_it_may() {
+fn respects_shutdown_timeout() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Node::start_with(data.path(), &["--shutdown-timeout", "300ms"]);
     let _stream = half_a_put(&node);
@@ -62,18 +62,18 @@ fn does_not_wait_longer_than_it_may() {
 }
 
 #[test]
-fn idle_connections_do_not_hold_it_up() {
+fn idle_connections_do_not_delay_shutdown() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Node::start_with(data.path(), &LONG_TIMEOUTS);
     assert_eq!(node.get("/healthz").status, 200);
-    let _silent = TcpStream::connect(node.address).unwrap();
+    let _idle = TcpStream::connect(node.address).unwrap();
     std::thread::sleep(Duration::from_millis(50));
     node.signal(rustix::process::Signal::INT);
     assert!(node.wait().success());
 }
 
 #[test]
-fn a_second_signal_ends_it_at_once() {
+fn second_signal_exits_immediately() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Node::start_with(data.path(), &LONG_TIMEOUTS);
     node.put("/v1/default/c/a", "1");

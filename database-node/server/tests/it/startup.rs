@@ -1,11 +1,11 @@
-//! Settings, and everything that keeps a node from starting.
+//! Settings and startup failures.
 
 use std::path::Path;
 
 use crate::node::{Node, command, run};
 
-/// Tries to serve `data`, which must fail with one line and exit code 1, or 3 for its settings.
-fn refusal(data: &Path, arguments: &[&str]) -> String {
+/// Runs `serve`, which must fail with a one-line error and exit code 1 (or 3 for invalid settings).
+fn startup_error(data: &Path, arguments: &[&str]) -> String {
     let base = [
         "serve",
         "--listen",
@@ -28,7 +28,7 @@ fn refusal(data: &Path, arguments: &[&str]) -> String {
 fn refuses_a_directory_in_use() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Node::start(data.path());
-    let error = refusal(data.path(), &[]);
+    let error = startup_error(data.path(), &[]);
     assert!(error.contains("in use by another process"), "{error}");
     assert_eq!(node.get("/readyz").status, 200);
     node.terminate();
@@ -37,16 +37,16 @@ fn refuses_a_directory_in_use() {
 }
 
 #[test]
-fn refuses_a_newer_or_foreign_or_impossible_directory() {
+fn refuses_newer_foreign_or_uncreatable_directory() {
     let data = tempfile::tempdir().unwrap();
     drop(Node::start(data.path()));
     std::fs::write(data.path().join("FORMAT"), "pliantdb 2\n").unwrap();
-    let error = refusal(data.path(), &[]);
+    let error = startup_error(data.path(), &[]);
     assert!(error.contains("format 2") && error.contains("up to 1"), "{error}");
 
     let foreign = tempfile::tempdir().unwrap();
     std::fs::write(foreign.path().join("PG_VERSION"), "18").unwrap();
-    let error = refusal(foreign.path(), &[]);
+    let error = startup_error(foreign.path(), &[]);
     assert!(
         error.contains("not a PliantDB data directory") && error.contains("PG_VERSION"),
         "{error}"
@@ -54,15 +54,15 @@ fn refuses_a_newer_or_foreign_or_impossible_directory() {
     assert_eq!(
         std::fs::read_dir(foreign.path()).unwrap().count(),
         1,
-        "it is left alone"
+        "the directory is not modified"
     );
 
-    let error = refusal(&foreign.path().join("PG_VERSION"), &[]);
+    let error = startup_error(&foreign.path().join("PG_VERSION"), &[]);
     assert!(error.contains("cannot create the data directory"), "{error}");
 }
 
 #[test]
-fn names_damage() {
+fn reports_corrupt_manifest() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Node::start(data.path());
     node.put("/v1/default/c/a", "1");
@@ -79,7 +79,7 @@ fn names_damage() {
     let middle = bytes.len() / 2;
     bytes[middle] ^= 0x10;
     std::fs::write(&manifest, bytes).unwrap();
-    let error = refusal(data.path(), &[]);
+    let error = startup_error(data.path(), &[]);
     assert!(error.contains("corrupt"), "{error}");
 }
 
@@ -101,7 +101,7 @@ fn refuses_a_port_that_is_taken() {
 }
 
 #[test]
-fn flags_win_over_variables_over_the_file_over_defaults() {
+fn precedence_is_flag_variable_file_default() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("config.yaml");
     let data = |name: &str| folder.path().join(name);
@@ -110,9 +110,9 @@ fn flags_win_over_variables_over_the_file_over_defaults() {
         data("from-file").display()
     );
     std::fs::write(&file, text).unwrap();
-    let largest = |node: &Node| {
-        let answer = node.put("/v1/default/c/a", &format!("\"{}\"", "x".repeat(9999)));
-        answer.problem(413, "body-too-large")["limit"].as_u64().unwrap()
+    let max_body_size = |node: &Node| {
+        let response = node.put("/v1/default/c/a", &format!("\"{}\"", "x".repeat(9999)));
+        response.problem(413, "body-too-large")["limit"].as_u64().unwrap()
     };
     let serve = |variables: &[(&str, &str)], flags: &[&str]| {
         let mut command = command();
@@ -124,9 +124,12 @@ fn flags_win_over_variables_over_the_file_over_defaults() {
         Node::spawn(command)
     };
 
-    assert_eq!(largest(&serve(&[], &[])), 2048);
+    assert_eq!(max_body_size(&serve(&[], &[])), 2048);
     assert!(data("from-file").join("FORMAT").exists());
-    assert_eq!(largest(&serve(&[("PLIANT_MAX_BODY_SIZE", "3Ki")], &[])), 3 * 1024);
+    assert_eq!(
+        max_body_size(&serve(&[("PLIANT_MAX_BODY_SIZE", "3Ki")], &[])),
+        3 * 1024
+    );
     let node = serve(
         &[
             ("PLIANT_MAX_BODY_SIZE", "3Ki"),
@@ -134,7 +137,7 @@ fn flags_win_over_variables_over_the_file_over_defaults() {
         ],
         &["--max-body-size", "4Ki"],
     );
-    assert_eq!(largest(&node), 4 * 1024);
+    assert_eq!(max_body_size(&node), 4 * 1024);
     assert!(data("from-variable").join("FORMAT").exists());
 }
 
@@ -181,7 +184,7 @@ fn checks_and_explains_settings() {
 }
 
 #[test]
-fn tells_its_version() {
+fn prints_version() {
     let expected = format!("pliant-node {}\n", env!("CARGO_PKG_VERSION"));
     for argument in ["version", "--version"] {
         assert_eq!(String::from_utf8(run(&[argument]).stdout).unwrap(), expected);

@@ -1,4 +1,4 @@
-//! Spans, and a collector that takes them.
+//! OTLP trace export.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -17,7 +17,7 @@ use tempfile::TempDir;
 
 use crate::node::{Node, command, serve};
 
-/// Takes requests until the test ends, and hands on what was posted to /v1/traces.
+/// A mock OTLP collector that forwards every request to /v1/traces to the test.
 struct Collector {
     address: SocketAddr,
     spans: Receiver<Batch>,
@@ -43,7 +43,7 @@ impl Collector {
                 let sender = sender.clone();
                 std::thread::spawn(move || {
                     let mut stream = BufReader::new(stream.unwrap());
-                    while let Some(spans) = take(&mut stream) {
+                    while let Some(spans) = read_export(&mut stream) {
                         let _ = sender.send(spans);
                     }
                 });
@@ -52,8 +52,8 @@ impl Collector {
         Self { address, spans }
     }
 
-    /// Waits for a span that `is_it`.
-    fn wait(&self, is_it: impl Fn(&Span) -> bool) -> Span {
+    /// Waits for a matching span.
+    fn wait(&self, predicate: impl Fn(&Span) -> bool) -> Span {
         let start = Instant::now();
         let mut seen = Vec::new();
         while start.elapsed() < Duration::from_secs(20) {
@@ -62,7 +62,7 @@ impl Collector {
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
             }
-            if let Some(found) = seen.iter().position(&is_it) {
+            if let Some(found) = seen.iter().position(&predicate) {
                 return seen.swap_remove(found);
             }
         }
@@ -70,8 +70,8 @@ impl Collector {
     }
 }
 
-/// One request of a connection; `None` at its end.
-fn take(stream: &mut BufReader<TcpStream>) -> Option<Batch> {
+/// Reads and acknowledges one export request. Returns `None` when the connection closes.
+fn read_export(stream: &mut BufReader<TcpStream>) -> Option<Batch> {
     let (mut length, mut is_gzip) = (0, false);
     let mut first = String::new();
     stream.read_line(&mut first).ok().filter(|read| *read > 0)?;
@@ -89,8 +89,8 @@ fn take(stream: &mut BufReader<TcpStream>) -> Option<Batch> {
     }
     let mut body = vec![0; length];
     stream.read_exact(&mut body).ok()?;
-    let answer = b"HTTP/1.1 200 OK\r\ncontent-type: application/x-protobuf\r\ncontent-length: 0\r\n\r\n";
-    stream.get_mut().write_all(answer).ok()?;
+    let response = b"HTTP/1.1 200 OK\r\ncontent-type: application/x-protobuf\r\ncontent-length: 0\r\n\r\n";
+    stream.get_mut().write_all(response).ok()?;
     if is_gzip {
         let compressed = std::mem::take(&mut body);
         GzDecoder::new(compressed.as_slice())
@@ -112,7 +112,7 @@ fn take(stream: &mut BufReader<TcpStream>) -> Option<Batch> {
     })
 }
 
-/// A field of a span, as text.
+/// A span attribute as a string.
 fn field(span: &Span, name: &str) -> String {
     let found = span.attributes.iter().find(|field| field.key == name);
     let value = found.and_then(|field| field.value.clone()?.value);
@@ -123,7 +123,7 @@ fn field(span: &Span, name: &str) -> String {
     }
 }
 
-/// A node that sends its spans there, every so many milliseconds.
+/// Starts a node that exports to `endpoint` every `interval` milliseconds.
 fn start(folder: &TempDir, endpoint: &str, interval: &str) -> Node {
     let mut command = command();
     command
@@ -135,8 +135,8 @@ fn start(folder: &TempDir, endpoint: &str, interval: &str) -> Node {
     Node::spawn(command)
 }
 
-/// Does a few things by every door.
-fn use_it(node: &Node) {
+/// Sends a few requests over every protocol.
+fn send_requests(node: &Node) {
     let headers = [
         (
             "traceparent",
@@ -160,9 +160,9 @@ fn use_it(node: &Node) {
 fn spans_are_sent_to_the_collector() {
     let collector = Collector::start();
     let folder = tempfile::tempdir().unwrap();
-    // What is sent comes when the node ends.
+    // With this interval, spans are exported only by the flush at shutdown.
     let mut node = start(&folder, &format!("http://{}", collector.address), "60000");
-    use_it(&node);
+    send_requests(&node);
     let start = Instant::now();
     node.terminate();
     assert!(node.wait().success());
@@ -172,8 +172,8 @@ fn spans_are_sent_to_the_collector() {
     while let Ok(batch) = collector.spans.recv_timeout(Duration::from_millis(500)) {
         seen.extend(batch.spans);
     }
-    let find = |name: &str, is_it: &dyn Fn(&Span) -> bool| {
-        let found = seen.iter().find(|span| span.name == name && is_it(span));
+    let find = |name: &str, predicate: &dyn Fn(&Span) -> bool| {
+        let found = seen.iter().find(|span| span.name == name && predicate(span));
         found.unwrap_or_else(|| panic!("no {name} in {seen:#?}"))
     };
     let put = find("PUT /v1/{db}/{collection}/{id}", &|_| true);
@@ -186,11 +186,11 @@ fn spans_are_sent_to_the_collector() {
     let get = find("GET /v1/{db}/{collection}/{id}", &|_| true);
     assert_eq!(field(get, "http.response.status_code"), "404");
     assert!(get.parent_span_id.is_empty());
-    for door in ["quic", "websocket"] {
-        let listed = find("databases", &|span| field(span, "door") == door);
+    for protocol in ["quic", "websocket"] {
+        let listed = find("databases", &|span| field(span, "door") == protocol);
         assert_eq!(field(listed, "result"), "ok");
         assert!(!field(listed, "user.name").is_empty() && field(listed, "id").len() == 36);
-        let opened = find("open_database", &|span| field(span, "door") == door);
+        let opened = find("open_database", &|span| field(span, "door") == protocol);
         assert_eq!(field(opened, "db.namespace"), "none");
         assert_eq!(field(opened, "result"), "unknown_database");
     }
@@ -198,16 +198,16 @@ fn spans_are_sent_to_the_collector() {
 }
 
 #[test]
-fn a_collector_that_is_away_holds_nothing_up() {
-    // Takes connections and says nothing.
-    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let gone = lasting_address();
-    for address in [silent.local_addr().unwrap(), gone] {
+fn unreachable_collector_does_not_block_requests_or_shutdown() {
+    // Accepts connections and never responds.
+    let unresponsive = TcpListener::bind("127.0.0.1:0").unwrap();
+    let unbound = lasting_address();
+    for address in [unresponsive.local_addr().unwrap(), unbound] {
         let folder = tempfile::tempdir().unwrap();
         let mut node = start(&folder, &format!("http://{address}"), "20");
         let start = Instant::now();
         for _ in 0..10 {
-            use_it(&node);
+            send_requests(&node);
             std::thread::sleep(Duration::from_millis(30));
         }
         assert!(start.elapsed() < Duration::from_secs(10), "{:?}", start.elapsed());
@@ -215,13 +215,13 @@ fn a_collector_that_is_away_holds_nothing_up() {
         node.terminate();
         assert!(node.wait().success());
         assert!(start.elapsed() < Duration::from_secs(8), "{:?}", start.elapsed());
-        let complaints = node.log().matches("takes no spans").count();
-        assert!(complaints <= 1, "{}", node.log());
+        let warnings = node.log().matches("takes no spans").count();
+        assert!(warnings <= 1, "{}", node.log());
     }
 }
 
 #[test]
-fn a_collector_that_comes_back_gets_spans_again() {
+fn export_resumes_when_collector_recovers() {
     let address = lasting_address();
     let folder = tempfile::tempdir().unwrap();
     let node = start(&folder, &format!("http://{address}"), "100");

@@ -1,18 +1,18 @@
-//! Several changes at once, and writes that are made once.
+//! Transactions, idempotent writes and multi-document reads.
 
 use serde_json::json;
 
 use crate::node::Node;
 
-fn transact(node: &Node, changes: &str) -> crate::node::Answer {
+fn transact(node: &Node, changes: &str) -> crate::node::HttpResponse {
     node.send("POST", "/v1/default/_transaction", &[], changes)
 }
 
 #[test]
-fn changes_are_made_together_or_not_at_all() {
+fn transaction_is_atomic() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
-    let made = transact(
+    let response = transact(
         &node,
         r#"[{"insert": {"collection": "c", "id": "a", "body":  {"x": 1.50} }},
             {"insert": {"collection": "c", "body": 2}},
@@ -21,8 +21,8 @@ fn changes_are_made_together_or_not_at_all() {
             {"check": {"collection": "c", "id": "nobody", "exists": false}},
             {"delete": {"collection": "d", "id": "b"}}]"#,
     );
-    assert_eq!(made.status, 200, "{}", made.body);
-    let outcomes = made.json()["outcomes"].clone();
+    assert_eq!(response.status, 200, "{}", response.body);
+    let outcomes = response.json()["outcomes"].clone();
     let kinds: Vec<_> = outcomes
         .as_array()
         .unwrap()
@@ -57,13 +57,16 @@ fn changes_are_made_together_or_not_at_all() {
     let checked = r#"[{"insert": {"collection": "c", "id": "new", "body": 1}}, {"check": {"collection": "c", "id": "a", "revision": "0000000000000001"}}]"#;
     transact(&node, checked).problem(412, "precondition-failed");
     node.get("/v1/default/c/new").problem(404, "unknown-document");
-    let gone = r#"[{"delete": {"collection": "c", "id": "nobody"}}]"#;
-    assert_eq!(transact(&node, gone).problem(404, "unknown-document")["index"], 0);
+    let delete_missing = r#"[{"delete": {"collection": "c", "id": "nobody"}}]"#;
+    assert_eq!(
+        transact(&node, delete_missing).problem(404, "unknown-document")["index"],
+        0
+    );
     assert_eq!(transact(&node, "[]").json(), json!({ "outcomes": [] }));
 }
 
 #[test]
-fn every_wrong_part_is_named() {
+fn error_names_invalid_field_path() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
     for (changes, field, value) in [
@@ -116,7 +119,7 @@ fn every_wrong_part_is_named() {
             "1",
         ),
     ] {
-        transact(&node, changes).wrong(field, value);
+        transact(&node, changes).invalid(field, value);
     }
     let problem =
         transact(&node, "[{\"insert\": {\"collection\": \"c\",\n \"body\": }}]").problem(400, "invalid-json");
@@ -142,37 +145,42 @@ fn every_wrong_part_is_named() {
 }
 
 #[test]
-fn a_write_with_a_key_is_made_once() {
+fn idempotency_key_deduplicates_writes() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
     let id = uuid::Uuid::now_v7().to_string();
-    let once = [("Idempotency-Key", id.as_str())];
-    let first = node.send("POST", "/v1/default/c", &once, "1");
-    let second = node.send("POST", "/v1/default/c", &once, "1");
+    let key_header = [("Idempotency-Key", id.as_str())];
+    let first = node.send("POST", "/v1/default/c", &key_header, "1");
+    let second = node.send("POST", "/v1/default/c", &key_header, "1");
     assert_eq!((first.status, &first.body), (201, &second.body));
     assert_eq!(node.get("/v1/default/c/_count").json(), json!({ "count": 1 }));
     let id = uuid::Uuid::now_v7().to_string();
-    let once = [("Idempotency-Key", id.as_str())];
+    let key_header = [("Idempotency-Key", id.as_str())];
     for _ in 0..3 {
-        let counted = node.send("POST", "/v1/default/_kv/n/k/_increment", &once, "{\"by\": 2}");
+        let counted = node.send(
+            "POST",
+            "/v1/default/_kv/n/k/_increment",
+            &key_header,
+            "{\"by\": 2}",
+        );
         assert_eq!(counted.json(), json!({ "value": 2 }));
     }
     for wrong in ["", "a\tb"] {
         node.send("PUT", "/v1/default/c/a", &[("Idempotency-Key", wrong)], "1")
-            .wrong("Idempotency-Key", wrong);
+            .invalid("Idempotency-Key", wrong);
     }
     let old = [("Idempotency-Key", "018bcfe5-6800-7000-9234-56789abcdef0")];
     node.send("PUT", "/v1/default/c/a", &old, "1")
         .problem(409, "request-expired");
-    // What cannot be made once is not.
-    node.send("POST", "/v1/default/_topics/t", &once, "1")
-        .wrong("Idempotency-Key", &id);
-    node.send("PUT", "/v1/new", &once, "")
-        .wrong("Idempotency-Key", &id);
+    // Operations that cannot be deduplicated reject the key.
+    node.send("POST", "/v1/default/_topics/t", &key_header, "1")
+        .invalid("Idempotency-Key", &id);
+    node.send("PUT", "/v1/new", &key_header, "")
+        .invalid("Idempotency-Key", &id);
 }
 
 #[test]
-fn several_documents_are_read_at_once() {
+fn multi_get_and_count() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
     for id in ["a", "b", "_count"] {
@@ -193,11 +201,11 @@ fn several_documents_are_read_at_once() {
         .collect();
     assert_eq!(bodies, ["b", "_count", "a"]);
     assert_eq!(get("[]").body, "{\"documents\":[]}");
-    get("{}").wrong("body", "{}");
-    get("[1]").wrong("[0]", "1");
-    get("[\"a\", \"\"]").wrong("[1]", "");
+    get("{}").invalid("body", "{}");
+    get("[1]").invalid("[0]", "1");
+    get("[\"a\", \"\"]").invalid("[1]", "");
     let many = serde_json::to_string(&vec!["a"; 1001]).unwrap();
-    get(&many).wrong("body", "1001 ids");
+    get(&many).invalid("body", "1001 ids");
     assert_eq!(
         node.get("/v1/default/c/_count?prefix=a").json(),
         json!({ "count": 1 })
@@ -206,9 +214,9 @@ fn several_documents_are_read_at_once() {
         node.get("/v1/default/c/_count?after=a&order=asc").json(),
         json!({ "count": 1 })
     );
-    node.get("/v1/default/c/_count?limit=1").wrong("query", "limit");
-    node.get("/v1/default/c?order=up").wrong("order", "up");
-    node.get("/v1/default/c?max_bytes=0").wrong("max_bytes", "0");
+    node.get("/v1/default/c/_count?limit=1").invalid("query", "limit");
+    node.get("/v1/default/c?order=up").invalid("order", "up");
+    node.get("/v1/default/c?max_bytes=0").invalid("max_bytes", "0");
     let last = node.get("/v1/default/c?order=desc&limit=1").json();
     assert_eq!(
         (&last["documents"][0]["id"], &last["next"]),

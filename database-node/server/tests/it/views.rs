@@ -2,12 +2,12 @@
 
 use serde_json::{Value, json};
 
-use crate::served::Served;
+use crate::test_server::TestServer;
 
-const PLACES: &str = "/v1/shop/users/_views/by-place";
+const BY_PLACE: &str = "/v1/shop/users/_views/by-place";
 
-fn with_users() -> Served {
-    let served = Served::start();
+fn with_users() -> TestServer {
+    let server = TestServer::start();
     for (id, country, age) in [
         ("ada", "UK", 36),
         ("alan", "UK", 41),
@@ -16,17 +16,17 @@ fn with_users() -> Served {
     ] {
         let body = json!({"email": format!("{id}@example.com"), "country": country, "age": age}).to_string();
         assert_eq!(
-            served.send("PUT", &format!("/v1/shop/users/{id}"), &body).status,
+            server.send("PUT", &format!("/v1/shop/users/{id}"), &body).status,
             201
         );
     }
-    served
+    server
 }
 
-fn ids(served: &Served, query: &str) -> Vec<String> {
-    let answer = served.get(&format!("{PLACES}?{query}"));
-    assert_eq!(answer.status, 200, "{query}: {}", answer.body);
-    let rows = answer.json()["rows"].as_array().unwrap().clone();
+fn ids(server: &TestServer, query: &str) -> Vec<String> {
+    let response = server.get(&format!("{BY_PLACE}?{query}"));
+    assert_eq!(response.status, 200, "{query}: {}", response.body);
+    let rows = response.json()["rows"].as_array().unwrap().clone();
     rows.iter()
         .map(|row| row["id"].as_str().unwrap().to_owned())
         .collect()
@@ -34,7 +34,7 @@ fn ids(served: &Served, query: &str) -> Vec<String> {
 
 #[test]
 fn select_by_key() {
-    let served = with_users();
+    let server = with_users();
     for (query, expected) in [
         ("", vec!["konrad", "ada", "alan", "grace"]),
         ("order=desc", vec!["grace", "alan", "ada", "konrad"]),
@@ -53,13 +53,13 @@ fn select_by_key() {
         ("freshness=stale&limit=0001", vec!["konrad"]),
     ] {
         let query = query.replace('"', "%22").replace('[', "%5B").replace(']', "%5D");
-        assert_eq!(ids(&served, &query), expected, "{query}");
+        assert_eq!(ids(&server, &query), expected, "{query}");
     }
-    let row = served.get(&format!("{PLACES}?limit=1&with_docs=true")).json();
+    let row = server.get(&format!("{BY_PLACE}?limit=1&with_docs=true")).json();
     assert_eq!(row["rows"][0]["key"], json!(["DE", 85]));
     assert_eq!(row["rows"][0]["value"], 1);
     assert_eq!(row["rows"][0]["document"]["body"]["email"], "konrad@example.com");
-    let email = served
+    let email = server
         .get("/v1/shop/users/_views/by-email?prefix=%22al%22")
         .json();
     assert_eq!(
@@ -69,11 +69,11 @@ fn select_by_key() {
 }
 
 #[test]
-fn go_page_by_page() {
-    let served = with_users();
+fn paginates() {
+    let server = with_users();
     let (mut found, mut after) = (Vec::new(), String::new());
     loop {
-        let page = served.get(&format!("{PLACES}?limit=3{after}")).json();
+        let page = server.get(&format!("{BY_PLACE}?limit=3{after}")).json();
         found.extend(page["rows"].as_array().unwrap().clone());
         match page["next"].as_str() {
             Some(next) => after = format!("&after={next}"),
@@ -82,18 +82,18 @@ fn go_page_by_page() {
     }
     assert_eq!(found.len(), 4);
     for wrong in ["", "x", "0"] {
-        served
-            .get(&format!("{PLACES}?after={wrong}"))
-            .wrong("after", wrong);
+        server
+            .get(&format!("{BY_PLACE}?after={wrong}"))
+            .invalid("after", wrong);
     }
-    // One of nowhere is somewhere between the entries.
-    assert_eq!(served.get(&format!("{PLACES}?after=00ff")).status, 200);
+    // A well-formed cursor that matches no entry is a valid position between entries.
+    assert_eq!(server.get(&format!("{BY_PLACE}?after=00ff")).status, 200);
 }
 
 #[test]
 fn reduce() {
-    let served = with_users();
-    let get = |query: &str| served.get(&format!("{PLACES}?{query}"));
+    let server = with_users();
+    let get = |query: &str| server.get(&format!("{BY_PLACE}?{query}"));
     assert_eq!(get("reduce=true").json(), json!({ "value": 4 }));
     assert_eq!(
         get("reduce=true&prefix=%5B%22UK%22%5D").json(),
@@ -102,53 +102,53 @@ fn reduce() {
     let groups = get("group=true").json();
     assert_eq!(groups["groups"][0], json!({"key": ["DE", 85], "value": 1}));
     assert_eq!(groups["groups"].as_array().unwrap().len(), 4);
-    get("reduce=true&limit=1").wrong("limit", "1");
-    get("group=true&with_docs=true").wrong("with_docs", "true");
-    let problem = served
+    get("reduce=true&limit=1").invalid("limit", "1");
+    get("group=true&with_docs=true").invalid("with_docs", "true");
+    let problem = server
         .get("/v1/shop/users/_views/by-email?reduce=true")
         .problem(422, "view-failed");
     assert_eq!(problem["view"], "by-email");
 }
 
 #[test]
-fn delete_what_matches() {
-    let served = with_users();
-    let delete = |query: &str| served.send("DELETE", &format!("{PLACES}?{query}"), "");
-    delete("").wrong("all", "");
-    delete("limit=1").wrong("all", "");
-    delete("all=true&key=1").wrong("all", "true");
+fn deletes_matching_documents() {
+    let server = with_users();
+    let delete = |query: &str| server.send("DELETE", &format!("{BY_PLACE}?{query}"), "");
+    delete("").invalid("all", "");
+    delete("limit=1").invalid("all", "");
+    delete("all=true&key=1").invalid("all", "true");
     assert_eq!(
         delete("prefix=%5B%22UK%22%5D&limit=1").json(),
         json!({ "deleted": 1 })
     );
     assert_eq!(delete("prefix=%5B%22UK%22%5D").json(), json!({ "deleted": 1 }));
-    assert_eq!(served.get("/v1/shop/users/_count").json(), json!({ "count": 2 }));
+    assert_eq!(server.get("/v1/shop/users/_count").json(), json!({ "count": 2 }));
     assert_eq!(delete("all=true").json(), json!({ "deleted": 2 }));
 }
 
 #[test]
-fn tell_how_they_are() {
-    let served = with_users();
+fn reports_status() {
+    let server = with_users();
     assert_eq!(
-        served.get(&format!("{PLACES}/_status")).json(),
+        server.get(&format!("{BY_PLACE}/_status")).json(),
         json!({ "state": "ready" })
     );
-    let unknown = served
+    let unknown = server
         .get("/v1/shop/users/_views/nope/_status")
         .problem(404, "unknown-view");
     assert_eq!(
         (&unknown["collection"], &unknown["view"]),
         (&json!("users"), &json!("nope"))
     );
-    served
+    server
         .get("/v1/shop/users/_views/nope")
         .problem(404, "unknown-view");
-    served.get("/v1/shop/users/_views/_nope").wrong("view", "_nope");
+    server.get("/v1/shop/users/_views/_nope").invalid("view", "_nope");
 }
 
 #[test]
-fn refuse_what_makes_no_sense() {
-    let served = with_users();
+fn rejects_invalid_queries_and_documents() {
+    let server = with_users();
     for (query, field, value) in [
         ("key=UK", "key", "UK"),
         ("key=", "key", ""),
@@ -168,17 +168,17 @@ fn refuse_what_makes_no_sense() {
         ("reduce=1", "reduce", "1"),
         ("where=1", "query", "where"),
     ] {
-        served.get(&format!("{PLACES}?{query}")).wrong(field, value);
+        server.get(&format!("{BY_PLACE}?{query}")).invalid(field, value);
     }
     let unique = r#"{"email": "ada@example.com", "country": "UK", "age": 1}"#;
-    let problem = served
+    let problem = server
         .send("PUT", "/v1/shop/users/x", unique)
         .problem(409, "not-unique");
     assert_eq!(
         (&problem["existing"], &problem["view"]),
         (&json!("ada"), &json!("by-email"))
     );
-    let problem = served
+    let problem = server
         .send("PUT", "/v1/shop/users/x", "{}")
         .problem(422, "unfit-document");
     assert_eq!(problem["id"], Value::from("x"));

@@ -7,7 +7,7 @@ fn unique() -> TokenHash {
     crate::access::secrets::random().unwrap()
 }
 
-async fn fails(throttle: &Throttle, user: &str, peer: IpAddr) -> Duration {
+async fn time_failed_login(throttle: &Throttle, user: &str, peer: IpAddr) -> Duration {
     let start = Instant::now();
     throttle
         .attempt(&user.parse().unwrap(), unique(), peer)
@@ -18,14 +18,14 @@ async fn fails(throttle: &Throttle, user: &str, peer: IpAddr) -> Duration {
 }
 
 #[tokio::test(start_paused = true)]
-async fn guesses_take_longer_and_longer() {
+async fn password_delay_grows_exponentially() {
     let throttle = Throttle::default();
-    for _ in 0..FREE {
-        assert_eq!(fails(&throttle, "ada", PEER).await, Duration::ZERO);
+    for _ in 0..FREE_FAILURES {
+        assert_eq!(time_failed_login(&throttle, "ada", PEER).await, Duration::ZERO);
     }
     let mut expected = FIRST_DELAY;
     for _ in 0..12 {
-        let took = fails(&throttle, "ada", PEER).await;
+        let took = time_failed_login(&throttle, "ada", PEER).await;
         assert!(
             took >= expected && took < expected + Duration::from_millis(5),
             "{took:?}"
@@ -33,33 +33,33 @@ async fn guesses_take_longer_and_longer() {
         expected = (2 * expected).min(MAX_DELAY);
     }
     // Another address does not help, and other users at the same address are not affected.
-    assert_eq!(fails(&throttle, "alan", PEER).await, Duration::ZERO);
-    assert!(fails(&throttle, "ada", [10, 0, 0, 1].into()).await >= MAX_DELAY);
+    assert_eq!(time_failed_login(&throttle, "alan", PEER).await, Duration::ZERO);
+    assert!(time_failed_login(&throttle, "ada", [10, 0, 0, 1].into()).await >= MAX_DELAY);
     assert_eq!(
-        fails(&throttle, "grace", [10, 0, 0, 2].into()).await,
+        time_failed_login(&throttle, "grace", [10, 0, 0, 2].into()).await,
         Duration::ZERO
     );
-    tokio::time::advance(MEMORY).await;
-    assert_eq!(fails(&throttle, "ada", PEER).await, Duration::ZERO);
+    tokio::time::advance(FAILURE_TTL).await;
+    assert_eq!(time_failed_login(&throttle, "ada", PEER).await, Duration::ZERO);
 }
 
 #[tokio::test(start_paused = true)]
 async fn login_of_the_real_user_does_not_release_a_guessing_address() {
     let throttle = Throttle::default();
     for _ in 0..FREE_GUESSES {
-        fails(&throttle, "ada", PEER).await;
+        time_failed_login(&throttle, "ada", PEER).await;
     }
     let user = "ada".parse().unwrap();
     let login = throttle.attempt(&user, unique(), [10, 0, 0, 1].into()).await;
     login.unwrap().succeeded();
-    assert!(fails(&throttle, "ada", PEER).await >= FIRST_DELAY);
+    assert!(time_failed_login(&throttle, "ada", PEER).await >= FIRST_DELAY);
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_knows_the_password_is_forgiven() {
+async fn successful_login_resets_the_user_delay() {
     let throttle = Throttle::default();
-    for n in 0..FREE {
-        fails(&throttle, "ada", [10, 0, 0, n as u8].into()).await;
+    for n in 0..FREE_FAILURES {
+        time_failed_login(&throttle, "ada", [10, 0, 0, n as u8].into()).await;
     }
     let start = Instant::now();
     throttle
@@ -69,13 +69,13 @@ async fn who_knows_the_password_is_forgiven() {
         .succeeded();
     assert!(start.elapsed() >= FIRST_DELAY);
     assert_eq!(
-        fails(&throttle, "ada", [10, 0, 1, 1].into()).await,
+        time_failed_login(&throttle, "ada", [10, 0, 1, 1].into()).await,
         Duration::ZERO
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn wrong_tokens_take_longer_and_longer_too() {
+async fn wrong_token_delay_grows() {
     let throttle = Throttle::default();
     let start = Instant::now();
     for _ in 0..FREE_TOKENS {
@@ -85,8 +85,8 @@ async fn wrong_tokens_take_longer_and_longer_too() {
     throttle.wrong_token(unique(), PEER).await.unwrap();
     throttle.wrong_token(unique(), PEER).await.unwrap();
     assert!(start.elapsed() >= 3 * FIRST_DELAY);
-    // Neither are passwords slower from there, nor tokens from elsewhere.
-    assert_eq!(fails(&throttle, "ada", PEER).await, Duration::ZERO);
+    // Passwords from this address and tokens from other addresses are not delayed.
+    assert_eq!(time_failed_login(&throttle, "ada", PEER).await, Duration::ZERO);
     let start = Instant::now();
     throttle
         .wrong_token(unique(), [10, 0, 0, 1].into())
@@ -96,13 +96,13 @@ async fn wrong_tokens_take_longer_and_longer_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn other_nodes_are_not_asked_of_any_number_of_wrong_tokens() {
+async fn wrong_tokens_cause_a_bounded_number_of_lookups() {
     let throttle = std::sync::Arc::new(Throttle::default());
     let guess = |peer: IpAddr| {
         let throttle = std::sync::Arc::clone(&throttle);
         async move {
-            let (attempt, _place) = throttle.question(unique(), peer).await?;
-            // All nodes are asked.
+            let (attempt, _permit) = throttle.session_lookup(unique(), peer).await?;
+            // Simulates the lookup on all nodes.
             tokio::time::sleep(Duration::from_millis(10)).await;
             attempt.failed();
             Ok::<_, Error>(())
@@ -110,37 +110,40 @@ async fn other_nodes_are_not_asked_of_any_number_of_wrong_tokens() {
     };
     let start = Instant::now();
     let guesses: Vec<_> = (0..500).map(|_| tokio::spawn(guess(PEER))).collect();
-    let (mut asked, mut refused) = (0, 0);
+    let (mut looked_up, mut refused) = (0, 0);
     for guess in guesses {
         match guess.await.unwrap() {
-            Ok(()) => asked += 1,
+            Ok(()) => looked_up += 1,
             Err(error) => {
                 assert!(error.to_string().contains("too many wrong tokens"), "{error}");
                 refused += 1;
             }
         }
     }
-    let most = FREE_TOKENS as usize + ASKED_AT_ONCE + MAX_WAITING as usize;
-    assert!(asked <= most && asked + refused == 500, "{asked} {refused}");
+    let limit = FREE_TOKENS as usize + MAX_CONCURRENT_LOOKUPS + MAX_WAITING as usize;
+    assert!(
+        looked_up <= limit && looked_up + refused == 500,
+        "{looked_up} {refused}"
+    );
     assert!(start.elapsed() >= FIRST_DELAY);
-    // Who comes from elsewhere is not held up.
+    // Other addresses are not delayed.
     let start = Instant::now();
     guess([10, 0, 0, 1].into()).await.unwrap();
     assert!(start.elapsed() < FIRST_DELAY);
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_sessions_that_others_know_wait_for_each_other_only() {
+async fn valid_session_lookups_are_queued_but_not_throttled() {
     let throttle = std::sync::Arc::new(Throttle::default());
-    let ask = || {
+    let look_up = || {
         let throttle = std::sync::Arc::clone(&throttle);
         async move {
-            let _question = throttle.question(unique(), PEER).await.unwrap();
+            let _lookup = throttle.session_lookup(unique(), PEER).await.unwrap();
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
     let start = Instant::now();
-    futures::future::join_all((0..160).map(|_| ask())).await;
+    futures::future::join_all((0..160).map(|_| look_up())).await;
     assert!(
         start.elapsed() <= Duration::from_millis(120),
         "{:?}",
@@ -149,29 +152,31 @@ async fn many_sessions_that_others_know_wait_for_each_other_only() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn not_many_wait_at_once() {
+async fn waiting_attempts_are_limited() {
     let throttle = std::sync::Arc::new(Throttle::default());
     for _ in 0..20 {
-        fails(&throttle, "ada", PEER).await;
+        time_failed_login(&throttle, "ada", PEER).await;
     }
     let mut waiting = Vec::new();
     for _ in 0..MAX_WAITING {
         let throttle = std::sync::Arc::clone(&throttle);
-        waiting.push(tokio::spawn(async move { fails(&throttle, "ada", PEER).await }));
+        waiting.push(tokio::spawn(async move {
+            time_failed_login(&throttle, "ada", PEER).await
+        }));
     }
     tokio::task::yield_now().await;
     let Err(Error::Unauthenticated(refused)) =
         throttle.attempt(&"ada".parse().unwrap(), unique(), PEER).await
     else {
-        panic!("it is let through");
+        panic!("the attempt was not refused");
     };
     assert!(refused.contains("try again in 30 s"), "{refused}");
-    // Who goes away waits no longer.
+    // A cancelled attempt frees its slot.
     waiting.pop().unwrap().abort();
     tokio::task::yield_now().await;
     let another = tokio::spawn({
         let throttle = std::sync::Arc::clone(&throttle);
-        async move { fails(&throttle, "ada", PEER).await }
+        async move { time_failed_login(&throttle, "ada", PEER).await }
     });
     for one in waiting {
         one.await.unwrap();
@@ -182,7 +187,7 @@ async fn not_many_wait_at_once() {
 #[tokio::test(start_paused = true)]
 async fn memory_is_bounded() {
     let throttle = Throttle::default();
-    for n in 0..MAX_REMEMBERED {
+    for n in 0..MAX_SUBJECTS {
         let peer = IpAddr::from(((n as u128) << 64).to_be_bytes());
         throttle
             .attempt(&format!("user{n}").parse().unwrap(), unique(), peer)
@@ -190,7 +195,7 @@ async fn memory_is_bounded() {
             .unwrap()
             .failed();
     }
-    assert!(throttle.failures().len() <= MAX_REMEMBERED);
+    assert!(throttle.failures().len() <= MAX_SUBJECTS);
     assert_eq!(
         network("fe80::1:2".parse().unwrap()),
         network("fe80::9".parse().unwrap())
@@ -228,9 +233,9 @@ async fn an_expired_token_does_not_delay_other_sessions() {
         throttle.wrong_token(expired, PEER).await.unwrap();
     }
     let start = Instant::now();
-    drop(throttle.question(unique(), PEER).await.unwrap());
+    drop(throttle.session_lookup(unique(), PEER).await.unwrap());
     assert_eq!(start.elapsed(), Duration::ZERO);
-    drop(throttle.question(expired, PEER).await.unwrap());
+    drop(throttle.session_lookup(expired, PEER).await.unwrap());
     assert!(start.elapsed() >= MAX_DELAY);
 }
 
@@ -238,11 +243,11 @@ async fn an_expired_token_does_not_delay_other_sessions() {
 async fn password_spraying_throttles_the_address_while_it_guesses() {
     let throttle = Throttle::default();
     for n in 0..20 {
-        let delay = fails(&throttle, &format!("user{n}"), PEER).await;
-        assert_eq!(delay.is_zero(), n < FREE, "{n}");
+        let delay = time_failed_login(&throttle, &format!("user{n}"), PEER).await;
+        assert_eq!(delay.is_zero(), n < FREE_FAILURES, "{n}");
     }
     for _ in 0..3 {
-        tokio::time::advance(MEMORY / 2).await;
-        assert!(fails(&throttle, "user19", PEER).await >= MAX_DELAY);
+        tokio::time::advance(FAILURE_TTL / 2).await;
+        assert!(time_failed_login(&throttle, "user19", PEER).await >= MAX_DELAY);
     }
 }

@@ -1,4 +1,4 @@
-//! The admin listener of a node, over HTTP.
+//! An HTTP client for a node's admin API.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,107 +19,90 @@ use ureq::tls::{Certificate, TlsConfig};
 use crate::cli::failure::{Failure, Kind};
 use crate::cli::target::TargetArgs;
 
-/// How long an answer is waited for: a node takes a while when it looks for the one that decides.
-const PATIENCE: Duration = Duration::from_secs(45);
+/// Long enough for the node to find the meta leader.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// The port when none is said.
-const PORT: u16 = 6483;
+const DEFAULT_PORT: u16 = 6483;
 
-/// The most bytes of an answer.
-const MAX_ANSWER: u64 = 64 << 20;
+const MAX_RESPONSE_BYTES: u64 = 64 << 20;
 
-/// Which node to ask, and as whom.
+/// Address and credentials for the admin API.
 #[derive(Debug, clap::Args)]
 pub(crate) struct AdminArgs {
-    /// The admin listener of any node of the cluster, as http://HOST[:6483], or https:// where it has a certificate
+    /// Admin listener of any cluster node: http://HOST[:6483], or https:// if it uses TLS
     #[arg(
         long,
         env = "PLIANT_ADMIN",
         value_name = "URL",
         default_value = "http://127.0.0.1:6483",
-        help_heading = "Which node to ask"
+        help_heading = "Connection"
     )]
     admin: String,
 
-    /// With https, trust nodes whose certificate leads to an authority in this PEM file [default: those of the system]
+    /// PEM file with the CA certificates to trust for https [default: the system's trust store]
     #[arg(
         long,
         env = "PLIANT_ADMIN_AUTHORITY",
         value_name = "FILE",
-        help_heading = "Which node to ask"
+        help_heading = "Connection"
     )]
     admin_authority: Option<PathBuf>,
 
-    /// A file with the token to show it; else the variable PLIANT_TOKEN may hold the token
+    /// File containing the authentication token; alternatively set PLIANT_TOKEN
     #[arg(
         long,
         env = "PLIANT_TOKEN_FILE",
         value_name = "FILE",
-        help_heading = "Which node to ask"
+        help_heading = "Connection"
     )]
     token_file: Option<PathBuf>,
 
-    /// The user to ask as; the password is asked for, or in the variable PLIANT_PASSWORD
-    #[arg(
-        long,
-        env = "PLIANT_USER",
-        value_name = "NAME",
-        help_heading = "Which node to ask"
-    )]
+    /// User to authenticate as; prompts for the password unless PLIANT_PASSWORD is set
+    #[arg(long, env = "PLIANT_USER", value_name = "NAME", help_heading = "Connection")]
     user: Option<String>,
 }
 
-/// A node that can be asked.
-pub(super) struct Admin {
+pub(super) struct AdminClient {
     agent: ureq::Agent,
-    base: String,
-    /// The header Authorization.
+    base_url: String,
+    /// The value of the `Authorization` header.
     authorization: Option<String>,
 }
 
-/// What a node answered.
-pub(super) enum Answered {
-    /// It did it.
-    Done(Vec<u8>),
-    /// It did not.
-    Problem {
-        /// The status of the answer.
-        status: u16,
-        /// Why.
-        detail: String,
-    },
+pub(super) enum AdminResponse {
+    /// The body of a 2xx response.
+    Success(Vec<u8>),
+    /// Any other HTTP status, with the problem document's `detail`.
+    Problem { status: u16, detail: String },
 }
 
 impl AdminArgs {
-    /// Reads the credentials. Nobody is asked yet.
-    ///
-    /// # Errors
-    /// What cannot be used.
-    pub(super) fn connect(&self) -> Result<Admin, Failure> {
-        let base = base(&self.admin)?;
-        let tls = match base.starts_with("https:") {
-            true => trusting(self.admin_authority.as_deref())?,
+    /// Builds the client and reads the credentials, without sending a request.
+    pub(super) fn connect(&self) -> Result<AdminClient, Failure> {
+        let base_url = base_url(&self.admin)?;
+        let tls = match base_url.starts_with("https:") {
+            true => tls_config(self.admin_authority.as_deref())?,
             false => TlsConfig::default(),
         };
         let config = ureq::Agent::config_builder()
             .http_status_as_error(false)
-            .timeout_global(Some(PATIENCE))
+            .timeout_global(Some(REQUEST_TIMEOUT))
             .proxy(None)
             .max_redirects(0)
             .tls_config(tls)
             .build();
-        Ok(Admin {
+        Ok(AdminClient {
             agent: config.into(),
-            base,
+            base_url,
             authorization: self.authorization()?,
         })
     }
 
     fn authorization(&self) -> Result<Option<String>, Failure> {
-        let mut shown = TargetArgs::default();
-        shown.token_file.clone_from(&self.token_file);
-        shown.user.clone_from(&self.user);
-        Ok(shown.credentials()?.map(|credentials| match credentials {
+        let mut target = TargetArgs::default();
+        target.token_file.clone_from(&self.token_file);
+        target.user.clone_from(&self.user);
+        Ok(target.credentials()?.map(|credentials| match credentials {
             Credentials::Token(token) => format!("Bearer {}", token.expose()),
             Credentials::Password { user, password } => {
                 let pair = format!("{user}:{}", password.expose());
@@ -129,28 +112,29 @@ impl AdminArgs {
     }
 }
 
-fn base(text: &str) -> Result<String, Failure> {
-    let wrong = || {
+fn base_url(text: &str) -> Result<String, Failure> {
+    let invalid = || {
         let text = pliantdb_core::shorten(text);
         Failure::usage(format!(
-            "--admin (PLIANT_ADMIN) is {text:?}: write http://HOST:PORT or https://HOST:PORT, as in http://db-1:6483"
+            "invalid --admin (PLIANT_ADMIN) {text:?}: expected http://HOST:PORT or https://HOST:PORT, such \
+             as http://db-1:6483"
         ))
     };
-    let url = text.parse::<Uri>().map_err(|_| wrong())?;
+    let url = text.parse::<Uri>().map_err(|_| invalid())?;
     let is_bare = url.path_and_query().is_none_or(|path| path.as_str() == "/");
     match (url.scheme_str(), url.authority()) {
         (Some(scheme @ ("http" | "https")), Some(authority))
             if is_bare && !authority.as_str().contains('@') =>
         {
-            let port = authority.port_u16().unwrap_or(PORT);
+            let port = authority.port_u16().unwrap_or(DEFAULT_PORT);
             Ok(format!("{scheme}://{}:{port}", authority.host()))
         }
-        _ => Err(wrong()),
+        _ => Err(invalid()),
     }
 }
 
-/// TLS with nodes that are known by an authority of this file, or of the system.
-fn trusting(file: Option<&Path>) -> Result<TlsConfig, Failure> {
+/// Trusts the CA certificates in `file`, or the system's.
+fn tls_config(file: Option<&Path>) -> Result<TlsConfig, Failure> {
     let authorities = match file {
         Some(file) => {
             match CertificateDer::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
@@ -159,7 +143,8 @@ fn trusting(file: Option<&Path>) -> Result<TlsConfig, Failure> {
                     let reason = found.err().unwrap_or(pem::Error::NoItemsFound);
                     let file = file.display();
                     return Err(Failure::usage(format!(
-                        "--admin-authority (PLIANT_ADMIN_AUTHORITY) is {file}, which cannot be used: {reason}"
+                        "cannot load CA certificates from {file} (--admin-authority, \
+                         PLIANT_ADMIN_AUTHORITY): {reason}"
                     )));
                 }
             }
@@ -176,79 +161,72 @@ fn trusting(file: Option<&Path>) -> Result<TlsConfig, Failure> {
         .build())
 }
 
-impl Admin {
-    /// How the cluster is.
-    ///
-    /// # Errors
-    /// Why nobody tells.
+impl AdminClient {
     pub(super) fn status(&self) -> Result<ClusterStatus, Failure> {
-        read(&self.send("GET", "", None)?)
+        parse_json(&self.send("GET", "", None)?)
     }
 
-    /// Asks for something.
-    ///
-    /// # Errors
-    /// Why it was not done.
+    /// Sends a request and returns the response body. A non-2xx status is an error.
     pub(super) fn send(&self, method: &str, path: &str, body: Option<Value>) -> Result<Vec<u8>, Failure> {
         match self.try_send(method, path, body)? {
-            Answered::Done(body) => Ok(body),
-            Answered::Problem { status, detail } => Err(failure(status, detail)),
+            AdminResponse::Success(body) => Ok(body),
+            AdminResponse::Problem { status, detail } => Err(failure(status, detail)),
         }
     }
 
-    /// The same, and a problem is an answer.
-    ///
-    /// # Errors
-    /// [`Kind::Unreachable`].
+    /// Like [`Self::send`], but returns a non-2xx status to the caller instead of failing.
     pub(super) fn try_send(
         &self,
         method: &str,
         path: &str,
         body: Option<Value>,
-    ) -> Result<Answered, Failure> {
+    ) -> Result<AdminResponse, Failure> {
         let unreachable = |error: ureq::Error| {
-            let base = &self.base;
+            let base_url = &self.base_url;
             Failure::new(
                 Kind::Unreachable,
-                format!("the node at {base} (--admin) does not answer: {error}"),
+                format!("cannot reach the node at {base_url} (--admin): {error}"),
             )
         };
-        let mut request =
-            ureq::http::Request::builder()
-                .method(method)
-                .uri(format!("{}{}{path}", self.base, admin::PATH));
+        let mut request = ureq::http::Request::builder().method(method).uri(format!(
+            "{}{}{path}",
+            self.base_url,
+            admin::PATH
+        ));
         if let Some(authorization) = &self.authorization {
             request = request.header("authorization", authorization);
         }
-        let unusable =
-            |error: ureq::http::Error| Failure::usage(format!("the request cannot be made: {error}"));
-        let answer = match body {
-            Some(body) => self.agent.run(request.body(body.to_string()).map_err(unusable)?),
-            None => self.agent.run(request.body(()).map_err(unusable)?),
+        let invalid_request =
+            |error: ureq::http::Error| Failure::usage(format!("cannot build the request: {error}"));
+        let response = match body {
+            Some(body) => self
+                .agent
+                .run(request.body(body.to_string()).map_err(invalid_request)?),
+            None => self.agent.run(request.body(()).map_err(invalid_request)?),
         };
-        let (head, mut body) = answer.map_err(unreachable)?.into_parts();
+        let (head, mut body) = response.map_err(unreachable)?.into_parts();
         let body = body
             .with_config()
-            .limit(MAX_ANSWER)
+            .limit(MAX_RESPONSE_BYTES)
             .read_to_vec()
             .map_err(unreachable)?;
         if head.status.is_success() {
-            return Ok(Answered::Done(body));
+            return Ok(AdminResponse::Success(body));
         }
         let problem: Value = serde_json::from_slice(&body).unwrap_or_default();
         let detail = problem.get("detail").and_then(Value::as_str);
         let detail = detail.map_or_else(
-            || format!("the node at {} answers {}", self.base, head.status),
+            || format!("the node at {} responded with {}", self.base_url, head.status),
             str::to_owned,
         );
-        Ok(Answered::Problem {
+        Ok(AdminResponse::Problem {
             status: head.status.as_u16(),
             detail,
         })
     }
 }
 
-/// What a problem is to whoever started the command.
+/// Maps an HTTP error status to a failure kind.
 pub(super) fn failure(status: u16, detail: String) -> Failure {
     let kind = match status {
         400 => Kind::Usage,
@@ -259,31 +237,27 @@ pub(super) fn failure(status: u16, detail: String) -> Failure {
     Failure::new(kind, detail)
 }
 
-/// What an answer holds.
-///
-/// # Errors
-/// When it is something else.
-pub(super) fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
+pub(super) fn parse_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
     serde_json::from_slice(body)
-        .map_err(|error| Failure::new(Kind::Failed, format!("the node's answer cannot be read: {error}")))
+        .map_err(|error| Failure::new(Kind::Failed, format!("cannot parse the node's response: {error}")))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::base;
+    use super::base_url;
 
     #[test]
-    fn knows_where_to_ask() {
+    fn validates_admin_url_and_adds_default_port() {
         for (text, url) in [
             ("http://127.0.0.1:7", "http://127.0.0.1:7"),
             ("http://db-1/", "http://db-1:6483"),
             ("http://[::1]", "http://[::1]:6483"),
             ("https://db-1", "https://db-1:6483"),
         ] {
-            assert_eq!(base(text).unwrap(), url);
+            assert_eq!(base_url(text).unwrap(), url);
         }
         for text in ["db-1:6483", "ftp://db-1", "http://a:b@db-1", "http://db-1/x", ""] {
-            let error = base(text).unwrap_err().message;
+            let error = base_url(text).unwrap_err().message;
             assert!(
                 error.contains("PLIANT_ADMIN") && error.contains("http://db-1:6483"),
                 "{error}"

@@ -1,11 +1,11 @@
-//! Looking after a cluster, by way of the admin listener of any of its nodes.
+//! The `cluster` commands, which use the admin API of any node.
 
 mod connection;
-mod joining;
+mod join;
 mod placement;
+mod poller;
 mod rebalance;
 mod status;
-mod waiting;
 
 use std::time::Duration;
 
@@ -19,67 +19,67 @@ use serde_json::json;
 
 use super::failure::{Failure, Kind};
 use super::output::Output;
-use connection::{AdminArgs, Answered};
-use waiting::Waiting;
+use connection::{AdminArgs, AdminResponse};
+use poller::Poller;
 
-/// What to do with a cluster.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Show the nodes and databases of the cluster, and what is under way
+    /// Show the cluster's nodes, databases and operations in progress
     Status {
         #[command(flatten)]
         admin: AdminArgs,
     },
-    /// Make a token with which one node can join, and print what to run there
-    Join(joining::JoinArgs),
-    /// Let others hold what a node holds: the first step of removing it
-    Drain(NodeArgs),
-    /// Let a node that drains hold data again
+    /// Create a single-use join token and print the command to run on the new node
+    Join(join::JoinArgs),
+    /// Move all replicas off a node; the first step of removing it
+    Drain(DrainArgs),
+    /// Cancel a drain, so that the node can hold replicas again
     Undrain {
-        /// The node
+        /// Node name
         name: String,
 
         #[command(flatten)]
         admin: AdminArgs,
     },
-    /// Let a node leave the cluster, when others hold what it holds
+    /// Drain a node, then remove it from the cluster
     Remove(RemoveArgs),
-    /// Let another node lead
+    /// Make another node the leader
     #[command(
-        after_help = "Without --force nothing is lost: it waits until the node has everything. With it, what only the old \
-                            leader has is lost."
+        after_help = "Without --force, the promotion waits until the node has caught up, and no writes are lost. With \
+             --force, the old leader's unreplicated writes are lost."
     )]
     Promote(PromoteArgs),
-    /// Change between one leader and a quorum while everything goes on
+    /// Switch between one-leader mode and quorum mode while the cluster keeps serving
     #[command(
-        after_help = "The mode of before gives up a switch that is under way. `switch one-leader --leader NAME` changes the \
-                            leader too."
+        after_help = "To abort a switch in progress, switch to the previous mode. `switch one-leader --leader NAME` \
+             also changes the leader."
     )]
     Switch(SwitchArgs),
-    /// Set what happens when the leader is gone, in one-leader mode
+    /// Set the failover policy for one-leader mode
     Failover {
-        /// Who decides that another node leads
+        /// How a failed leader is replaced
         policy: Policy,
 
-        /// How long the leader is waited for before it is replaced automatically, from 3s to 24h
+        /// How long the leader must be unreachable before automatic failover, from 3s to 24h
         #[arg(long, value_name = "DURATION", required_if_eq("policy", "automatic"))]
         delay: Option<String>,
 
         #[command(flatten)]
         admin: AdminArgs,
     },
-    /// Print what only the node that is asked had when databases went on without it, one JSON object a line
-    Lost {
-        /// Keep what was printed no longer
+    /// Print the unreplicated writes that the --admin node lost in forced failovers, as JSON lines
+    #[command(alias = "lost")]
+    LostWrites {
+        /// Delete the records after printing them
         #[arg(long)]
         forget: bool,
 
         #[command(flatten)]
         admin: AdminArgs,
     },
-    /// Set on how many nodes data is in quorum mode
+    /// Set the number of replicas per database in quorum mode
     ReplicationFactor {
-        /// So many: 3, 5 or 7
+        /// Number of replicas: 3, 5 or 7
         factor: u8,
 
         #[command(flatten)]
@@ -93,22 +93,20 @@ pub(crate) enum ClusterCommand {
     Placement(placement::PlacementCommand),
 }
 
-/// How long to wait.
 #[derive(Debug, clap::Args)]
 pub(crate) struct WaitArgs {
-    /// Do not wait until it is done
+    /// Return without waiting for the operation to complete
     #[arg(long)]
     no_wait: bool,
 
-    /// Wait no longer than this; it goes on all the same [default: as long as it takes]
-    #[arg(long, value_name = "DURATION", value_parser = duration, conflicts_with = "no_wait")]
+    /// Stop waiting after this time; the operation continues [default: no limit]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, conflicts_with = "no_wait")]
     timeout: Option<Duration>,
 }
 
-/// A node that is to drain.
 #[derive(Debug, clap::Args)]
-pub(crate) struct NodeArgs {
-    /// The node
+pub(crate) struct DrainArgs {
+    /// Node name
     name: String,
 
     #[command(flatten)]
@@ -118,46 +116,46 @@ pub(crate) struct NodeArgs {
     admin: AdminArgs,
 }
 
-/// A node that is to leave.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RemoveArgs {
-    /// The node
+    /// Node name
     name: String,
 
-    /// The node is gone for ever, with what only it had: others take the places of its replicas. It must never come back
+    /// Remove a permanently lost node without draining it. Its replicas are rebuilt elsewhere, and data that only it
+    /// held is lost. The node must never rejoin
     #[arg(long)]
     lost: bool,
 
-    /// Wait no longer than this for others to hold what it holds; it drains all the same [default: as long as it takes]
-    #[arg(long, value_name = "DURATION", value_parser = duration, conflicts_with = "lost")]
+    /// Stop waiting for the drain after this time; the drain continues [default: no limit]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, conflicts_with = "lost")]
     timeout: Option<Duration>,
 
     #[command(flatten)]
     admin: AdminArgs,
 }
 
-/// A node that is to lead.
 #[derive(Debug, clap::Args)]
 pub(crate) struct PromoteArgs {
-    /// The node; in quorum mode none, with --force: databases of which most voters are gone go on
+    /// Node to promote. In quorum mode, omit it and pass --force to recover the databases that lost a majority of their
+    /// voters
     name: Option<String>,
 
-    /// Do not wait for the old leader: what only it has is lost
+    /// Force a failover without waiting for the old leader; its unreplicated writes are lost
     #[arg(long)]
     force: bool,
 
-    /// To force: the process of the old leader has ended, and is kept from starting until the promotion has ended
+    /// With --force: confirm that the old leader's process has exited and cannot restart until the promotion completes
     #[arg(long, requires = "force", conflicts_with = "accept_split_brain")]
     old_leader_is_gone: bool,
 
-    /// To force: the old leader may go on acknowledging writes, which are lost
+    /// With --force: accept that the old leader may keep acknowledging writes, which will be lost
     #[arg(long, requires = "force")]
     accept_split_brain: bool,
 
-    /// To force when most of those that decide about the cluster are gone, as of two nodes: the node goes on alone.
-    /// --admin must be that node
-    #[arg(long, requires = "force")]
-    alone: bool,
+    /// With --force: recover from a single node after a majority of the meta group is lost, such as one of two nodes.
+    /// --admin must point to the surviving node
+    #[arg(long, alias = "alone", requires = "force")]
+    unsafe_recovery: bool,
 
     #[command(flatten)]
     wait: WaitArgs,
@@ -166,13 +164,12 @@ pub(crate) struct PromoteArgs {
     admin: AdminArgs,
 }
 
-/// A mode to switch to.
 #[derive(Debug, clap::Args)]
 pub(crate) struct SwitchArgs {
-    /// The mode
-    mode: WantedKind,
+    /// Mode to switch to
+    mode: ModeArg,
 
-    /// With one leader, the node [default: the one that leads]
+    /// Leader for one-leader mode [default: the current leader]
     #[arg(long, value_name = "NAME")]
     leader: Option<String>,
 
@@ -183,117 +180,115 @@ pub(crate) struct SwitchArgs {
     admin: AdminArgs,
 }
 
-/// A mode.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
-pub(crate) enum WantedKind {
-    /// A majority of the voters acknowledges
+pub(crate) enum ModeArg {
+    /// A write is acknowledged once a majority of the voters has it
     Quorum,
-    /// One node acknowledges
+    /// A write is acknowledged once the leader has it
     OneLeader,
 }
 
-/// Who decides that another node leads.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 pub(crate) enum Policy {
-    /// Somebody promotes one
+    /// An administrator promotes a node
     Manual,
-    /// The others, after a delay
+    /// The remaining nodes promote one after the delay
     Automatic,
 }
 
-/// Looks after a cluster.
-///
-/// # Errors
-/// Why it could not be done.
 pub(crate) fn run(command: &ClusterCommand, out: Output) -> Result<(), Failure> {
     match command {
         ClusterCommand::Status { admin } => status::show(&admin.connect()?.status()?, out),
-        ClusterCommand::Join(args) => joining::run(args, out),
+        ClusterCommand::Join(args) => join::run(args, out),
         ClusterCommand::Rebalance(command) => rebalance::run(command, out),
         ClusterCommand::Placement(command) => placement::run(command, out),
         ClusterCommand::Drain(args) => drain(args, out),
         ClusterCommand::Undrain { name, admin } => {
             admin
                 .connect()?
-                .send("POST", &format!("/nodes/{}/undrain", part(name)), None)?;
-            done(out, "undrained", name)
+                .send("POST", &format!("/nodes/{}/undrain", path_segment(name)), None)?;
+            print_done(out, "undrained", name)
         }
         ClusterCommand::Remove(args) => remove(args, out),
         ClusterCommand::Promote(args) => promote(args, out),
         ClusterCommand::Switch(args) => switch(args, out),
         ClusterCommand::Failover { policy, delay, admin } => {
-            let wanted = Failover {
+            let desired = Failover {
                 policy: match policy {
                     Policy::Manual => FailoverPolicy::Manual,
                     Policy::Automatic => FailoverPolicy::Automatic,
                 },
                 delay: delay.clone(),
             };
-            admin.connect()?.send("PUT", "/failover", Some(json!(wanted)))?;
+            admin.connect()?.send("PUT", "/failover", Some(json!(desired)))?;
             let delay = delay
                 .as_ref()
                 .map(|delay| format!(" after {delay}"))
                 .unwrap_or_default();
-            out.result(&format!("failover is {policy:?}{delay}"), &wanted)
+            out.result(&format!("failover is {policy:?}{delay}"), &desired)
         }
-        ClusterCommand::Lost { forget, admin } => lost(&admin.connect()?, *forget, out),
+        ClusterCommand::LostWrites { forget, admin } => print_lost_writes(&admin.connect()?, *forget, out),
         ClusterCommand::ReplicationFactor { factor, admin } => {
-            let wanted = ReplicationFactor {
+            let desired = ReplicationFactor {
                 replication_factor: *factor,
             };
             admin
                 .connect()?
-                .send("PUT", "/replication-factor", Some(json!(wanted)))?;
-            out.result(&format!("the replication factor is {factor}"), &wanted)
+                .send("PUT", "/replication-factor", Some(json!(desired)))?;
+            out.result(&format!("the replication factor is {factor}"), &desired)
         }
     }
 }
 
-fn done(out: Output, done: &str, name: &str) -> Result<(), Failure> {
+fn print_done(out: Output, done: &str, name: &str) -> Result<(), Failure> {
     out.result(&format!("{done} {name}"), &json!({"done": done, "name": name}))
 }
 
-fn drain(args: &NodeArgs, out: Output) -> Result<(), Failure> {
+fn drain(args: &DrainArgs, out: Output) -> Result<(), Failure> {
     let admin = args.admin.connect()?;
-    admin.send("POST", &format!("/nodes/{}/drain", part(&args.name)), None)?;
+    admin.send(
+        "POST",
+        &format!("/nodes/{}/drain", path_segment(&args.name)),
+        None,
+    )?;
     if args.wait.no_wait {
-        return done(out, "draining", &args.name);
+        return print_done(out, "draining", &args.name);
     }
-    Waiting::new(&admin, args.wait.timeout, out).until(|status| has_drained(status, &args.name))?;
-    done(out, "drained", &args.name)
+    Poller::new(&admin, args.wait.timeout, out).until(|status| has_drained(status, &args.name))?;
+    print_done(out, "drained", &args.name)
 }
 
-/// Whether a node holds nothing any more.
+/// Returns `Some` once the node holds no replicas and the cluster has settled.
 fn has_drained(status: &ClusterStatus, name: &str) -> Result<Option<()>, Failure> {
     let Some(node) = status.nodes.iter().find(|node| node.name == name) else {
         return Ok(Some(()));
     };
     if node.state == pliantdb_core::admin::NodeState::Active {
-        let message = format!("{name} is to hold data again: somebody has undrained it meanwhile");
+        let message = format!("the drain of {name} was cancelled by an undrain request");
         return Err(Failure::new(Kind::Failed, message));
     }
-    let is_at_rest = status.supervised && status.switch.is_none() && is_settled(status);
-    Ok((node.holds == 0 && is_at_rest).then_some(()))
+    let is_stable = status.supervised && status.switch.is_none() && is_settled(status);
+    Ok((node.holds == 0 && is_stable).then_some(()))
 }
 
 fn remove(args: &RemoveArgs, out: Output) -> Result<(), Failure> {
     let admin = args.admin.connect()?;
-    let path = format!("/nodes/{}", part(&args.name));
+    let path = format!("/nodes/{}", path_segment(&args.name));
     if args.lost {
         admin.send("DELETE", &format!("{path}?lost=true"), None)?;
-        return done(out, "removed", &args.name);
+        return print_done(out, "removed", &args.name);
     }
     admin.send("POST", &format!("{path}/drain"), None)?;
-    let mut waiting = Waiting::new(&admin, args.timeout, out);
+    let mut poller = Poller::new(&admin, args.timeout, out);
     loop {
-        waiting.until(|status| has_drained(status, &args.name))?;
+        poller.until(|status| has_drained(status, &args.name))?;
         match admin.try_send("DELETE", &path, None)? {
-            Answered::Done(_) => return done(out, "removed", &args.name),
-            // Something was decided since.
-            Answered::Problem {
+            AdminResponse::Success(_) => return print_done(out, "removed", &args.name),
+            // The node was assigned a replica since the last poll.
+            AdminResponse::Problem {
                 status: 409, detail, ..
-            } if detail.contains("still holds") => waiting.pause()?,
-            Answered::Problem { status, detail } => return Err(connection::failure(status, detail)),
+            } if detail.contains("still holds") => poller.sleep()?,
+            AdminResponse::Problem { status, detail } => return Err(connection::failure(status, detail)),
         }
     }
 }
@@ -302,9 +297,9 @@ fn promote(args: &PromoteArgs, out: Output) -> Result<(), Failure> {
     let admin = args.admin.connect()?;
     if args.force && !args.old_leader_is_gone && !args.accept_split_brain {
         return Err(Failure::usage(
-            "--force loses what only the old leader has. Say --old-leader-is-gone if its process has ended and is kept from \
-             starting until the promotion has ended; else --accept-split-brain, if it may go on acknowledging writes that are \
-             lost",
+            "--force loses the old leader's unreplicated writes. Pass --old-leader-is-gone if its process \
+             has exited and cannot restart until the promotion completes. Otherwise pass \
+             --accept-split-brain: it may keep acknowledging writes, which will be lost",
         ));
     }
     let promotion = Promotion {
@@ -312,40 +307,47 @@ fn promote(args: &PromoteArgs, out: Output) -> Result<(), Failure> {
         force: args.force,
         old_leader_is_gone: args.old_leader_is_gone,
         accept_split_brain: args.accept_split_brain,
-        alone: args.alone,
+        alone: args.unsafe_recovery,
     };
-    // Without a name only the count tells that it was done.
+    // Without a node name, only the forced failover count shows that the promotion happened.
     let before = match args.force && args.name.is_none() {
-        true => forced(&admin.status()?),
+        true => forced_failover_count(&admin.status()?),
         false => 0,
     };
-    let mut waiting = Waiting::new(&admin, args.wait.timeout, out);
-    let begun = loop {
+    let mut poller = Poller::new(&admin, args.wait.timeout, out);
+    let started = loop {
         match admin.try_send("POST", "/promote", Some(json!(promotion)))? {
-            Answered::Done(begun) => break begun,
-            // The leader that is gone was asked. Asking again forces nothing twice.
-            Answered::Problem { status: 504, .. } if args.force => waiting.pause()?,
-            Answered::Problem { status, detail } => return Err(connection::failure(status, detail)),
+            AdminResponse::Success(started) => break started,
+            // The request was forwarded to the failed leader. Forcing is idempotent, so retry.
+            AdminResponse::Problem { status: 504, .. } if args.force => poller.sleep()?,
+            AdminResponse::Problem { status, detail } => return Err(connection::failure(status, detail)),
         }
     };
     let name = args.name.as_deref().unwrap_or("the databases");
     if args.wait.no_wait {
-        return done(out, "promoting", name);
+        return print_done(out, "promoting", name);
     }
-    let wanted = args
+    let desired = args
         .name
         .as_ref()
         .map(|name| (Mode::OneLeader, Some(name.as_str())));
-    let has_ended = |status: &ClusterStatus| match args.force {
-        // Who is gone cannot take the place that it is to have.
-        true => is_forced(status) && (args.name.is_some() || forced(status) > before),
+    let is_complete = |status: &ClusterStatus| match args.force {
+        // The groups cannot settle, because the failed node cannot take up its new role.
+        true => {
+            is_failover_complete(status) && (args.name.is_some() || forced_failover_count(status) > before)
+        }
         false => is_settled(status),
     };
-    finish(&mut waiting, connection::read(&begun)?, wanted, has_ended)?;
+    wait_for_switch(
+        &mut poller,
+        connection::parse_json(&started)?,
+        desired,
+        is_complete,
+    )?;
     if args.force {
         report_unrecovered(&admin.status()?, out);
     }
-    done(out, "promoted", name)
+    print_done(out, "promoted", name)
 }
 
 /// Names the databases that were never forced and have not reached their new leader: no survivor may have them.
@@ -362,37 +364,37 @@ fn report_unrecovered(status: &ClusterStatus, out: Output) {
     }
 }
 
-/// Whether everything is where it is to be.
+/// Whether every group has reached its target membership.
 fn is_settled(status: &ClusterStatus) -> bool {
     status.settled == status.groups
 }
 
-/// Whether all databases go on that were forced to.
-fn is_forced(status: &ClusterStatus) -> bool {
+/// Whether all forced failovers have completed.
+fn is_failover_complete(status: &ClusterStatus) -> bool {
     !status.databases.iter().any(|database| database.forcing)
 }
 
-/// How often databases were.
-fn forced(status: &ClusterStatus) -> u32 {
+/// The total number of forced failovers.
+fn forced_failover_count(status: &ClusterStatus) -> u32 {
     status.databases.iter().map(|database| database.forced).sum()
 }
 
 fn switch(args: &SwitchArgs, out: Output) -> Result<(), Failure> {
     let admin = args.admin.connect()?;
     let mode = match args.mode {
-        WantedKind::Quorum => Mode::Quorum,
-        WantedKind::OneLeader => Mode::OneLeader,
+        ModeArg::Quorum => Mode::Quorum,
+        ModeArg::OneLeader => Mode::OneLeader,
     };
-    let wanted = DesiredMode {
+    let desired = DesiredMode {
         mode,
         leader: args.leader.clone(),
     };
-    let begun = admin.send("PUT", "/mode", Some(json!(wanted)))?;
+    let started = admin.send("PUT", "/mode", Some(json!(desired)))?;
     if !args.wait.no_wait {
-        let mut waiting = Waiting::new(&admin, args.wait.timeout, out);
-        finish(
-            &mut waiting,
-            connection::read(&begun)?,
+        let mut poller = Poller::new(&admin, args.wait.timeout, out);
+        wait_for_switch(
+            &mut poller,
+            connection::parse_json(&started)?,
             Some((mode, args.leader.as_deref())),
             is_settled,
         )?;
@@ -401,26 +403,28 @@ fn switch(args: &SwitchArgs, out: Output) -> Result<(), Failure> {
     let leader = status
         .leader
         .as_ref()
-        .map(|leader| format!(", led by {leader}"))
+        .map(|leader| format!(", leader {leader}"))
         .unwrap_or_default();
-    let under_way = if status.switch.is_some() {
-        ", and a switch is under way"
+    let in_progress = if status.switch.is_some() {
+        ", and a switch is in progress"
     } else {
         ""
     };
     out.result(
-        &format!("the mode is {:?}{leader}{under_way}", status.mode),
+        &format!("the mode is {:?}{leader}{in_progress}", status.mode),
         &status,
     )
 }
 
-/// Prints the writes that are lost, and forgets them page by page if that is wanted.
-fn lost(admin: &connection::Admin, forgets: bool, out: Output) -> Result<(), Failure> {
+/// Prints the lost writes. With `forget`, deletes each page after printing it.
+fn print_lost_writes(admin: &connection::AdminClient, forget: bool, out: Output) -> Result<(), Failure> {
     let mut after = None;
     loop {
-        let query = after.map(|place| format!("?after={place}")).unwrap_or_default();
-        let found = admin.send("GET", &format!("/lost-writes{query}"), None)?;
-        let LostWrites { writes } = connection::read(&found)?;
+        let query = after
+            .map(|position| format!("?after={position}"))
+            .unwrap_or_default();
+        let response = admin.send("GET", &format!("/lost-writes{query}"), None)?;
+        let LostWrites { writes } = connection::parse_json(&response)?;
         let Some(last) = writes.last().map(|write| write.place.clone()) else {
             return Ok(());
         };
@@ -428,56 +432,61 @@ fn lost(admin: &connection::Admin, forgets: bool, out: Output) -> Result<(), Fai
             let line = serde_json::to_string(write).map_err(anyhow::Error::from)?;
             out.result(&line, write)?;
         }
-        // Each time those of one life of a database, which the place begins with.
-        let of_one = |one: &LostWrite, next: &LostWrite| one.place.get(..48) == next.place.get(..48);
-        for seen in writes
-            .chunk_by(of_one)
+        // A delete covers one incarnation of a database, which the first 48 characters of the position identify.
+        let same_incarnation =
+            |one: &LostWrite, next: &LostWrite| one.place.get(..48) == next.place.get(..48);
+        for last_write in writes
+            .chunk_by(same_incarnation)
             .filter_map(<[_]>::last)
-            .filter(|_| forgets)
+            .filter(|_| forget)
         {
-            admin.send("DELETE", &format!("/lost-writes?until={}", seen.place), None)?;
+            admin.send(
+                "DELETE",
+                &format!("/lost-writes?until={}", last_write.place),
+                None,
+            )?;
         }
         after = Some(last);
     }
 }
 
-/// Waits until a change of mode or leader has come to its end.
-fn finish(
-    waiting: &mut Waiting<'_>,
-    begun: StartedSwitch,
-    wanted: Option<(Mode, Option<&str>)>,
-    has_ended: impl Fn(&ClusterStatus) -> bool,
+/// Waits until a mode or leader change completes.
+fn wait_for_switch(
+    poller: &mut Poller<'_>,
+    started: StartedSwitch,
+    desired: Option<(Mode, Option<&str>)>,
+    is_complete: impl Fn(&ClusterStatus) -> bool,
 ) -> Result<(), Failure> {
     let mut was_seen = false;
-    waiting.until(|status| {
-        let is_there = wanted.is_none_or(|(mode, leader)| {
+    poller.until(|status| {
+        let has_reached_target = desired.is_none_or(|(mode, leader)| {
             status.mode == mode && leader.is_none_or(|leader| status.leader.as_deref() == Some(leader))
         });
-        let under_way = status.switch.as_ref().map(|switch| switch.id);
-        let is_ours = begun.switch.is_some() && under_way == begun.switch;
+        let in_progress = status.switch.as_ref().map(|switch| switch.id);
+        let is_ours = started.switch.is_some() && in_progress == started.switch;
         was_seen |= is_ours;
-        if is_there && under_way.is_none() && status.supervised && has_ended(status) {
+        if has_reached_target && in_progress.is_none() && status.supervised && is_complete(status) {
             return Ok(Some(()));
         }
-        match was_seen && !is_ours && !is_there {
+        match was_seen && !is_ours && !has_reached_target {
             true => Err(Failure::new(
                 Kind::Failed,
-                "the switch was given up, or another was begun, meanwhile",
+                "the switch was aborted or superseded by another",
             )),
             false => Ok(None),
         }
     })
 }
 
-/// A name as a part of a path.
-fn part(name: &str) -> String {
+/// Percent-encodes a name as a URL path segment.
+fn path_segment(name: &str) -> String {
     percent_encoding::utf8_percent_encode(name, percent_encoding::NON_ALPHANUMERIC).to_string()
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
+fn parse_duration(text: &str) -> Result<Duration, String> {
     let parsed = text.parse::<SignedDuration>().ok();
     let parsed = parsed.and_then(|duration| Duration::try_from(duration).ok());
     parsed
         .filter(|duration| !duration.is_zero())
-        .ok_or_else(|| "write a duration, as in 30s or 10m".to_owned())
+        .ok_or_else(|| "expected a positive duration such as 30s or 10m".to_owned())
 }

@@ -4,8 +4,8 @@ use clap::Subcommand;
 use pliantdb_core::admin::placement::{Explanation, Placement};
 use serde_json::json;
 
-use super::connection::{AdminArgs, read};
-use super::part;
+use super::connection::{AdminArgs, parse_json};
+use super::path_segment;
 use crate::cli::failure::{Failure, Kind};
 use crate::cli::output::{Output, Row};
 
@@ -56,11 +56,11 @@ pub(crate) enum PlacementCommand {
 
 pub(super) fn run(command: &PlacementCommand, out: Output) -> Result<(), Failure> {
     let response = match command {
-        PlacementCommand::Explain { database, admin } => {
-            admin
-                .connect()?
-                .send("GET", &format!("/databases/{}/placement", part(database)), None)?
-        }
+        PlacementCommand::Explain { database, admin } => admin.connect()?.send(
+            "GET",
+            &format!("/databases/{}/placement", path_segment(database)),
+            None,
+        )?,
         PlacementCommand::Set {
             database,
             replication_factor,
@@ -79,12 +79,12 @@ pub(super) fn run(command: &PlacementCommand, out: Output) -> Result<(), Failure
             };
             let path = format!(
                 "/databases/{}/placement?create={create}&dryRun={dry_run}",
-                part(database)
+                path_segment(database)
             );
             admin.connect()?.send("PUT", &path, Some(json!(placement)))?
         }
     };
-    let explanation: Explanation = read(&response)?;
+    let explanation: Explanation = parse_json(&response)?;
     show(&explanation, out)?;
     explanation
         .refusal
@@ -110,7 +110,7 @@ fn show(explanation: &Explanation, out: Output) -> Result<(), Failure> {
         return Ok(());
     }
     let rows = explanation.nodes.iter().map(|node| {
-        let verdict = match &node.excluded {
+        let eligibility = match &node.excluded {
             Some(reason) => format!("excluded: {reason}"),
             None if node.preferred => "preferred".to_owned(),
             None => "eligible".to_owned(),
@@ -121,7 +121,7 @@ fn show(explanation: &Explanation, out: Output) -> Result<(), Failure> {
                 node.name.clone(),
                 node.domain.clone().unwrap_or_default(),
                 replica.to_owned(),
-                verdict,
+                eligibility,
             ],
             node,
         )

@@ -10,9 +10,9 @@ use pliantdb_core::admin::rebalance::{
 };
 use serde_json::json;
 
-use super::connection::{Admin, AdminArgs, read};
-use super::duration;
-use super::waiting::Waiting;
+use super::connection::{AdminArgs, AdminClient, parse_json};
+use super::parse_duration;
+use super::poller::Poller;
 use crate::cli::failure::{Failure, Kind};
 use crate::cli::output::{Output, Row};
 use crate::config::Quantity;
@@ -31,7 +31,7 @@ pub(crate) enum RebalanceCommand {
     /// Show progress until the cluster is balanced
     Watch {
         /// Stop watching after this time; the rebalance continues [default: no limit]
-        #[arg(long, value_name = "DURATION", value_parser = duration)]
+        #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
         timeout: Option<Duration>,
 
         #[command(flatten)]
@@ -51,7 +51,7 @@ pub(crate) enum RebalanceCommand {
         start_cutoff: Option<Timestamp>,
 
         /// Close the window this long after it opens; unfinished transfers are rolled back [default: never]
-        #[arg(long = "for", value_name = "DURATION", value_parser = duration)]
+        #[arg(long = "for", value_name = "DURATION", value_parser = parse_duration)]
         length: Option<Duration>,
     },
     /// Stop a plan now, and let it run from a later time
@@ -83,7 +83,7 @@ pub(crate) enum RebalanceCommand {
         max_concurrent_moves: Option<u32>,
 
         /// How long a node may be unreachable before its replicas are rebuilt elsewhere, such as 10m
-        #[arg(long, value_name = "DURATION", value_parser = duration)]
+        #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
         repair_delay: Option<Duration>,
 
         #[command(flatten)]
@@ -170,7 +170,7 @@ pub(super) fn run(command: &RebalanceCommand, out: Output) -> Result<(), Failure
                 max_concurrent_moves: *max_concurrent_moves,
                 repair_delay_seconds: repair_delay.map(|delay| delay.as_secs()),
             };
-            let settings: Settings = read(&admin.connect()?.send(
+            let settings: Settings = parse_json(&admin.connect()?.send(
                 "PATCH",
                 "/rebalance/settings",
                 Some(json!(patch)),
@@ -180,8 +180,8 @@ pub(super) fn run(command: &RebalanceCommand, out: Output) -> Result<(), Failure
     }
 }
 
-fn status(admin: &Admin) -> Result<RebalanceStatus, Failure> {
-    read(&admin.send("GET", "/rebalance", None)?)
+fn status(admin: &AdminClient) -> Result<RebalanceStatus, Failure> {
+    parse_json(&admin.send("GET", "/rebalance", None)?)
 }
 
 /// Sends a permit, or cancels the plan if there is none.
@@ -209,14 +209,14 @@ fn decide(args: &PlanArgs, decision: &str, permit: Option<Permit>, out: Output) 
     )
 }
 
-fn watch(admin: &Admin, timeout: Option<Duration>, out: Output) -> Result<(), Failure> {
-    let mut waiting = Waiting::new(admin, timeout, out).every(WATCH_INTERVAL);
-    let last = waiting.poll(status, summary, |status| match status.state {
+fn watch(admin: &AdminClient, timeout: Option<Duration>, out: Output) -> Result<(), Failure> {
+    let mut poller = Poller::new(admin, timeout, out).with_interval(WATCH_INTERVAL);
+    let last = poller.poll(status, summary, |status| match status.state {
         PlannerState::Balanced | PlannerState::Inactive => Ok(Some(status.clone())),
         PlannerState::Unavailable => Err(Failure::new(Kind::Failed, &status.message)),
         PlannerState::Waiting | PlannerState::Planned => Ok(None),
     })?;
-    drop(waiting);
+    drop(poller);
     out.result(&summary(&last), &last)
 }
 

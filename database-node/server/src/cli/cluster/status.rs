@@ -1,20 +1,16 @@
-//! How the cluster is, for people.
+//! `pliant-node cluster status`.
 
 use pliantdb_core::admin::{ClusterStatus, Mode, NodeState, Switch, SwitchPhase};
 
 use crate::cli::failure::Failure;
 use crate::cli::output::{Output, Row};
 
-/// After how many seconds without a sign a node is told of as not heard.
-const SILENCE: f64 = 3.0;
+/// Time without contact after which a node is shown as unreachable.
+const UNREACHABLE_AFTER_SECONDS: f64 = 3.0;
 
-/// Prints all of it.
-///
-/// # Errors
-/// When standard output is gone.
 pub(super) fn show(status: &ClusterStatus, out: Output) -> Result<(), Failure> {
     out.result(&summary(status), status)?;
-    // For programs all of it is one object.
+    // The JSON output is a single object that includes the tables' data.
     if out.is_json() {
         return Ok(());
     }
@@ -25,11 +21,11 @@ pub(super) fn show(status: &ClusterStatus, out: Output) -> Result<(), Failure> {
             (NodeState::Draining, []) => format!("draining, holds {}", node.holds),
             (NodeState::Active, []) => "active".to_owned(),
         };
-        let heard = match node.silent_seconds {
+        let last_contact = match node.silent_seconds {
             _ if !status.supervised => "?".to_owned(),
             None => "not yet".to_owned(),
-            Some(silent) if silent < SILENCE => "now".to_owned(),
-            Some(silent) => format!("{silent:.0} s ago"),
+            Some(seconds) if seconds < UNREACHABLE_AFTER_SECONDS => "now".to_owned(),
+            Some(seconds) => format!("{seconds:.0} s ago"),
         };
         let lag = node.lag.map_or_else(|| "?".to_owned(), |lag| lag.to_string());
         let cells = [
@@ -39,13 +35,20 @@ pub(super) fn show(status: &ClusterStatus, out: Output) -> Result<(), Failure> {
             node.address.clone().unwrap_or_default(),
             node.leads.to_string(),
             lag,
-            heard,
+            last_contact,
             node.version.clone().unwrap_or_default(),
         ];
         Row::new(cells, node)
     });
     let headings = [
-        "NODE", "ROLE", "STATE", "ADDRESS", "LEADS", "LAG", "HEARD", "VERSION",
+        "NODE",
+        "ROLE",
+        "STATE",
+        "ADDRESS",
+        "LEADS",
+        "LAG",
+        "LAST CONTACT",
+        "VERSION",
     ];
     out.rows(headings, nodes.collect::<Result<Vec<_>, _>>()?)?;
     if status.databases.is_empty() {
@@ -78,13 +81,11 @@ fn summary(status: &ClusterStatus) -> String {
         ),
     });
     lines.push(match status.survives_minorities {
-        true => {
-            "guarantee    what is acknowledged survives the loss of any minority of its voters".to_owned()
-        }
-        false => "guarantee    what is acknowledged survives as the leader's disk does".to_owned(),
+        true => "guarantee    acknowledged writes survive the loss of any minority of the voters".to_owned(),
+        false => "guarantee    acknowledged writes survive as long as the leader's disk does".to_owned(),
     });
     if let Some(switch) = &status.switch {
-        lines.push(format!("under way    {}", under_way(switch, status)));
+        lines.push(format!("in progress  {}", describe_switch(switch, status)));
     }
     if status.mode == Mode::OneLeader {
         let delay = status
@@ -97,44 +98,41 @@ fn summary(status: &ClusterStatus) -> String {
     }
     if !status.supervised {
         lines.push(
-            "undecided    nobody decides about the cluster at the moment, so nothing is known of how the others are"
-                .to_owned(),
+            "warning      there is no meta leader, so the status of the other nodes is unknown".to_owned(),
         );
     }
     lines.join("\n")
 }
 
-fn under_way(switch: &Switch, status: &ClusterStatus) -> String {
+fn describe_switch(switch: &Switch, status: &ClusterStatus) -> String {
     let to = match (switch.to, &switch.leader) {
         (Mode::OneLeader, Some(leader)) => format!("to one leader, {leader}"),
         (Mode::OneLeader, None) => "to one leader".to_owned(),
         (Mode::Quorum, _) => "to quorum".to_owned(),
     };
-    let back = match switch.phase {
+    let aborting = match switch.phase {
         SwitchPhase::Running => "",
-        SwitchPhase::Aborting => ", given up: it goes back",
+        SwitchPhase::Aborting => ", aborted and rolling back",
     };
-    format!("{to}{back}; {}", missing(status))
+    format!("{to}{aborting}; {}", describe_progress(status))
 }
 
-/// What is waited for, in short.
-pub(super) fn missing(status: &ClusterStatus) -> String {
-    let mut text = format!(
-        "{} of {} groups are where they are to be",
-        status.settled, status.groups
-    );
-    let is_silent = |silent: Option<f64>| silent.is_none_or(|silent| silent >= SILENCE);
-    let silent = status
+/// A one-line summary of what the cluster is waiting for.
+pub(super) fn describe_progress(status: &ClusterStatus) -> String {
+    let mut text = format!("{} of {} groups settled", status.settled, status.groups);
+    let is_unreachable =
+        |seconds: Option<f64>| seconds.is_none_or(|seconds| seconds >= UNREACHABLE_AFTER_SECONDS);
+    let unreachable = status
         .nodes
         .iter()
-        .filter(|node| status.supervised && is_silent(node.silent_seconds));
-    let silent: Vec<_> = silent.map(|node| node.name.as_str()).collect();
-    if !silent.is_empty() {
-        text.push_str("; not heard: ");
-        text.push_str(&silent.join(", "));
+        .filter(|node| status.supervised && is_unreachable(node.silent_seconds));
+    let unreachable: Vec<_> = unreachable.map(|node| node.name.as_str()).collect();
+    if !unreachable.is_empty() {
+        text.push_str("; unreachable: ");
+        text.push_str(&unreachable.join(", "));
     }
     if !status.supervised {
-        text.push_str("; nobody decides at the moment");
+        text.push_str("; no meta leader");
     }
     text
 }
@@ -146,16 +144,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_that_was_given_up_is_told_with_what_it_waits_for() {
+    fn summary_shows_progress_of_aborted_switch() {
         let status = json!({
             "cluster": "00", "node": "a", "mode": "OneLeader", "leader": "a", "survivesMinorities": false,
             "supervised": true, "switch": {"id": 5, "to": "Quorum", "leader": null, "phase": "Aborting"},
             "groups": 2, "settled": 1, "failover": {"policy": "Manual"}, "replicationFactor": 3, "applyVersion": 1,
             "nodes": [], "databases": []
         });
-        let shown = summary(&serde_json::from_value(status).unwrap());
-        let given_up =
+        let text = summary(&serde_json::from_value(status).unwrap());
+        let expected =
             "under way    to quorum, given up: it goes back; 1 of 2 groups are where they are to be";
-        assert!(shown.contains(given_up), "{shown}");
+        assert!(text.contains(expected), "{text}");
     }
 }

@@ -22,7 +22,6 @@ pub(super) enum OnConflict {
     Reject,
 }
 
-/// What to import, and where to.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ImportArgs {
     /// The collection
@@ -65,7 +64,7 @@ pub(crate) struct ImportArgs {
     #[arg(long, value_name = "N", num_args = 0..=1, require_equals = true, default_missing_value = "10")]
     pub(super) dry_run: Option<u64>,
 
-    /// The most documents in one transaction
+    /// The maximum number of documents per transaction
     #[arg(long, value_name = "N", default_value_t = 4000, value_parser = clap::value_parser!(u16).range(1..))]
     pub(super) batch: u16,
 

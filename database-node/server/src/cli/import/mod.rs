@@ -27,7 +27,7 @@ use writer::{Outcome, Writer};
 /// Imports a file.
 ///
 /// # Errors
-/// Why the import stopped; [`Kind::Partly`] if it finished but rejected records.
+/// Why the import stopped; [`Kind::Partial`] if it finished but rejected records.
 pub(crate) fn run(args: &ImportArgs, out: Output) -> Result<(), Failure> {
     let writes = args.dry_run.is_none();
     let mut state = State {
@@ -114,7 +114,7 @@ impl Import<'_> {
         match thread.join() {
             Ok(Ok(reader)) => self.report(reader),
             Ok(Err(Stop::Changed)) => Err(Failure::usage(format!(
-                "{source} is not what it was when it was imported up to byte {}: restore it, or import it without \
+                "{source} has changed since it was imported up to byte {}: restore it, or import it without \
                  --resume",
                 self.state.offset
             ))),
@@ -240,6 +240,6 @@ impl Import<'_> {
         if let Some(path) = self.args.rejects.as_ref().filter(|_| !summary.dry_run) {
             message.push_str(&format!(": see {}", path.display()));
         }
-        Err(Failure::new(Kind::Partly, message))
+        Err(Failure::new(Kind::Partial, message))
     }
 }

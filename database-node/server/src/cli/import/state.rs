@@ -17,47 +17,42 @@ pub(super) struct State {
     pub(super) source: String,
     pub(super) database: String,
     pub(super) collection: String,
-    /// Everything before this byte is done.
+    /// The input before this byte offset has been processed.
     pub(super) offset: u64,
-    /// The SHA-256 of that, to know the file by.
+    /// The SHA-256 of the processed input, which detects a changed file.
     pub(super) digest: String,
     pub(super) imported: u64,
     pub(super) skipped: u64,
     pub(super) rejected: u64,
-    /// How long the file of rejected records was then.
+    /// The length of the rejects file at `offset`.
     pub(super) rejects_length: u64,
 }
 
-/// Where a [`State`] is kept.
+/// The path of the resume file, if `--resume` was given.
 pub(super) struct StateFile(Option<PathBuf>);
 
 impl StateFile {
-    /// Takes up an import where it was left, if it was begun.
-    ///
-    /// # Errors
-    /// When the file cannot be read, or is of another import.
+    /// Loads the resume file into `state` if it exists. Fails if it belongs to a different import.
     pub(super) fn open(path: Option<PathBuf>, state: &mut State) -> Result<Self, Failure> {
         let Some(path) = path else { return Ok(Self(None)) };
         match fs::read(&path) {
             Ok(bytes) => {
-                let found: State = serde_json::from_slice(&bytes).map_err(|error| {
-                    Failure::usage(format!(
-                        "{} does not hold how far an import has come: {error}",
-                        path.display()
-                    ))
+                let saved: State = serde_json::from_slice(&bytes).map_err(|error| {
+                    Failure::usage(format!("{} is not a valid resume file: {error}", path.display()))
                 })?;
-                let is_same = (&found.source, &found.database, &found.collection)
+                let is_same = (&saved.source, &saved.database, &saved.collection)
                     == (&state.source, &state.database, &state.collection);
                 if !is_same {
                     return Err(Failure::usage(format!(
-                        "{} is of another import: that of {} into {} of the database {}; remove it, or name another file",
+                        "{} belongs to a different import ({} into collection {} of database {}): remove it, \
+                         or choose another file",
                         path.display(),
-                        found.source,
-                        found.collection,
-                        found.database
+                        saved.source,
+                        saved.collection,
+                        saved.database
                     )));
                 }
-                *state = found;
+                *state = saved;
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(Failure::usage(format!("cannot read {}: {error}", path.display()))),
@@ -65,19 +60,16 @@ impl StateFile {
         Ok(Self(Some(path)))
     }
 
-    /// Keeps how far the import has come. It is there whole, or as it was before.
-    ///
-    /// # Errors
-    /// What writing says.
+    /// Replaces the resume file atomically.
     pub(super) fn save(&self, state: &State) -> anyhow::Result<()> {
         let Some(path) = &self.0 else { return Ok(()) };
-        let mut whole = path.clone().into_os_string();
-        whole.push(".new");
+        let mut temporary = path.clone().into_os_string();
+        temporary.push(".new");
         let write = || {
-            let mut file = File::create(&whole)?;
+            let mut file = File::create(&temporary)?;
             serde_json::to_writer(&mut file, state)?;
             file.sync_all()?;
-            fs::rename(&whole, path)
+            fs::rename(&temporary, path)
         };
         write().with_context(|| format!("cannot write {}", path.display()))
     }
@@ -89,7 +81,7 @@ pub(super) struct Rejects {
     length: u64,
 }
 
-/// A record that was rejected.
+/// One line of the rejects file.
 #[derive(Serialize)]
 pub(super) struct Reject<'r> {
     pub(super) line: u64,
@@ -99,10 +91,7 @@ pub(super) struct Reject<'r> {
 }
 
 impl Rejects {
-    /// Opens the file. What an earlier attempt wrote behind `length` is written anew, so it goes.
-    ///
-    /// # Errors
-    /// What opening says.
+    /// Opens the file and truncates it to `length`, because a resumed import rejects the later records again.
     pub(super) fn open(path: Option<&Path>, length: u64) -> anyhow::Result<Self> {
         let Some(path) = path else {
             return Ok(Self {
@@ -128,10 +117,7 @@ impl Rejects {
         })
     }
 
-    /// Adds a record; whether there is a file to add it to.
-    ///
-    /// # Errors
-    /// What writing says.
+    /// Appends a record. Returns `false` if there is no rejects file.
     pub(super) fn add(&mut self, reject: &Reject<'_>) -> anyhow::Result<bool> {
         let Some((file, path)) = &mut self.file else {
             return Ok(false);
@@ -144,10 +130,7 @@ impl Rejects {
         Ok(true)
     }
 
-    /// How long the file is, which is on disk then.
-    ///
-    /// # Errors
-    /// What syncing says.
+    /// Syncs the file to disk and returns its length.
     pub(super) fn sync(&self) -> anyhow::Result<u64> {
         if let Some((file, path)) = &self.file {
             file.sync_data()

@@ -1,50 +1,42 @@
-//! The commands of the shell: the one list behind parsing, help and completion.
+//! The shell's command table, which drives parsing, help and completion.
 
-/// A command.
 pub(crate) struct Command {
     pub(super) name: &'static str,
-    /// What stands behind it.
+    /// The positional arguments, as the usage line shows them.
     pub(super) arguments: &'static str,
-    /// What it does.
     pub(super) about: &'static str,
     pub(super) options: &'static [CommandOption],
     pub(super) example: &'static str,
-    /// What its first argument is, for completion.
-    pub(super) first: First,
+    /// The kind of the first argument, for completion.
+    pub(super) first_argument: FirstArgument,
 }
 
-/// An option of a command.
 pub(super) struct CommandOption {
     pub(super) name: &'static str,
     pub(super) value: Value,
     pub(super) about: &'static str,
 }
 
-/// What an option is given, and what that is called.
+/// The kind of value that an option takes, with its placeholder for the usage line.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Value {
-    /// Nothing.
     None,
-    /// A word.
     Word(&'static str),
-    /// A JSON value.
     Json(&'static str),
 }
 
-/// What the first argument of a command is.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum First {
-    /// Nothing that is known.
+pub(super) enum FirstArgument {
+    /// Not completed.
     Other,
     Database,
     Collection,
     Command,
-    /// One of the commands of `kv`.
+    /// A `kv` subcommand.
     KeyCommand,
 }
 
 impl Command {
-    /// How it is written.
     pub(super) fn usage(&self) -> String {
         let mut usage = self.name.to_owned();
         for option in self.options {
@@ -61,7 +53,6 @@ impl Command {
     }
 }
 
-/// The command of a name.
 pub(super) fn find(name: &str) -> Option<&'static Command> {
     COMMANDS.iter().find(|command| command.name == name)
 }
@@ -81,28 +72,24 @@ const fn json(name: &'static str, value: &'static str, about: &'static str) -> C
     CommandOption { name, value, about }
 }
 
-const PREFIX: CommandOption = word("--prefix", "TEXT", "only those that begin with it");
-const AFTER: CommandOption = word("--after", "ID", "only those behind it");
-const LIMIT: CommandOption = word("--limit", "N", "at most so many (100)");
-const DESCENDING: CommandOption = flag("--descending", "from the last to the first");
-const STALE: CommandOption = flag("--stale", "do not wait until the view shows the latest writes");
-const FROM_KEY: CommandOption = json("--from", "KEY", "keys from this one on");
-const TO_KEY: CommandOption = json("--to", "KEY", "keys before this one");
-const KEY_PREFIX: CommandOption = json(
-    "--prefix",
-    "KEY",
-    "texts that begin with it, or tuples with its parts",
-);
+const PREFIX: CommandOption = word("--prefix", "TEXT", "only ids or keys that start with TEXT");
+const AFTER: CommandOption = word("--after", "ID", "only ids after ID");
+const LIMIT: CommandOption = word("--limit", "N", "return at most N results (default 100)");
+const DESCENDING: CommandOption = flag("--descending", "in descending order");
+const STALE: CommandOption = flag("--stale", "do not wait for the view to index the latest writes");
+const FROM_KEY: CommandOption = json("--from", "KEY", "first key of the range (inclusive)");
+const TO_KEY: CommandOption = json("--to", "KEY", "end of the range (exclusive)");
+const KEY_PREFIX: CommandOption = json("--prefix", "KEY", "only string or tuple keys that start with KEY");
 
 /// All commands, in the order of `help`.
 pub(super) const COMMANDS: &[Command] = &[
     Command {
         name: "use",
         arguments: "DATABASE",
-        about: "work with another database from here on",
+        about: "switch to another database",
         options: &[],
         example: "use shop",
-        first: First::Database,
+        first_argument: FirstArgument::Database,
     },
     Command {
         name: "databases",
@@ -110,7 +97,7 @@ pub(super) const COMMANDS: &[Command] = &[
         about: "list the databases",
         options: &[],
         example: "databases",
-        first: First::Other,
+        first_argument: FirstArgument::Other,
     },
     Command {
         name: "create",
@@ -118,15 +105,15 @@ pub(super) const COMMANDS: &[Command] = &[
         about: "create a database",
         options: &[],
         example: "create shop",
-        first: First::Other,
+        first_argument: FirstArgument::Other,
     },
     Command {
         name: "drop",
         arguments: "DATABASE",
-        about: "delete a database with everything in it; asks before it does",
-        options: &[flag("--yes", "do not ask")],
+        about: "delete a database and all its data, after confirmation",
+        options: &[flag("--yes", "skip the confirmation")],
         example: "drop shop",
-        first: First::Database,
+        first_argument: FirstArgument::Database,
     },
     Command {
         name: "collections",
@@ -134,7 +121,7 @@ pub(super) const COMMANDS: &[Command] = &[
         about: "list the collections that hold documents",
         options: &[],
         example: "collections",
-        first: First::Other,
+        first_argument: FirstArgument::Other,
     },
     Command {
         name: "get",
@@ -142,15 +129,15 @@ pub(super) const COMMANDS: &[Command] = &[
         about: "read documents",
         options: &[],
         example: "get users 42",
-        first: First::Collection,
+        first_argument: FirstArgument::Collection,
     },
     Command {
         name: "list",
         arguments: "COLLECTION",
-        about: "read documents in the order of their ids",
+        about: "list documents in id order",
         options: &[PREFIX, AFTER, LIMIT, DESCENDING],
         example: "list users --prefix a --limit 10",
-        first: First::Collection,
+        first_argument: FirstArgument::Collection,
     },
     Command {
         name: "count",
@@ -158,31 +145,31 @@ pub(super) const COMMANDS: &[Command] = &[
         about: "count documents",
         options: &[PREFIX],
         example: "count users",
-        first: First::Collection,
+        first_argument: FirstArgument::Collection,
     },
     Command {
         name: "insert",
         arguments: "COLLECTION JSON",
-        about: "write a new document, under an id that is made for it",
-        options: &[word("--id", "ID", "under this id, which must be free")],
+        about: "insert a document with a generated id",
+        options: &[word("--id", "ID", "use this id, which must not exist yet")],
         example: "insert users {\"name\": \"Ada\"}",
-        first: First::Collection,
+        first_argument: FirstArgument::Collection,
     },
     Command {
         name: "put",
         arguments: "COLLECTION ID JSON",
-        about: "write a document, whether it is there or not",
+        about: "create or replace a document",
         options: &[],
         example: "put users 42 {\"name\": \"Ada\"}",
-        first: First::Collection,
+        first_argument: FirstArgument::Collection,
     },
     Command {
         name: "update",
         arguments: "COLLECTION ID REVISION JSON",
-        about: "write a document that is at this revision",
+        about: "replace a document only if it is at REVISION",
         options: &[],
         example: "update users 42 0190f2a4c1d30001 {\"name\": \"Ada\"}",
-        first: First::Collection,
+        first_argument: FirstArgument::Collection,
     },
     Command {
         name: "delete",
@@ -190,7 +177,7 @@ pub(super) const COMMANDS: &[Command] = &[
         about: "delete a document",
         options: &[word("--revision", "REVISION", "only if it is at this revision")],
         example: "delete users 42",
-        first: First::Collection,
+        first_argument: FirstArgument::Collection,
     },
     Command {
         name: "view",
@@ -202,11 +189,11 @@ pub(super) const COMMANDS: &[Command] = &[
             KEY_PREFIX,
             LIMIT,
             DESCENDING,
-            flag("--documents", "with their documents"),
+            flag("--documents", "include the documents"),
             STALE,
         ],
         example: "view users by-country \"UK\" \"FR\"",
-        first: First::Collection,
+        first_argument: FirstArgument::Collection,
     },
     Command {
         name: "reduce",
@@ -216,56 +203,60 @@ pub(super) const COMMANDS: &[Command] = &[
             FROM_KEY,
             TO_KEY,
             KEY_PREFIX,
-            flag("--group", "to one value for each key"),
+            flag("--group", "reduce to one value per key"),
             STALE,
         ],
         example: "reduce users by-country --group",
-        first: First::Collection,
+        first_argument: FirstArgument::Collection,
     },
     Command {
         name: "kv",
         arguments: "get|set|delete|list|incr NAMESPACE [KEY] [JSON]",
         about: "read and change keys: kv get N KEY, kv set N KEY JSON, kv delete N KEY, kv list N, kv incr N KEY [BY]",
         options: &[
-            word("--ttl", "DURATION", "set: for so long, as in 30s"),
+            word(
+                "--ttl",
+                "DURATION",
+                "set: expire the key after DURATION, such as 30s",
+            ),
             PREFIX,
-            word("--after", "KEY", "list: only those behind it"),
+            word("--after", "KEY", "list: only keys after KEY"),
             LIMIT,
         ],
         example: "kv set sessions ada {\"cart\": 3} ",
-        first: First::KeyCommand,
+        first_argument: FirstArgument::KeyCommand,
     },
     Command {
         name: "publish",
         arguments: "TOPIC JSON",
-        about: "send a message to all who subscribe now",
+        about: "publish a message to the current subscribers",
         options: &[],
         example: "publish orders.created {\"id\": 7}",
-        first: First::Other,
+        first_argument: FirstArgument::Other,
     },
     Command {
         name: "subscribe",
         arguments: "PATTERN…",
-        about: "show messages until Ctrl-C; * stands for one part of a topic, ** for all that follow",
-        options: &[word("--count", "N", "only so many")],
+        about: "print messages until Ctrl-C; * matches one topic segment, ** all remaining segments",
+        options: &[word("--count", "N", "stop after N messages")],
         example: "subscribe orders.*",
-        first: First::Other,
+        first_argument: FirstArgument::Other,
     },
     Command {
         name: "changes",
         arguments: "",
-        about: "show which documents were changed",
+        about: "show the change feed",
         options: &[
             word(
                 "--from",
                 "WHERE",
-                "oldest (what is kept), now, or the cursor where it ended before",
+                "oldest (the oldest retained change), now, or a cursor from an earlier call",
             ),
-            word("--limit", "N", "at most so many transactions (100)"),
-            flag("--follow", "and what is changed from now on, until Ctrl-C"),
+            word("--limit", "N", "return at most N transactions (default 100)"),
+            flag("--follow", "keep printing new changes until Ctrl-C"),
         ],
         example: "changes --from now --follow",
-        first: First::Other,
+        first_argument: FirstArgument::Other,
     },
     Command {
         name: "call",
@@ -273,25 +264,25 @@ pub(super) const COMMANDS: &[Command] = &[
         about: "call a custom API",
         options: &[],
         example: "call greet {\"name\": \"Ada\"}",
-        first: First::Other,
+        first_argument: FirstArgument::Other,
     },
     Command {
         name: "help",
         arguments: "[COMMAND]",
-        about: "tell what there is",
+        about: "list the commands, or describe one",
         options: &[],
         example: "help list",
-        first: First::Command,
+        first_argument: FirstArgument::Command,
     },
     Command {
         name: "quit",
         arguments: "",
-        about: "leave; Ctrl-D does too",
+        about: "exit the shell (or press Ctrl-D)",
         options: &[],
         example: "quit",
-        first: First::Other,
+        first_argument: FirstArgument::Other,
     },
 ];
 
-/// The commands of `kv`.
+/// The subcommands of `kv`.
 pub(super) const KEY_COMMANDS: [&str; 5] = ["delete", "get", "incr", "list", "set"];

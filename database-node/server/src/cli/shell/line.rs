@@ -1,4 +1,4 @@
-//! What a line asks for.
+//! Parses a shell line into a command.
 
 use std::str::FromStr;
 
@@ -12,10 +12,9 @@ use super::commands::{self, Command, KEY_COMMANDS};
 use super::words::Words;
 use crate::cli::failure::Failure;
 
-/// How many results are shown when nothing else is said.
-const LIMIT: usize = 100;
+/// The default `--limit`.
+const DEFAULT_LIMIT: usize = 100;
 
-/// What a line asks for.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Line {
     Use(DatabaseName),
@@ -24,10 +23,10 @@ pub(super) enum Line {
     Create(DatabaseName),
     Drop {
         name: DatabaseName,
-        is_sure: bool,
+        is_confirmed: bool,
     },
-    /// Something that a database answers by itself.
-    Ask(Request),
+    /// A request that is sent to the current database.
+    Request(Request),
     Subscribe {
         patterns: Vec<TopicPattern>,
         count: Option<u64>,
@@ -55,11 +54,8 @@ impl PartialEq for Command {
 
 impl Eq for Command {}
 
-/// Reads a line; `None` for an empty one and for a comment, which begins with #.
-///
-/// # Errors
-/// What is wrong with it, and how it is to be written.
-pub(super) fn read(line: &str) -> Result<Option<Line>, Failure> {
+/// Parses a line. Returns `None` for a blank line or a `#` comment.
+pub(super) fn parse_line(line: &str) -> Result<Option<Line>, Failure> {
     let line = line.trim();
     if line.is_empty() || line.starts_with('#') {
         return Ok(None);
@@ -71,17 +67,17 @@ pub(super) fn read(line: &str) -> Result<Option<Line>, Failure> {
     };
     let Some(command) = command else {
         return Err(Failure::usage(format!(
-            "there is no command {:?}; help lists them",
+            "unknown command {:?}; run help to list the commands",
             shorten(name)
         )));
     };
     let mut words = Words::new(command, rest);
-    let line = parse(command.name, &mut words)?;
+    let line = parse_command(command.name, &mut words)?;
     words.end()?;
     Ok(Some(line))
 }
 
-fn parse(name: &str, words: &mut Words<'_>) -> Result<Line, Failure> {
+fn parse_command(name: &str, words: &mut Words<'_>) -> Result<Line, Failure> {
     Ok(match name {
         "use" => Line::Use(words.parsed("DATABASE")?),
         "databases" => Line::Databases,
@@ -90,8 +86,8 @@ fn parse(name: &str, words: &mut Words<'_>) -> Result<Line, Failure> {
         "drop" => {
             let name = words.parsed("DATABASE")?;
             words.end()?;
-            let is_sure = words.has("--yes");
-            Line::Drop { name, is_sure }
+            let is_confirmed = words.has("--yes");
+            Line::Drop { name, is_confirmed }
         }
         "get" => {
             let collection = words.parsed("COLLECTION")?;
@@ -99,17 +95,17 @@ fn parse(name: &str, words: &mut Words<'_>) -> Result<Line, Failure> {
             while let Some(id) = words.next()? {
                 ids.push(parsed(words, &id)?);
             }
-            Line::Ask(Request::Get { collection, ids })
+            Line::Request(Request::Get { collection, ids })
         }
         "list" => {
             let collection = words.parsed("COLLECTION")?;
-            let listing = listing(words, LIMIT)?;
-            Line::Ask(Request::List { collection, listing })
+            let listing = listing(words, DEFAULT_LIMIT)?;
+            Line::Request(Request::List { collection, listing })
         }
         "count" => {
             let collection = words.parsed("COLLECTION")?;
             let listing = listing(words, usize::MAX)?;
-            Line::Ask(Request::Count { collection, listing })
+            Line::Request(Request::Count { collection, listing })
         }
         "insert" => {
             let collection = words.parsed("COLLECTION")?;
@@ -144,7 +140,7 @@ fn parse(name: &str, words: &mut Words<'_>) -> Result<Line, Failure> {
         "view" => {
             let query = query(words)?;
             let with_documents = words.has("--documents");
-            Line::Ask(Request::Query {
+            Line::Request(Request::Query {
                 query,
                 with_documents,
             })
@@ -152,16 +148,16 @@ fn parse(name: &str, words: &mut Words<'_>) -> Result<Line, Failure> {
         "reduce" => {
             let mut query = query(words)?;
             query.limit = None;
-            Line::Ask(match words.has("--group") {
+            Line::Request(match words.has("--group") {
                 true => Request::ReduceGrouped(query),
                 false => Request::Reduce(query),
             })
         }
-        "kv" => Line::Ask(key_value(words)?),
+        "kv" => Line::Request(key_value(words)?),
         "publish" => {
             let topic = words.parsed("TOPIC")?;
             let payload = words.json("JSON")?;
-            Line::Ask(Request::Publish(Message { topic, payload }))
+            Line::Request(Request::Publish(Message { topic, payload }))
         }
         "subscribe" => {
             let mut patterns = vec![words.parsed("PATTERN")?];
@@ -178,20 +174,20 @@ fn parse(name: &str, words: &mut Words<'_>) -> Result<Line, Failure> {
                 Some("now") => FeedStart::Now,
                 Some(cursor) => FeedStart::After(parsed(words, cursor)?),
             };
-            let limit = limit(words, LIMIT)?;
+            let limit = limit(words, DEFAULT_LIMIT)?;
             let follow = words.has("--follow");
             Line::Changes { from, limit, follow }
         }
         "call" => {
             let api = words.parsed("API")?;
             let body = words.json("JSON")?;
-            Line::Ask(Request::Call { api, body })
+            Line::Request(Request::Call { api, body })
         }
         "help" => match words.next()? {
             None => Line::Help(None),
             Some(name) => match commands::find(&name) {
                 Some(command) => Line::Help(Some(command)),
-                None => return Err(words.wrong(format!("there is no command {:?}", shorten(&name)))),
+                None => return Err(words.usage_error(format!("unknown command {:?}", shorten(&name)))),
             },
         },
         _ => Line::Quit,
@@ -199,16 +195,16 @@ fn parse(name: &str, words: &mut Words<'_>) -> Result<Line, Failure> {
 }
 
 fn parsed<T: FromStr<Err: std::fmt::Display>>(words: &Words<'_>, word: &str) -> Result<T, Failure> {
-    word.parse().map_err(|error| words.wrong(error))
+    word.parse().map_err(|error| words.usage_error(error))
 }
 
 fn change(collection: CollectionName, action: ChangeAction) -> Line {
-    Line::Ask(Request::Transact(vec![Change { collection, action }]))
+    Line::Request(Request::Transact(vec![Change { collection, action }]))
 }
 
 fn limit(words: &Words<'_>, default: usize) -> Result<usize, Failure> {
     match words.value_as("--limit")? {
-        Some(0) => Err(words.wrong("--limit 0: ask for 1 at least")),
+        Some(0) => Err(words.usage_error("--limit must be at least 1")),
         limit => Ok(limit.unwrap_or(default)),
     }
 }
@@ -235,18 +231,18 @@ fn query(words: &mut Words<'_>) -> Result<Query, Failure> {
     let (collection, view) = (words.parsed("COLLECTION")?, words.parsed("VIEW")?);
     let keys = words.keys()?;
     let (from, to) = (words.key_of("--from")?, words.key_of("--to")?);
-    let ways = [
+    let selectors = [
         !keys.is_empty(),
         from.is_some() || to.is_some(),
         words.has("--prefix"),
     ];
-    if ways.iter().filter(|is_used| **is_used).count() > 1 {
-        return Err(words.wrong("give keys, or --from and --to, or --prefix"));
+    if selectors.iter().filter(|is_used| **is_used).count() > 1 {
+        return Err(words.usage_error("keys, --from/--to and --prefix are mutually exclusive"));
     }
     let keys = match (keys.is_empty(), words.value("--prefix")) {
         (false, _) => KeySelection::These(keys),
         (true, Some(prefix)) => {
-            let (from, to) = key_json::read_prefix(prefix).map_err(|error| words.wrong(error))?;
+            let (from, to) = key_json::read_prefix(prefix).map_err(|error| words.usage_error(error))?;
             KeySelection::Range(from, to)
         }
         (true, None) if from.is_some() || to.is_some() => KeySelection::Range(from.unwrap_or_default(), to),
@@ -257,7 +253,7 @@ fn query(words: &mut Words<'_>) -> Result<Query, Failure> {
         view,
         keys,
         order: order(words),
-        limit: Some(limit(words, LIMIT)?),
+        limit: Some(limit(words, DEFAULT_LIMIT)?),
         after: None,
         freshness: match words.has("--stale") {
             true => Freshness::Stale,
@@ -267,9 +263,9 @@ fn query(words: &mut Words<'_>) -> Result<Query, Failure> {
 }
 
 fn key_value(words: &mut Words<'_>) -> Result<Request, Failure> {
-    let action = words.word("what to do")?;
+    let action = words.word("the subcommand")?;
     if !KEY_COMMANDS.contains(&action.as_str()) {
-        return Err(words.wrong(format!("kv cannot {:?}", shorten(&action))));
+        return Err(words.usage_error(format!("unknown kv subcommand {:?}", shorten(&action))));
     }
     let namespace = words.parsed("NAMESPACE")?;
     if action == "list" {
@@ -277,7 +273,7 @@ fn key_value(words: &mut Words<'_>) -> Result<Request, Failure> {
         let listing = KeyListing {
             prefix: words.value("--prefix").unwrap_or_default().to_owned(),
             after: words.value_as("--after")?,
-            limit: limit(words, LIMIT)?,
+            limit: limit(words, DEFAULT_LIMIT)?,
             ..KeyListing::default()
         };
         return Ok(Request::ListKeys { namespace, listing });
@@ -298,7 +294,7 @@ fn key_value(words: &mut Words<'_>) -> Result<Request, Failure> {
             let by = match words.next()? {
                 None => Number::Integer(1),
                 Some(by) => Number::from_json(&by)
-                    .ok_or_else(|| words.wrong(format!("{:?} is not a number", shorten(&by))))?,
+                    .ok_or_else(|| words.usage_error(format!("{:?} is not a number", shorten(&by))))?,
             };
             KeyAction::Increment { by }
         }
@@ -318,27 +314,31 @@ mod tests {
     use super::*;
     use pliantdb_core::Key;
 
-    fn asks(line: &str) -> Request {
-        match read(line) {
-            Ok(Some(Line::Ask(request))) => request,
+    fn parse_request(line: &str) -> Request {
+        match parse_line(line) {
+            Ok(Some(Line::Request(request))) => request,
             other => panic!("{line}: {other:?}"),
         }
     }
 
     #[test]
-    fn every_example_can_be_read() {
+    fn every_example_parses() {
         for command in commands::COMMANDS {
-            assert!(read(command.example).unwrap().is_some(), "{}", command.example);
+            assert!(
+                parse_line(command.example).unwrap().is_some(),
+                "{}",
+                command.example
+            );
             assert!(command.example.starts_with(command.name));
         }
-        assert!(read(" # a comment").unwrap().is_none());
-        assert_eq!(read("exit").unwrap(), Some(Line::Quit));
+        assert!(parse_line(" # a comment").unwrap().is_none());
+        assert_eq!(parse_line("exit").unwrap(), Some(Line::Quit));
     }
 
     #[test]
-    fn json_and_quotes_and_options() {
+    fn parses_json_quotes_and_options() {
         let Request::Transact(changes) =
-            asks(r#"put users "a b" {"name": "Ada  L",  "x": --1}"#.replace("--1", "1").as_str())
+            parse_request(r#"put users "a b" {"name": "Ada  L",  "x": --1}"#.replace("--1", "1").as_str())
         else {
             panic!()
         };
@@ -349,7 +349,9 @@ mod tests {
             (id.as_str(), body.as_str()),
             ("a b", r#"{"name": "Ada  L",  "x": 1}"#)
         );
-        let Request::List { listing, .. } = asks("list --limit=5 users --prefix 'a  b' --descending") else {
+        let Request::List { listing, .. } =
+            parse_request("list --limit=5 users --prefix 'a  b' --descending")
+        else {
             panic!()
         };
         assert_eq!(
@@ -359,8 +361,8 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_views_are_json() {
-        let keys = |line| match asks(line) {
+    fn view_keys_parse_as_json() {
+        let keys = |line| match parse_request(line) {
             Request::Query { query, .. } => query.keys,
             other => panic!("{other:?}"),
         };
@@ -386,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_with_what_would_be_right() {
+    fn invalid_lines_give_usage_errors() {
         for (line, reason) in [
             ("frobnicate", "no command \"frobnicate\""),
             ("get users", "ID is missing; usage: get COLLECTION ID…"),
@@ -406,14 +408,14 @@ mod tests {
             ("update users 1 2 {}", "2"),
             ("help frob", "no command"),
         ] {
-            let failure = read(line).unwrap_err();
+            let failure = parse_line(line).unwrap_err();
             assert_eq!(failure.kind, crate::cli::failure::Kind::Usage);
             assert!(failure.message.contains(reason), "{line}: {}", failure.message);
         }
     }
 
     #[test]
-    fn any_line() {
+    fn fuzz_parse_line() {
         let seeds: Vec<_> = commands::COMMANDS
             .iter()
             .map(|command| command.example.as_bytes().to_vec())
@@ -423,7 +425,7 @@ mod tests {
             .with_type()
             .for_each(|input| {
                 let bytes = pliantdb_fuzzing::bytes(input, &seeds);
-                if let Err(failure) = read(&String::from_utf8_lossy(&bytes)) {
+                if let Err(failure) = parse_line(&String::from_utf8_lossy(&bytes)) {
                     assert!(failure.message.len() < 4000, "{}", failure.message);
                 }
             });

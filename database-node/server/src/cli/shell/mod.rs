@@ -1,9 +1,9 @@
-//! The shell: databases by hand, line by line. It has commands, and no query language.
+//! `pliant-node shell`: a line-oriented database shell with fixed commands and no query language.
 
-mod answers;
 mod commands;
-mod complete;
+mod completion;
 mod line;
+mod render;
 mod session;
 mod words;
 
@@ -22,17 +22,16 @@ use rustyline::{Config, Editor};
 use super::failure::Failure;
 use super::output::Output;
 use super::target::TargetArgs;
-use complete::Known;
-use session::{After, Session};
+use completion::KnownNames;
+use session::{Flow, Session};
 
-/// What is to be done, and where.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ShellArgs {
-    /// A command; may be given several times [default: those from standard input, or as they are typed on a terminal]
+    /// Command to run; repeatable [default: read commands from standard input, interactively on a terminal]
     #[arg(short, long = "command", value_name = "COMMAND")]
     commands: Vec<String>,
 
-    /// Go on after a command that failed
+    /// Continue after a command fails
     #[arg(long)]
     keep_going: bool,
 
@@ -44,13 +43,8 @@ pub(crate) struct ShellArgs {
     target: TargetArgs,
 }
 
-/// What `--help` says more.
-pub(crate) const COMMANDS_HELP: &str = "Commands: help lists them, as in: pliant-node shell -c help";
+pub(crate) const COMMANDS_HELP: &str = "To list the shell's commands, run: pliant-node shell -c help";
 
-/// Carries commands out.
-///
-/// # Errors
-/// Why the first that failed did.
 pub(crate) fn run(args: ShellArgs, out: Output) -> Result<(), Failure> {
     let is_interactive = args.commands.is_empty() && stdin().is_terminal();
     let target = args.target.open()?;
@@ -62,12 +56,12 @@ pub(crate) fn run(args: ShellArgs, out: Output) -> Result<(), Failure> {
         is_interactive,
         Arc::clone(&interrupted),
     );
-    let done = if is_interactive {
-        follow_interrupts(interrupted)?;
-        talk(&mut session, out)
+    let result = if is_interactive {
+        handle_interrupts(interrupted)?;
+        run_interactive(&mut session, out)
     } else if args.commands.is_empty() {
         let read = |line: Result<String, std::io::Error>| Ok(line.context("cannot read standard input")?);
-        script(
+        run_script(
             &mut session,
             stdin().lock().lines().map(read),
             args.keep_going,
@@ -75,7 +69,7 @@ pub(crate) fn run(args: ShellArgs, out: Output) -> Result<(), Failure> {
             "line ",
         )
     } else {
-        script(
+        run_script(
             &mut session,
             args.commands.into_iter().map(Ok),
             args.keep_going,
@@ -83,55 +77,54 @@ pub(crate) fn run(args: ShellArgs, out: Output) -> Result<(), Failure> {
             "command ",
         )
     };
-    done.and(session.close())
+    result.and(session.close())
 }
 
-/// Carries lines out until one fails, or all of them.
-fn script(
+/// Runs lines until one fails, or all of them with `keep_going`. `label` prefixes the line number in errors.
+fn run_script(
     session: &mut Session,
     lines: impl Iterator<Item = Result<String, Failure>>,
     keep_going: bool,
     out: Output,
-    what: &str,
+    label: &str,
 ) -> Result<(), Failure> {
     let mut first_failure = None;
     for (number, text) in (1..).zip(lines) {
-        match carry_out(session, &text?) {
-            Ok(After::GoOn) => {}
-            Ok(After::Quit) => break,
+        match run_line(session, &text?) {
+            Ok(Flow::Continue) => {}
+            Ok(Flow::Quit) => break,
             Err(failure) if keep_going => {
-                let failure = failure.within(format!("{what}{number}"));
+                let failure = failure.context(format!("{label}{number}"));
                 out.failure(&failure);
                 first_failure.get_or_insert(failure.kind);
             }
-            Err(failure) => return Err(failure.within(format!("{what}{number}"))),
+            Err(failure) => return Err(failure.context(format!("{label}{number}"))),
         }
     }
     match first_failure {
         None => Ok(()),
-        Some(kind) => Err(Failure::new(kind, "not all commands could be carried out")),
+        Some(kind) => Err(Failure::new(kind, "one or more commands failed")),
     }
 }
 
-fn carry_out(session: &mut Session, text: &str) -> Result<After, Failure> {
-    match line::read(text)? {
-        Some(line) => session.carry_out(line),
-        None => Ok(After::GoOn),
+fn run_line(session: &mut Session, text: &str) -> Result<Flow, Failure> {
+    match line::parse_line(text)? {
+        Some(line) => session.run(line),
+        None => Ok(Flow::Continue),
     }
 }
 
-/// Carries out what somebody types, until they leave.
-fn talk(session: &mut Session, out: Output) -> Result<(), Failure> {
-    let cannot = |error: ReadlineError| anyhow::Error::from(error).context("cannot use the terminal");
+fn run_interactive(session: &mut Session, out: Output) -> Result<(), Failure> {
+    let terminal_error = |error: ReadlineError| anyhow::Error::from(error).context("cannot use the terminal");
     let config = Config::builder().history_ignore_space(true).build();
-    let mut editor = Editor::<Known, FileHistory>::with_config(config).map_err(cannot)?;
+    let mut editor = Editor::<KnownNames, FileHistory>::with_config(config).map_err(terminal_error)?;
     let history = history_file();
     if let Some(path) = &history {
-        // There is none the first time.
+        // The file does not exist on first use.
         let _ = editor.load_history(path);
     }
     session.known.learn_history(editor.history().iter());
-    out.note("help lists the commands; Ctrl-D leaves");
+    out.note("type help to list the commands, Ctrl-D to exit");
     loop {
         editor.set_helper(Some(session.known.clone()));
         match editor.readline(&format!("{}> ", session.name())) {
@@ -139,29 +132,26 @@ fn talk(session: &mut Session, out: Output) -> Result<(), Failure> {
                 if !text.trim().is_empty() {
                     let _ = editor.add_history_entry(&text);
                 }
-                match carry_out(session, &text) {
-                    Ok(After::GoOn) => {}
-                    Ok(After::Quit) => break,
+                match run_line(session, &text) {
+                    Ok(Flow::Continue) => {}
+                    Ok(Flow::Quit) => break,
                     Err(failure) => out.failure(&failure),
                 }
             }
             Err(ReadlineError::Interrupted) => {}
             Err(ReadlineError::Eof) => break,
-            Err(error) => return Err(cannot(error).into()),
+            Err(error) => return Err(terminal_error(error).into()),
         }
     }
     if let Some(path) = &history
         && let Err(error) = editor.save_history(path)
     {
-        out.note(&format!(
-            "the history could not be kept in {}: {error}",
-            path.display()
-        ));
+        out.note(&format!("cannot save the history to {}: {error}", path.display()));
     }
     Ok(())
 }
 
-/// Where lines are kept from one time to the next; `None` when there is no home for them.
+/// The history file, or `None` if there is no usable state or home directory.
 fn history_file() -> Option<PathBuf> {
     let folder = |name| {
         env::var_os(name)
@@ -174,12 +164,12 @@ fn history_file() -> Option<PathBuf> {
     Some(folder.join("history"))
 }
 
-/// Has Ctrl-C end what is being done, instead of the program.
-fn follow_interrupts(interrupted: Arc<AtomicBool>) -> Result<(), Failure> {
+/// Makes Ctrl-C cancel the running command instead of exiting the shell.
+fn handle_interrupts(interrupted: Arc<AtomicBool>) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .context("cannot follow Ctrl-C")?;
+        .context("cannot install the Ctrl-C handler")?;
     std::thread::spawn(move || {
         runtime.block_on(async {
             while tokio::signal::ctrl_c().await.is_ok() {

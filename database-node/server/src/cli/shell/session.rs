@@ -1,4 +1,4 @@
-//! Carrying lines out, one after the other.
+//! Executes parsed shell lines.
 
 use std::io::{BufRead, Write, stderr, stdin};
 use std::sync::Arc;
@@ -11,39 +11,37 @@ use pliantdb_core::{
 };
 use serde_json::json;
 
-use super::answers;
 use super::commands::{COMMANDS, Command, Value};
-use super::complete::Known;
+use super::completion::KnownNames;
 use super::line::Line;
+use super::render;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Output, Row};
 use crate::cli::target::{Target, TargetDatabase, execute};
 use crate::dispatch::COLLECTIONS_API;
 
-/// How often is looked whether somebody wants it to end.
-const LOOK: Duration = Duration::from_millis(20);
+/// How often an idle subscription checks for messages and for Ctrl-C.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How long a feed waits for changes before it is looked whether somebody wants it to end.
-const WAIT: Duration = Duration::from_millis(500);
+/// The long-poll timeout of `changes --follow`, which bounds the reaction time to Ctrl-C.
+const FOLLOW_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What lines are carried out with.
 pub(super) struct Session {
     target: Target,
-    /// The database's name, and itself as soon as it was needed.
+    /// The current database's name. `database` is opened on first use.
     name: String,
     database: Option<TargetDatabase>,
     out: Output,
-    /// Whether somebody can be asked.
+    /// Whether the shell can prompt for confirmation.
     is_interactive: bool,
     /// Set by Ctrl-C.
     interrupted: Arc<AtomicBool>,
-    pub(super) known: Known,
+    pub(super) known: KnownNames,
 }
 
-/// What to do after a line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum After {
-    GoOn,
+pub(super) enum Flow {
+    Continue,
     Quit,
 }
 
@@ -62,11 +60,11 @@ impl Session {
             out,
             is_interactive,
             interrupted,
-            known: Known::default(),
+            known: KnownNames::default(),
         }
     }
 
-    /// The name of the database that is worked with.
+    /// The current database's name.
     pub(super) fn name(&self) -> &str {
         &self.name
     }
@@ -85,14 +83,10 @@ impl Session {
         Ok(database)
     }
 
-    /// Does what a line asks for.
-    ///
-    /// # Errors
-    /// Why it could not be done.
-    pub(super) fn carry_out(&mut self, line: Line) -> Result<After, Failure> {
+    pub(super) fn run(&mut self, line: Line) -> Result<Flow, Failure> {
         self.interrupted.store(false, Ordering::Relaxed);
         match &line {
-            Line::Quit => return Ok(After::Quit),
+            Line::Quit => return Ok(Flow::Quit),
             Line::Help(command) => help(*command, self.out)?,
             Line::Use(name) => {
                 self.database = Some(self.target.open_database(name.as_str())?);
@@ -106,13 +100,13 @@ impl Session {
                 self.out
                     .result(&text, &json!({"done": "created", "database": name.as_str()}))?;
             }
-            Line::Drop { name, is_sure } => self.delete_database(name, *is_sure)?,
-            Line::Ask(request) => self.ask(request)?,
+            Line::Drop { name, is_confirmed } => self.delete_database(name, *is_confirmed)?,
+            Line::Request(request) => self.run_request(request)?,
             Line::Subscribe { patterns, count } => self.subscribe(patterns, *count)?,
             Line::Changes { from, limit, follow } => self.changes(from.clone(), *limit, *follow)?,
         }
         self.known.learn(&line);
-        Ok(After::GoOn)
+        Ok(Flow::Continue)
     }
 
     fn databases(&mut self) -> Result<(), Failure> {
@@ -136,17 +130,17 @@ impl Session {
             .rows(["COLLECTION"], rows.collect::<Result<Vec<_>, _>>()?)
     }
 
-    fn delete_database(&mut self, name: &DatabaseName, is_sure: bool) -> Result<(), Failure> {
-        let is_sure = is_sure
+    fn delete_database(&mut self, name: &DatabaseName, is_confirmed: bool) -> Result<(), Failure> {
+        let is_confirmed = is_confirmed
             || match self.is_interactive {
                 true => confirm(name)?,
                 false => {
                     return Err(Failure::usage(format!(
-                        "drop {name} deletes everything in the database; add --yes if that is meant"
+                        "drop {name} deletes all data in the database; add --yes to confirm"
                     )));
                 }
             };
-        if !is_sure {
+        if !is_confirmed {
             return self
                 .out
                 .result("nothing was deleted", &json!({"done": "nothing"}));
@@ -161,7 +155,7 @@ impl Session {
         )
     }
 
-    fn ask(&mut self, request: &Request) -> Result<(), Failure> {
+    fn run_request(&mut self, request: &Request) -> Result<(), Failure> {
         let (database, out) = (self.database()?, self.out);
         match request {
             Request::List { collection, listing } => {
@@ -177,20 +171,20 @@ impl Session {
             Request::ListKeys { namespace, listing } => {
                 let mut listing: KeyListing = listing.clone();
                 loop {
-                    let (namespace, asked) = (namespace.clone(), listing.clone());
+                    let (namespace, page_listing) = (namespace.clone(), listing.clone());
                     let request = Request::ListKeys {
                         namespace,
-                        listing: asked,
+                        listing: page_listing,
                     };
                     let Response::Keys(page) = execute(&database, request)? else {
                         return Err(Error::unexpected_response().into());
                     };
-                    answers::keys(&page, out)?;
+                    render::keys(&page, out)?;
                     listing.limit = listing.limit.saturating_sub(page.keys.len());
                     match page.next {
                         Some(next) if listing.limit == 0 => {
                             out.note(&format!(
-                                "there are more; add --after {:?} or a larger --limit",
+                                "more results available; add --after {:?} or a larger --limit",
                                 next.as_str()
                             ));
                             return Ok(());
@@ -204,7 +198,7 @@ impl Session {
                 query,
                 with_documents,
             } => self.query(&database, query.clone(), *with_documents),
-            request => answers::print(request, &execute(&database, request.clone())?, out),
+            request => render::print(request, &execute(&database, request.clone())?, out),
         }
     }
 
@@ -215,12 +209,12 @@ impl Session {
     ) -> Result<(), Failure> {
         loop {
             let found = page(listing.clone())?;
-            answers::documents(&found.documents, self.out)?;
+            render::documents(&found.documents, self.out)?;
             listing.limit = listing.limit.saturating_sub(found.documents.len());
             match found.next {
                 Some(next) if listing.limit == 0 => {
                     self.out.note(&format!(
-                        "there are more; add --after {:?} or a larger --limit",
+                        "more results available; add --after {:?} or a larger --limit",
                         next.as_str()
                     ));
                     return Ok(());
@@ -238,20 +232,20 @@ impl Session {
         with_documents: bool,
     ) -> Result<(), Failure> {
         loop {
-            let asked = query.clone();
+            let page_query = query.clone();
             let request = Request::Query {
-                query: asked,
+                query: page_query,
                 with_documents,
             };
             let Response::Rows(rows) = execute(database, request)? else {
                 return Err(Error::unexpected_response().into());
             };
-            answers::entries(&rows, self.out)?;
+            render::entries(&rows, self.out)?;
             query.limit = query.limit.map(|limit| limit.saturating_sub(rows.len()));
             match rows.next {
                 Some(_) if query.limit == Some(0) => {
                     self.out
-                        .note("there are more; narrow the keys or add a larger --limit");
+                        .note("more results available; narrow the keys or use a larger --limit");
                     return Ok(());
                 }
                 Some(next) if !self.is_interrupted() => query.after = Some(next),
@@ -267,14 +261,14 @@ impl Session {
     fn subscribe(&mut self, patterns: &[TopicPattern], count: Option<u64>) -> Result<(), Failure> {
         let subscription = self.database()?.subscribe_to(Ok(patterns.to_vec()))?;
         self.out.note("subscribed");
-        let mut left = count.unwrap_or(u64::MAX);
-        while left > 0 && !self.is_interrupted() {
+        let mut remaining = count.unwrap_or(u64::MAX);
+        while remaining > 0 && !self.is_interrupted() {
             match subscription.try_receive() {
                 Ok(Some(message)) => {
-                    answers::message(&message, self.out)?;
-                    left -= 1;
+                    render::message(&message, self.out)?;
+                    remaining -= 1;
                 }
-                Ok(None) => std::thread::sleep(LOOK),
+                Ok(None) => std::thread::sleep(POLL_INTERVAL),
                 Err(error @ Error::Lagged(_)) => self.out.note(&error.to_string()),
                 Err(error) => return Err(error.into()),
             }
@@ -284,19 +278,19 @@ impl Session {
 
     fn changes(&mut self, mut from: FeedStart, limit: usize, follow: bool) -> Result<(), Failure> {
         let database = self.database()?;
-        let mut left = limit;
+        let mut remaining = limit;
         loop {
-            let wait = if follow { WAIT } else { Duration::ZERO };
-            let page = database.changes(from, if follow { limit } else { left }, wait)?;
-            answers::changes(&page, self.out)?;
-            left = left.saturating_sub(page.transactions.len());
-            let is_over = match follow {
+            let wait = if follow { FOLLOW_TIMEOUT } else { Duration::ZERO };
+            let page = database.changes(from, if follow { limit } else { remaining }, wait)?;
+            render::changes(&page, self.out)?;
+            remaining = remaining.saturating_sub(page.transactions.len());
+            let is_finished = match follow {
                 true => self.is_interrupted(),
-                false => page.transactions.is_empty() || left == 0,
+                false => page.transactions.is_empty() || remaining == 0,
             };
-            if is_over {
+            if is_finished {
                 self.out
-                    .note(&format!("go on with: changes --from {}", page.next));
+                    .note(&format!("to continue: changes --from {}", page.next));
                 return Ok(());
             }
             from = FeedStart::After(page.next);
@@ -322,20 +316,20 @@ fn collections(database: &TargetDatabase) -> Result<Vec<CollectionName>, Error> 
     }
 }
 
-/// Whether somebody says the name of the database that is to go.
+/// Prompts for the database's name and returns whether the input matches.
 fn confirm(name: &DatabaseName) -> Result<bool, Failure> {
-    let ask = || {
+    let prompt = || {
         write!(
             stderr(),
-            "This deletes everything in the database. Its name, to be sure: "
+            "This deletes all data in the database. Type its name to confirm: "
         )?;
         let mut line = String::new();
         stdin().lock().read_line(&mut line)?;
         Ok(line)
     };
-    let said =
-        ask().map_err(|error: std::io::Error| Failure::usage(format!("nobody can be asked: {error}")))?;
-    Ok(said.trim() == name.as_str())
+    let input = prompt()
+        .map_err(|error: std::io::Error| Failure::usage(format!("cannot read the confirmation: {error}")))?;
+    Ok(input.trim() == name.as_str())
 }
 
 fn help(command: Option<&Command>, out: Output) -> Result<(), Failure> {
@@ -347,7 +341,10 @@ fn help(command: Option<&Command>, out: Output) -> Result<(), Failure> {
         });
         out.rows(["COMMAND", ""], rows.collect::<Result<Vec<_>, _>>()?)?;
         if !out.is_json() {
-            out.note("A word with blanks in it is quoted; JSON goes to the end of the line; help COMMAND tells more.");
+            out.note(
+                "Quote words that contain spaces. JSON extends to the end of the line. Run help COMMAND for \
+                 details.",
+            );
         }
         return Ok(());
     };

@@ -1,4 +1,4 @@
-//! The words of a line.
+//! The tokenizer for shell lines.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use serde_json::value::RawValue;
 use super::commands::{Command, Value};
 use crate::cli::failure::Failure;
 
-/// What is left of a line behind the command's name.
+/// The unparsed rest of a line, after the command name.
 ///
-/// Words stand apart by white space. One with white space in it is quoted: `'…'` as it is, or `"…"` as a JSON text. What
-/// begins with `--` is an option, and may stand anywhere but behind JSON, which goes to the end of the line.
+/// Whitespace separates words. A word that contains whitespace is quoted: `'…'` is literal, and `"…"` is a JSON string.
+/// An option starts with `--` and may appear anywhere except after a JSON body, which extends to the end of the line.
 pub(super) struct Words<'l> {
     command: &'static Command,
     rest: &'l str,
@@ -28,46 +28,47 @@ impl<'l> Words<'l> {
         }
     }
 
-    /// What is wrong, and what would be right.
-    pub(super) fn wrong(&self, reason: impl std::fmt::Display) -> Failure {
+    /// An error that ends with the command's usage line.
+    pub(super) fn usage_error(&self, reason: impl std::fmt::Display) -> Failure {
         Failure::usage(format!("{reason}; usage: {}", self.command.usage()))
     }
 
-    /// The next word, which must be there.
+    /// Takes a required word. `name` identifies it in the error.
     pub(super) fn word(&mut self, name: &str) -> Result<String, Failure> {
         match self.next()? {
             Some(word) => Ok(word),
-            None => Err(self.wrong(format!("{name} is missing"))),
+            None => Err(self.usage_error(format!("{name} is missing"))),
         }
     }
 
-    /// The next word as something that has a form.
+    /// Takes a required word and parses it.
     pub(super) fn parsed<T: std::str::FromStr<Err: std::fmt::Display>>(
         &mut self,
         name: &str,
     ) -> Result<T, Failure> {
-        self.word(name)?.parse().map_err(|error| self.wrong(error))
+        self.word(name)?.parse().map_err(|error| self.usage_error(error))
     }
 
-    /// The next word, if there is one.
     pub(super) fn next(&mut self) -> Result<Option<String>, Failure> {
         self.take_options()?;
         match take_word(&mut self.rest) {
             Ok(word) => Ok(word),
-            Err(reason) => Err(self.wrong(reason)),
+            Err(reason) => Err(self.usage_error(reason)),
         }
     }
 
-    /// All that is left, as JSON.
+    /// Takes the rest of the line as JSON.
     pub(super) fn json(&mut self, name: &str) -> Result<Body, Failure> {
         self.take_options()?;
         match std::mem::take(&mut self.rest) {
-            "" => Err(self.wrong(format!("{name} is missing"))),
-            json => Body::try_from(json.to_owned()).map_err(|error| self.wrong(format!("{name}: {error}"))),
+            "" => Err(self.usage_error(format!("{name} is missing"))),
+            json => {
+                Body::try_from(json.to_owned()).map_err(|error| self.usage_error(format!("{name}: {error}")))
+            }
         }
     }
 
-    /// All that is left, as keys of a view.
+    /// Takes the rest of the line as view keys.
     pub(super) fn keys(&mut self) -> Result<Vec<Vec<u8>>, Failure> {
         let mut keys = Vec::new();
         loop {
@@ -75,27 +76,25 @@ impl<'l> Words<'l> {
             if self.rest.is_empty() {
                 return Ok(keys);
             }
-            let json = take_json(&mut self.rest).map_err(|reason| self.wrong(reason))?;
+            let json = take_json(&mut self.rest).map_err(|reason| self.usage_error(reason))?;
             keys.push(self.key(json)?);
         }
     }
 
     fn key(&self, json: &str) -> Result<Vec<u8>, Failure> {
-        key_json::read(json).map_err(|error| self.wrong(error))
+        key_json::read(json).map_err(|error| self.usage_error(error))
     }
 
-    /// Whether an option was given.
     pub(super) fn has(&self, option: &str) -> bool {
         self.value(option).is_some()
     }
 
-    /// What an option was given.
+    /// The option's value. If it is repeated, the last one wins.
     pub(super) fn value(&self, option: &str) -> Option<&str> {
         let found = self.options.iter().rev().find(|(name, _)| *name == option);
         found.map(|(_, value)| value.as_str())
     }
 
-    /// What an option was given, as something that has a form.
     pub(super) fn value_as<T: std::str::FromStr<Err: std::fmt::Display>>(
         &self,
         option: &str,
@@ -105,16 +104,15 @@ impl<'l> Words<'l> {
         };
         let parsed = value
             .parse()
-            .map_err(|error| self.wrong(format!("{option} {}: {error}", shorten(value))))?;
+            .map_err(|error| self.usage_error(format!("{option} {}: {error}", shorten(value))))?;
         Ok(Some(parsed))
     }
 
-    /// What an option was given, as a key of a view.
+    /// The option's value as an encoded view key.
     pub(super) fn key_of(&self, option: &str) -> Result<Option<Vec<u8>>, Failure> {
         self.value(option).map(|json| self.key(json)).transpose()
     }
 
-    /// What an option was given, as a time.
     pub(super) fn duration(&self, option: &str) -> Result<Option<Duration>, Failure> {
         let Some(value) = self.value(option) else {
             return Ok(None);
@@ -125,23 +123,23 @@ impl<'l> Words<'l> {
             .and_then(|duration| Duration::try_from(duration).ok());
         match duration {
             Some(duration) => Ok(Some(duration)),
-            None => Err(self.wrong(format!(
-                "{option} is {:?}: write a duration such as 500ms, 20s or 1h",
+            None => Err(self.usage_error(format!(
+                "invalid {option} {:?}: expected a duration such as 500ms, 20s or 1h",
                 shorten(value)
             ))),
         }
     }
 
-    /// That nothing is left.
+    /// Takes trailing options, and fails if any other input remains.
     pub(super) fn end(&mut self) -> Result<(), Failure> {
         self.take_options()?;
         match self.rest {
             "" => Ok(()),
-            rest => Err(self.wrong(format!("{:?} is too much", shorten(rest)))),
+            rest => Err(self.usage_error(format!("unexpected argument {:?}", shorten(rest)))),
         }
     }
 
-    /// Takes the options in front. Blanks in front are gone then.
+    /// Takes leading options and whitespace.
     fn take_options(&mut self) -> Result<(), Failure> {
         loop {
             self.rest = self.rest.trim();
@@ -154,7 +152,7 @@ impl<'l> Words<'l> {
                 None => (name, false),
             };
             let Some(option) = self.command.options.iter().find(|option| option.name == name) else {
-                return Err(self.wrong(format!("there is no option {}", shorten(name))));
+                return Err(self.usage_error(format!("unknown option {}", shorten(name))));
             };
             self.rest = self
                 .rest
@@ -170,14 +168,13 @@ impl<'l> Words<'l> {
             };
             match value {
                 Ok(Some(value)) => self.options.push((option.name, value)),
-                Ok(None) => return Err(self.wrong(format!("{name} needs a value"))),
-                Err(reason) => return Err(self.wrong(format!("{name}: {reason}"))),
+                Ok(None) => return Err(self.usage_error(format!("{name} needs a value"))),
+                Err(reason) => return Err(self.usage_error(format!("{name}: {reason}"))),
             }
         }
     }
 }
 
-/// Takes the first word; `None` when there is none.
 fn take_word(rest: &mut &str) -> Result<Option<String>, String> {
     let text = rest.trim_start();
     if text.starts_with('"') {
@@ -187,15 +184,15 @@ fn take_word(rest: &mut &str) -> Result<Option<String>, String> {
         };
     }
     if let Some(quoted) = text.strip_prefix('\'') {
-        let (word, behind) = quoted.split_once('\'').ok_or("a quote ' is not closed")?;
-        *rest = behind;
+        let (word, tail) = quoted.split_once('\'').ok_or("the single quote is not closed")?;
+        *rest = tail;
         return Ok(Some(word.to_owned()));
     }
-    let (word, behind) = match text.split_once(char::is_whitespace) {
-        Some((word, behind)) => (word, behind),
+    let (word, tail) = match text.split_once(char::is_whitespace) {
+        Some((word, tail)) => (word, tail),
         None => (text, ""),
     };
-    *rest = behind;
+    *rest = tail;
     Ok(Some(word.to_owned()).filter(|word| !word.is_empty()))
 }
 

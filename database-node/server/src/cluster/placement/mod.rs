@@ -15,14 +15,14 @@ use tokio::sync::oneshot;
 use rule::Evaluation;
 pub use rule::{PlacementNode, PlacementRule, Suitability};
 
-use super::changes::{Done, invalid};
+use super::changes::{AdminResult, invalid};
 use super::{AdminError, Cluster};
 
 /// How often the meta leader checks whether the rules need to be evaluated again.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
-/// The stack of the thread that evaluates rules.
+/// The stack size of the thread that evaluates rules.
 const EVALUATION_STACK: usize = 64 << 20;
-/// The most bytes of attributes that can be assigned to a node.
+/// The maximum total size of a node's assigned attributes.
 const MAX_TOPOLOGY_BYTES: usize = 4096;
 
 /// Everything on which the result of a rule depends.
@@ -33,7 +33,12 @@ struct RuleInputs {
 }
 
 impl Cluster {
-    async fn evaluate(&self, meta: &Arc<Meta>, database: &DatabaseName, rule: Rule) -> Done<Evaluation> {
+    async fn evaluate(
+        &self,
+        meta: &Arc<Meta>,
+        database: &DatabaseName,
+        rule: Rule,
+    ) -> AdminResult<Evaluation> {
         let (meta, database, custom) = (Arc::clone(meta), database.clone(), self.placement_rule.clone());
         let (sender, receiver) = oneshot::channel();
         let thread = std::thread::Builder::new()
@@ -45,7 +50,8 @@ impl Cluster {
                 .send(rule::evaluate(&meta, &database, &rule, custom.as_deref()))
                 .is_ok()
         });
-        let failed = |_| AdminError::Undecided("the placement rule could not be evaluated; retry".to_owned());
+        let failed =
+            |_| AdminError::Unavailable("the placement rule could not be evaluated; retry".to_owned());
         receiver.await.map_err(failed)?
     }
 
@@ -54,7 +60,7 @@ impl Cluster {
         &self,
         database: &DatabaseName,
         proposed: Option<Placement>,
-    ) -> Done<Explanation> {
+    ) -> AdminResult<Explanation> {
         let meta = self.meta()?;
         let rule = proposed.map_or_else(|| meta.policy(database).rule.clone(), to_rule);
         let evaluation = self.evaluate(&meta, database, rule).await?;
@@ -65,11 +71,11 @@ impl Cluster {
     }
 
     /// Stores a database's rule. The database need not exist yet.
-    pub(crate) async fn set_placement(&self, database: &DatabaseName, placement: Placement) -> Done {
+    pub(crate) async fn set_placement(&self, database: &DatabaseName, placement: Placement) -> AdminResult {
         self.set_rule(database, to_rule(placement)).await
     }
 
-    async fn set_rule(&self, database: &DatabaseName, rule: Rule) -> Done {
+    async fn set_rule(&self, database: &DatabaseName, rule: Rule) -> AdminResult {
         let meta = self.meta()?;
         if !meta.supports_rebalancing() && rule == Rule::default() {
             return Ok(());
@@ -90,7 +96,7 @@ impl Cluster {
     }
 
     /// Applies the program's own rule to a database that is about to be created, so that its first replicas obey it.
-    pub(crate) async fn prepare_placement(&self, database: &DatabaseName) -> Done {
+    pub(crate) async fn prepare_placement(&self, database: &DatabaseName) -> AdminResult {
         let meta = self.meta()?;
         if self.placement_rule.is_none() || meta.database(database).is_some() {
             return Ok(());
@@ -106,7 +112,7 @@ impl Cluster {
     }
 
     /// Assigns attributes to a node.
-    pub(crate) async fn set_topology(&self, name: &str, Topology { attributes }: Topology) -> Done {
+    pub(crate) async fn set_topology(&self, name: &str, Topology { attributes }: Topology) -> AdminResult {
         let bytes: usize = attributes
             .iter()
             .map(|(name, value)| name.len() + value.len())
@@ -172,7 +178,7 @@ impl Cluster {
         }
     }
 
-    async fn refresh(&self, meta: &Arc<Meta>, rules: &[(DatabaseName, Rule)]) -> Done {
+    async fn refresh(&self, meta: &Arc<Meta>, rules: &[(DatabaseName, Rule)]) -> AdminResult {
         for (database, rule) in rules {
             let policy = self.evaluate(meta, database, rule.clone()).await?.policy;
             if policy != *meta.policy(database) {
@@ -218,7 +224,7 @@ fn explain(meta: &Meta, database: &DatabaseName, evaluation: &Evaluation) -> Exp
             .and_then(|()| meta.check_policy(policy)),
     };
     let refusal = checked.err().map(|refusal| {
-        let verdicts = nodes.iter().map(|node| {
+        let reasons = nodes.iter().map(|node| {
             format!(
                 "{}: {}",
                 node.name,
@@ -228,7 +234,7 @@ fn explain(meta: &Meta, database: &DatabaseName, evaluation: &Evaluation) -> Exp
         match nodes.iter().any(|node| node.excluded.is_some()) {
             true => format!(
                 "database {database}: {refusal}. {}",
-                verdicts.collect::<Vec<_>>().join("; ")
+                reasons.collect::<Vec<_>>().join("; ")
             ),
             false => format!("database {database}: {refusal}"),
         }

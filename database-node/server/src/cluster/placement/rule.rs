@@ -55,7 +55,7 @@ pub(super) struct Evaluation {
     pub(super) policy: Policy,
     /// Why each ineligible node is excluded.
     pub(super) exclusions: BTreeMap<NodeId, String>,
-    /// The first mistake in the rule. The nodes on which an expression failed count as not matching it.
+    /// The first error in the rule. The nodes on which an expression failed count as not matching it.
     pub(super) error: Option<AdminError>,
 }
 
@@ -68,7 +68,7 @@ struct Expression<'a> {
 impl<'a> Expression<'a> {
     fn parse(field: &'static str, source: &'a str) -> Result<Self, AdminError> {
         if source.len() > MAX_LENGTH {
-            return Err(mistake(
+            return Err(invalid_expression(
                 field,
                 source,
                 &format!("it has {} bytes, and the limit is {MAX_LENGTH}", source.len()),
@@ -76,7 +76,7 @@ impl<'a> Expression<'a> {
         }
         let words = source.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         if words.filter(|word| LOOPS.contains(word)).count() > MAX_LOOPS {
-            return Err(mistake(
+            return Err(invalid_expression(
                 field,
                 source,
                 &format!("it uses {} more than {MAX_LOOPS} times", LOOPS.join(", ")),
@@ -88,7 +88,7 @@ impl<'a> Expression<'a> {
             .map_err(|errors| {
                 let first = errors.errors.first();
                 let problem = first.map(|error| format!("column {}: {}", error.pos.1, error.msg));
-                mistake(field, source, &problem.unwrap_or_default())
+                invalid_expression(field, source, &problem.unwrap_or_default())
             })?;
         Ok(Self {
             field,
@@ -118,11 +118,11 @@ impl<'a> Expression<'a> {
             Err(ExecutionError::NoSuchKey(key)) => return Ok(Some(format!("the node has no label {key:?}"))),
             Err(error) => error.to_string(),
         };
-        Err(mistake(self.field, self.source, &problem))
+        Err(invalid_expression(self.field, self.source, &problem))
     }
 }
 
-fn mistake(field: &'static str, source: &str, problem: &str) -> AdminError {
+fn invalid_expression(field: &'static str, source: &str, problem: &str) -> AdminError {
     let shown = pliantdb_core::shorten(source);
     let message = format!(
         "{field} {shown:?} is invalid: {problem}. Write a CEL expression that is true or false, such as \

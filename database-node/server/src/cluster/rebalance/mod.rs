@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use pliantdb_cluster::meta::{MetaCommand, Permit, RebalanceCommand};
 use pliantdb_core::admin::rebalance as admin;
 
-use super::changes::{Done, from_change, invalid};
+use super::changes::{AdminResult, from_change, invalid};
 use super::{AdminError, Cluster};
 
 /// How long a request waits for this node to catch up with the meta leader.
@@ -16,20 +16,23 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Cluster {
     /// The status of rebalancing.
-    pub(crate) async fn rebalance_status(&self) -> Done<admin::RebalanceStatus> {
+    pub(crate) async fn rebalance_status(&self) -> AdminResult<admin::RebalanceStatus> {
         let meta = self.meta()?;
         if !meta.supports_rebalancing() {
             // The meta leader may be a node that does not know the request.
             return Ok(status::status(&meta, &status::unavailable(&meta)));
         }
         let progress = self.member.rebalance_progress().await;
-        let progress = progress.map_err(|error| AdminError::Undecided(error.to_string()))?;
+        let progress = progress.map_err(|error| AdminError::Unavailable(error.to_string()))?;
         self.wait_until_applied(progress.applied).await;
         Ok(status::status(&*self.meta()?, &progress))
     }
 
     /// Changes the settings that the patch names.
-    pub(crate) async fn configure_rebalancing(&self, patch: admin::SettingsPatch) -> Done<admin::Settings> {
+    pub(crate) async fn configure_rebalancing(
+        &self,
+        patch: admin::SettingsPatch,
+    ) -> AdminResult<admin::Settings> {
         let command = RebalanceCommand::Configure {
             approval: patch.approval,
             bandwidth: patch.bandwidth,
@@ -41,19 +44,19 @@ impl Cluster {
     }
 
     /// Replaces or revokes the permit of the current plan.
-    pub(crate) async fn set_permit(&self, plan: u64, permit: Option<admin::Permit>) -> Done {
+    pub(crate) async fn set_permit(&self, plan: u64, permit: Option<admin::Permit>) -> AdminResult {
         let permit = permit.as_ref().map(parse_permit).transpose()?;
         self.change_rebalancing(RebalanceCommand::SetPermit { plan, permit })
             .await
     }
 
     /// Stops the current plan until it gets a new permit.
-    pub(crate) async fn cancel_plan(&self, plan: u64) -> Done {
+    pub(crate) async fn cancel_plan(&self, plan: u64) -> AdminResult {
         self.change_rebalancing(RebalanceCommand::Cancel { plan }).await
     }
 
     /// Makes a change, and waits until this node has applied it.
-    pub(super) async fn change_rebalancing(&self, command: RebalanceCommand) -> Done {
+    pub(super) async fn change_rebalancing(&self, command: RebalanceCommand) -> AdminResult {
         let meta = self.meta()?;
         meta.require_rebalancing()
             .map_err(|refusal| AdminError::Refused(refusal.to_string()))?;
@@ -73,7 +76,7 @@ impl Cluster {
     }
 }
 
-fn parse_permit(permit: &admin::Permit) -> Done<Permit> {
+fn parse_permit(permit: &admin::Permit) -> AdminResult<Permit> {
     let time = |field: &'static str, text: &Option<String>| {
         let Some(text) = text else { return Ok(None) };
         let parsed = text

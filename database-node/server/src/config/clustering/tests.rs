@@ -8,7 +8,7 @@ fn clustering(file: &str) -> Clustering {
 }
 
 #[test]
-fn a_node_is_alone_until_it_listens_to_others() {
+fn standalone_unless_nodes_listen_is_set() {
     assert_eq!(load("").unwrap().clustering, None);
     let host = rustix::system::uname();
     assert_eq!(
@@ -18,7 +18,7 @@ fn a_node_is_alone_until_it_listens_to_others() {
             advertise: "10.0.0.1".parse().unwrap(),
             name: "a".to_owned(),
             attributes: BTreeMap::new(),
-            forming: Forming::Found,
+            forming: BootstrapMode::Found,
             cluster: "pliantdb".to_owned(),
             certificate: NodeCertificate::Own { token_file: None },
         }
@@ -52,7 +52,7 @@ fn reads_every_key() {
         "[::2]:6482",
         "10.0.0.3:6482",
     ];
-    assert_eq!(read.forming, Forming::Join(seeds.map(str::to_owned).into()));
+    assert_eq!(read.forming, BootstrapMode::Join(seeds.map(str::to_owned).into()));
     let token_file = Some("/t".into());
     assert_eq!(read.certificate, NodeCertificate::Own { token_file });
     let files = "{nodesListen: '[::1]', nodesCertificateFile: /c, nodesKeyFile: /k, nodesAuthorityFile: /a}";
@@ -66,12 +66,12 @@ fn reads_every_key() {
     );
     assert_eq!(clustering(files).advertise.with_port(1), "[::1]:1");
     let awaits = |value| format!("{{awaitFormation: {value}, tokenFile: /t, {}", &files[1..]);
-    assert_eq!(clustering(&awaits(true)).forming, Forming::Await);
-    assert_eq!(clustering(&awaits(false)).forming, Forming::Found);
+    assert_eq!(clustering(&awaits(true)).forming, BootstrapMode::Await);
+    assert_eq!(clustering(&awaits(false)).forming, BootstrapMode::Found);
 }
 
 #[test]
-fn names_what_is_wrong() {
+fn errors_name_the_setting_and_the_fix() {
     for (file, parts) in [
         ("join: [a:1]", &["join is set and nodesListen is not"][..]),
         ("advertise: a", &["advertise is set and nodesListen is not"]),
@@ -165,7 +165,7 @@ fn names_what_is_wrong() {
 }
 
 #[test]
-fn attributes_on_the_command_line_are_said_once_each() {
+fn attribute_flags_must_be_unique() {
     let given = |texts: &[&str]| Inputs {
         nodes_listen: Some("10.0.0.1".to_owned()),
         node_attributes: Some(texts.iter().map(|text| text.parse().unwrap()).collect()),

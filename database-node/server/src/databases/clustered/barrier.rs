@@ -1,4 +1,4 @@
-//! When a replica may be read: once it has everything that anybody was told of before.
+//! Read barriers: waiting until the local replica is fresh enough for a read's consistency level.
 
 use std::mem;
 use std::pin::pin;
@@ -13,310 +13,325 @@ use tokio::select;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::attempts::{Attempt, Patience};
-use super::between::{Question, Told};
 use super::groups::Group;
-use super::{Clustered, NotDone};
+use super::retry::{RetryBudget, RetrySafety};
+use super::rpc::{PeerRequest, PeerResponse};
+use super::{AttemptError, Clustered};
 
-/// For how long a read waits for the replica here to catch up; then the leader answers it.
-const CATCHING_UP: Duration = Duration::from_millis(500);
+/// How long a read waits for the local replica to catch up before it is forwarded to the leader.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Who waits for a group's next confirmation. A confirmation counts for those who came before it was asked for, so while
-/// one is under way those who come gather for the next: however many read, only one is asked for at a time.
+/// Batches read index requests. A read index is only valid for reads that arrived before it was requested, so reads
+/// that arrive while a request is in flight wait for the next one. At most one is in flight.
 #[derive(Default)]
-pub(super) struct Waiting(Mutex<Rounds>);
+pub(super) struct ReadBatcher(Mutex<Batch>);
 
 #[derive(Default)]
-struct Rounds {
-    waiting: Vec<oneshot::Sender<Result<LogPosition, NotDone>>>,
+struct Batch {
+    waiting: Vec<oneshot::Sender<Result<LogPosition, AttemptError>>>,
     is_running: bool,
 }
 
-impl Waiting {
-    fn rounds(&self) -> MutexGuard<'_, Rounds> {
+impl ReadBatcher {
+    fn batch(&self) -> MutexGuard<'_, Batch> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Those who have come, or nobody: then the rounds end.
-    fn take(&self) -> Vec<oneshot::Sender<Result<LogPosition, NotDone>>> {
-        let mut rounds = self.rounds();
-        rounds.is_running = !rounds.waiting.is_empty();
-        mem::take(&mut rounds.waiting)
+    /// Takes the next batch. An empty batch ends the batching task.
+    fn take(&self) -> Vec<oneshot::Sender<Result<LogPosition, AttemptError>>> {
+        let mut batch = self.batch();
+        batch.is_running = !batch.waiting.is_empty();
+        mem::take(&mut batch.waiting)
     }
 }
 
 impl Clustered {
-    /// Waits until the replica here is as fresh as that. [`NotDone::Elsewhere`] tells who leads when it is far behind.
-    pub(super) async fn freshen(
+    /// Waits until the local replica satisfies `consistency`. Returns [`AttemptError::NotLeader`] with the leader if
+    /// the replica lags too far.
+    pub(super) async fn read_barrier(
         self: &Arc<Self>,
         group: &Arc<Group>,
         consistency: Consistency,
-    ) -> Result<(), NotDone> {
+    ) -> Result<(), AttemptError> {
         match consistency {
-            Consistency::Linearizable => self.confirm(group).await.map(drop),
-            Consistency::Quorum => self.gather(group, Freshness::Quorum).await.map(drop),
+            Consistency::Linearizable => self.linearizable_barrier(group).await.map(drop),
+            Consistency::Quorum => self.batched_barrier(group, Freshness::Quorum).await.map(drop),
             Consistency::AtLeast(position) => {
-                let mark = mark_of(group, position)?;
-                if group.heard.leader().is_none() && !self.handle.has_position(group.id, mark) {
-                    // For when the replica here is behind. Without a leader it may get there all the same.
-                    let _ = timeout(CATCHING_UP, self.leaders_mark(group, Freshness::Linearizable)).await;
+                let target = to_log_position(group, position)?;
+                if group.hints.leader().is_none() && !self.handle.has_position(group.id, target) {
+                    // Learn the leader, in case the replica lags. Without a leader it may still reach the position.
+                    let _ = timeout(
+                        CATCH_UP_TIMEOUT,
+                        self.fetch_read_index(group, Freshness::Linearizable),
+                    )
+                    .await;
                 }
-                let reached = self.catch_up_soon(group, mark).await;
-                if let Err(NotDone::Elsewhere(_)) = &reached {
-                    // Positions can be made up, and the leader is not to wait for one that it does not have.
-                    let leaders = self.leaders_mark(group, Freshness::Linearizable).await?;
-                    if leaders.incarnation == mark.incarnation && leaders.index < mark.index {
-                        return Err(NotDone::Later(format!("no node has the position {position} yet")));
+                let reached = self.try_catch_up(group, target).await;
+                if let Err(AttemptError::NotLeader(_)) = &reached {
+                    // A client can invent a position, and the leader must not wait for one that it does not have.
+                    let leader_index = self.fetch_read_index(group, Freshness::Linearizable).await?;
+                    if leader_index.incarnation == target.incarnation && leader_index.index < target.index {
+                        return Err(AttemptError::Retryable(format!(
+                            "no node has reached the position {position} yet"
+                        )));
                     }
-                    self.leave_to_leader(group, mark);
+                    self.forward_reads_until(group, target);
                 }
                 match reached? {
                     Ok(_) => Ok(()),
-                    // It may be on its way, or the group forced since.
+                    // The replica may not have that incarnation yet, or a forced failover has replaced it.
                     Err(refusal @ (Refusal::IncarnationMismatch { .. } | Refusal::Halted(_))) => {
-                        Err(NotDone::Error(Error::Unavailable(refusal.to_string())))
+                        Err(AttemptError::Fatal(Error::Unavailable(refusal.to_string())))
                     }
-                    Err(refusal) => Err(NotDone::Later(refusal.to_string())),
+                    Err(refusal) => Err(AttemptError::Retryable(refusal.to_string())),
                 }
             }
-            Consistency::Within(most) => {
-                // What the leader has is fresh enough, and while the replica here is behind it is there first.
-                if group.is_behind.load(Ordering::Relaxed)
-                    && let Ok(confirmed @ (Ok(_) | Err(NotDone::Elsewhere(_)))) =
-                        timeout(CATCHING_UP, self.confirm(group)).await
+            Consistency::Within(max_staleness) => {
+                // The leader is always fresh enough, so a lagging replica tries it first.
+                if group.is_lagging.load(Ordering::Relaxed)
+                    && let Ok(confirmed @ (Ok(_) | Err(AttemptError::NotLeader(_)))) =
+                        timeout(CATCH_UP_TIMEOUT, self.linearizable_barrier(group)).await
                 {
                     return confirmed.map(drop);
                 }
-                let mut here = pin!(self.wait_for(group, Freshness::Within(most)));
-                match timeout(CATCHING_UP, here.as_mut()).await {
+                let mut here = pin!(self.wait_for(group, Freshness::Within(max_staleness)));
+                match timeout(CATCH_UP_TIMEOUT, here.as_mut()).await {
                     Ok(Ok(Ok(_))) => Ok(()),
-                    Ok(Err(not_done)) => Err(not_done),
-                    Ok(Ok(Err(_))) => self.confirm(group).await.map(drop),
+                    Ok(Err(failure)) => Err(failure),
+                    Ok(Ok(Err(_))) => self.linearizable_barrier(group).await.map(drop),
                     Err(_) => select! {
                         Ok(Ok(_)) = here => Ok(()),
-                        confirmed = self.confirm(group) => confirmed.map(drop),
+                        confirmed = self.linearizable_barrier(group) => confirmed.map(drop),
                     },
                 }
             }
         }
     }
 
-    /// Waits until the replica here has everything that anybody was told of before this was called; gives how far that is.
-    /// [`NotDone::Elsewhere`] tells who leads when it is far behind.
-    pub(super) async fn confirm(self: &Arc<Self>, group: &Arc<Group>) -> Result<LogPosition, NotDone> {
-        if let Some(mark) = self.handle.applied_read_index(group.id) {
-            group.heard.note(mark);
-            return Ok(mark);
+    /// Waits until the local replica has applied every write acknowledged before this call, and returns the read index.
+    /// Returns [`AttemptError::NotLeader`] with the leader if the replica lags too far.
+    pub(super) async fn linearizable_barrier(
+        self: &Arc<Self>,
+        group: &Arc<Group>,
+    ) -> Result<LogPosition, AttemptError> {
+        if let Some(read_index) = self.handle.applied_read_index(group.id) {
+            group.hints.record_position(read_index);
+            return Ok(read_index);
         }
-        self.gather(group, Freshness::Linearizable).await
+        self.batched_barrier(group, Freshness::Linearizable).await
     }
 
-    /// The same by the word of the leader, with all others who wait for that.
-    async fn gather(
+    /// Like [`Self::linearizable_barrier`], but always asks the leader, in a batch with other waiting reads.
+    async fn batched_barrier(
         self: &Arc<Self>,
         group: &Arc<Group>,
         freshness: Freshness,
-    ) -> Result<LogPosition, NotDone> {
-        let (confirm, confirmed) = oneshot::channel();
-        let starts = {
-            let mut rounds = group.waiting_for(freshness).rounds();
-            rounds.waiting.push(confirm);
-            !mem::replace(&mut rounds.is_running, true)
+    ) -> Result<LogPosition, AttemptError> {
+        let (sender, confirmed) = oneshot::channel();
+        let is_first = {
+            let mut batch = group.read_batcher(freshness).batch();
+            batch.waiting.push(sender);
+            !mem::replace(&mut batch.is_running, true)
         };
-        if starts {
+        if is_first {
             let (cluster, group) = (Arc::clone(self), Arc::clone(group));
             tokio::spawn(async move {
                 loop {
-                    let waiting = group.waiting_for(freshness).take();
+                    let waiting = group.read_batcher(freshness).take();
                     if waiting.is_empty() {
                         return;
                     }
-                    let result = cluster.confirm_once(&group, freshness).await;
-                    for confirm in waiting {
-                        // Fails only if nobody waits any more.
-                        let _ = confirm.send(result.clone());
+                    let result = cluster.run_barrier(&group, freshness).await;
+                    for sender in waiting {
+                        // Fails only if the read was cancelled.
+                        let _ = sender.send(result.clone());
                     }
                 }
             });
         }
-        confirmed
-            .await
-            .unwrap_or(Err(NotDone::Later("the server stops".to_owned())))
+        confirmed.await.unwrap_or(Err(AttemptError::Retryable(
+            "the server is shutting down".to_owned(),
+        )))
     }
 
-    /// The same, however far the replica here is behind, as long as there is hope for it.
+    /// Waits until the local replica has reached the leader's read index, however far it lags, within the retry
+    /// timeout.
     ///
     /// # Errors
-    /// [`Error::Unavailable`], at once when there is no replica here any more, and [`Error::Closed`].
+    /// [`Error::Unavailable`], immediately if the local replica was removed; [`Error::Closed`].
     pub(super) async fn catch_up_with_leader(&self, group: &Group) -> Result<(), Error> {
         self.catch_up_to_read_index(group).await.map(drop)
     }
 
     /// [`Self::catch_up_with_leader`], which also returns the leader's read index.
     pub(super) async fn catch_up_to_read_index(&self, group: &Group) -> Result<LogPosition, Error> {
-        let mut patience = Patience::new();
-        // What the leader has gets on meanwhile, and is not waited for.
-        let mut mark = None;
+        let mut retry = RetryBudget::new();
+        // Fetched once, so that writes that arrive meanwhile do not move the target.
+        let mut read_index = None;
         loop {
-            let not_done = match mark {
-                None => match self.leaders_mark(group, Freshness::Linearizable).await {
-                    Ok(leaders) => {
-                        mark = Some(leaders);
+            let failure = match read_index {
+                None => match self.fetch_read_index(group, Freshness::Linearizable).await {
+                    Ok(leader_index) => {
+                        read_index = Some(leader_index);
                         continue;
                     }
-                    Err(not_done) => not_done,
+                    Err(failure) => failure,
                 },
-                Some(leaders) => match self.wait_for(group, Freshness::AtLeast(leaders)).await {
-                    Ok(Ok(_)) => return Ok(leaders),
+                Some(leader_index) => match self.wait_for(group, Freshness::AtLeast(leader_index)).await {
+                    Ok(Ok(_)) => return Ok(leader_index),
                     Ok(Err(refusal)) if group.id != META && group.database().is_none() => {
                         return Err(Error::Unavailable(refusal.to_string()));
                     }
                     Ok(Err(refusal)) => {
                         if let Refusal::IncarnationMismatch { .. } = refusal {
-                            mark = None;
+                            read_index = None;
                         }
-                        NotDone::Later(refusal.to_string())
+                        AttemptError::Retryable(refusal.to_string())
                     }
-                    Err(not_done) => not_done,
+                    Err(failure) => failure,
                 },
             };
-            patience.wait(not_done, Attempt::Harmless).await?;
+            retry.wait(failure, RetrySafety::ReadOnly).await?;
         }
     }
 
-    async fn confirm_once(
+    async fn run_barrier(
         self: &Arc<Self>,
         group: &Arc<Group>,
         freshness: Freshness,
-    ) -> Result<LogPosition, NotDone> {
-        let mark = self.leaders_mark(group, freshness).await?;
-        match self.catch_up_soon(group, mark).await {
-            Ok(reached) => reached.map_err(|refusal| NotDone::Later(refusal.to_string())),
-            Err(not_done) => {
-                if let NotDone::Elsewhere(_) = not_done {
-                    self.leave_to_leader(group, mark);
+    ) -> Result<LogPosition, AttemptError> {
+        let read_index = self.fetch_read_index(group, freshness).await?;
+        match self.try_catch_up(group, read_index).await {
+            Ok(reached) => reached.map_err(|refusal| AttemptError::Retryable(refusal.to_string())),
+            Err(failure) => {
+                if let AttemptError::NotLeader(_) = failure {
+                    self.forward_reads_until(group, read_index);
                 }
-                Err(not_done)
+                Err(failure)
             }
         }
     }
 
-    /// Has the leader answer what is read, until the replica here has this mark.
-    fn leave_to_leader(self: &Arc<Self>, group: &Arc<Group>, mark: LogPosition) {
-        if group.is_behind.swap(true, Ordering::Relaxed) {
+    /// Forwards reads to the leader until the local replica has reached `target`.
+    fn forward_reads_until(self: &Arc<Self>, group: &Arc<Group>, target: LogPosition) {
+        if group.is_lagging.swap(true, Ordering::Relaxed) {
             return;
         }
-        tracing::info!(group = %group.id, "the replica of this node is behind: the leader answers what is read");
+        tracing::info!(group = %group.id, "The local replica is lagging; forwarding reads to the leader");
         let (cluster, group) = (Arc::clone(self), Arc::clone(group));
         tokio::spawn(async move {
-            // Whatever ends it: the next who reads finds out how it is.
-            let _ = cluster.wait_for(&group, Freshness::AtLeast(mark)).await;
-            group.is_behind.store(false, Ordering::Relaxed);
+            // The result does not matter: the next read checks again.
+            let _ = cluster.wait_for(&group, Freshness::AtLeast(target)).await;
+            group.is_lagging.store(false, Ordering::Relaxed);
         });
     }
 
-    /// Waits a moment until the replica here has a mark, and none while it is known to be behind: then
-    /// [`NotDone::Elsewhere`] tells who leads.
-    async fn catch_up_soon(
+    /// Waits briefly for the local replica to reach `target`, or not at all if it is known to lag. Otherwise returns
+    /// [`AttemptError::NotLeader`] with the leader.
+    async fn try_catch_up(
         &self,
         group: &Group,
-        mark: LogPosition,
-    ) -> Result<Result<LogPosition, Refusal>, NotDone> {
-        if self.handle.has_position(group.id, mark) {
-            group.heard.note(mark);
-            return Ok(Ok(mark));
+        target: LogPosition,
+    ) -> Result<Result<LogPosition, Refusal>, AttemptError> {
+        if self.handle.has_position(group.id, target) {
+            group.hints.record_position(target);
+            return Ok(Ok(target));
         }
-        let reached = self.wait_for(group, Freshness::AtLeast(mark));
-        let leader = group.heard.leader().filter(|leader| *leader != self.node);
-        // Nobody can ask another for what the meta group knows.
+        let reached = self.wait_for(group, Freshness::AtLeast(target));
+        let leader = group.hints.leader().filter(|leader| *leader != self.node);
+        // Reads of the meta group cannot be forwarded.
         let Some(leader) = leader.filter(|_| group.id != META) else {
             return reached.await;
         };
-        if !group.is_behind.load(Ordering::Relaxed)
-            && let Ok(reached) = timeout(CATCHING_UP, reached).await
+        if !group.is_lagging.load(Ordering::Relaxed)
+            && let Ok(reached) = timeout(CATCH_UP_TIMEOUT, reached).await
         {
             return reached;
         }
-        Err(NotDone::Elsewhere(Some(leader)))
+        Err(AttemptError::NotLeader(Some(leader)))
     }
 
-    /// How far the group had come when this was called, by the word of its leader: for as long as nobody else can lead, or with
-    /// [`Freshness::Quorum`] as a majority confirms.
-    async fn leaders_mark(&self, group: &Group, freshness: Freshness) -> Result<LogPosition, NotDone> {
-        // Every node has a copy of the meta group, which is no database.
-        let here = group.id == META || group.database().is_some();
-        let leader = group.heard.leader().filter(|leader| *leader != self.node);
-        // The replica here knows whom it follows.
+    /// Gets the read index from the leader, which relies on its lease or, with [`Freshness::Quorum`], confirms it with
+    /// a majority.
+    async fn fetch_read_index(
+        &self,
+        group: &Group,
+        freshness: Freshness,
+    ) -> Result<LogPosition, AttemptError> {
+        // Every node has a replica of the meta group, although it is not a database.
+        let has_replica = group.id == META || group.database().is_some();
+        let leader = group.hints.leader().filter(|leader| *leader != self.node);
+        // Without a hint, ask the local replica, which knows its leader.
         let leader = match leader {
             Some(leader) => leader,
-            None if here => match self.wait_for(group, freshness).await? {
-                Ok(mark) => {
-                    group.heard.set_leader(Some(self.node));
-                    return Ok(mark);
+            None if has_replica => match self.wait_for(group, freshness).await? {
+                Ok(read_index) => {
+                    group.hints.set_leader(Some(self.node));
+                    return Ok(read_index);
                 }
                 Err(Refusal::NotLeader { leader: Some(leader) }) if leader != self.node => leader,
-                Err(refusal) => return Err(NotDone::Later(refusal.to_string())),
+                Err(refusal) => return Err(AttemptError::Retryable(refusal.to_string())),
             },
-            None => return Err(NotDone::Elsewhere(self.leader_by_meta(group.id))),
+            None => return Err(AttemptError::NotLeader(self.leader_by_meta(group.id))),
         };
-        let question = match freshness {
-            Freshness::Quorum => Question::ConfirmedMark { group: group.id },
-            _ => Question::Mark { group: group.id },
+        let request = match freshness {
+            Freshness::Quorum => PeerRequest::QuorumReadIndex { group: group.id },
+            _ => PeerRequest::ReadIndex { group: group.id },
         };
-        match self.ask(leader, &question, Some(group)).await {
-            Ok(Told::Mark(mark)) => {
-                group.heard.set_leader(Some(leader));
-                Ok(mark)
+        match self.call(leader, &request, Some(group)).await {
+            Ok(PeerResponse::ReadIndex(read_index)) => {
+                group.hints.set_leader(Some(leader));
+                Ok(read_index)
             }
-            Ok(Told::Elsewhere(other)) => {
-                group.heard.set_leader(other.filter(|other| *other != leader));
-                Err(NotDone::Later(format!(
-                    "node {leader} does not lead the database any more"
+            Ok(PeerResponse::NotLeader(other)) => {
+                group.hints.set_leader(other.filter(|other| *other != leader));
+                Err(AttemptError::Retryable(format!(
+                    "node {leader} is no longer the database's leader"
                 )))
             }
-            Ok(Told::Later(reason)) => Err(NotDone::Later(reason)),
-            Ok(_) => Err(NotDone::Error(Error::unexpected_response())),
+            Ok(PeerResponse::Retryable(reason)) => Err(AttemptError::Retryable(reason)),
+            Ok(_) => Err(AttemptError::Fatal(Error::unexpected_response())),
             Err(error) => {
-                group.heard.set_leader(None);
-                Err(NotDone::Later(error.to_string()))
+                group.hints.set_leader(None);
+                Err(AttemptError::Retryable(error.to_string()))
             }
         }
     }
 
-    /// Waits until the replica here is fresh enough, by its own word.
+    /// Waits until the local replica reports that it satisfies `freshness`.
     pub(super) async fn wait_for(
         &self,
         group: &Group,
         freshness: Freshness,
-    ) -> Result<Result<LogPosition, Refusal>, NotDone> {
-        let ask = NodeRequest::ReadBarrier {
+    ) -> Result<Result<LogPosition, Refusal>, AttemptError> {
+        let request = NodeRequest::ReadBarrier {
             group: group.id,
             freshness,
         };
-        match self.handle.request_async(ask).await {
+        match self.handle.request_async(request).await {
             Ok(NodeResponse::Ready { at }) => {
-                group.heard.note(at);
+                group.hints.record_position(at);
                 Ok(Ok(at))
             }
             Ok(NodeResponse::Refused(refusal)) => Ok(Err(refusal)),
-            Ok(_) => Err(NotDone::Error(Error::unexpected_response())),
-            Err(stopped) => Err(NotDone::Error(Error::Unavailable(stopped.to_string()))),
+            Ok(_) => Err(AttemptError::Fatal(Error::unexpected_response())),
+            Err(stopped) => Err(AttemptError::Fatal(Error::Unavailable(stopped.to_string()))),
         }
     }
 }
 
-/// The mark of a position that is of the group.
-fn mark_of(group: &Group, position: Position) -> Result<LogPosition, NotDone> {
+/// Converts a client's position to a log position, checking that it belongs to the group.
+fn to_log_position(group: &Group, position: Position) -> Result<LogPosition, AttemptError> {
     match position.group == group.id {
         true => Ok(LogPosition {
             incarnation: Incarnation::from_parts(position.incarnation),
-            // Nothing is waited for by it, and a client's word of it is not to be noted as heard.
-            term: group.heard.term(),
+            // Waiting ignores the term, and a client-supplied term must not end up in the hints.
+            term: group.hints.term(),
             index: position.index,
         }),
-        false => Err(NotDone::Error(Error::Invalid(format!(
-            "the position {position} is one of another database, or of a deleted one: this one has positions that begin with \
-             {}.",
+        false => Err(AttemptError::Fatal(Error::Invalid(format!(
+            "the position {position} belongs to another database or to a deleted one: this database's \
+             positions start with {}.",
             group.id
         )))),
     }

@@ -1,4 +1,4 @@
-//! The groups that keep the databases, as this node knows them, and the databases of those that it has a replica of.
+//! Per-group state on this node, and the databases of the local replicas.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,23 +11,22 @@ use pliantdb_core::{GroupId, Position};
 use pliantdb_storage::group::GroupState;
 use pliantdb_storage::{Apis, AsyncDatabase, StateStore};
 
-use super::barrier::Waiting;
-use super::proposing::{Link, Proposing};
+use super::barrier::ReadBatcher;
+use super::proposer::{GroupProposer, NodeLink};
 use crate::schemas::Schemas;
 
-/// What this node has heard of a group by its answers.
+/// The leader and log position of a group, as last seen in responses.
 #[derive(Debug, Default)]
-pub(super) struct Heard(Mutex<Latest>);
+pub(super) struct GroupHints(Mutex<Latest>);
 
 #[derive(Debug, Default)]
 struct Latest {
-    /// The node that leads it, as last heard.
     leader: Option<NodeId>,
-    /// The furthest mark of an answer that was given here.
-    mark: Option<LogPosition>,
+    /// The highest log position in any response on this node.
+    position: Option<LogPosition>,
 }
 
-impl Heard {
+impl GroupHints {
     fn latest(&self) -> MutexGuard<'_, Latest> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -40,34 +39,32 @@ impl Heard {
         self.latest().leader = leader;
     }
 
-    /// Notes how far the group had come.
-    pub(super) fn note(&self, at: LogPosition) {
+    pub(super) fn record_position(&self, at: LogPosition) {
         let mut latest = self.latest();
-        latest.mark = further(latest.mark, Some(at));
+        latest.position = max_position(latest.position, Some(at));
     }
 
-    /// The term of the furthest answer that was given here; 0 before the first.
+    /// The term of the highest position; 0 before the first response.
     pub(super) fn term(&self) -> u64 {
-        self.latest().mark.map_or(0, |mark| mark.term)
+        self.latest().position.map_or(0, |position| position.term)
     }
 
-    /// Notes who leads when this node does not.
-    pub(super) fn refused(&self, refusal: &Refusal) {
+    /// Records the leader hint from a refusal.
+    pub(super) fn record_refusal(&self, refusal: &Refusal) {
         if let Refusal::NotLeader { leader } = refusal {
             self.set_leader(*leader);
         }
     }
 }
 
-/// A group.
 pub(super) struct Group {
     pub(super) id: GroupId,
-    pub(super) heard: Arc<Heard>,
-    waiting: Waiting,
-    waiting_for_quorum: Waiting,
-    /// Whether the replica here is so far behind that what is read is not to wait for it.
-    pub(super) is_behind: AtomicBool,
-    /// Its database, while there is a replica here.
+    pub(super) hints: Arc<GroupHints>,
+    lease_reads: ReadBatcher,
+    quorum_reads: ReadBatcher,
+    /// Whether the local replica lags so far that reads must not wait for it.
+    pub(super) is_lagging: AtomicBool,
+    /// `Some` while this node has a replica.
     database: RwLock<Option<AsyncDatabase>>,
 }
 
@@ -75,15 +72,14 @@ impl Group {
     fn new(id: GroupId) -> Self {
         Self {
             id,
-            heard: Arc::default(),
-            waiting: Waiting::default(),
-            waiting_for_quorum: Waiting::default(),
-            is_behind: AtomicBool::default(),
+            hints: Arc::default(),
+            lease_reads: ReadBatcher::default(),
+            quorum_reads: ReadBatcher::default(),
+            is_lagging: AtomicBool::default(),
             database: RwLock::default(),
         }
     }
 
-    /// Its database, if there is a replica here.
     pub(super) fn database(&self) -> Option<AsyncDatabase> {
         let database = self.database.read().unwrap_or_else(PoisonError::into_inner);
         database.clone()
@@ -96,49 +92,48 @@ impl Group {
         drop(before);
     }
 
-    /// Who waits for the leader to confirm how far it has come.
-    pub(super) const fn waiting_for(&self, freshness: Freshness) -> &Waiting {
+    pub(super) const fn read_batcher(&self, freshness: Freshness) -> &ReadBatcher {
         match freshness {
-            Freshness::Quorum => &self.waiting_for_quorum,
-            _ => &self.waiting,
+            Freshness::Quorum => &self.quorum_reads,
+            _ => &self.lease_reads,
         }
     }
 
-    /// A position that has whatever was answered here, when the replica here has `committed` so much: a read finds all that
-    /// is applied, which may be more than it has waited for.
+    /// A position that covers every response from this node. It includes `committed`, because a read sees everything
+    /// that is applied, which may be more than it waited for.
     pub(super) fn position(&self, committed: Option<LogPosition>) -> Option<Position> {
-        further(self.heard.latest().mark, committed).map(|mark| position_of(self.id, mark))
+        max_position(self.hints.latest().position, committed).map(|position| position_of(self.id, position))
     }
 }
 
-fn further(one: Option<LogPosition>, other: Option<LogPosition>) -> Option<LogPosition> {
-    // An entry of an earlier term can be applied after a read of a later one was answered, and is behind it all the same.
-    let marks = one.into_iter().chain(other);
-    marks.max_by_key(|mark| (mark.incarnation, mark.index, mark.term))
+fn max_position(one: Option<LogPosition>, other: Option<LogPosition>) -> Option<LogPosition> {
+    // Index before term: an entry of an earlier term can be applied after a read in a later term, and still follows it.
+    let positions = one.into_iter().chain(other);
+    positions.max_by_key(|position| (position.incarnation, position.index, position.term))
 }
 
-/// A mark as clients have it.
-pub(super) fn position_of(group: GroupId, mark: LogPosition) -> Position {
+/// Converts a log position to the form that clients see.
+pub(super) fn position_of(group: GroupId, position: LogPosition) -> Position {
     Position {
         group,
-        incarnation: mark.incarnation.to_parts(),
-        term: mark.term,
-        index: mark.index,
+        incarnation: position.incarnation.to_parts(),
+        term: position.term,
+        index: position.index,
     }
 }
 
-/// The groups that were asked for, or are here.
+/// The groups that have a local replica or have been requested.
 pub(super) struct Groups {
     apis: Arc<Apis>,
     schemas: Arc<Schemas>,
-    link: Arc<OnceLock<Link>>,
+    link: Arc<OnceLock<NodeLink>>,
     groups: RwLock<HashMap<GroupId, Arc<Group>>>,
-    /// Whether none is opened any more.
+    /// Once set, no database is opened.
     is_closed: AtomicBool,
 }
 
 impl Groups {
-    pub(super) fn new(apis: Apis, schemas: Arc<Schemas>, link: Arc<OnceLock<Link>>) -> Self {
+    pub(super) fn new(apis: Apis, schemas: Arc<Schemas>, link: Arc<OnceLock<NodeLink>>) -> Self {
         Self {
             apis: Arc::new(apis),
             schemas,
@@ -148,15 +143,15 @@ impl Groups {
         }
     }
 
-    /// Lets go of the databases for good.
+    /// Releases all databases permanently.
     pub(super) fn close(&self) {
         self.is_closed.store(true, Ordering::SeqCst);
-        for (group, _) in self.here() {
+        for (group, _) in self.local() {
             group.set_database(None);
         }
     }
 
-    /// A group, whether it is here or not.
+    /// Returns a group's state, creating it if necessary.
     pub(super) fn get(&self, id: GroupId) -> Arc<Group> {
         let known = {
             let groups = self.groups.read().unwrap_or_else(PoisonError::into_inner);
@@ -168,8 +163,8 @@ impl Groups {
         })
     }
 
-    /// Those with a replica here.
-    pub(super) fn here(&self) -> Vec<(Arc<Group>, AsyncDatabase)> {
+    /// The groups with a local replica.
+    pub(super) fn local(&self) -> Vec<(Arc<Group>, AsyncDatabase)> {
         let groups = self.groups.read().unwrap_or_else(PoisonError::into_inner);
         let groups = groups.values();
         groups
@@ -177,7 +172,7 @@ impl Groups {
             .collect()
     }
 
-    /// Forgets those that are gone: not here, and not of the cluster any more.
+    /// Forgets the groups that have no local replica and are no longer wanted.
     pub(super) fn retain(&self, is_wanted: impl Fn(GroupId) -> bool) {
         let mut groups = self.groups.write().unwrap_or_else(PoisonError::into_inner);
         groups.retain(|id, group| is_wanted(*id) || group.database().is_some());
@@ -185,15 +180,15 @@ impl Groups {
 
     fn open(&self, state: &GroupState<StateStore>) -> Result<(), pliantdb_core::Error> {
         let group = self.get(state.group());
-        let proposing = Proposing {
+        let proposer = GroupProposer {
             group: group.id,
-            heard: Arc::clone(&group.heard),
+            hints: Arc::clone(&group.hints),
             link: Arc::clone(&self.link),
         };
-        let database = state.database(Arc::new(proposing), Arc::clone(&self.apis))?;
-        self.schemas.teach(&database)?;
+        let database = state.database(Arc::new(proposer), Arc::clone(&self.apis))?;
+        self.schemas.register_with(&database)?;
         group.set_database(Some(AsyncDatabase::from(database)));
-        // Looked at behind it, as it is closed before its groups are.
+        // Checked afterwards, because `close` sets the flag before it clears the databases.
         if self.is_closed.load(Ordering::SeqCst) {
             group.set_database(None);
         }
@@ -201,13 +196,13 @@ impl Groups {
     }
 }
 
-/// Gives each replica a database.
-pub(super) struct Opening(pub(super) Arc<Groups>);
+/// Opens a database for each local replica.
+pub(super) struct ReplicaWatcher(pub(super) Arc<Groups>);
 
-impl StateObserver<StateStore> for Opening {
+impl StateObserver<StateStore> for ReplicaWatcher {
     fn opened(&mut self, state: &GroupState<StateStore>) {
         if let Err(error) = self.0.open(state) {
-            tracing::error!(group = %state.group(), %error, "the replica of this node cannot be used as a database");
+            tracing::error!(group = %state.group(), %error, "Failed to open the local replica as a database");
         }
     }
 

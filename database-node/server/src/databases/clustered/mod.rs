@@ -1,34 +1,34 @@
-//! The databases of a cluster, of which this node has replicas: whatever is asked of any node is answered alike.
+//! The databases of a cluster. Every node gives the same response to a request.
 //!
-//! What is read is read here, once the replica here has everything that anybody was told of before (`barrier`), or at the leader
-//! when that takes long. What changes something is done by the node that leads the database's group (`errands`), where the request is run as if the
-//! database were embedded, and its operations go into the group's log (`proposing`). Which databases there are, and who may
-//! use them, the meta group knows, of which every node has a copy (`changing`).
+//! A read runs on the local replica once that has applied every acknowledged write (`barrier`), or on the leader if the
+//! replica lags. A write is forwarded to the group's leader (`forwarding`), which executes it as on an embedded
+//! database and appends its operations to the group's log (`proposer`). The meta group, replicated to every node,
+//! stores the database catalog and the accounts (`metadata`).
 //!
-//! - `groups`: the groups, and the databases of the replicas that are here
-//! - `attempts`: what is tried again, and what is said in the end
-//! - `between`: what nodes ask each other; `answering`: answering it
-//! - `publishing`: messages reach subscribers on every node; `sessions`: so do logins
-//! - `tending`: what a node does for its databases by itself; `backing_up`, `backup_source`: backups; `lending`:
-//!   snapshots for nodes without a replica
-//! - `catching_up`: what a node that was started lacks yet
+//! - `groups`: per-group state, and the databases of the local replicas
+//! - `retry`: the retry policy, and the error that is returned when it gives up
+//! - `rpc`: the messages between servers; `rpc_handler`: serving them
+//! - `pubsub`: delivers messages to subscribers on every node; `sessions`: shares logins between nodes
+//! - `maintenance`: background work on views and expiry; `backup`, `backup_source`: backups
+//! - `remote_snapshot`: snapshots for nodes without a replica
+//! - `readiness`: tracks whether the local replicas have caught up since startup
 
-mod answering;
-mod attempts;
-mod backing_up;
+mod backup;
 mod backup_source;
 mod barrier;
-mod between;
-mod catching_up;
-mod changing;
-mod errands;
+mod forwarding;
 mod groups;
-mod lending;
+mod maintenance;
+mod metadata;
 mod patches;
-mod proposing;
-mod publishing;
+mod proposer;
+mod pubsub;
+mod readiness;
+mod remote_snapshot;
+mod retry;
+mod rpc;
+mod rpc_handler;
 mod sessions;
-mod tending;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -52,13 +52,13 @@ use crate::cluster::{Cluster, FINGERPRINT, HTTP, QUIC};
 use crate::executor::Executor;
 use crate::schemas::Schemas;
 use backup_source::BackupSnapshots;
-use catching_up::Behind;
-use changing::Gone;
-use groups::{Groups, Opening};
-pub(crate) use lending::Borrowed;
-use lending::Lent;
-use proposing::Link;
-use publishing::{Subscribers, Undelivered};
+use groups::{Groups, ReplicaWatcher};
+use metadata::UnreachableNodes;
+use proposer::NodeLink;
+use pubsub::{Subscribers, Undelivered};
+use readiness::LaggingGroups;
+use remote_snapshot::HostedSnapshots;
+pub(crate) use remote_snapshot::RemoteSnapshot;
 
 /// The databases of a cluster.
 pub(crate) struct Clustered {
@@ -71,28 +71,27 @@ pub(crate) struct Clustered {
     accounts: Arc<SharedAccounts>,
     sessions: Arc<Sessions>,
     catalog: Mutex<Option<Arc<Catalog>>>,
-    /// Held while what is derived from the meta group is changed.
-    in_step: Mutex<()>,
-    gone: Gone,
+    /// Held while updating the state that is derived from the meta group.
+    sync_lock: Mutex<()>,
+    unreachable: UnreachableNodes,
     subscribers: Subscribers,
     undelivered: Undelivered,
-    lent: Lent,
+    remote_snapshots: HostedSnapshots,
     backup_snapshots: BackupSnapshots,
-    behind: Behind,
+    lagging: LaggingGroups,
     runtime: tokio::runtime::Handle,
-    /// Cancelled when it is closed.
+    /// Cancelled on close.
     stop: CancellationToken,
 }
 
-/// What is to be there before the node is, for it hears of its replicas while it is opened.
-pub(crate) struct Foundation {
+/// State that must exist before the member starts, because the member reports its replicas while it opens.
+pub(crate) struct ReplicaContext {
     groups: Arc<Groups>,
     schemas: Arc<Schemas>,
-    link: Arc<OnceLock<Link>>,
+    link: Arc<OnceLock<NodeLink>>,
 }
 
-impl Foundation {
-    /// With who answers custom APIs, and the schemas whose code is here.
+impl ReplicaContext {
     pub(crate) fn new(apis: Apis, schemas: Arc<Schemas>) -> Self {
         let link = Arc::default();
         Self {
@@ -102,35 +101,35 @@ impl Foundation {
         }
     }
 
-    /// What the schemas are known by whose code is here; `None` without any.
-    pub(crate) fn schemas(&self) -> Option<String> {
+    /// The fingerprint of the registered schemas. `None` without schemas.
+    pub(crate) fn schemas_fingerprint(&self) -> Option<String> {
         self.schemas.fingerprint()
     }
 
-    /// What hears of the node's replicas.
+    /// The observer that is notified when replicas open and close.
     pub(crate) fn watch(&self) -> Box<dyn StateObserver<StateStore>> {
-        Box::new(Opening(Arc::clone(&self.groups)))
+        Box::new(ReplicaWatcher(Arc::clone(&self.groups)))
     }
 
-    /// What answers other nodes.
+    /// The handler for requests from other nodes.
     pub(crate) fn services(&self) -> Services {
         let link = Arc::clone(&self.link);
-        Services::new(move |_, question: Bytes| {
+        Services::new(move |_, request: Bytes| {
             let cluster = link.get().and_then(|link| link.cluster.upgrade());
             async move {
                 match cluster {
-                    Some(cluster) => cluster.answer(&question).await,
-                    None => answering::not_yet(),
+                    Some(cluster) => cluster.handle_rpc(&request).await,
+                    None => rpc_handler::starting_response(),
                 }
             }
         })
     }
 }
 
-/// Which databases there are, as a copy of the meta group says.
+/// An index of the databases in one version of the meta state.
 struct Catalog {
     meta: Arc<Meta>,
-    /// The group and the number of each.
+    /// Each database's group and number.
     databases: HashMap<DatabaseName, (GroupId, u32)>,
 }
 
@@ -148,24 +147,24 @@ impl Catalog {
     }
 }
 
-/// Why something was not done.
+/// Why one attempt at a request failed.
 #[derive(Debug, Clone)]
-enum NotDone {
-    /// Another node leads, as far as is known. Nothing was done.
-    Elsewhere(Option<NodeId>),
-    /// Nothing was done, and soon it may be.
-    Later(String),
-    /// It may have been done.
-    Unknown(String),
-    /// It cannot be done.
-    Error(Error),
+enum AttemptError {
+    /// Not executed. The request belongs on the leader, which is given if known.
+    NotLeader(Option<NodeId>),
+    /// Not executed, but a retry may succeed.
+    Retryable(String),
+    /// The request may or may not have been executed.
+    UnknownOutcome(String),
+    /// A retry would not help.
+    Fatal(Error),
 }
 
 impl Clustered {
-    /// The databases of a node that is part of its cluster. `retention` is for how long changes are kept for feeds,
-    /// `snapshot_lifetime` for how long a snapshot may be held.
+    /// Waits until the node has joined its cluster, and starts serving. `retention` is how long changes are kept for
+    /// feeds.
     pub(crate) async fn start(
-        foundation: Foundation,
+        context: ReplicaContext,
         cluster: Arc<Cluster>,
         executor: Arc<Executor>,
         sessions: Arc<Sessions>,
@@ -174,12 +173,12 @@ impl Clustered {
     ) -> Result<Arc<Self>, Failure> {
         let member = cluster.member();
         let (node, meta) = member.joined().await?;
-        cluster.compare_encryption(&meta);
-        let Foundation {
+        cluster.warn_if_unencrypted(&meta);
+        let ReplicaContext {
             groups,
             schemas,
             link,
-        } = foundation;
+        } = context;
         let clustered = Arc::new(Self {
             node,
             handle: member.handle().clone(),
@@ -190,35 +189,34 @@ impl Clustered {
             accounts: Arc::new(SharedAccounts::new(meta.accounts().clone())),
             sessions,
             catalog: Mutex::default(),
-            in_step: Mutex::default(),
-            gone: Gone::default(),
+            sync_lock: Mutex::default(),
+            unreachable: UnreachableNodes::default(),
             subscribers: Subscribers::default(),
             undelivered: Undelivered::default(),
-            lent: Lent::new(snapshot_lifetime),
+            remote_snapshots: HostedSnapshots::new(snapshot_lifetime),
             backup_snapshots: BackupSnapshots::default(),
-            behind: Behind::default(),
+            lagging: LaggingGroups::default(),
             runtime: tokio::runtime::Handle::current(),
             stop: CancellationToken::new(),
         });
-        // It is set once, here.
-        let _ = link.set(Link {
+        // Cannot fail: this is the only place that sets it.
+        let _ = link.set(NodeLink {
             handle: clustered.handle.clone(),
-            room: clustered.member().disk_space().clone(),
+            disk: clustered.member().disk_space().clone(),
             cluster: Arc::downgrade(&clustered),
         });
-        clustered.keep_in_step();
-        // Of what was decided while it was away, before anybody is let in.
-        clustered.catch_up().await;
-        tokio::spawn(changing::follow(
+        clustered.sync_from_meta();
+        // Apply the account and catalog changes from the node's downtime before accepting clients.
+        clustered.catch_up_meta().await;
+        tokio::spawn(metadata::watch_meta(
             Arc::downgrade(&clustered),
             clustered.handle.meta_view(),
         ));
-        tending::start(&clustered, retention);
-        clustered.follow_leaders();
+        maintenance::start(&clustered, retention);
+        clustered.track_catch_up();
         Ok(clustered)
     }
 
-    /// The cluster that the node is of.
     pub(crate) fn cluster(&self) -> &Arc<Cluster> {
         &self.cluster
     }
@@ -227,12 +225,12 @@ impl Clustered {
         self.cluster.member()
     }
 
-    /// Tells when the node cannot go on.
+    /// Reports a permanent failure of the node on `failure`.
     pub(crate) async fn watch_failure(self: Arc<Self>, failure: oneshot::Sender<StorageError>) {
         let handle = self.handle.clone();
         drop(self);
         let mut known = handle.meta_view();
-        // It ends with the node.
+        // The channel closes when the node stops.
         while known.changed().await.is_ok() {}
         if let Some(reason) = handle.failure() {
             // Fails only if the server is gone.
@@ -240,10 +238,7 @@ impl Clustered {
         }
     }
 
-    /// Whether writes are taken at the moment, as far as this node can tell.
-    ///
-    /// # Errors
-    /// [`StorageError::Failed`], and [`StorageError::DiskFull`].
+    /// Checks that the node has not failed and that its disk is not full.
     pub(crate) fn writable(&self) -> Result<(), StorageError> {
         match self.handle.failure() {
             Some(reason) => Err(StorageError::Failed(StoreError::Engine(reason.to_string()))),
@@ -251,15 +246,12 @@ impl Clustered {
         }
     }
 
-    /// Sizes and counters of its stores, and the room on its disk.
-    ///
-    /// # Errors
-    /// [`StorageError::Closed`], and [`StorageError::Io`] when the disk cannot be asked.
+    /// The stores' sizes and counters, and the free disk space.
     pub(crate) fn stats(&self) -> Result<Stats, StorageError> {
-        let room = self.member().disk_space();
-        let (disk_free, disk_reserve) = room.measure()?;
+        let disk = self.member().disk_space();
+        let (disk_free, disk_reserve) = disk.measure()?;
         Ok(Stats {
-            store: room.stats().ok_or(StorageError::Closed)?,
+            store: disk.stats().ok_or(StorageError::Closed)?,
             disk_free,
             disk_reserve,
             subscriptions: self.subscribers.count(),
@@ -277,7 +269,7 @@ impl Clustered {
         u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// What this node knows of its databases now.
+    /// The current catalog, cached per version of the meta state.
     fn catalog(&self) -> Result<Arc<Catalog>, Error> {
         let meta = self.handle.meta_view().borrow().meta.clone();
         let meta =
@@ -289,10 +281,10 @@ impl Clustered {
         }
     }
 
-    /// The group and the number of the database that is meant, as far as is known here.
+    /// Resolves a handle to its group and database number, using the local catalog.
     fn find(&self, handle: &DatabaseHandle) -> Result<(GroupId, u32), Error> {
         match self.catalog()?.databases.get(&handle.name) {
-            Some((group, number)) if handle.number.is_none_or(|meant| meant == *number) => {
+            Some((group, number)) if handle.number.is_none_or(|expected| expected == *number) => {
                 Ok((*group, *number))
             }
             _ => Err(Error::UnknownDatabase(handle.name.clone())),
@@ -304,7 +296,7 @@ impl Clustered {
         catalog.meta.group(group).map(|record| record.leader)
     }
 
-    /// The nodes that can be asked alike, and which of them leads a database.
+    /// The nodes that clients can connect to, and the database's leader.
     pub(crate) fn nodes(&self, database: Option<&DatabaseName>) -> Nodes {
         let Ok(catalog) = self.catalog() else {
             return Nodes::default();
@@ -314,8 +306,8 @@ impl Clustered {
             None => Some(META),
         };
         let leader = group.and_then(|group| {
-            let heard = self.groups.get(group).heard.leader();
-            heard.or_else(|| self.leader_by_meta(group))
+            let hint = self.groups.get(group).hints.leader();
+            hint.or_else(|| self.leader_by_meta(group))
         });
         let known = catalog.meta.nodes();
         let address =
@@ -336,35 +328,35 @@ impl Clustered {
         }
     }
 
-    /// Lets other nodes lead what this one leads, for so long at most.
-    pub(crate) async fn hand_over(&self, within: Duration) {
-        let began = Instant::now();
-        match timeout(within, self.member().transfer_leadership(within)).await {
+    /// Transfers leadership of this node's groups, waiting at most `time_limit`.
+    pub(crate) async fn transfer_leadership(&self, time_limit: Duration) {
+        let start = Instant::now();
+        match timeout(time_limit, self.member().transfer_leadership(time_limit)).await {
             Ok(Ok(kept)) => {
-                let seconds = began.elapsed().as_secs_f64();
+                let seconds = start.elapsed().as_secs_f64();
                 tracing::info!(
                     kept,
                     seconds,
-                    "other nodes lead what this one led and others can lead"
+                    "Transferred leadership of all groups that have another eligible voter"
                 );
             }
-            // It is told when the node is closed.
+            // The node has failed, which `close` logs.
             Ok(Err(_)) => {}
             Err(_) => {
-                tracing::warn!("no other node leads in the place of this one yet; it stops all the same");
+                tracing::warn!("Leadership transfer timed out; shutting down anyway");
             }
         }
     }
 
-    /// Ends what it does by itself, and says goodbye to the others.
+    /// Stops background work and announces the shutdown to the other nodes.
     pub(crate) async fn close(&self) {
         self.stop.cancel();
         self.subscribers.close();
         self.groups.close();
-        self.lent.close();
+        self.remote_snapshots.close();
         self.backup_snapshots.clear();
         if let Err(failure) = self.cluster.stop().await {
-            tracing::error!(%failure, "the node had stopped by itself");
+            tracing::error!(%failure, "The node had already failed before the shutdown");
         }
     }
 }

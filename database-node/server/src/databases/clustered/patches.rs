@@ -6,9 +6,9 @@ use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::{Consistency, Error, LatestPosition, Position, RequestId, Response};
 
 use super::Clustered;
-use super::between::{Product, Work};
+use super::rpc::{Work, WorkOutput};
 use crate::databases::outdated_node;
-use crate::dispatch::Terms;
+use crate::dispatch::RequestOptions;
 use crate::patch::Patch;
 
 impl Clustered {
@@ -23,17 +23,17 @@ impl Clustered {
         id: Option<RequestId>,
     ) -> Result<(Response, Option<Position>), Error> {
         let group = self.group(database).await?;
-        let terms = Terms {
+        let options = RequestOptions {
             id,
-            ..Terms::default()
+            ..RequestOptions::default()
         };
         match self
-            .have_done(database, &group, Work::Patch(patch.clone()), terms)
+            .route(database, &group, Work::Patch(patch.clone()), options)
             .await
         {
-            Ok((Product::Response(response), position)) => Ok((response, position)),
+            Ok((WorkOutput::Response(response), position)) => Ok((response, position)),
             Ok(_) => Err(Error::unexpected_response()),
-            Err(error) if error == outdated_node() => self.patch_remotely(database, patch, terms).await,
+            Err(error) if error == outdated_node() => self.patch_remotely(database, patch, options).await,
             Err(error) => Err(error),
         }
     }
@@ -44,16 +44,16 @@ impl Clustered {
         self: &Arc<Self>,
         database: &DatabaseHandle,
         patch: Patch,
-        terms: Terms,
+        options: RequestOptions,
     ) -> Result<(Response, Option<Position>), Error> {
         let document = &(patch.collection.clone(), patch.id.clone());
         let latest = &LatestPosition::default();
-        let read = |within| async move {
-            let found = self.look_up(database, document.clone(), within, Consistency::default());
+        let read = |max_bytes| async move {
+            let found = self.look_up(database, document.clone(), max_bytes, Consistency::default());
             Ok(found.await?.0)
         };
         let write = |request| async move {
-            let (response, position) = self.request(database, request, terms).await?;
+            let (response, position) = self.request(database, request, options).await?;
             latest.note(position);
             Ok(response)
         };

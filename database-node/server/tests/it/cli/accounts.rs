@@ -2,13 +2,13 @@
 
 use std::process::{Command, Output};
 
-use super::{done, failed};
+use super::{failed, ok};
 use crate::node::{Node, command};
 
 const PASSWORD: &str = "correct horse battery";
 const OTHER: &str = "a staple and a battery";
 
-fn at(node: &Node, arguments: &[&str]) -> Command {
+fn command_at(node: &Node, arguments: &[&str]) -> Command {
     let mut command = command();
     command
         .args(["--output", "json"])
@@ -30,20 +30,20 @@ fn users_roles_and_keys() {
         output
     };
     let set = ["user", "set", "root", "--password", "--roles", "administrator"];
-    let error = failed(&run(&mut at(&node, &set)), 3);
+    let error = failed(&run(&mut command_at(&node, &set)), 3);
     assert!(
         error["message"].as_str().unwrap().contains("PLIANT_NEW_PASSWORD"),
         "{error}"
     );
-    done(&run(at(&node, &set).env("PLIANT_NEW_PASSWORD", PASSWORD)));
-    failed(&run(&mut at(&node, &["user", "list"])), 5);
+    ok(&run(command_at(&node, &set).env("PLIANT_NEW_PASSWORD", PASSWORD)));
+    failed(&run(&mut command_at(&node, &["user", "list"])), 5);
 
     let root = |arguments: &[&str]| {
-        let mut command = at(&node, arguments);
+        let mut command = command_at(&node, arguments);
         command.args(["--user", "root"]).env("PLIANT_PASSWORD", PASSWORD);
         command
     };
-    done(&run(&mut root(&[
+    ok(&run(&mut root(&[
         "role",
         "set",
         "clerk",
@@ -55,7 +55,7 @@ fn users_roles_and_keys() {
         3,
     );
     assert!(error["message"].as_str().unwrap().contains("fly"), "{error}");
-    done(&run(root(&[
+    ok(&run(root(&[
         "user",
         "set",
         "ada",
@@ -64,45 +64,45 @@ fn users_roles_and_keys() {
         "clerk",
     ])
     .env("PLIANT_NEW_PASSWORD", PASSWORD)));
-    let users = done(&run(&mut root(&["user", "list"])));
+    let users = ok(&run(&mut root(&["user", "list"])));
     assert_eq!(users[0]["user"], "ada");
     assert_eq!(users[0]["roles"], serde_json::json!(["clerk"]));
-    let roles = done(&run(&mut root(&["role", "list"])));
+    let roles = ok(&run(&mut root(&["role", "list"])));
     assert!(roles.iter().any(|role| role["role"] == "clerk"), "{roles:?}");
 
     let ada = |arguments: &[&str], password: &str| {
-        let mut command = at(&node, arguments);
+        let mut command = command_at(&node, arguments);
         command.args(["--user", "ada"]).env("PLIANT_PASSWORD", password);
         command
     };
     let write = ["shell", "-c", "put orders 1 {}"];
-    done(&run(&mut ada(&write, PASSWORD)));
+    ok(&run(&mut ada(&write, PASSWORD)));
     failed(&run(&mut ada(&["shell", "-c", "put users 1 {}"], PASSWORD)), 5);
     failed(&run(&mut ada(&["backup", "--to", "/backups"], PASSWORD)), 5);
-    done(&run(
+    ok(&run(
         ada(&["user", "password"], PASSWORD).env("PLIANT_NEW_PASSWORD", OTHER)
     ));
     failed(&run(&mut ada(&write, PASSWORD)), 5);
-    let who = done(&run(&mut ada(&["user", "whoami"], OTHER)));
-    assert_eq!(who[0]["user"], "ada");
+    let identity = ok(&run(&mut ada(&["user", "whoami"], OTHER)));
+    assert_eq!(identity[0]["user"], "ada");
 
-    // The one secret that is shown, once.
-    let made = root(&["api-key", "create", "ci", "--roles", "clerk", "--lifetime", "1h"])
+    // Kept out of `outputs`: this is the only command that prints a secret.
+    let created = root(&["api-key", "create", "ci", "--roles", "clerk", "--lifetime", "1h"])
         .output()
         .unwrap();
-    let key = done(&made)[0]["key"].as_str().unwrap().to_owned();
-    done(&run(at(&node, &write).env("PLIANT_TOKEN", &key)));
-    let keys = done(&run(&mut root(&["api-key", "list"])));
+    let key = ok(&created)[0]["key"].as_str().unwrap().to_owned();
+    ok(&run(command_at(&node, &write).env("PLIANT_TOKEN", &key)));
+    let keys = ok(&run(&mut root(&["api-key", "list"])));
     assert_eq!([&keys[0]["name"], &keys[0]["of"]["roles"][0]], ["ci", "clerk"]);
-    done(&run(&mut root(&["api-key", "delete", "ci"])));
-    failed(&run(at(&node, &write).env("PLIANT_TOKEN", &key)), 5);
+    ok(&run(&mut root(&["api-key", "delete", "ci"])));
+    failed(&run(command_at(&node, &write).env("PLIANT_TOKEN", &key)), 5);
 
-    done(&run(&mut root(&["user", "set", "ada", "--disable"])));
+    ok(&run(&mut root(&["user", "set", "ada", "--disable"])));
     failed(&run(&mut ada(&write, OTHER)), 5);
-    done(&run(&mut root(&["user", "set", "ada", "--enable"])));
-    done(&run(&mut ada(&write, OTHER)));
-    done(&run(&mut root(&["user", "delete", "ada"])));
-    done(&run(&mut root(&["role", "delete", "clerk"])));
+    ok(&run(&mut root(&["user", "set", "ada", "--enable"])));
+    ok(&run(&mut ada(&write, OTHER)));
+    ok(&run(&mut root(&["user", "delete", "ada"])));
+    ok(&run(&mut root(&["role", "delete", "clerk"])));
     failed(&run(&mut ada(&write, OTHER)), 5);
     let on_directory = command()
         .args(["--output", "json", "user", "list", "--data"])
@@ -111,8 +111,8 @@ fn users_roles_and_keys() {
         .unwrap();
     failed(&on_directory, 3);
 
-    let shown = String::from_utf8(outputs).unwrap() + &node.log();
+    let printed = String::from_utf8(outputs).unwrap() + &node.log();
     for secret in [PASSWORD, OTHER, &key] {
-        assert!(!shown.contains(secret), "{shown}");
+        assert!(!printed.contains(secret), "{printed}");
     }
 }

@@ -4,38 +4,43 @@ use std::fs;
 
 use serde_json::json;
 
-use super::{at, done, failed, on};
+use super::{failed, ok, run_at, run_on};
 use crate::node::{Node, command, run};
 
 #[test]
-fn a_running_node_backs_up_where_it_may() {
+fn running_node_backs_up_only_to_allowed_locations() {
     let root = tempfile::tempdir().unwrap();
     let path = |name: &str| root.path().join(name).to_str().unwrap().to_owned();
-    let (data, places, restored) = (root.path().join("data"), path("backups"), path("restored"));
-    let mut node = Node::start_with(&data, &["--backup-places", &places]);
-    done(&at(&node, &["shell", "-c", "put users 1 {\"name\": \"Ada\"}"]));
-    let place = format!("{places}/daily");
-    let made = done(&at(&node, &["backup", "--to", &place]));
-    assert!(made[0]["files"].as_u64().unwrap() > 0, "{made:?}");
-    done(&at(&node, &["shell", "-c", "put users 2 {}"]));
+    let (data, allowed, restored) = (root.path().join("data"), path("backups"), path("restored"));
+    let mut node = Node::start_with(&data, &["--backup-places", &allowed]);
+    ok(&run_at(
+        &node,
+        &["shell", "-c", "put users 1 {\"name\": \"Ada\"}"],
+    ));
+    let location = format!("{allowed}/daily");
+    let backed_up = ok(&run_at(&node, &["backup", "--to", &location]));
+    assert!(backed_up[0]["files"].as_u64().unwrap() > 0, "{backed_up:?}");
+    ok(&run_at(&node, &["shell", "-c", "put users 2 {}"]));
     for elsewhere in [
         path("elsewhere"),
-        format!("{places}/../elsewhere"),
+        format!("{allowed}/../elsewhere"),
         "s3://bucket/x".to_owned(),
     ] {
-        let error = failed(&at(&node, &["backup", "--to", &elsewhere]), 1);
+        let error = failed(&run_at(&node, &["backup", "--to", &elsewhere]), 1);
         let message = error["message"].as_str().unwrap();
         assert!(
-            message.contains("backupPlaces") && message.contains(&places),
+            message.contains("backupPlaces") && message.contains(&allowed),
             "{error}"
         );
     }
     assert!(!root.path().join("elsewhere").exists());
     node.stop();
 
-    let done_restoring = done(&command_json(&["restore", "--from", &place, "--data", &restored]));
-    assert_eq!(done_restoring[0]["backup"], made[0]["backup"]);
-    let found = done(&on(restored.as_ref(), &["shell", "-c", "list users"]));
+    let restore_output = ok(&command_json(&[
+        "restore", "--from", &location, "--data", &restored,
+    ]));
+    assert_eq!(restore_output[0]["backup"], backed_up[0]["backup"]);
+    let found = ok(&run_on(restored.as_ref(), &["shell", "-c", "list users"]));
     assert_eq!(found.len(), 1);
     assert_eq!(found[0]["body"], json!({"name": "Ada"}));
 }
@@ -52,14 +57,14 @@ fn command_json(arguments: &[&str]) -> std::process::Output {
 fn certificates_are_shown_and_renewed() {
     let root = tempfile::tempdir().unwrap();
     let data = root.path().join("data");
-    let error = failed(&on(&data, &["certificate", "show"]), 1);
+    let error = failed(&run_on(&data, &["certificate", "show"]), 1);
     assert!(
         error["message"].as_str().unwrap().contains("certificate.pem"),
         "{error}"
     );
-    failed(&on(&data, &["certificate", "renew"]), 1);
+    failed(&run_on(&data, &["certificate", "renew"]), 1);
     let node = Node::start(&data);
-    let shown = done(&on(&data, &["certificate", "show"]));
+    let shown = ok(&run_on(&data, &["certificate", "show"]));
     assert_eq!(shown[0]["fingerprint"], node.fingerprint);
     let names = shown[0]["names"].as_array().unwrap();
     assert!(
@@ -67,13 +72,13 @@ fn certificates_are_shown_and_renewed() {
             && names.contains(&json!("127.0.0.1"))
             && names.contains(&json!("::1"))
     );
-    let renewed = done(&on(&data, &["certificate", "renew"]));
+    let renewed = ok(&run_on(&data, &["certificate", "renew"]));
     assert_ne!(renewed[0]["fingerprint"], node.fingerprint);
-    let left: Vec<_> = fs::read_dir(data.join("tls"))
+    let files: Vec<_> = fs::read_dir(data.join("tls"))
         .unwrap()
         .map(|it| it.unwrap().file_name())
         .collect();
-    assert_eq!(left.len(), 2, "{left:?}");
+    assert_eq!(files.len(), 2, "{files:?}");
     drop(node);
     let node = Node::start(&data);
     assert_eq!(renewed[0]["fingerprint"], node.fingerprint);

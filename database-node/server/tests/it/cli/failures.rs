@@ -1,10 +1,10 @@
-//! Errors, exit codes, and what must not be shown.
+//! Errors, exit codes, and redaction of secrets.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Output};
 
-use super::{TOKEN, done, failed, json, on};
+use super::{TOKEN, failed, json, ok, run_on};
 use crate::node::{Node, command};
 
 fn shell() -> Command {
@@ -21,27 +21,27 @@ fn message(output: &Output, code: i32) -> String {
 }
 
 #[test]
-fn exit_codes_tell_what_to_do() {
+fn exit_codes_classify_failures_and_secrets_stay_hidden() {
     let root = tempfile::tempdir().unwrap();
     let (data, token_file) = (root.path().join("data"), root.path().join("token"));
     fs::write(&token_file, TOKEN).unwrap();
     fs::set_permissions(&token_file, fs::Permissions::from_mode(0o600)).unwrap();
     let node = Node::start_with(&data, &["--token-file", token_file.to_str().unwrap()]);
     let server = format!("pliant://{}", node.quic);
-    let known = |shell: &mut Command| {
+    let run_trusted = |shell: &mut Command| {
         shell
             .args(["--server", &server, "--fingerprint", &node.fingerprint])
             .output()
             .unwrap()
     };
 
-    assert!(message(&known(&mut shell()), 5).contains("--token-file"));
+    assert!(message(&run_trusted(&mut shell()), 5).contains("--token-file"));
     let wrong = "wrong-wrong-wrong-wrong";
-    let denied = message(&known(shell().env("PLIANT_TOKEN", wrong)), 5);
+    let denied = message(&run_trusted(shell().env("PLIANT_TOKEN", wrong)), 5);
     assert!(!denied.contains(wrong), "{denied}");
-    assert_eq!(done(&known(shell().env("PLIANT_TOKEN", TOKEN))).len(), 1);
+    assert_eq!(ok(&run_trusted(shell().env("PLIANT_TOKEN", TOKEN))).len(), 1);
     assert_eq!(
-        done(&known(shell().arg("--token-file").arg(&token_file))).len(),
+        ok(&run_trusted(shell().arg("--token-file").arg(&token_file))).len(),
         1
     );
     let by_websocket = shell()
@@ -49,8 +49,8 @@ fn exit_codes_tell_what_to_do() {
         .env("PLIANT_TOKEN", TOKEN)
         .output()
         .unwrap();
-    assert_eq!(done(&by_websocket).len(), 1);
-    // As this machine's node, whose certificate is where its data is.
+    assert_eq!(ok(&by_websocket).len(), 1);
+    // The server and fingerprint can also come from environment variables.
     let variables = shell()
         .envs([
             ("PLIANT_SERVER", server.as_str()),
@@ -58,18 +58,18 @@ fn exit_codes_tell_what_to_do() {
         ])
         .output();
     message(&variables.unwrap(), 5);
-    let password = known(
+    let password = run_trusted(
         shell()
             .args(["--user", "ada"])
             .env("PLIANT_PASSWORD", "hunter2hunter2"),
     );
     assert!(!message(&password, 5).contains("hunter2"));
-    assert!(message(&known(shell().args(["--user", "ada"])), 3).contains("PLIANT_PASSWORD"));
+    assert!(message(&run_trusted(shell().args(["--user", "ada"])), 3).contains("PLIANT_PASSWORD"));
 
     let untrusted = shell().args(["--server", &server]).output().unwrap();
     assert!(message(&untrusted, 4).contains("--fingerprint"));
-    let nobody = shell().args(["--server", "ws://127.0.0.1:1"]).output().unwrap();
-    assert!(message(&nobody, 4).contains("127.0.0.1:1"));
+    let unreachable = shell().args(["--server", "ws://127.0.0.1:1"]).output().unwrap();
+    assert!(message(&unreachable, 4).contains("127.0.0.1:1"));
     let bad = shell()
         .args(["--server", "http://ada:secret@host"])
         .output()
@@ -88,10 +88,10 @@ fn exit_codes_tell_what_to_do() {
         )
         .contains("frobnicate")
     );
-    assert!(message(&on(&data, &["shell", "-c", "databases"]), 1).contains("in use"));
+    assert!(message(&run_on(&data, &["shell", "-c", "databases"]), 1).contains("in use"));
     assert!(
         message(
-            &on(&root.path().join("missing"), &["shell", "-c", "databases"]),
+            &run_on(&root.path().join("missing"), &["shell", "-c", "databases"]),
             1
         )
         .contains("missing")
@@ -105,7 +105,7 @@ fn exit_codes_tell_what_to_do() {
 }
 
 #[test]
-fn settings_and_versions_are_json_too() {
+fn version_check_and_errors_support_json_output() {
     let run = |arguments: &[&str]| {
         command()
             .args(arguments)
@@ -113,8 +113,8 @@ fn settings_and_versions_are_json_too() {
             .output()
             .unwrap()
     };
-    assert_eq!(done(&run(&["version"]))[0]["version"], env!("CARGO_PKG_VERSION"));
-    assert_eq!(done(&run(&["check"]))[0]["valid"], true);
+    assert_eq!(ok(&run(&["version"]))[0]["version"], env!("CARGO_PKG_VERSION"));
+    assert_eq!(ok(&run(&["check"]))[0]["valid"], true);
     assert!(message(&run(&["check", "--listen", "localhost"]), 3).contains("listen is localhost"));
     assert!(message(&run(&["import", "users", "--from", "x"]), 3).contains("cannot read x"));
     assert!(json(&run(&["--help"]).stderr).is_empty());

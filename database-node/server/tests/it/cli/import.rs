@@ -8,7 +8,7 @@ use std::process::Output;
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::{done, failed, json as lines};
+use super::{failed, json as lines, ok};
 use crate::node::{Node, command};
 
 /// A working directory with an empty database in `data`.
@@ -28,7 +28,7 @@ fn run(directory: &Path, line: &str) -> Output {
 
 fn exported(directory: &Path, collection: &str) -> String {
     let output = run(directory, &format!("export {collection} --to - --format jsonl"));
-    done(&output);
+    ok(&output);
     String::from_utf8(output.stdout).unwrap()
 }
 
@@ -59,7 +59,7 @@ fn clean_files_keep_their_generated_ids_and_resume_state() {
     );
     for (collection, flags, content, documents, state) in [people, events] {
         fs::write(directory.join(flags.split(' ').nth(1).unwrap()), content).unwrap();
-        done(&run(
+        ok(&run(
             directory,
             &format!("import {collection} {flags} --resume {collection}.state"),
         ));
@@ -113,7 +113,7 @@ fn unclosed_quote_stops_the_import_and_the_corrected_file_resumes() {
     let message = error["message"].as_str().unwrap();
     assert!(message.contains("quote that opens on line 3"), "{message}");
     fs::write(directory.join("t.csv"), "_id,part\na,nut\nb,\"bolt\"\nc,pin\n").unwrap();
-    let summary = &done(&run(directory, line))[0];
+    let summary = &ok(&run(directory, line))[0];
     assert_eq!(
         [&summary["imported"], &summary["created"], &summary["replaced"]],
         [3, 2, 0]
@@ -129,8 +129,8 @@ fn csv_export_has_no_formulas_and_imports_to_the_same_documents() {
 {"_id":"c","link":"\t@x","mixed":1}
 "#;
     fs::write(directory.join("t.jsonl"), documents).unwrap();
-    done(&run(directory, "import t --from t.jsonl"));
-    let types = done(&run(directory, "export t --to T.CSV"))[0]["types"].clone();
+    ok(&run(directory, "import t --from t.jsonl"));
+    let types = ok(&run(directory, "export t --to T.CSV"))[0]["types"].clone();
     assert_eq!(types, " n :number,mixed:json");
     let mut reader = csv::ReaderBuilder::new();
     let reader = reader.has_headers(false).from_path(directory.join("T.CSV"));
@@ -142,13 +142,13 @@ fn csv_export_has_no_formulas_and_imports_to_the_same_documents() {
             );
         }
     }
-    done(&run(
+    ok(&run(
         directory,
         "import again --from T.CSV --types n:number,mixed:json",
     ));
     assert_eq!(exported(directory, "again"), documents);
 
-    done(&run(
+    ok(&run(
         directory,
         "export t --to raw.csv --columns link --escape-formulas false",
     ));
@@ -191,17 +191,17 @@ fn export_prints_the_shell_arguments_that_import_the_same_documents() {
         assert!(output.status.success(), "{line}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
     };
-    for (at, (documents, flags, extension)) in cases.into_iter().enumerate() {
+    for (index, (documents, flags, extension)) in cases.into_iter().enumerate() {
         fs::write(directory.join("t.jsonl"), documents).unwrap();
-        shell(format!("import t{at} --from t.jsonl"));
-        let summary = shell(format!("export t{at} --to {at}.{extension} {flags}"));
+        shell(format!("import t{index} --from t.jsonl"));
+        let summary = shell(format!("export t{index} --to {index}.{extension} {flags}"));
         let hint = summary
             .split_once("as they were: ")
             .unwrap_or_default()
             .1
             .trim_end();
-        shell(format!("import again{at} --from {at}.{extension} {hint}"));
-        let again = shell(format!("export again{at} --to - --format jsonl"));
+        shell(format!("import again{index} --from {index}.{extension} {hint}"));
+        let again = shell(format!("export again{index} --to - --format jsonl"));
         assert_eq!(again.trim_end(), documents, "{summary}");
     }
 }

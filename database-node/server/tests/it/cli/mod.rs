@@ -1,4 +1,4 @@
-//! What people do with `pliant-node` from the command line.
+//! The `pliant-node` command line.
 
 mod accounts;
 mod administration;
@@ -14,11 +14,10 @@ use serde_json::Value;
 
 use crate::node::{Node, command};
 
-/// A file with a bearer token.
 const TOKEN: &str = "0123456789abcdef0123";
 
-/// Runs a command at a running node, with JSON as its output.
-fn at(node: &Node, arguments: &[&str]) -> Output {
+/// Runs a command against a running node, with JSON output.
+fn run_at(node: &Node, arguments: &[&str]) -> Output {
     command()
         .args(["--output", "json"])
         .args(arguments)
@@ -28,8 +27,8 @@ fn at(node: &Node, arguments: &[&str]) -> Output {
         .unwrap()
 }
 
-/// Runs a command on a data directory, with JSON as its output.
-fn on(data: &Path, arguments: &[&str]) -> Output {
+/// Runs a command on a data directory, with JSON output.
+fn run_on(data: &Path, arguments: &[&str]) -> Output {
     command()
         .args(["--output", "json"])
         .args(arguments)
@@ -39,7 +38,7 @@ fn on(data: &Path, arguments: &[&str]) -> Output {
         .unwrap()
 }
 
-/// One JSON object a line.
+/// Parses one JSON object per line.
 fn json(bytes: &[u8]) -> Vec<Value> {
     let text = str::from_utf8(bytes).unwrap();
     let read = |line: &str| -> Value {
@@ -50,14 +49,14 @@ fn json(bytes: &[u8]) -> Vec<Value> {
     text.lines().map(read).collect()
 }
 
-/// What a command printed that must succeed.
-fn done(output: &Output) -> Vec<Value> {
+/// Asserts success and returns the output.
+fn ok(output: &Output) -> Vec<Value> {
     let error = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{error}");
     json(&output.stdout)
 }
 
-/// The error of a command that must fail with this exit code.
+/// Asserts this exit code and returns the error.
 fn failed(output: &Output, code: i32) -> Value {
     let errors = json(&output.stderr);
     assert_eq!(output.status.code(), Some(code), "{errors:?}");

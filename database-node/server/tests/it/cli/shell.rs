@@ -8,13 +8,13 @@ use pliantdb_server::{Collection, DocumentId, Emit, Map, Reduce, Server, Storage
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{at, done, failed, json as lines, on};
+use super::{failed, json as lines, ok, run_at, run_on};
 use crate::node::{Node, command, run};
 
-/// Carries lines out at a node.
+/// Runs shell commands against a node.
 fn shell(node: &Node, commands: &[&str]) -> std::process::Output {
     let commands = commands.iter().flat_map(|command| ["-c", command]);
-    at(
+    run_at(
         node,
         &std::iter::once("shell").chain(commands).collect::<Vec<_>>(),
     )
@@ -24,19 +24,22 @@ fn shell(node: &Node, commands: &[&str]) -> std::process::Output {
 fn lists_collections_on_a_server_and_in_a_directory() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Node::start(data.path());
-    assert!(done(&shell(&node, &["collections"])).is_empty());
-    done(&shell(&node, &["put users 1 {}", "put orders 1 {}"]));
+    assert!(ok(&shell(&node, &["collections"])).is_empty());
+    ok(&shell(&node, &["put users 1 {}", "put orders 1 {}"]));
     let expected = [json!({"collection": "orders"}), json!({"collection": "users"})];
-    assert_eq!(done(&shell(&node, &["collections"])), expected);
+    assert_eq!(ok(&shell(&node, &["collections"])), expected);
     node.stop();
-    assert_eq!(done(&on(data.path(), &["shell", "-c", "collections"])), expected);
+    assert_eq!(
+        ok(&run_on(data.path(), &["shell", "-c", "collections"])),
+        expected
+    );
 }
 
 #[test]
-fn everything_by_hand_at_a_server() {
+fn runs_every_basic_command_against_a_server() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
-    let found = done(&shell(
+    let found = ok(&shell(
         &node,
         &[
             "create shop",
@@ -60,7 +63,7 @@ fn everything_by_hand_at_a_server() {
     let revision = found[4]["revision"].as_str().unwrap();
     let shop = |commands: &[&str]| shell(&node, &[&["use shop"], commands].concat());
     let update = format!("update users 42 {revision} {{\"name\": \"Ada L\"}}");
-    assert_eq!(done(&shop(&[&update]))[0]["done"], "updated");
+    assert_eq!(ok(&shop(&[&update]))[0]["done"], "updated");
     let error = failed(&shop(&[&update]), 1);
     assert!(
         error["message"].as_str().unwrap().contains("not at revision"),
@@ -71,7 +74,7 @@ fn everything_by_hand_at_a_server() {
         "{error}"
     );
 
-    let found = done(&shop(&[
+    let found = ok(&shop(&[
         "insert users {\"name\": \"Alan\"}",
         "insert --id b users {\"name\": \"Kurt\"}",
         "list users --limit 2 --descending",
@@ -109,11 +112,11 @@ fn everything_by_hand_at_a_server() {
     }
     let error = failed(&shop(&["drop shop"]), 3);
     assert!(error["message"].as_str().unwrap().contains("--yes"), "{error}");
-    assert_eq!(done(&shop(&["drop shop --yes"]))[0]["done"], "deleted");
+    assert_eq!(ok(&shop(&["drop shop --yes"]))[0]["done"], "deleted");
 }
 
 #[test]
-fn scripts_stop_at_the_first_error_unless_they_are_to_go_on() {
+fn script_stops_at_first_error_without_keep_going() {
     let data = tempfile::tempdir().unwrap();
     Node::start(data.path()).stop();
     let script = "# people\nput users 1 {\"a\": 1}\n\nget users 2\nput users 3 {}\nquit\nput users 4 {}\n";
@@ -138,21 +141,21 @@ fn scripts_stop_at_the_first_error_unless_they_are_to_go_on() {
             .contains("line 4")
     );
     assert_eq!(lines(&stopped.stdout).len(), 1);
-    let went_on = run(&["--keep-going"]);
-    failed(&went_on, 1);
-    let written: Vec<Value> = lines(&went_on.stdout)
+    let continued = run(&["--keep-going"]);
+    failed(&continued, 1);
+    let written: Vec<Value> = lines(&continued.stdout)
         .into_iter()
         .map(|line| line["id"].clone())
         .collect();
     assert_eq!(written, ["1", "3"]);
     assert_eq!(
-        done(&on(data.path(), &["shell", "-c", "count users"]))[0]["count"],
+        ok(&run_on(data.path(), &["shell", "-c", "count users"]))[0]["count"],
         2
     );
 }
 
 #[test]
-fn text_is_for_people_and_help_is_there() {
+fn text_output_and_help() {
     let data = tempfile::tempdir().unwrap();
     Node::start(data.path()).stop();
     let run = |line: &str| {
@@ -179,7 +182,7 @@ fn text_is_for_people_and_help_is_there() {
 }
 
 #[test]
-fn messages_and_changes_are_followed() {
+fn follows_messages_and_changes() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start(data.path());
     let follow = |line: &str| {
@@ -203,7 +206,7 @@ fn messages_and_changes_are_followed() {
     let mut subscriber = follow("subscribe orders.* --count 2");
     let mut notes = BufReader::new(subscriber.stderr.take().unwrap()).lines();
     assert!(notes.next().unwrap().unwrap().contains("subscribed"));
-    done(&shell(
+    ok(&shell(
         &node,
         &[
             "publish orders.a 1",
@@ -222,9 +225,9 @@ fn messages_and_changes_are_followed() {
 
     let mut follower = follow("changes --follow");
     let mut changes = BufReader::new(follower.stdout.take().unwrap()).lines();
-    done(&shell(&node, &["put users 1 {}"]));
+    ok(&shell(&node, &["put users 1 {}"]));
     let first: Value = serde_json::from_str(&changes.next().unwrap().unwrap()).unwrap();
-    done(&shell(&node, &["delete users 1"]));
+    ok(&shell(&node, &["delete users 1"]));
     let second: Value = serde_json::from_str(&changes.next().unwrap().unwrap()).unwrap();
     follower.kill().unwrap();
     follower.wait().unwrap();
@@ -254,16 +257,16 @@ impl Reduce for ByCountry {
     }
 }
 
-/// At a server that has the schema, as part of a program.
+/// Uses an in-process server, because views need a schema.
 #[test]
-fn views_are_read_by_keys_as_json() {
+fn queries_views_with_json_keys() {
     let data = tempfile::tempdir().unwrap();
-    let free = || Some("127.0.0.1:0".to_owned());
+    let any_port = || Some("127.0.0.1:0".to_owned());
     let inputs = Inputs {
         data: Some(data.path().to_owned()),
-        listen: free(),
-        quic_listen: free(),
-        admin_listen: free(),
+        listen: any_port(),
+        quic_listen: any_port(),
+        admin_listen: any_port(),
         ..Inputs::default()
     };
     let settings = Settings::load(inputs, None).unwrap();
@@ -290,7 +293,7 @@ fn views_are_read_by_keys_as_json() {
             "-c",
             line,
         ];
-        done(&run(&arguments))
+        ok(&run(&arguments))
     };
     for (country, age) in [("UK", 36), ("UK", 41), ("FR", 7)] {
         view(&format!(

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use super::{at, done, failed, json as lines, on};
+use super::{failed, json as lines, ok, run_at, run_on};
 use crate::node::{Node, command};
 
 fn text(path: &Path) -> &str {
@@ -15,7 +15,7 @@ fn text(path: &Path) -> &str {
 }
 
 #[test]
-fn json_lines_there_and_back() {
+fn json_lines_round_trip() {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::start(&folder.path().join("data"));
     let (from, to) = (folder.path().join("from.jsonl"), folder.path().join("to.jsonl"));
@@ -23,20 +23,23 @@ fn json_lines_there_and_back() {
     fs::write(&from, content).unwrap();
     let import = ["import", "users", "--from", text(&from)];
     let counts = || {
-        let summary = &done(&at(&node, &import))[0];
+        let summary = &ok(&run_at(&node, &import))[0];
         assert_eq!(summary["bytes"], content.len());
         ["imported", "created", "replaced", "skipped", "rejected"].map(|name| summary[name].clone())
     };
     assert_eq!(counts(), [3, 3, 0, 0, 0]);
-    let exported = done(&at(&node, &["export", "users", "--to", text(&to)]));
+    let exported = ok(&run_at(&node, &["export", "users", "--to", text(&to)]));
     assert_eq!(exported, [json!({"exported": 3, "types": null})]);
     assert_eq!(fs::read_to_string(&to).unwrap(), content);
-    // Again: the same documents. Those that are there can be left, or be a reason to reject.
+    // A repeated import replaces existing documents by default, or skips or rejects them.
     assert_eq!(counts(), [3, 0, 3, 0, 0]);
-    let skipped = done(&at(&node, &[&import[..], &["--on-conflict", "skip"]].concat()));
+    let skipped = ok(&run_at(
+        &node,
+        &[&import[..], &["--on-conflict", "skip"]].concat(),
+    ));
     assert_eq!([&skipped[0]["imported"], &skipped[0]["skipped"]], [0, 3]);
     fs::write(&from, "{\"_id\":\"a\"}\n{\"_id\":\"d\"}\n{\"_id\":\"b\"}\n").unwrap();
-    let output = at(&node, &[&import[..], &["--on-conflict", "reject"]].concat());
+    let output = run_at(&node, &[&import[..], &["--on-conflict", "reject"]].concat());
     let error = failed(&output, 2);
     assert!(
         error["message"].as_str().unwrap().contains("rejected 1 record"),
@@ -49,21 +52,21 @@ fn json_lines_there_and_back() {
         ],
         [2, 1]
     );
-    let error = failed(&at(&node, &["export", "users", "--to", text(&to)]), 1);
+    let error = failed(&run_at(&node, &["export", "users", "--to", text(&to)]), 1);
     assert!(
         error["message"].as_str().unwrap().contains("cannot create"),
         "{error}"
     );
-    // Without ids, they are made of what and where the lines are: again, the same ones.
+    // Generated ids derive from a line's content and position, so a repeated import adds nothing.
     fs::write(&from, "{\"x\":1}\n\n7\n{\"x\":1}\n").unwrap();
     for _ in 0..2 {
-        done(&at(&node, &["import", "other", "--from", text(&from)]));
-        assert_eq!(done(&at(&node, &["shell", "-c", "count other"]))[0]["count"], 3);
+        ok(&run_at(&node, &["import", "other", "--from", text(&from)]));
+        assert_eq!(ok(&run_at(&node, &["shell", "-c", "count other"]))[0]["count"], 3);
     }
 }
 
 #[test]
-fn csv_there_and_back_and_what_is_rejected() {
+fn csv_round_trip_and_rejects() {
     let folder = tempfile::tempdir().unwrap();
     let (data, from) = (folder.path().join("data"), folder.path().join("people.csv"));
     Node::start(&data).stop();
@@ -83,7 +86,7 @@ fn csv_there_and_back_and_what_is_rejected() {
         "age:number,ok:bool,tags:json",
     ];
     let with_file = [&import[..], &["--rejects", text(&rejects), "--batch", "2"]].concat();
-    let output = on(&data, &with_file);
+    let output = run_on(&data, &with_file);
     failed(&output, 2);
     let summary = &lines(&output.stdout)[0];
     assert_eq!([&summary["imported"], &summary["rejected"]], [3, 3]);
@@ -101,22 +104,25 @@ fn csv_there_and_back_and_what_is_rejected() {
         "{rejected:?}"
     );
     assert_eq!(rejected[2]["text"], "5;z;1");
-    let error = failed(&on(&data, &[&import[..], &["--max-rejects", "1"]].concat()), 1);
+    let error = failed(
+        &run_on(&data, &[&import[..], &["--max-rejects", "1"]].concat()),
+        1,
+    );
     assert!(error["message"].as_str().unwrap().contains("line 6"), "{error}");
 
-    let shown = done(&on(&data, &["shell", "-c", "get people 1 2 6"]));
+    let documents = ok(&run_on(&data, &["shell", "-c", "get people 1 2 6"]));
     assert_eq!(
-        shown[0]["body"],
+        documents[0]["body"],
         json!({"name": "Ada; L", "age": 36, "ok": true, "tags": ["a"]})
     );
-    assert_eq!(shown[1]["body"], json!({"name": "two\nlines"}));
+    assert_eq!(documents[1]["body"], json!({"name": "two\nlines"}));
     assert_eq!(
-        shown[2]["body"],
+        documents[2]["body"],
         json!({"name": "\u{e9}", "age": -1500.0, "ok": false, "tags": null})
     );
-    // Exported, and imported by the types that the export tells: the same documents.
+    // Importing an export with the types it reports gives the same documents.
     let to = folder.path().join("to.csv");
-    let exported = done(&on(&data, &["export", "people", "--to", text(&to)]));
+    let exported = ok(&run_on(&data, &["export", "people", "--to", text(&to)]));
     assert_eq!(exported[0]["types"], "age:number,ok:bool,tags:json");
     let back = [
         "import",
@@ -126,14 +132,14 @@ fn csv_there_and_back_and_what_is_rejected() {
         "--types",
         exported[0]["types"].as_str().unwrap(),
     ];
-    done(&on(&data, &back));
-    let again = done(&on(&data, &["shell", "-c", "list again"]));
-    let bodies = |shown: &[Value]| shown.iter().map(|it| it["body"].clone()).collect::<Vec<_>>();
-    assert_eq!(bodies(&again), bodies(&shown));
+    ok(&run_on(&data, &back));
+    let again = ok(&run_on(&data, &["shell", "-c", "list again"]));
+    let bodies = |documents: &[Value]| documents.iter().map(|it| it["body"].clone()).collect::<Vec<_>>();
+    assert_eq!(bodies(&again), bodies(&documents));
 }
 
 #[test]
-fn an_import_that_is_killed_goes_on_without_loss_or_double() {
+fn killed_import_resumes_without_loss_or_duplicates() {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::start(&folder.path().join("data"));
     let (from, resume, rejects) = (
@@ -187,8 +193,8 @@ fn an_import_that_is_killed_goes_on_without_loss_or_double() {
         child.kill().unwrap();
         child.wait().unwrap();
     }
-    assert!(kills > 0, "it was over before it was killed");
-    let output = at(&node, &arguments);
+    assert!(kills > 0, "the import finished before it could be killed");
+    let output = run_at(&node, &arguments);
     failed(&output, 2);
     let summary = &lines(&output.stdout)[0];
     assert_eq!(
@@ -201,7 +207,7 @@ fn an_import_that_is_killed_goes_on_without_loss_or_double() {
         .map(|reject| reject["line"].as_u64().unwrap())
         .collect();
     assert_eq!(found, (1..=30).map(|n| n * 100).collect::<Vec<_>>());
-    let listed = done(&at(&node, &["shell", "-c", "list numbers --limit 5000"]));
+    let listed = ok(&run_at(&node, &["shell", "-c", "list numbers --limit 5000"]));
     let mut numbers: Vec<_> = listed
         .iter()
         .map(|it| it["body"]["n"].as_u64().unwrap())
@@ -209,15 +215,15 @@ fn an_import_that_is_killed_goes_on_without_loss_or_double() {
     numbers.sort_unstable();
     assert_eq!(numbers, (0..3000).filter(|n| n % 100 != 99).collect::<Vec<_>>());
 
-    // What was added is imported; what is another file is refused.
+    // Appended lines are imported. A changed file is rejected.
     fs::write(&from, format!("{content}{{\"n\":3000}}\n")).unwrap();
-    failed(&at(&node, &arguments), 2);
+    failed(&run_at(&node, &arguments), 2);
     assert_eq!(
-        done(&at(&node, &["shell", "-c", "count numbers"]))[0]["count"],
+        ok(&run_at(&node, &["shell", "-c", "count numbers"]))[0]["count"],
         2971
     );
     fs::write(&from, content.replace("{\"n\":0}", "{\"n\":9}")).unwrap();
-    let error = failed(&at(&node, &arguments), 3);
+    let error = failed(&run_at(&node, &arguments), 3);
     assert!(
         error["message"].as_str().unwrap().contains("not what it was"),
         "{error}"
@@ -230,7 +236,7 @@ fn an_import_that_is_killed_goes_on_without_loss_or_double() {
         "--resume",
         text(&resume),
     ];
-    let error = failed(&at(&node, &other), 3);
+    let error = failed(&run_at(&node, &other), 3);
     assert!(
         error["message"].as_str().unwrap().contains("another import"),
         "{error}"

@@ -1,17 +1,17 @@
-//! Three nodes, and what any of them is asked about the cluster.
+//! The cluster admin API.
 
 use serde_json::{Value, json};
 
-use super::nodes::{ADMIN, Places, is_at_rest, names, node, send, status, token, until};
+use super::nodes::{ADMIN, TestCluster, is_settled, names, node, send, status, token, until};
 use crate::node::Node;
 
 #[test]
-fn every_node_tells_how_the_cluster_is() {
-    let places = Places::new();
-    let a = places.found("a", &["--node-attributes", "zone=east", "--cluster-name", "shop"]);
-    let given = token(&a);
-    let b = places.join("b", &given, &[]);
-    let status = until(&b, |status| names(status) == ["a", "b"] && is_at_rest(status));
+fn every_node_reports_cluster_status() {
+    let cluster = TestCluster::new();
+    let a = cluster.start("a", &["--node-attributes", "zone=east", "--cluster-name", "shop"]);
+    let join_token = token(&a);
+    let b = cluster.join("b", &join_token, &[]);
+    let status = until(&b, |status| names(status) == ["a", "b"] && is_settled(status));
     assert_eq!((&status["node"], &status["leader"]), (&json!("b"), &json!("a")));
     assert_eq!(
         (&status["mode"], &status["survivesMinorities"]),
@@ -31,27 +31,32 @@ fn every_node_tells_how_the_cluster_is() {
         (&json!(a.quic.to_string()), &json!(a.fingerprint))
     );
     assert_eq!(first["version"], env!("CARGO_PKG_VERSION"));
-    let seed = given["seeds"][0].as_str().unwrap();
+    let seed = join_token["seeds"][0].as_str().unwrap();
     assert_eq!(first["address"], seed);
 
-    // A certificate that clients do not know yet is told of.
+    // A renewed certificate's fingerprint appears in the status.
     let before = first["fingerprint"].clone();
-    let renewed = crate::node::run(&["certificate", "renew", "--data", places.of("a").to_str().unwrap()]);
+    let renewed = crate::node::run(&[
+        "certificate",
+        "renew",
+        "--data",
+        cluster.path("a").to_str().unwrap(),
+    ]);
     assert!(renewed.status.success());
     until(&b, |status| node(status, "a")["fingerprint"] != before);
 }
 
 #[test]
-fn a_token_is_good_for_one_node() {
-    let places = Places::new();
-    let a = places.found("a", &[]);
-    let given = token(&a);
-    let b = places.join("b", &given, &[]);
+fn join_token_is_single_use() {
+    let cluster = TestCluster::new();
+    let a = cluster.start("a", &[]);
+    let join_token = token(&a);
+    let b = cluster.join("b", &join_token, &[]);
     until(&b, |status| names(status) == ["a", "b"]);
-    // Another with the same.
+    // A second node with the same token is rejected.
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("token");
-    std::fs::write(&file, given["token"].as_str().unwrap()).unwrap();
+    std::fs::write(&file, join_token["token"].as_str().unwrap()).unwrap();
     let refused = crate::node::run(&[
         "serve",
         "--listen",
@@ -69,7 +74,7 @@ fn a_token_is_good_for_one_node() {
         "--data",
         folder.path().join("data").to_str().unwrap(),
         "--join",
-        given["seeds"][0].as_str().unwrap(),
+        join_token["seeds"][0].as_str().unwrap(),
         "--join-token-file",
         file.to_str().unwrap(),
     ]);
@@ -77,19 +82,19 @@ fn a_token_is_good_for_one_node() {
     assert_eq!(refused.status.code(), Some(1), "{error}");
     assert!(error.contains("was used already"), "{error}");
     assert!(
-        !error.contains(given["token"].as_str().unwrap())
-            && !a.log().contains(given["token"].as_str().unwrap())
+        !error.contains(join_token["token"].as_str().unwrap())
+            && !a.log().contains(join_token["token"].as_str().unwrap())
     );
 
     let path = format!("{ADMIN}/join-tokens");
-    let asked = |body: &str| a.admin_send("POST", &path, &[], body);
-    asked(r#"{"lifetime": "soon"}"#).wrong("lifetime", "soon");
-    let long = asked(r#"{"lifetime": "200h"}"#).problem(409, "refused");
+    let create_token = |body: &str| a.admin_send("POST", &path, &[], body);
+    create_token(r#"{"lifetime": "soon"}"#).invalid("lifetime", "soon");
+    let long = create_token(r#"{"lifetime": "200h"}"#).problem(409, "refused");
     assert!(
         long["detail"].as_str().unwrap().contains("choose up to"),
         "{long}"
     );
-    let unknown = asked(r#"{"lifetimes": "1h"}"#).problem(400, "invalid-value");
+    let unknown = create_token(r#"{"lifetimes": "1h"}"#).problem(400, "invalid-value");
     assert!(
         unknown["detail"].as_str().unwrap().contains("`lifetime`"),
         "{unknown}"
@@ -97,14 +102,14 @@ fn a_token_is_good_for_one_node() {
 }
 
 #[test]
-fn the_mode_is_switched_and_a_node_drains_and_leaves() {
-    let places = Places::new();
-    let [a, b, c] = places.three();
-    // Asked of one that decides nothing.
-    let begun = send(&c, "PUT", "/mode", &json!({"mode": "Quorum"}));
-    assert_eq!(begun.status, 202, "{}", begun.body);
-    assert!(begun.json()["switch"].is_u64());
-    let is_quorum = |status: &Value| status["mode"] == "Quorum" && is_at_rest(status);
+fn switches_mode_then_drains_and_removes_node() {
+    let cluster = TestCluster::new();
+    let [a, b, c] = cluster.three();
+    // Sent to a node that is not the meta leader.
+    let started = send(&c, "PUT", "/mode", &json!({"mode": "Quorum"}));
+    assert_eq!(started.status, 202, "{}", started.body);
+    assert!(started.json()["switch"].is_u64());
+    let is_quorum = |status: &Value| status["mode"] == "Quorum" && is_settled(status);
     until(&b, |status| {
         is_quorum(status) && status["survivesMinorities"] == true
     });
@@ -125,10 +130,10 @@ fn the_mode_is_switched_and_a_node_drains_and_leaves() {
         "{refused}"
     );
 
-    // Back, with another leader.
+    // Switch back, with a different leader.
     let back = send(&b, "PUT", "/mode", &json!({"mode": "OneLeader", "leader": "b"}));
     assert_eq!(back.status, 202, "{}", back.body);
-    until(&a, |status| status["leader"] == "b" && is_at_rest(status));
+    until(&a, |status| status["leader"] == "b" && is_settled(status));
     let refused = send(&a, "DELETE", "/nodes/b", &Value::Null).problem(409, "refused");
     assert!(
         refused["detail"]
@@ -139,9 +144,9 @@ fn the_mode_is_switched_and_a_node_drains_and_leaves() {
     );
     let promoted = send(&a, "POST", "/promote", &json!({"node": "a"}));
     assert_eq!(promoted.status, 202, "{}", promoted.body);
-    until(&a, |status| status["leader"] == "a" && is_at_rest(status));
+    until(&a, |status| status["leader"] == "a" && is_settled(status));
 
-    // It leaves when it holds nothing any more.
+    // A node can be removed only after it has drained.
     let refused = send(&a, "DELETE", "/nodes/c", &Value::Null).problem(409, "refused");
     assert!(
         refused["detail"].as_str().unwrap().contains("drain it first"),
@@ -157,7 +162,7 @@ fn the_mode_is_switched_and_a_node_drains_and_leaves() {
             204
         );
         until(&a, |status| {
-            node(status, "c")["state"] == state && is_at_rest(status)
+            node(status, "c")["state"] == state && is_settled(status)
         });
     }
     assert_eq!(send(&b, "DELETE", "/nodes/c", &Value::Null).status, 204);
@@ -165,19 +170,19 @@ fn the_mode_is_switched_and_a_node_drains_and_leaves() {
 }
 
 #[test]
-fn a_change_that_is_under_way_is_given_up() {
-    let places = Places::new();
-    let [mut a, b, mut c] = places.three();
+fn stuck_switch_can_be_aborted() {
+    let cluster = TestCluster::new();
+    let [mut a, b, mut c] = cluster.three();
     let to_quorum = || send(&b, "PUT", "/mode", &json!({"mode": "Quorum"}));
     c.kill();
-    let begun = to_quorum();
-    assert_eq!(begun.status, 202, "{}", begun.body);
+    let started = to_quorum();
+    assert_eq!(started.status, 202, "{}", started.body);
     let status = until(&b, |status| status["switch"]["phase"] == "Running");
     assert_eq!(
         (&status["switch"]["to"], &status["mode"]),
         (&json!("Quorum"), &json!("OneLeader"))
     );
-    // It waits for the node that is gone.
+    // The switch is stuck waiting for the dead node.
     let other =
         send(&a, "PUT", "/mode", &json!({"mode": "OneLeader", "leader": "b"})).problem(409, "refused");
     assert!(
@@ -188,7 +193,7 @@ fn a_change_that_is_under_way_is_given_up() {
         send(&b, "PUT", "/mode", &json!({"mode": "OneLeader"})).status,
         202
     );
-    // Nobody waits for the one that is gone, though it votes in the group that knows about the cluster.
+    // The abort does not wait for the dead node, although it is a voter of the meta group.
     let status = until(&b, |status| {
         status["switch"].is_null() && status["settled"] == status["groups"]
     });
@@ -197,12 +202,12 @@ fn a_change_that_is_under_way_is_given_up() {
         (&json!("OneLeader"), &json!("a"))
     );
 
-    // Another change would wait again: who decides now has never heard the node, and knows that it is not there.
+    // A new switch would get stuck too. The restarted meta leader has had no contact with c, and must reject it.
     let address = node(&status, "a")["address"].clone();
     a.kill();
-    // There is no majority without it that could be told of another address.
+    // Reuse the address: without a, no majority could commit an address change.
     let again = ["--nodes-listen", address.as_str().unwrap(), "--node-name", "a"];
-    let a = Node::start_with(&places.of("a"), &again);
+    let a = Node::start_with(&cluster.path("a"), &again);
     until(&b, |status| {
         node(status, "c")["silentSeconds"].as_f64() > Some(16.0)
     });
@@ -212,28 +217,28 @@ fn a_change_that_is_under_way_is_given_up() {
         "{refused}"
     );
     assert_eq!(send(&b, "DELETE", "/nodes/c?lost=true", &Value::Null).status, 204);
-    let status = until(&a, is_at_rest);
+    let status = until(&a, is_settled);
     assert_eq!(names(&status), ["a", "b"]);
 }
 
 #[test]
-fn a_leader_that_is_gone_is_replaced_by_consent_only() {
-    let places = Places::new();
-    let [mut a, b, c] = places.three();
+fn forced_promotion_requires_explicit_confirmation() {
+    let cluster = TestCluster::new();
+    let [mut a, b, c] = cluster.three();
     a.kill();
     let neither = send(&b, "POST", "/promote", &json!({"node": "b", "force": true}));
-    neither.wrong("force", "neither");
+    neither.invalid("force", "neither");
     let both = json!({"node": "b", "force": true, "acceptSplitBrain": true, "oldLeaderIsGone": true});
-    send(&b, "POST", "/promote", &both).wrong("force", "both");
+    send(&b, "POST", "/promote", &both).invalid("force", "both");
     let without = send(
         &b,
         "POST",
         "/promote",
         &json!({"node": "b", "acceptSplitBrain": true}),
     );
-    without.wrong("force", "false");
-    let alone = json!({"node": "b", "force": true, "oldLeaderIsGone": true, "alone": true});
-    send(&c, "POST", "/promote", &alone).wrong("node", "b");
+    without.invalid("force", "false");
+    let recovery = json!({"node": "b", "force": true, "oldLeaderIsGone": true, "alone": true});
+    send(&c, "POST", "/promote", &recovery).invalid("node", "b");
     let unknown = send(&b, "POST", "/promote", &json!({"node": "d"})).problem(404, "unknown-node");
     assert_eq!(unknown["known"], json!(["a", "b", "c"]));
     let promotion = json!({"node": "b", "force": true, "oldLeaderIsGone": true});
@@ -245,7 +250,7 @@ fn a_leader_that_is_gone_is_replaced_by_consent_only() {
                 until(&c, |status| status["leader"] == "b" && status["switch"].is_null());
                 break;
             }
-            // Nothing was stored yet, so the others have a leader without force.
+            // Nothing was stored yet, so the survivors can get a leader without force.
             409 => {
                 let refused = forced.problem(409, "refused");
                 assert!(
@@ -257,7 +262,7 @@ fn a_leader_that_is_gone_is_replaced_by_consent_only() {
                 );
                 break;
             }
-            // The one that is gone was asked.
+            // The request was forwarded to the dead leader.
             _ => forced.problem(504, "unknown-outcome"),
         };
         assert!(start.elapsed() < std::time::Duration::from_secs(20));
@@ -265,17 +270,17 @@ fn a_leader_that_is_gone_is_replaced_by_consent_only() {
 }
 
 #[test]
-fn of_two_nodes_one_goes_on_alone() {
-    let places = Places::new();
-    let mut a = places.found("a", &[]);
-    let b = places.join("b", &token(&a), &[]);
-    until(&a, |status| names(status) == ["a", "b"] && is_at_rest(status));
+fn unsafe_recovery_of_two_node_cluster() {
+    let cluster = TestCluster::new();
+    let mut a = cluster.start("a", &[]);
+    let b = cluster.join("b", &token(&a), &[]);
+    until(&a, |status| names(status) == ["a", "b"] && is_settled(status));
     a.kill();
-    let together = json!({"node": "b", "force": true, "oldLeaderIsGone": true});
-    let answer = send(&b, "POST", "/promote", &together);
-    // The one that is gone may have been asked.
-    if answer.status != 504 {
-        let undecided = answer.problem(503, "undecided");
+    let without_recovery = json!({"node": "b", "force": true, "oldLeaderIsGone": true});
+    let response = send(&b, "POST", "/promote", &without_recovery);
+    // The request may have been forwarded to the dead leader.
+    if response.status != 504 {
+        let undecided = response.problem(503, "undecided");
         assert!(
             undecided["detail"].as_str().unwrap().contains("with alone"),
             "{undecided}"
@@ -284,12 +289,12 @@ fn of_two_nodes_one_goes_on_alone() {
     let promotion = json!({"node": "b", "force": true, "oldLeaderIsGone": true, "alone": true});
     let start = std::time::Instant::now();
     loop {
-        // At first it cannot know that the other is gone.
-        let answer = send(&b, "POST", "/promote", &promotion);
-        if answer.status == 200 {
+        // Rejected until the leader has been unreachable for long enough.
+        let response = send(&b, "POST", "/promote", &promotion);
+        if response.status == 200 {
             break;
         }
-        answer.problem(409, "refused");
+        response.problem(409, "refused");
         assert!(start.elapsed() < std::time::Duration::from_secs(20));
         std::thread::sleep(std::time::Duration::from_millis(200));
     }
@@ -299,50 +304,51 @@ fn of_two_nodes_one_goes_on_alone() {
 }
 
 #[test]
-fn says_what_cannot_be_done() {
-    let places = Places::new();
-    let a = places.found("a", &[]);
+fn impossible_requests_are_rejected_with_reason() {
+    let cluster = TestCluster::new();
+    let a = cluster.start("a", &[]);
     until(&a, |status| status["supervised"] == true);
-    let few = send(&a, "PUT", "/mode", &json!({"mode": "Quorum"})).problem(409, "refused");
+    let too_few = send(&a, "PUT", "/mode", &json!({"mode": "Quorum"})).problem(409, "refused");
     assert!(
-        few["detail"]
+        too_few["detail"]
             .as_str()
             .unwrap()
             .contains("quorum mode needs 3 active nodes, and there are 1"),
-        "{few}"
+        "{too_few}"
     );
-    send(&a, "PUT", "/mode", &json!({"mode": "Quorum", "leader": "a"})).wrong("leader", "a");
+    send(&a, "PUT", "/mode", &json!({"mode": "Quorum", "leader": "a"})).invalid("leader", "a");
     let unknown = send(&a, "POST", "/nodes/b/drain", &Value::Null).problem(404, "unknown-node");
     assert_eq!(
         (&unknown["node"], &unknown["known"]),
         (&json!("b"), &json!(["a"]))
     );
-    let few = send(
+    let too_few = send(
         &a,
         "PUT",
         "/failover",
         &json!({"policy": "Automatic", "delay": "10s"}),
     );
-    few.problem(409, "refused");
+    too_few.problem(409, "refused");
     send(
         &a,
         "PUT",
         "/failover",
         &json!({"policy": "Automatic", "delay": "soon"}),
     )
-    .wrong("delay", "soon");
+    .invalid("delay", "soon");
     send(
         &a,
         "PUT",
         "/failover",
         &json!({"policy": "Manual", "delay": "3s"}),
     )
-    .wrong("delay", "3s");
+    .invalid("delay", "3s");
     assert_eq!(
         send(&a, "PUT", "/failover", &json!({"policy": "Manual"})).status,
         204
     );
-    send(&a, "PUT", "/replication-factor", &json!({"replicationFactor": 4})).wrong("replicationFactor", "4");
+    send(&a, "PUT", "/replication-factor", &json!({"replicationFactor": 4}))
+        .invalid("replicationFactor", "4");
     assert_eq!(
         send(&a, "PUT", "/replication-factor", &json!({"replicationFactor": 5})).status,
         204
@@ -351,20 +357,24 @@ fn says_what_cannot_be_done() {
     send(&a, "DELETE", "/nodes/a?lost=maybe", &Value::Null).problem(400, "invalid-value");
     send(&a, "POST", "/mode", &json!({})).problem(405, "method-not-allowed");
 
-    let alone = tempfile::tempdir().unwrap();
-    let alone = Node::start(alone.path());
-    let problem = alone.admin_get(ADMIN, &[]).problem(409, "no-cluster");
+    let standalone = tempfile::tempdir().unwrap();
+    let standalone = Node::start(standalone.path());
+    let problem = standalone.admin_get(ADMIN, &[]).problem(409, "no-cluster");
     assert!(
         problem["detail"].as_str().unwrap().contains("--nodes-listen"),
         "{problem}"
     );
-    assert_eq!(alone.get(ADMIN).status, 404, "clients have no such thing");
+    assert_eq!(
+        standalone.get(ADMIN).status,
+        404,
+        "the client listener has no admin API"
+    );
 }
 
 #[test]
-fn any_input_is_answered() {
-    let places = Places::new();
-    let a = places.found("a", &[]);
+fn malformed_input_gets_bounded_client_error() {
+    let cluster = TestCluster::new();
+    let a = cluster.start("a", &[]);
     let before = until(&a, |status| status["supervised"] == true);
     let long = format!("{{\"node\": \"{}\"}}", "x".repeat(100_000));
     let bodies = [
@@ -388,21 +398,25 @@ fn any_input_is_answered() {
     ];
     for (method, path) in paths {
         for body in bodies {
-            let answer = a.admin_send(method, &format!("{ADMIN}{path}"), &[], body);
+            let response = a.admin_send(method, &format!("{ADMIN}{path}"), &[], body);
             assert!(
-                (400..500).contains(&answer.status),
+                (400..500).contains(&response.status),
                 "{method} {path} {body:.40}: {}",
-                answer.body
+                response.body
             );
-            assert!(answer.body.len() < 4000, "{}", answer.body);
+            assert!(response.body.len() < 4000, "{}", response.body);
         }
     }
     let name = "n".repeat(10_000);
     for name in ["%00", "a%2Fb", "%FF", "..", "%20", name.as_str()] {
         for (method, path) in [("POST", "/drain"), ("POST", "/undrain"), ("DELETE", "")] {
-            let answer = a.admin_send(method, &format!("{ADMIN}/nodes/{name}{path}"), &[], "");
-            assert!((400..500).contains(&answer.status), "{name:.40}: {}", answer.body);
-            assert!(answer.body.len() < 4000, "{}", answer.body);
+            let response = a.admin_send(method, &format!("{ADMIN}/nodes/{name}{path}"), &[], "");
+            assert!(
+                (400..500).contains(&response.status),
+                "{name:.40}: {}",
+                response.body
+            );
+            assert!(response.body.len() < 4000, "{}", response.body);
         }
     }
     let after = status(&a);
@@ -414,12 +428,12 @@ fn any_input_is_answered() {
 }
 
 #[test]
-fn only_an_administrator_changes_the_cluster() {
-    let places = Places::new();
+fn admin_api_requires_authentication() {
+    let cluster = TestCluster::new();
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("token");
     std::fs::write(&file, "0123456789abcdef").unwrap();
-    let a = places.found("a", &["--token-file", file.to_str().unwrap()]);
+    let a = cluster.start("a", &["--token-file", file.to_str().unwrap()]);
     assert_eq!(status(&a), json!({}));
     a.admin_get(ADMIN, &[]).problem(401, "unauthorized");
     let bearer = [("Authorization", "Bearer 0123456789abcdef")];
@@ -430,13 +444,13 @@ fn only_an_administrator_changes_the_cluster() {
         assert!(start.elapsed() < std::time::Duration::from_secs(20));
         std::thread::sleep(std::time::Duration::from_millis(50));
     }
-    // The same from the command line.
+    // The command line needs the token too.
     let admin = format!("http://{}", a.admin);
-    let cli = |more: &[&str]| {
+    let cli = |args: &[&str]| {
         let arguments = ["cluster", "status", "--admin", &admin];
         crate::node::command()
             .args(arguments)
-            .args(more)
+            .args(args)
             .output()
             .unwrap()
             .status
@@ -446,17 +460,21 @@ fn only_an_administrator_changes_the_cluster() {
         (cli(&[]), cli(&["--token-file", file.to_str().unwrap()])),
         (Some(5), Some(0))
     );
-    // Remembered, without the token.
+    // The audit log records the request but not the join token.
     a.wait_for_log("make join token");
     assert!(!a.log().contains("pliant-join-v1"));
-    assert_eq!(a.admin_get("/metrics", &[]).status, 200, "as before on loopback");
+    assert_eq!(
+        a.admin_get("/metrics", &[]).status,
+        200,
+        "metrics stay open on loopback"
+    );
 }
 
 #[test]
-fn metrics_tell_what_a_node_does_for_its_cluster() {
-    let places = Places::new();
-    let [a, b, c] = places.three();
-    let of = |node: &Node, name: &str| {
+fn exports_cluster_metrics() {
+    let cluster = TestCluster::new();
+    let [a, b, c] = cluster.three();
+    let metric = |node: &Node, name: &str| {
         let metrics = node.admin_get("/metrics", &[]).body;
         let line = metrics
             .lines()
@@ -466,23 +484,26 @@ fn metrics_tell_what_a_node_does_for_its_cluster() {
     };
     // After a stall another node may lead the meta group for a moment, until it transfers the leadership back.
     until(&a, |_| {
-        [&a, &b, &c].map(|node| of(node, "supervises")) == [1.0, 0.0, 0.0]
+        [&a, &b, &c].map(|node| metric(node, "supervises")) == [1.0, 0.0, 0.0]
     });
-    assert_eq!((of(&b, "nodes"), of(&b, "switching")), (3.0, 0.0));
-    assert!(of(&a, "leaderships_total") >= 1.0);
-    let days = of(&b, "certificate_expires_seconds") / 86_400.0;
+    assert_eq!((metric(&b, "nodes"), metric(&b, "switching")), (3.0, 0.0));
+    assert!(metric(&a, "leaderships_total") >= 1.0);
+    let days = metric(&b, "certificate_expires_seconds") / 86_400.0;
     assert!((89.0..=90.0).contains(&days), "{days}");
-    assert_eq!((of(&a, "entries_lost_total"), of(&c, "halts_total")), (0.0, 0.0));
+    assert_eq!(
+        (metric(&a, "entries_lost_total"), metric(&c, "halts_total")),
+        (0.0, 0.0)
+    );
     for name in [
         "log_syncs_total",
         "log_written_bytes_total",
         "envelopes_sent_total",
         "sent_bytes_total",
     ] {
-        assert!(of(&b, name) > 0.0, "{name}");
+        assert!(metric(&b, name) > 0.0, "{name}");
     }
     let metrics = a.admin_get("/metrics", &[]).body;
-    // Of its stores and its disk as of a node alone.
+    // Store and disk metrics are exported as on a standalone node.
     let value = |name: &str| {
         let line = metrics.lines().find_map(|line| line.strip_prefix(name));
         line.map(|value| value.trim().parse::<f64>().unwrap())

@@ -17,8 +17,8 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::time::sleep;
 
-use super::nodes::{ADMIN, is_at_rest};
-use crate::node::{agent, ask, command};
+use super::nodes::{ADMIN, is_settled};
+use crate::node::{agent, command, http_request};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -31,7 +31,7 @@ struct Item(String);
 /// Five encrypted nodes in this process, in quorum mode.
 struct Cluster {
     nodes: Vec<Embedded>,
-    /// How often [`Cluster::write`] has run.
+    /// The number of [`Cluster::write`] calls so far.
     rounds: usize,
     root: TempDir,
 }
@@ -79,22 +79,22 @@ impl Cluster {
     }
 
     async fn add_node(&mut self, name: &str) {
-        let any = || Some("127.0.0.1:0".to_owned());
+        let any_port = || Some("127.0.0.1:0".to_owned());
         let mut inputs = Inputs {
             data: Some(self.path(name)),
-            quic_listen: any(),
-            admin_listen: any(),
-            nodes_listen: any(),
+            quic_listen: any_port(),
+            admin_listen: any_port(),
+            nodes_listen: any_port(),
             node_name: Some(name.to_owned()),
             master_key_file: Some(self.path("key")),
             backup_places: Some(vec![self.path("backups").display().to_string()]),
             ..Inputs::default()
         };
         if !self.nodes.is_empty() {
-            let given = self.admin("POST", "/join-tokens", "{}").await;
+            let join_token = self.admin("POST", "/join-tokens", "{}").await;
             let token = self.path(&format!("{name}.token"));
-            fs::write(&token, given["token"].as_str().unwrap()).unwrap();
-            inputs.join = Some(vec![given["seeds"][0].as_str().unwrap().to_owned()]);
+            fs::write(&token, join_token["token"].as_str().unwrap()).unwrap();
+            inputs.join = Some(vec![join_token["seeds"][0].as_str().unwrap().to_owned()]);
             inputs.join_token_file = Some(token);
         }
         let builder = Server::builder(Settings::load(inputs, None).unwrap());
@@ -106,7 +106,8 @@ impl Cluster {
     async fn admin(&self, method: &str, path: &str, body: &str) -> Value {
         let (address, began) = (self.nodes[0].admin_address().unwrap(), Instant::now());
         loop {
-            let response = ask(&agent(), address, method, &format!("{ADMIN}{path}"), &[], body).unwrap();
+            let response =
+                http_request(&agent(), address, method, &format!("{ADMIN}{path}"), &[], body).unwrap();
             if (200..300).contains(&response.status) {
                 return serde_json::from_str(&response.body).unwrap_or_default();
             }
@@ -119,7 +120,7 @@ impl Cluster {
         let began = Instant::now();
         loop {
             let status = self.admin("GET", "", "").await;
-            if is_at_rest(&status) {
+            if is_settled(&status) {
                 return status;
             }
             assert!(began.elapsed() < TIMEOUT, "{status:#}");
@@ -236,17 +237,17 @@ async fn any_node_backs_up_the_databases_that_it_does_not_hold() {
             .filter(|database| holds(database, running[*node]))
             .count()
     };
-    let maker = (0..running.len()).min_by_key(held).unwrap();
+    let backup_node = (0..running.len()).min_by_key(held).unwrap();
     let backups = || fs::read_dir(cluster.path("backups/backups")).unwrap().count();
     let before = backups();
-    let refused = cluster.back_up(maker);
+    let refused = cluster.back_up(backup_node);
     let reason = String::from_utf8_lossy(&refused.stderr);
     assert!(
         !refused.status.success() && reason.contains("no backup was made"),
         "{reason}"
     );
     assert_eq!(backups(), before);
-    assert!(!cluster.path(running[maker]).join("backup").exists());
+    assert!(!cluster.path(running[backup_node]).join("backup").exists());
     for node in cluster.nodes {
         node.stop().await;
     }

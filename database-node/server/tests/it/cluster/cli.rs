@@ -1,4 +1,4 @@
-//! A cluster, looked after from the command line.
+//! The `pliant-node cluster` commands.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::nodes::{Places, is_at_rest, names, send, token, until};
+use super::nodes::{TestCluster, is_settled, names, send, token, until};
 use crate::node::{Node, command};
 
-pub(super) fn at(node: &Node, arguments: &[&str]) -> Command {
+pub(super) fn command_at(node: &Node, arguments: &[&str]) -> Command {
     let mut command = command();
     let admin = format!("http://{}", node.admin);
     command.arg("cluster").args(arguments).args(["--admin", &admin]);
@@ -20,7 +20,7 @@ pub(super) fn at(node: &Node, arguments: &[&str]) -> Command {
 }
 
 pub(super) fn text(node: &Node, arguments: &[&str]) -> String {
-    let output = at(node, arguments).output().unwrap();
+    let output = command_at(node, arguments).output().unwrap();
     let error = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{arguments:?}: {error}");
     String::from_utf8(output.stdout).unwrap()
@@ -33,14 +33,14 @@ pub(super) fn json(node: &Node, arguments: &[&str]) -> Value {
 }
 
 pub(super) fn refused(node: &Node, arguments: &[&str], code: i32) -> String {
-    let output: Output = at(node, arguments).output().unwrap();
+    let output: Output = command_at(node, arguments).output().unwrap();
     let error = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(code), "{arguments:?}: {error}");
     error
 }
 
-/// Runs what was printed, as a shell does.
-fn join(places: &Path, name: &str, printed: &str) -> Node {
+/// Runs a printed join command in a shell.
+fn join(root: &Path, name: &str, printed: &str) -> Node {
     let program = Path::new(env!("CARGO_BIN_EXE_pliant-node"));
     let mut shell = Command::new("sh");
     shell
@@ -50,7 +50,7 @@ fn join(places: &Path, name: &str, printed: &str) -> Node {
             "PATH",
             format!("{}:/usr/bin:/bin", program.parent().unwrap().display()),
         )
-        .env("PLIANT_DATA", places.join(name))
+        .env("PLIANT_DATA", root.join(name))
         .env("PLIANT_LOG_FORMAT", "json");
     for listener in ["PLIANT_LISTEN", "PLIANT_QUIC_LISTEN", "PLIANT_ADMIN_LISTEN"] {
         shell.env(listener, "127.0.0.1:0");
@@ -59,38 +59,43 @@ fn join(places: &Path, name: &str, printed: &str) -> Node {
 }
 
 #[test]
-fn nodes_join_by_what_is_printed_switch_and_leave() {
-    let places = Places::new();
+fn printed_join_command_then_switch_and_remove() {
+    let cluster = TestCluster::new();
     let folder = tempfile::tempdir().unwrap();
-    let a = places.found("a", &[]);
+    let a = cluster.start("a", &[]);
     until(&a, |status| status["supervised"] == true);
     let printed = text(&a, &["join", "--name", "b"]);
     let b = join(folder.path(), "b", printed.trim());
     until(&b, |status| names(status) == ["a", "b"]);
-    let made = json(&b, &["join", "--name", "c"]);
-    assert_eq!(made["seeds"].as_array().unwrap().len(), 2);
-    assert!(made["token"].as_str().unwrap().starts_with("pliant-join-v1."));
-    let _c = join(folder.path(), "c", made["command"].as_str().unwrap());
+    let join_token = json(&b, &["join", "--name", "c"]);
+    assert_eq!(join_token["seeds"].as_array().unwrap().len(), 2);
+    assert!(
+        join_token["token"]
+            .as_str()
+            .unwrap()
+            .starts_with("pliant-join-v1.")
+    );
+    let _c = join(folder.path(), "c", join_token["command"].as_str().unwrap());
     until(&a, |status| {
-        names(status) == ["a", "b", "c"] && is_at_rest(status)
+        names(status) == ["a", "b", "c"] && is_settled(status)
     });
 
-    let shown = text(&b, &["status"]);
+    let output = text(&b, &["status"]);
     for part in [
         "mode         one leader, a",
         "failover     manual",
         "a\tLeader\tactive",
         "c\tReplica\tactive",
     ] {
-        assert!(shown.contains(part), "{part}: {shown}");
+        assert!(output.contains(part), "{part}: {output}");
     }
     assert_eq!(json(&b, &["status"])["node"], "b");
 
     assert_eq!(text(&b, &["switch", "quorum"]), "the mode is Quorum\n");
-    let shown = text(&b, &["status"]);
+    let output = text(&b, &["status"]);
     assert!(
-        shown.contains("mode         quorum") && shown.contains("any minority"),
-        "{shown}"
+        output.contains("mode         quorum") && output.contains("any minority"),
+        "{output}"
     );
     let error = refused(&b, &["remove", "c"], 1);
     assert!(error.contains("needs 3 active nodes"), "{error}");
@@ -113,24 +118,24 @@ fn nodes_join_by_what_is_printed_switch_and_leave() {
 }
 
 #[test]
-fn a_node_that_does_not_encrypt_among_those_that_do_is_told() {
-    let places = Places::new();
-    let key = places.of("key");
+fn unencrypted_node_in_encrypted_cluster_warns() {
+    let cluster = TestCluster::new();
+    let key = cluster.path("key");
     std::fs::write(&key, "ab".repeat(32)).unwrap();
     std::fs::set_permissions(&key, Permissions::from_mode(0o400)).unwrap();
-    let a = places.found("a", &["--master-key-file", key.to_str().unwrap()]);
-    let given = token(&a);
-    let printed = at(&a, &["join"]).output().unwrap();
+    let a = cluster.start("a", &["--master-key-file", key.to_str().unwrap()]);
+    let join_token = token(&a);
+    let printed = command_at(&a, &["join"]).output().unwrap();
     let notes = String::from_utf8(printed.stderr).unwrap();
     assert!(notes.contains("--master-key-file"), "{notes}");
-    let b = places.join("b", &given, &[]);
+    let b = cluster.join("b", &join_token, &[]);
     b.wait_for_log("other nodes encrypt what they store, and this one does not");
 }
 
 #[test]
-fn says_what_is_missing() {
-    let places = Places::new();
-    let [a, b, mut c] = places.three();
+fn errors_name_what_is_missing() {
+    let cluster = TestCluster::new();
+    let [a, b, mut c] = cluster.three();
     let error = refused(&a, &["promote", "b", "--force"], 3);
     assert!(
         error.contains("--old-leader-is-gone") && error.contains("--accept-split-brain"),
@@ -148,9 +153,9 @@ fn says_what_is_missing() {
         "{error}"
     );
     until(&b, |status| status["settled"] == 1);
-    let shown = text(&b, &["status"]);
-    assert!(shown.contains("under way    to quorum; 1 of 2 "), "{shown}");
-    // Giving it up needs nobody who is gone.
+    let output = text(&b, &["status"]);
+    assert!(output.contains("under way    to quorum; 1 of 2 "), "{output}");
+    // Aborting does not need the dead node.
     assert!(text(&b, &["switch", "one-leader"]).contains("led by a"));
     text(&b, &["remove", "c", "--lost"]);
 
@@ -162,9 +167,9 @@ fn says_what_is_missing() {
 }
 
 #[test]
-fn what_only_the_old_leader_had_is_kept_for_its_owner() {
-    let places = Places::new();
-    let [mut a, b, c] = places.three();
+fn old_leader_keeps_lost_writes_after_forced_failover() {
+    let cluster = TestCluster::new();
+    let [mut a, b, c] = cluster.three();
     assert_eq!(a.put("/v1/default/people/ada", r#"{"name": "Ada"}"#).status, 201);
     let local = [("consistency", "local")];
     for node in [&b, &c] {
@@ -174,7 +179,7 @@ fn what_only_the_old_leader_had_is_kept_for_its_owner() {
         }
         node.signal(Signal::STOP);
     }
-    // What is sent to them meanwhile would be there when they go on.
+    // Wait until the leader gives up on them. Entries sent earlier would arrive when they resume.
     std::thread::sleep(Duration::from_secs(4));
     assert_eq!(
         a.put("/v1/default/people/ada", r#"{"name": "Ada L."}"#).status,
@@ -191,11 +196,11 @@ fn what_only_the_old_leader_had_is_kept_for_its_owner() {
     }
     text(&b, &["promote", "b", "--force", "--old-leader-is-gone"]);
 
-    let a = places.found("a", &[]);
-    until(&b, is_at_rest);
+    let a = cluster.start("a", &[]);
+    until(&b, is_settled);
     assert_eq!(a.get("/v1/default/people/ada").json(), json!({"name": "Ada"}));
-    let lost = |more: &[&str]| {
-        let printed = text(&a, &[&["lost"], more].concat());
+    let lost = |args: &[&str]| {
+        let printed = text(&a, &[&["lost"], args].concat());
         let lines = printed
             .lines()
             .map(|line| serde_json::from_str::<Value>(line).unwrap());
@@ -211,38 +216,40 @@ fn what_only_the_old_leader_had_is_kept_for_its_owner() {
     let changes: Vec<_> = writes.iter().map(|write| write["change"].clone()).collect();
     let ada = json!({"collection": "people", "id": "ada", "contents": {"name": "Ada L."}});
     let grace = json!({"collection": "people", "id": "grace", "contents": {"name": "Grace"}});
-    let gone = json!({"collection": "people", "id": "ada"});
-    let wanted = [
+    let deleted = json!({"collection": "people", "id": "ada"});
+    let expected = [
         json!({"document": ada}),
         json!({"document": grace}),
-        json!({"deletedDocument": gone}),
+        json!({"deletedDocument": deleted}),
     ];
-    assert_eq!(changes, wanted);
+    assert_eq!(changes, expected);
     assert_eq!(writes[0]["database"], "default");
 
-    let place = writes[1]["place"].as_str().unwrap();
-    let after = send(&a, "GET", &format!("/lost-writes?after={place}"), &Value::Null);
+    let position = writes[1]["place"].as_str().unwrap();
+    let after = send(&a, "GET", &format!("/lost-writes?after={position}"), &Value::Null);
     assert_eq!(after.json(), json!({"writes": [writes[2]]}));
-    send(&a, "GET", "/lost-writes?after=x", &Value::Null).wrong("after", "x");
+    send(&a, "GET", "/lost-writes?after=x", &Value::Null).invalid("after", "x");
     assert_eq!(lost(&["--forget"]).len(), 3);
     assert!(lost(&[]).is_empty());
 }
 
 #[test]
-fn of_two_nodes_one_goes_on_alone() {
-    let places = Places::new();
-    let mut a = places.found("a", &[]);
-    let b = places.join("b", &super::nodes::token(&a), &[]);
-    until(&a, |status| names(status) == ["a", "b"] && is_at_rest(status));
+fn unsafe_recovery_of_two_node_cluster() {
+    let cluster = TestCluster::new();
+    let mut a = cluster.start("a", &[]);
+    let b = cluster.join("b", &super::nodes::token(&a), &[]);
+    until(&a, |status| names(status) == ["a", "b"] && is_settled(status));
     a.kill();
     let force = ["promote", "b", "--force", "--old-leader-is-gone"];
     let start = Instant::now();
     loop {
-        let output = at(&b, &[&force[..], &["--alone"]].concat()).output().unwrap();
+        let output = command_at(&b, &[&force[..], &["--alone"]].concat())
+            .output()
+            .unwrap();
         let error = String::from_utf8_lossy(&output.stderr);
         match output.status.code() {
             Some(0) => break,
-            // It has heard it a moment ago.
+            // Rejected while the last contact with the leader is recent.
             _ => assert!(
                 error.contains("promote without forcing it") && start.elapsed().as_secs() < 20,
                 "{error}"

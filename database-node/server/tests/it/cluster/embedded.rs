@@ -1,4 +1,4 @@
-//! A node that is a part of another program.
+//! Cluster nodes embedded in another program.
 
 use std::path::Path;
 use std::sync::Mutex;
@@ -16,47 +16,50 @@ use tokio::runtime::Runtime;
 use tokio::time::sleep;
 
 use super::nodes::ADMIN;
-use crate::node::{Answer, agent, ask};
+use crate::node::{HttpResponse, agent, http_request};
 
-/// How long anything may take.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The settings of a node in this process.
 fn node(directory: &Path, name: &str) -> Inputs {
-    let any = || Some("127.0.0.1:0".to_owned());
+    let any_port = || Some("127.0.0.1:0".to_owned());
     Inputs {
         data: Some(directory.join(name)),
-        quic_listen: any(),
-        admin_listen: any(),
-        nodes_listen: any(),
+        quic_listen: any_port(),
+        admin_listen: any_port(),
+        nodes_listen: any_port(),
         node_name: Some(name.to_owned()),
         ..Inputs::default()
     }
 }
 
-/// The only node of a cluster, with the code of a schema.
+/// Starts a single-node cluster with the schema `S`.
 async fn start<S: Schema>(directory: &Path) -> Embedded {
     let settings = Settings::load(node(directory, "a"), None).unwrap();
     Server::builder(settings).schema::<S>().embed().await.unwrap()
 }
 
 #[test]
-fn a_node_in_another_program_can_be_asked_about_its_cluster() {
+fn embedded_node_serves_admin_api() {
     let directory = tempfile::tempdir().unwrap();
     let runtime = Runtime::new().unwrap();
     let node = runtime.block_on(start::<()>(directory.path()));
     let admin = node.admin_address().unwrap();
-    let answer = ask(&agent(), admin, "GET", "/admin/v1/cluster", &[], "").unwrap();
-    assert_eq!(answer.json()["leader"], "a", "{}", answer.body);
+    let response = http_request(&agent(), admin, "GET", "/admin/v1/cluster", &[], "").unwrap();
+    assert_eq!(response.json()["leader"], "a", "{}", response.body);
     let began = Instant::now();
-    while ask(&agent(), admin, "GET", "/readyz", &[], "").unwrap().status != 200 {
-        assert!(began.elapsed() < PATIENCE);
+    while http_request(&agent(), admin, "GET", "/readyz", &[], "")
+        .unwrap()
+        .status
+        != 200
+    {
+        assert!(began.elapsed() < TIMEOUT);
     }
     runtime.block_on(node.stop());
-    assert!(ask(&agent(), admin, "GET", "/readyz", &[], "").is_err());
+    assert!(http_request(&agent(), admin, "GET", "/readyz", &[], "").is_err());
 }
 
-/// People by their names.
+/// Version 0 of the view: people by name.
 mod before {
     use pliantdb_server::{Collection, DocumentId, Emit, Map, View};
     use serde::{Deserialize, Serialize};
@@ -78,7 +81,7 @@ mod before {
     }
 }
 
-/// By their names in small letters.
+/// Version 1 of the view: people by lowercase name.
 mod after {
     use pliantdb_server::{Collection, DocumentId, Emit, Map, View};
     use serde::{Deserialize, Serialize};
@@ -101,7 +104,7 @@ mod after {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_with_a_later_version_of_a_view_builds_it_without_being_asked() {
+async fn newer_view_version_is_built_automatically() {
     let directory = tempfile::tempdir().unwrap();
     let node = start::<before::Person>(directory.path()).await;
     let people = node
@@ -117,7 +120,7 @@ async fn a_program_with_a_later_version_of_a_view_builds_it_without_being_asked(
     node.stop().await;
 
     let node = start::<after::Person>(directory.path()).await;
-    // By somebody who knows nothing of schemas, as over HTTP.
+    // Open it without a schema, as an HTTP client does.
     let people = node.databases().database::<()>("people").await.unwrap();
     let began = Instant::now();
     loop {
@@ -128,7 +131,7 @@ async fn a_program_with_a_later_version_of_a_view_builds_it_without_being_asked(
             .await
         {
             Ok(found) => break assert_eq!(found.len(), 1),
-            Err(error) => assert!(began.elapsed() < PATIENCE, "{error}"),
+            Err(error) => assert!(began.elapsed() < TIMEOUT, "{error}"),
         }
         sleep(Duration::from_millis(100)).await;
     }
@@ -136,77 +139,79 @@ async fn a_program_with_a_later_version_of_a_view_builds_it_without_being_asked(
     node.stop().await;
 }
 
-/// Counts, and waits for the test between two.
+/// Waits for the test's signal, then inserts documents and returns the count after each.
 #[derive(Serialize, Deserialize, Api)]
 #[api(name = "insert-some", response = Vec<u64>, error = String)]
 struct InsertSome;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_custom_api_reads_what_it_has_written_when_another_node_leads_meanwhile() {
+async fn custom_api_reads_its_writes_across_leader_change() {
     call_during_a_promotion(|[leader, _]| leader, Duration::ZERO).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_that_was_forwarded_is_answered_by_a_node_that_leads_no_longer() {
+async fn forwarded_call_completes_on_former_leader() {
     call_during_a_promotion(|[_, replica]| replica, Duration::from_secs(3)).await;
 }
 
-/// Calls at one of two nodes. The handler, at the first, goes on so long after the second has been promoted.
-async fn call_during_a_promotion(asked: fn([&Embedded; 2]) -> &Embedded, after: Duration) {
+/// Calls the API through the node that `pick_node` selects. The handler runs on a, and resumes `after` b's promotion.
+async fn call_during_a_promotion(pick_node: fn([&Embedded; 2]) -> &Embedded, after: Duration) {
     let directory = tempfile::tempdir().unwrap();
-    let (begun, begins) = sync_channel(1);
-    let (go_on, goes_on) = sync_channel(1);
-    let goes_on = Mutex::new(goes_on);
+    let (started_tx, started_rx) = sync_channel(1);
+    let (resume_tx, resume_rx) = sync_channel(1);
+    let resume_rx = Mutex::new(resume_rx);
     let insert_some = move |database: &Database, _: InsertSome| {
-        begun.send(()).unwrap();
-        goes_on.lock().unwrap().recv().unwrap();
+        started_tx.send(()).unwrap();
+        resume_rx.lock().unwrap().recv().unwrap();
         let people = database.collection::<before::Person>();
         let insert = |number: u64| {
             let name = number.to_string();
             people.insert(before::Person { name })?;
             people.list().count()
         };
-        let counted: Result<_, Error> = (0..20).map(insert).collect();
-        counted.map_err(|error| error.to_string())
+        let counts: Result<_, Error> = (0..20).map(insert).collect();
+        counts.map_err(|error| error.to_string())
     };
     let settings = Settings::load(node(directory.path(), "a"), None).unwrap();
     let a = Server::builder(settings).api(insert_some).embed().await.unwrap();
     let admin = a.admin_address().unwrap();
     let send = move |path: &str, body: &str| {
-        ask(&agent(), admin, "POST", &format!("{ADMIN}{path}"), &[], body).unwrap()
+        http_request(&agent(), admin, "POST", &format!("{ADMIN}{path}"), &[], body).unwrap()
     };
-    let given = eventually(|| send("/join-tokens", "{}"), 201).json();
+    let join_token = eventually(|| send("/join-tokens", "{}"), 201).json();
     let token = directory.path().join("token");
-    std::fs::write(&token, given["token"].as_str().unwrap()).unwrap();
+    std::fs::write(&token, join_token["token"].as_str().unwrap()).unwrap();
     let joining = Inputs {
-        join: Some(vec![given["seeds"][0].as_str().unwrap().to_owned()]),
+        join: Some(vec![join_token["seeds"][0].as_str().unwrap().to_owned()]),
         join_token_file: Some(token),
         ..node(directory.path(), "b")
     };
     let b = Server::builder(Settings::load(joining, None).unwrap());
     let b = b.embed().await.unwrap();
 
-    let databases = asked([&a, &b]).databases();
+    let databases = pick_node([&a, &b]).databases();
     let database = databases.database::<()>("default").await.unwrap();
     let calling = tokio::spawn({
         let database = database.clone();
         async move { database.call(&InsertSome).await }
     });
-    begins.recv().unwrap();
+    started_rx.recv().unwrap();
     eventually(|| send("/promote", r#"{"node": "b"}"#), 202);
     let leads = || {
-        let status = ask(&agent(), admin, "GET", ADMIN, &[], "").unwrap().json();
+        let status = http_request(&agent(), admin, "GET", ADMIN, &[], "")
+            .unwrap()
+            .json();
         status["leader"] == "b" && status["switch"].is_null()
     };
     let began = Instant::now();
     while !leads() {
-        assert!(began.elapsed() < PATIENCE);
+        assert!(began.elapsed() < TIMEOUT);
         sleep(Duration::from_millis(50)).await;
     }
     sleep(after).await;
-    go_on.send(()).unwrap();
-    let counted = calling.await.unwrap().unwrap();
-    assert_eq!(counted, Ok((1..=20).collect()));
+    resume_tx.send(()).unwrap();
+    let counts = calling.await.unwrap().unwrap();
+    assert_eq!(counts, Ok((1..=20).collect()));
     drop((database, databases));
     b.stop().await;
     a.stop().await;
@@ -234,14 +239,14 @@ async fn a_programs_placement_rule_applies_to_new_databases() {
     let mut nodes = vec![start(node(directory.path(), "a")).await];
     let admin = nodes[0].admin_address().unwrap();
     let send = |method, path: &str, body: &str| {
-        ask(&agent(), admin, method, &format!("{ADMIN}{path}"), &[], body).unwrap()
+        http_request(&agent(), admin, method, &format!("{ADMIN}{path}"), &[], body).unwrap()
     };
     for name in ["b", "c", "d"] {
-        let given = eventually(|| send("POST", "/join-tokens", "{}"), 201).json();
+        let join_token = eventually(|| send("POST", "/join-tokens", "{}"), 201).json();
         let token = directory.path().join(format!("{name}.token"));
-        std::fs::write(&token, given["token"].as_str().unwrap()).unwrap();
+        std::fs::write(&token, join_token["token"].as_str().unwrap()).unwrap();
         let joining = Inputs {
-            join: Some(vec![given["seeds"][0].as_str().unwrap().to_owned()]),
+            join: Some(vec![join_token["seeds"][0].as_str().unwrap().to_owned()]),
             join_token_file: Some(token),
             ..node(directory.path(), name)
         };
@@ -260,15 +265,15 @@ async fn a_programs_placement_rule_applies_to_new_databases() {
     futures::future::join_all(nodes.into_iter().map(Embedded::stop)).await;
 }
 
-/// Asks until it is answered so.
-fn eventually(ask: impl Fn() -> Answer, status: u16) -> Answer {
+/// Repeats a request until it returns this status.
+fn eventually(request: impl Fn() -> HttpResponse, status: u16) -> HttpResponse {
     let began = Instant::now();
     loop {
-        let answer = ask();
-        if answer.status == status {
-            return answer;
+        let response = request();
+        if response.status == status {
+            return response;
         }
-        assert!(began.elapsed() < PATIENCE, "{}", answer.body);
+        assert!(began.elapsed() < TIMEOUT, "{}", response.body);
         std::thread::sleep(Duration::from_millis(50));
     }
 }

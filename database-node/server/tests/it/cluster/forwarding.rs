@@ -3,16 +3,16 @@
 use serde_json::json;
 
 use super::cli::text;
-use super::nodes::{Places, is_at_rest, names, token, until};
+use super::nodes::{TestCluster, is_settled, names, token, until};
 use crate::node::Node;
 use crate::patch::patch_concurrently;
 
 #[test]
 fn every_node_serves_patches_keys_and_collections_with_or_without_a_replica() {
-    let places = Places::new();
-    let [a, b, c] = places.three();
-    let d = places.join("d", &token(&a), &[]);
-    until(&a, |status| names(status).len() == 4 && is_at_rest(status));
+    let cluster = TestCluster::new();
+    let [a, b, c] = cluster.three();
+    let d = cluster.join("d", &token(&a), &[]);
+    until(&a, |status| names(status).len() == 4 && is_settled(status));
     text(&a, &["switch", "quorum"]);
     text(
         &a,

@@ -1,4 +1,4 @@
-//! The chapter of the guide on clusters, run as it stands there.
+//! Runs the commands of the guide's cluster chapter verbatim.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,7 +7,7 @@ use pliantdb_conformance::ports::lasting_address;
 
 const GUIDE: &str = include_str!("../../../../../docs/guide/cluster.md");
 
-/// All commands that are to be run, in their order.
+/// The guide's runnable commands, in order.
 fn commands() -> String {
     let marked = GUIDE.split("<!-- run: ").skip(1).map(|part| {
         let (_, commands) = part.split_once("```sh\n").unwrap();
@@ -20,17 +20,17 @@ fn commands() -> String {
 fn works_as_written() {
     let folder = tempfile::tempdir().unwrap();
     let (mut script, mut replaced) = (commands(), Vec::new());
-    let shown = (64..67).flat_map(|node| (80..84).map(move |door| format!("{node}{door}")));
-    for shown in shown {
+    let documented = (64..67).flat_map(|node| (80..84).map(move |port| format!("{node}{port}")));
+    for documented in documented {
         let free = lasting_address().port();
-        // In two steps, for a free one may look as one that is shown.
-        script = script.replace(&format!("127.0.0.1:{shown}"), &format!("127.0.0.1:@{free}@"));
-        replaced.push((format!("@{free}@"), free.to_string(), shown));
+        // Replace in two steps, because a free port may look like a documented one.
+        script = script.replace(&format!("127.0.0.1:{documented}"), &format!("127.0.0.1:@{free}@"));
+        replaced.push((format!("@{free}@"), free.to_string(), documented));
     }
     let mut admin = String::new();
-    for (mark, free, shown) in replaced {
-        script = script.replace(&mark, &free);
-        if shown == "6483" {
+    for (marker, free, documented) in replaced {
+        script = script.replace(&marker, &free);
+        if documented == "6483" {
             admin = format!("http://127.0.0.1:{free}");
         }
     }
@@ -38,9 +38,9 @@ fn works_as_written() {
     let script = script.replace("curl ", "curl --silent --show-error --fail-with-body ");
     let script = script.replace("CURL ", "curl ");
     let program = Path::new(env!("CARGO_BIN_EXE_pliant-node")).parent().unwrap();
-    let ended = "trap 'kill -9 $(jobs -p) 2>/dev/null; wait' EXIT";
+    let cleanup = "trap 'kill -9 $(jobs -p) 2>/dev/null; wait' EXIT";
     let output = Command::new("bash")
-        .args(["-euxc", &format!("{ended}\n{script}")])
+        .args(["-euxc", &format!("{cleanup}\n{script}")])
         .env(
             "PATH",
             format!("{}:{}", program.display(), std::env::var("PATH").unwrap()),
@@ -50,10 +50,10 @@ fn works_as_written() {
         .current_dir(folder.path())
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
+    let stdout = String::from_utf8_lossy(&output.stdout);
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}\n{errors}");
-    assert!(!said.contains("lost\n"), "a write was lost: {said}\n{errors}");
+    assert!(output.status.success(), "{stdout}\n{errors}");
+    assert!(!stdout.contains("lost\n"), "a write was lost: {stdout}\n{errors}");
     for part in [
         r#"{"name":"Ada"}"#,
         r#"{"name": "Alan"}"#,
@@ -65,8 +65,8 @@ fn works_as_written() {
     ] {
         let spaceless = |text: &str| text.replace(' ', "");
         assert!(
-            spaceless(&said).contains(&spaceless(part)),
-            "{part}: {said}\n{errors}"
+            spaceless(&stdout).contains(&spaceless(part)),
+            "{part}: {stdout}\n{errors}"
         );
     }
 }

@@ -12,13 +12,13 @@ use pliantdb_server::{Api, Database, Server};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::nodes::{Places, is_at_rest, node, send, token, until};
-use crate::node::{Node, agent, ask};
+use super::nodes::{TestCluster, is_settled, node, send, token, until};
+use crate::node::{Node, agent, http_request};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
-fn places() -> Places {
-    Places::with_env(&[("PLIANT_TRANSFER_ON_SHUTDOWN", "true")])
+fn test_cluster() -> TestCluster {
+    TestCluster::with_env(&[("PLIANT_TRANSFER_ON_SHUTDOWN", "true")])
 }
 
 /// Writes over one keep-alive connection without retries, until `stop` or until the node announces the connection's end.
@@ -27,7 +27,7 @@ fn write(to: SocketAddr, round: usize, started: &AtomicUsize, stop: &AtomicBool)
     let (agent, mut paths) = (agent(), Vec::new());
     while !stop.load(Ordering::Relaxed) {
         let path = format!("/v1/default/things/{round}-{}-{}", to.port(), paths.len());
-        let response = ask(&agent, to, "PUT", &path, &[], "1").unwrap();
+        let response = http_request(&agent, to, "PUT", &path, &[], "1").unwrap();
         assert_eq!(response.status, 201, "{path}: {}", response.body);
         started.fetch_add(paths.is_empty().into(), Ordering::Relaxed);
         paths.push(path);
@@ -41,7 +41,7 @@ fn write(to: SocketAddr, round: usize, started: &AtomicUsize, stop: &AtomicBool)
 
 /// Stops the leader of the default database while clients write to every node. Returns its index.
 fn stop_leader_under_load(nodes: &mut [Node; 3], round: usize) -> usize {
-    let status = until(&nodes[0], is_at_rest);
+    let status = until(&nodes[0], is_settled);
     let leader = &status["databases"][0]["leader"];
     let leader = NAMES.iter().position(|name| leader == name).unwrap();
     let (started, stop) = (&AtomicUsize::new(0), &AtomicBool::new(false));
@@ -74,10 +74,10 @@ fn assert_never_forced(status: &Value) {
 
 #[test]
 fn stopping_the_leader_fails_no_write_with_either_failover_policy() {
-    let places = places();
-    let mut nodes = places.three_with(&["--shutdown-timeout", "30s"]);
+    let cluster = test_cluster();
+    let mut nodes = cluster.three_with(&["--shutdown-timeout", "30s"]);
     let first = stop_leader_under_load(&mut nodes, 0);
-    nodes[first] = places.found(NAMES[first], &[]);
+    nodes[first] = cluster.start(NAMES[first], &[]);
     let automatic = json!({"policy": "Automatic", "delay": "60s"});
     assert_eq!(send(&nodes[first], "PUT", "/failover", &automatic).status, 204);
     let second = stop_leader_under_load(&mut nodes, 1);
@@ -87,8 +87,8 @@ fn stopping_the_leader_fails_no_write_with_either_failover_policy() {
 
 #[test]
 fn stopping_a_quorum_leader_fails_no_write() {
-    let places = places();
-    let mut nodes = places.three();
+    let cluster = test_cluster();
+    let mut nodes = cluster.three();
     assert_eq!(
         send(&nodes[0], "PUT", "/mode", &json!({"mode": "Quorum"})).status,
         202
@@ -99,15 +99,15 @@ fn stopping_a_quorum_leader_fails_no_write() {
 
 #[test]
 fn a_leader_without_a_live_follower_stays_the_leader() {
-    let places = places();
-    let mut a = places.found("a", &[]);
-    let mut b = places.join("b", &token(&a), &[]);
-    until(&a, is_at_rest);
+    let cluster = test_cluster();
+    let mut a = cluster.start("a", &[]);
+    let mut b = cluster.join("b", &token(&a), &[]);
+    until(&a, is_settled);
     b.kill();
     assert_eq!(a.put("/v1/default/things/x", "1").status, 201);
     a.stop();
     a.wait_for_log("no follower is reachable");
-    let a = places.found("a", &[]);
+    let a = cluster.start("a", &[]);
     let status = until(&a, |status| status["supervised"] == true);
     assert!(
         status["leader"] == "a" && status["switch"].is_null(),
@@ -120,8 +120,8 @@ fn a_leader_without_a_live_follower_stays_the_leader() {
 #[cfg(feature = "test-hooks")]
 #[test]
 fn another_follower_takes_over_when_the_successor_crashes() {
-    let places = places();
-    let [mut a, mut b, mut c] = places.three_with(&["--shutdown-timeout", "60s"]);
+    let cluster = test_cluster();
+    let [mut a, mut b, mut c] = cluster.three_with(&["--shutdown-timeout", "60s"]);
     assert_eq!(a.put("/v1/default/things/x", "1").status, 201);
     let hold = |phase: Value| a.admin_send("PUT", "/admin/test/switch-hold", &[], &phase.to_string());
     assert_eq!(hold(json!("BeforeReconfiguration")).status, 204);
@@ -147,20 +147,20 @@ struct Slow {}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forwarded_call_finishes_before_the_old_leader_exits() {
-    let places = places();
+    let cluster = test_cluster();
     let ((begin, begun), (release, released)) = (mpsc::channel(), mpsc::channel());
     let released = Mutex::new(released);
     let slow = move |_: &Database, _: Slow| {
         begin.send(()).unwrap();
         released.lock().unwrap().recv().map_err(|error| error.to_string())
     };
-    let mut leader = places.found("a", &[]);
-    let b = places.join("b", &token(&leader), &[]);
-    let status = until(&leader, is_at_rest);
+    let mut leader = cluster.start("a", &[]);
+    let b = cluster.join("b", &token(&leader), &[]);
+    let status = until(&leader, is_settled);
     leader.kill();
     let free = || Some(lasting_address().to_string());
     let inputs = Inputs {
-        data: Some(places.of("a")),
+        data: Some(cluster.path("a")),
         quic_listen: free(),
         admin_listen: free(),
         nodes_listen: node(&status, "a")["address"].as_str().map(str::to_owned),
@@ -174,9 +174,9 @@ async fn a_forwarded_call_finishes_before_the_old_leader_exits() {
         .embed()
         .await
         .unwrap();
-    until(&b, is_at_rest);
+    until(&b, is_settled);
     let to = b.address;
-    let call = std::thread::spawn(move || ask(&agent(), to, "POST", "/api/slow", &[], "{}"));
+    let call = std::thread::spawn(move || http_request(&agent(), to, "POST", "/api/slow", &[], "{}"));
     begun.recv_timeout(Duration::from_secs(20)).unwrap();
     let stopping = tokio::spawn(a.stop());
     until(&b, |status| status["leader"] == "b" && status["switch"].is_null());

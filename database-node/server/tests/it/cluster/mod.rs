@@ -1,16 +1,16 @@
-//! Nodes of clusters, as processes.
+//! Multi-node cluster tests.
 
 mod administration;
-mod anywhere;
 mod backup;
+mod bootstrap;
 mod cli;
+mod consistency;
 mod embedded;
-mod formation;
 mod forwarding;
 mod guide;
 mod leader_transfer;
 mod nodes;
 mod readiness;
 mod rebalancing;
-mod starting;
-mod stopping;
+mod shutdown;
+mod startup;

@@ -1,4 +1,4 @@
-//! Nodes that are a cluster, each a process with a directory of its own.
+//! Helpers that run a cluster of node processes.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -7,21 +7,21 @@ use pliantdb_conformance::ports::lasting_address;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::node::{Answer, Node, serve};
+use crate::node::{HttpResponse, Node, serve};
 
-/// How long anything may take before a test fails.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The timeout of every wait.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Where the cluster is told and asked.
+/// The base path of the cluster admin API.
 pub(super) const ADMIN: &str = "/admin/v1/cluster";
 
-/// Directories for nodes.
-pub(super) struct Places {
+/// Starts nodes, each with its own directory under one temporary root.
+pub(super) struct TestCluster {
     root: TempDir,
     env: &'static [(&'static str, &'static str)],
 }
 
-impl Places {
+impl TestCluster {
     pub(super) fn new() -> Self {
         Self::with_env(&[])
     }
@@ -33,24 +33,24 @@ impl Places {
     }
 
     /// The data directory of a node.
-    pub(super) fn of(&self, name: &str) -> PathBuf {
+    pub(super) fn path(&self, name: &str) -> PathBuf {
         self.root.path().join(name)
     }
 
-    /// Starts a node that founds a cluster, or goes on.
-    pub(super) fn found(&self, name: &str, more: &[&str]) -> Node {
+    /// Starts a node. It bootstraps a cluster, unless its directory already belongs to one.
+    pub(super) fn start(&self, name: &str, args: &[&str]) -> Node {
         let address = lasting_address().to_string();
         let nodes = ["--nodes-listen", &address, "--node-name", name];
-        let mut command = serve(&self.of(name), &[&nodes[..], more].concat());
+        let mut command = serve(&self.path(name), &[&nodes[..], args].concat());
         command.envs(self.env.iter().copied());
         Node::spawn(command)
     }
 
-    /// Starts a node that joins one, with what a node has given for it.
-    pub(super) fn join(&self, name: &str, given: &Value, more: &[&str]) -> Node {
+    /// Starts a node that joins with a response from [`token`].
+    pub(super) fn join(&self, name: &str, join_token: &Value, args: &[&str]) -> Node {
         let token = self.root.path().join(format!("{name}.token"));
-        std::fs::write(&token, given["token"].as_str().unwrap()).unwrap();
-        let seeds: Vec<_> = given["seeds"]
+        std::fs::write(&token, join_token["token"].as_str().unwrap()).unwrap();
+        let seeds: Vec<_> = join_token["seeds"]
             .as_array()
             .unwrap()
             .iter()
@@ -58,35 +58,34 @@ impl Places {
             .collect();
         let seeds = seeds.join(",");
         let join = ["--join", &seeds, "--join-token-file", token.to_str().unwrap()];
-        self.found(name, &[&join[..], more].concat())
+        self.start(name, &[&join[..], args].concat())
     }
 
-    /// Three nodes: `a`, which leads, `b` and `c`.
+    /// Starts three nodes: the leader `a`, `b` and `c`.
     pub(super) fn three(&self) -> [Node; 3] {
         self.three_with(&[])
     }
 
-    /// The same, each with these arguments.
-    pub(super) fn three_with(&self, more: &[&str]) -> [Node; 3] {
-        let a = self.found("a", more);
-        let [b, c] = ["b", "c"].map(|name| self.join(name, &token(&a), more));
+    pub(super) fn three_with(&self, args: &[&str]) -> [Node; 3] {
+        let a = self.start("a", args);
+        let [b, c] = ["b", "c"].map(|name| self.join(name, &token(&a), args));
         until(&a, |status| {
-            names(status) == ["a", "b", "c"] && is_at_rest(status)
+            names(status) == ["a", "b", "c"] && is_settled(status)
         });
         [a, b, c]
     }
 }
 
-/// A token, and where to ask with it.
+/// Creates a join token. The response includes the seed addresses.
 pub(super) fn token(node: &Node) -> Value {
     until(node, |status| status["supervised"] == true);
-    let made = node.admin_send("POST", &format!("{ADMIN}/join-tokens"), &[], "{}");
-    assert_eq!(made.status, 201, "{}", made.body);
-    made.json()
+    let created = node.admin_send("POST", &format!("{ADMIN}/join-tokens"), &[], "{}");
+    assert_eq!(created.status, 201, "{}", created.body);
+    created.json()
 }
 
-/// Sends a request about the cluster.
-pub(super) fn send(node: &Node, method: &str, path: &str, body: &Value) -> Answer {
+/// Sends a request to the cluster admin API.
+pub(super) fn send(node: &Node, method: &str, path: &str, body: &Value) -> HttpResponse {
     let body = if body.is_null() {
         String::new()
     } else {
@@ -95,26 +94,26 @@ pub(super) fn send(node: &Node, method: &str, path: &str, body: &Value) -> Answe
     node.admin_send(method, &format!("{ADMIN}{path}"), &[], &body)
 }
 
-/// How the cluster is.
+/// The cluster status, or `{}` if the request fails.
 pub(super) fn status(node: &Node) -> Value {
-    let answer = node.admin_get(ADMIN, &[]);
-    match answer.status {
-        200 => answer.json(),
+    let response = node.admin_get(ADMIN, &[]);
+    match response.status {
+        200 => response.json(),
         _ => json!({}),
     }
 }
 
-/// Waits until the cluster is so.
-pub(super) fn until(node: &Node, is_so: impl Fn(&Value) -> bool) -> Value {
+/// Polls the cluster status until `condition` holds, and returns it.
+pub(super) fn until(node: &Node, condition: impl Fn(&Value) -> bool) -> Value {
     let start = Instant::now();
     loop {
         let status = status(node);
-        if is_so(&status) {
+        if condition(&status) {
             return status;
         }
         assert!(
-            start.elapsed() < PATIENCE,
-            "it is not so: {status:#}\n{}",
+            start.elapsed() < TIMEOUT,
+            "timed out waiting for the cluster status: {status:#}\n{}",
             node.log()
         );
         std::thread::sleep(Duration::from_millis(50));
@@ -130,16 +129,19 @@ pub(super) fn names(status: &Value) -> Vec<&str> {
         .collect()
 }
 
-/// A node, by its name.
 pub(super) fn node<'a>(status: &'a Value, name: &str) -> &'a Value {
     let nodes = status["nodes"].as_array().unwrap();
     nodes.iter().find(|node| node["name"] == name).unwrap()
 }
 
-/// Whether everything is where it is to be.
-pub(super) fn is_at_rest(status: &Value) -> bool {
-    let is_live =
-        |node: &Value| node["lag"] == 0 && node["silentSeconds"].as_f64().is_some_and(|silent| silent < 2.0);
+/// Whether there is a meta leader and no switch, every node is live and caught up, and every group has settled.
+pub(super) fn is_settled(status: &Value) -> bool {
+    let is_live = |node: &Value| {
+        node["lag"] == 0
+            && node["silentSeconds"]
+                .as_f64()
+                .is_some_and(|seconds| seconds < 2.0)
+    };
     status["supervised"] == true
         && status["switch"].is_null()
         && status["nodes"].as_array().unwrap().iter().all(is_live)

@@ -1,32 +1,36 @@
-//! A node that was started is ready when it has what the others have.
+//! A restarted node becomes ready once it has caught up.
 
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use super::nodes::{Places, is_at_rest, names, status, token, until};
+use super::nodes::{TestCluster, is_settled, names, status, token, until};
 use crate::node::Node;
 
-/// Two nodes: `a`, which leads, and `b`.
-fn two(places: &Places) -> [Node; 2] {
-    let a = places.found("a", &[]);
-    let b = places.join("b", &token(&a), &[]);
-    until(&a, |status| names(status) == ["a", "b"] && is_at_rest(status));
+/// Starts two nodes: the leader `a`, and `b`.
+fn two(cluster: &TestCluster) -> [Node; 2] {
+    let a = cluster.start("a", &[]);
+    let b = cluster.join("b", &token(&a), &[]);
+    until(&a, |status| names(status) == ["a", "b"] && is_settled(status));
     [a, b]
 }
 
 #[test]
-fn waits_for_what_its_leader_had() {
-    let places = Places::new();
-    let [a, mut b] = two(&places);
+fn not_ready_until_caught_up_with_leader() {
+    let cluster = TestCluster::new();
+    let [a, mut b] = two(&cluster);
     b.stop();
     assert_eq!(a.put("/v1/default/people/ada", "36").status, 201);
     a.signal(Signal::STOP);
-    let b = places.found("b", &[]);
+    let b = cluster.start("b", &[]);
     let ready = b.admin_get("/readyz", &[]).problem(503, "not-ready");
     let detail = ready["detail"].as_str().unwrap();
     assert!(detail.contains("does not have all yet"), "{ready}");
-    assert_eq!(status(&b)["node"], "b", "it serves all the same");
+    assert_eq!(
+        status(&b)["node"],
+        "b",
+        "the admin API works before the node is ready"
+    );
     a.signal(Signal::CONT);
     b.wait_until_ready();
     let ada = b.send("GET", "/v1/default/people/ada", &[("Consistency", "local")], "");
@@ -34,12 +38,12 @@ fn waits_for_what_its_leader_had() {
 }
 
 #[test]
-fn a_cluster_without_a_leader_does_not_hide_its_nodes() {
-    let places = Places::new();
-    let [mut a, mut b] = two(&places);
+fn becomes_ready_eventually_without_leader() {
+    let cluster = TestCluster::new();
+    let [mut a, mut b] = two(&cluster);
     b.stop();
     a.kill();
-    let b = places.found("b", &[]);
+    let b = cluster.start("b", &[]);
     let began = Instant::now();
     while b.admin_get("/readyz", &[]).status != 200 {
         assert!(began.elapsed() < Duration::from_secs(60), "{}", b.log());

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use super::cli::{at, json, refused, text};
-use super::nodes::{Places, is_at_rest, names, send, token, until};
+use super::cli::{command_at, json, refused, text};
+use super::nodes::{TestCluster, is_settled, names, send, token, until};
 use crate::node::Node;
 
 fn until_rebalance(node: &Node, is_reached: impl Fn(&Value) -> bool) -> Value {
@@ -34,8 +34,8 @@ fn replica_counts(status: &Value) -> Vec<u64> {
 
 #[test]
 fn an_approved_plan_spreads_databases_over_new_nodes_and_a_drain_takes_them_back() {
-    let places = Places::new();
-    let [a, _b, _c] = places.three();
+    let cluster = TestCluster::new();
+    let [a, _b, _c] = cluster.three();
     text(&a, &["switch", "quorum"]);
     text(
         &a,
@@ -56,7 +56,7 @@ fn an_approved_plan_spreads_databases_over_new_nodes_and_a_drain_takes_them_back
             assert_eq!(a.put(&format!("/v1/{name}/things/{id}"), &document).status, 201);
         }
     }
-    let [_d, e] = ["d", "e"].map(|name| places.join(name, &token(&a), &[]));
+    let [_d, e] = ["d", "e"].map(|name| cluster.join(name, &token(&a), &[]));
     let proposed = until_rebalance(&e, |status| {
         status["plan"]["nodes"]
             .as_array()
@@ -71,10 +71,10 @@ fn an_approved_plan_spreads_databases_over_new_nodes_and_a_drain_takes_them_back
         (1_200_000..1_300_000).contains(&plan["bytesTotal"].as_u64().unwrap()),
         "{plan:#}"
     );
-    let shown = text(&e, &["rebalance", "show"]);
+    let output = text(&e, &["rebalance", "show"]);
     assert!(
-        shown.contains("6 moves to even out data") && shown.contains("|++++"),
-        "{shown}"
+        output.contains("6 moves to even out data") && output.contains("|++++"),
+        "{output}"
     );
 
     // At this bandwidth, no move fits into a minute or finishes during the test.
@@ -91,7 +91,7 @@ fn an_approved_plan_spreads_databases_over_new_nodes_and_a_drain_takes_them_back
     until_rebalance(&a, |status| status["plan"]["bytesMoved"].as_u64() > Some(0));
     text(&e, &["rebalance", "defer", "--until", "2999-01-01T00:00:00Z"]);
     until_rebalance(&a, |status| status["plan"]["phase"] == "Paused");
-    until(&a, is_at_rest);
+    until(&a, is_settled);
     text(&e, &["rebalance", "cancel"]);
     assert_eq!(json(&e, &["rebalance", "show"])["plan"]["phase"], "Cancelled");
 
@@ -120,7 +120,7 @@ fn an_approved_plan_spreads_databases_over_new_nodes_and_a_drain_takes_them_back
         text(&a, &["remove", name, "--timeout", "2m"]);
     }
     until(&a, |status| {
-        names(status) == ["a", "b", "c"] && is_at_rest(status)
+        names(status) == ["a", "b", "c"] && is_settled(status)
     });
     for name in databases {
         assert_eq!(a.get(&format!("/v1/{name}/things/_count")).json()["count"], 4);
@@ -129,17 +129,17 @@ fn an_approved_plan_spreads_databases_over_new_nodes_and_a_drain_takes_them_back
 
 #[test]
 fn placement_rules_select_nodes_and_bad_input_names_the_fix() {
-    let places = Places::new();
-    let [a, _b, _c] = places.three_with(&["--node-attributes", "region=eu"]);
-    let set = |more: &[&'static str]| [&["placement", "set", "shop", "--create"], more].concat();
+    let cluster = TestCluster::new();
+    let [a, _b, _c] = cluster.three_with(&["--node-attributes", "region=eu"]);
+    let set = |args: &[&'static str]| [&["placement", "set", "shop", "--create"], args].concat();
     let in_europe = set(&["--filter", "node.labels.region == 'eu'"]);
     assert!(refused(&a, &in_europe, 1).contains("filter needs quorum mode"));
     text(&a, &["switch", "quorum"]);
-    let _d = places.join("d", &token(&a), &[]);
-    until(&a, |status| names(status).len() == 4 && is_at_rest(status));
+    let _d = cluster.join("d", &token(&a), &[]);
+    until(&a, |status| names(status).len() == 4 && is_settled(status));
 
     let nested = format!("{}true{}", "(".repeat(400), ")".repeat(400));
-    let mistakes = [
+    let invalid_rules = [
         ("filter", "node.labels.region ==", "column"),
         ("filter", "node.name", "not bool"),
         ("filter", "node.region == 'eu'", "only the fields name and labels"),
@@ -152,7 +152,7 @@ fn placement_rules_select_nodes_and_bad_input_names_the_fix() {
         ("prefer", "nodes.name == 'a'", "nodes"),
         ("spreadBy", "rack", "no node has that attribute"),
     ];
-    for (field, value, fix) in mistakes {
+    for (field, value, fix) in invalid_rules {
         let response = send(
             &a,
             "PUT",
@@ -223,10 +223,10 @@ fn placement_rules_select_nodes_and_bad_input_names_the_fix() {
 
 #[test]
 fn forced_recovery_takes_databases_from_other_survivors_and_names_the_lost_ones() {
-    let places = Places::new();
-    let [a, b, c] = places.three();
-    let [d, _e] = ["d", "e"].map(|name| places.join(name, &token(&a), &[]));
-    until(&a, |status| names(status).len() == 5 && is_at_rest(status));
+    let cluster = TestCluster::new();
+    let [a, b, c] = cluster.three();
+    let [d, _e] = ["d", "e"].map(|name| cluster.join(name, &token(&a), &[]));
+    until(&a, |status| names(status).len() == 5 && is_settled(status));
     text(&a, &["rebalance", "configure", "--approval", "manual"]);
     text(&a, &["switch", "quorum"]);
     for name in ["abc", "abd", "abe"] {
@@ -234,13 +234,13 @@ fn forced_recovery_takes_databases_from_other_survivors_and_names_the_lost_ones(
         text(&a, &["placement", "set", name, "--create", "--filter", &filter]);
         assert_eq!(a.put(&format!("/v1/{name}/things/1"), "1").status, 201);
     }
-    until(&d, is_at_rest);
+    until(&d, is_settled);
     for mut node in [a, b, c] {
         node.kill();
     }
     until(&d, |status| status["supervised"] == false);
     let recovery = ["promote", "d", "--force", "--old-leader-is-gone", "--alone"];
-    let output = at(&d, &recovery).output().unwrap();
+    let output = command_at(&d, &recovery).output().unwrap();
     let notes = String::from_utf8_lossy(&output.stderr);
     let lost = notes.lines().find(|line| line.contains("not recovered yet"));
     assert!(
@@ -254,14 +254,14 @@ fn forced_recovery_takes_databases_from_other_survivors_and_names_the_lost_ones(
 
 #[test]
 fn a_held_back_cluster_refuses_rebalancing_until_it_is_released() {
-    let places = Places::new();
-    let mut a = places.found("a", &["--max-apply-version", "1"]);
-    assert_eq!(until(&a, is_at_rest)["applyVersion"], 1);
+    let cluster = TestCluster::new();
+    let mut a = cluster.start("a", &["--max-apply-version", "1"]);
+    assert_eq!(until(&a, is_settled)["applyVersion"], 1);
     assert_eq!(json(&a, &["rebalance", "show"])["state"], "Unavailable");
     let refusal = refused(&a, &["rebalance", "configure", "--bandwidth", "1Mi"], 1);
     assert!(refusal.contains("PLIANT_MAX_APPLY_VERSION"), "{refusal}");
     a.stop();
-    let a = places.found("a", &[]);
+    let a = cluster.start("a", &[]);
     until(&a, |status| status["applyVersion"] == 2);
     assert_eq!(
         json(&a, &["rebalance", "configure", "--bandwidth", "1Mi"])["bandwidth"],

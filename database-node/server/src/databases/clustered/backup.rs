@@ -1,0 +1,281 @@
+//! Backups of a cluster. The node checkpoints its own replicas and imports the other databases from their replicas. The result
+//! is the backup of a standalone storage.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::thread;
+use std::time::Instant;
+
+use pliantdb_cluster::{META, NodeId};
+use pliantdb_core::protocol::BackupSummary;
+use pliantdb_core::{DatabaseName, Error, GroupId};
+use pliantdb_storage::backup::{BackupError, BackupReport, NodeBackup};
+use pliantdb_storage::group::Chunk;
+use pliantdb_storage::node::{ImportError, Inventory};
+use pliantdb_storage::{DatabaseEntry, StorageError};
+use tokio::task::spawn_blocking;
+
+use super::retry::{MAX_BACKOFF, RETRY_TIMEOUT};
+use super::rpc::{PeerRequest, PeerResponse};
+use super::rpc_handler::UNKNOWN_REQUEST;
+use super::{Catalog, Clustered};
+use crate::backup_place;
+
+impl Clustered {
+    /// Backs up the accounts and all databases, with every write that was acknowledged before this call.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if a group has no leader or no replica can send a database; [`Error::Storage`].
+    pub(crate) async fn back_up(self: &Arc<Self>, to: String) -> Result<BackupSummary, Error> {
+        self.catch_up_with_leader(&self.groups.get(META)).await?;
+        let inventory = inventory(self.catalog()?.as_ref())?;
+        let mut read_indexes = BTreeMap::new();
+        for (id, name, _) in &inventory.databases {
+            let group = self.groups.get(*id);
+            let is_local = || self.holds(*id) && group.database().is_some();
+            if !is_local() {
+                continue;
+            }
+            match self.catch_up_to_read_index(&group).await {
+                Ok(read_index) => drop(read_indexes.insert(*id, read_index.index)),
+                Err(error) if is_local() => return Err(not_caught_up(name, &error)),
+                // The replica has moved away, so the database is imported.
+                Err(_) => {}
+            }
+        }
+        let cluster = Arc::clone(self);
+        let report = spawn_blocking(move || cluster.write_backup(inventory, &read_indexes, &to));
+        Ok(backup_place::summary(&report.await.map_err(|_| Error::Closed)??))
+    }
+
+    /// Blocks until the backup is in its target. `read_indexes` has the log index that each usable local replica has reached.
+    fn write_backup(
+        self: &Arc<Self>,
+        mut inventory: Inventory,
+        read_indexes: &BTreeMap<GroupId, u64>,
+        to: &str,
+    ) -> Result<BackupReport, Error> {
+        let target = backup_place::open(to).map_err(backup_error)?;
+        let source = self.member().copy_source().ok_or(Error::Closed)?;
+        let mut importer = Importer {
+            cluster: self,
+            backup: NodeBackup::begin(&source).map_err(backup_error)?,
+            failed_nodes: BTreeSet::new(),
+        };
+        let mut deleted = BTreeSet::new();
+        for (group, name, entry) in &inventory.databases {
+            // The replica may have been removed or replaced since it caught up.
+            let indexes = importer.backup.position(*group)?.zip(read_indexes.get(group));
+            let is_fresh = indexes.is_some_and(|(position, read_index)| position.index >= *read_index);
+            if !is_fresh && importer.import(*group, name, *entry)? == Imported::Deleted {
+                deleted.insert(*group);
+            }
+        }
+        inventory.databases.retain(|(group, ..)| !deleted.contains(group));
+        importer.backup.finish(&inventory, &target).map_err(backup_error)
+    }
+}
+
+/// Imports databases from their replicas. Its methods block.
+struct Importer<'a> {
+    cluster: &'a Arc<Clustered>,
+    backup: NodeBackup<'a>,
+    /// These nodes are tried last, so that a node that is down does not delay every database.
+    failed_nodes: BTreeSet<NodeId>,
+}
+
+#[derive(PartialEq, Eq)]
+enum Imported {
+    Complete,
+    /// The database was deleted during the backup.
+    Deleted,
+}
+
+/// Why a transfer from one replica ended early.
+enum TransferError {
+    /// The source failed. Another replica may succeed.
+    Source(String),
+    /// This node failed, which ends the backup.
+    Local(Error),
+}
+
+impl Importer<'_> {
+    /// Tries each replica in turn. Every round looks the replicas up again, because the database may be moving.
+    fn import(
+        &mut self,
+        group: GroupId,
+        name: &DatabaseName,
+        entry: DatabaseEntry,
+    ) -> Result<Imported, Error> {
+        let mut reasons = BTreeMap::new();
+        let mut first_failure = None;
+        loop {
+            let catalog = self.cluster.catalog()?;
+            let Some(record) = catalog.meta.group(group) else {
+                return Ok(Imported::Deleted);
+            };
+            if first_failure.is_some_and(|at: Instant| at.elapsed() >= RETRY_TIMEOUT) {
+                return Err(no_source(name, &reasons));
+            }
+            let mut nodes: Vec<_> = record.replicas.keys().copied().collect();
+            // Followers come first, to keep the load off the leader.
+            nodes.sort_by_key(|node| (self.failed_nodes.contains(node), *node == record.leader));
+            for node in nodes {
+                let reason = match self.transfer(node, group, entry) {
+                    Ok(()) => return Ok(Imported::Complete),
+                    Err(TransferError::Local(error)) => return Err(error),
+                    Err(TransferError::Source(reason)) => reason,
+                };
+                let known = catalog.meta.nodes().get(&node);
+                let source = known.map_or_else(|| node.to_string(), |known| known.name.clone());
+                tracing::debug!(database = %name, source, reason, "Backup transfer failed");
+                reasons.insert(source, reason);
+                self.failed_nodes.insert(node);
+                first_failure.get_or_insert_with(Instant::now);
+            }
+            first_failure.get_or_insert_with(Instant::now);
+            thread::sleep(MAX_BACKOFF);
+        }
+    }
+
+    fn transfer(&mut self, node: NodeId, group: GroupId, entry: DatabaseEntry) -> Result<(), TransferError> {
+        let cluster = self.cluster;
+        let PeerResponse::BackupSnapshot(number) =
+            call(cluster, node, PeerRequest::OpenBackupSnapshot { group })?
+        else {
+            return Err(unexpected_response());
+        };
+        let imported = self.backup.import(group, entry, |after| {
+            let after = after.to_vec();
+            let PeerResponse::BackupChunk(chunk) =
+                call(cluster, node, PeerRequest::ReadBackupChunk { number, after })?
+            else {
+                return Err(unexpected_response());
+            };
+            // The copy must not take the disk space that the node's own writes need.
+            let space = cluster.member().check_disk_space(chunk.bytes.len());
+            space.map_err(|error| TransferError::Local(no_space(&error)))?;
+            Ok(Chunk {
+                bytes: chunk.bytes,
+                next: chunk.next,
+            })
+        });
+        // If this request is lost, the snapshot expires.
+        let closing = Arc::clone(cluster);
+        let close = PeerRequest::CloseBackupSnapshot { number };
+        cluster
+            .runtime
+            .spawn(async move { send(&closing, node, close).await });
+        imported.map_err(|error| match error {
+            ImportError::Fetch(error) => error,
+            ImportError::Storage(error @ StorageError::InvalidChunk { .. }) => {
+                TransferError::Source(error.to_string())
+            }
+            ImportError::Storage(error) => TransferError::Local(error.into()),
+        })
+    }
+}
+
+/// Sends a request to a node, which is this one if a replica arrived after the checkpoint.
+async fn send(cluster: &Arc<Clustered>, node: NodeId, request: PeerRequest) -> Result<PeerResponse, String> {
+    match node == cluster.node {
+        true => Ok(cluster.execute_peer_request(request).await),
+        false => cluster
+            .call(node, &request, None)
+            .await
+            .map_err(|error| error.to_string()),
+    }
+}
+
+/// Sends a request and blocks until its response arrives or the server stops.
+fn call(cluster: &Arc<Clustered>, node: NodeId, request: PeerRequest) -> Result<PeerResponse, TransferError> {
+    let sending = cluster.stop.run_until_cancelled(send(cluster, node, request));
+    let response = cluster.runtime.block_on(sending);
+    let response = response.ok_or(TransferError::Local(Error::Closed))?;
+    response.and_then(accepted).map_err(TransferError::Source)
+}
+
+/// Turns a refusal into its reason.
+fn accepted(response: PeerResponse) -> Result<PeerResponse, String> {
+    match response {
+        PeerResponse::Retryable(reason) if reason.starts_with(UNKNOWN_REQUEST) => {
+            Err("its version of pliant-node cannot send databases for a backup; upgrade it".to_owned())
+        }
+        PeerResponse::Retryable(reason) => Err(reason),
+        PeerResponse::Done(Err(error), _) => Err(error.to_string()),
+        response => Ok(response),
+    }
+}
+
+fn unexpected_response() -> TransferError {
+    TransferError::Source(Error::unexpected_response().to_string())
+}
+
+/// `reasons` has the last failure of each node, by name.
+fn no_source(database: &DatabaseName, reasons: &BTreeMap<String, String>) -> Error {
+    let reasons = reasons.iter().map(|(node, reason)| format!("{node}: {reason}"));
+    Error::Unavailable(format!(
+        "no backup was made, because no replica could send database \"{database}\" ({}). Retry when one of these nodes is \
+         available and the database has a leader",
+        reasons.collect::<Vec<_>>().join("; ")
+    ))
+}
+
+fn not_caught_up(database: &DatabaseName, error: &Error) -> Error {
+    Error::Unavailable(format!(
+        "no backup was made, because this node's replica of database \"{database}\" could not catch up with its leader \
+         ({error}). Retry when the database has a leader, or use another node"
+    ))
+}
+
+fn no_space(error: &StorageError) -> Error {
+    Error::Storage(format!(
+        "no backup was made, because this node cannot store a temporary copy of the databases that it does not hold. Use a \
+         node with more free space. Cause: {error}"
+    ))
+}
+
+fn backup_error(error: BackupError) -> Error {
+    match error {
+        BackupError::NotHere { .. } => Error::Unavailable(error.to_string()),
+        error => Error::Storage(error.to_string()),
+    }
+}
+
+fn inventory(catalog: &Catalog) -> Result<Inventory, Error> {
+    let databases = catalog.databases.iter().map(|(name, (group, _))| {
+        let shard = catalog
+            .meta
+            .group(*group)
+            .and_then(|record| record.shard.as_ref());
+        let shard = shard.ok_or_else(|| Error::UnknownDatabase(name.clone()))?;
+        Ok((*group, name.clone(), shard.entry))
+    });
+    Ok(Inventory {
+        databases: databases.collect::<Result<_, Error>>()?,
+        last_database: u32::try_from(catalog.meta.last_group()).unwrap_or(u32::MAX),
+        accounts: catalog.meta.accounts().clone(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peer_without_backup_requests_is_named_with_the_fix() {
+        // The response of d71e3fe to a request that it cannot decode.
+        let response =
+            "this version of pliant-node does not know what another asks: Serde Deserialization Error";
+        let reason = accepted(PeerResponse::Retryable(response.to_owned())).unwrap_err();
+        let reasons = BTreeMap::from([("db-2".to_owned(), reason)]);
+        let error = no_source(&"shop".parse().unwrap(), &reasons).to_string();
+        for part in [
+            "database \"shop\"",
+            "db-2: its version of pliant-node",
+            "upgrade it",
+        ] {
+            assert!(error.contains(part), "{error}");
+        }
+    }
+}

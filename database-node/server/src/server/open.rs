@@ -1,0 +1,249 @@
+//! Opens the databases according to the settings.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use pliantdb_cluster_transport::socket;
+use pliantdb_storage::memory::MemoryPlan;
+use pliantdb_storage::{Options, Storage, StorageError};
+use quinn::Endpoint;
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{Builder, StartError};
+use crate::access::{Access, AccessFiles, Sessions};
+use crate::app::{App, Capacity};
+use crate::certificate::Certificate;
+use crate::cluster::{self, ClientEndpoints, Dependencies, MemberOptions};
+use crate::config::{Clustering, Settings};
+use crate::databases::{Databases, Standalone};
+use crate::encryption;
+use crate::executor::Executor;
+use crate::file_limit;
+use crate::metrics::Metrics;
+use crate::quic;
+use crate::schemas::Schemas;
+use crate::startup_progress::StartupProgress;
+
+/// A background task that is aborted when its handle is dropped.
+pub(super) type BackgroundTask = AbortOnDropHandle<()>;
+
+pub(super) fn spawn_background(task: impl Future<Output = ()> + Send + 'static) -> BackgroundTask {
+    AbortOnDropHandle::new(tokio::spawn(task))
+}
+
+/// A server that has not touched its data directory yet.
+pub(super) struct Prepared {
+    pub(super) settings: Settings,
+    schemas: Arc<Schemas>,
+    options: Options,
+    member_options: MemberOptions,
+    capacity: Capacity,
+    transfer_on_shutdown: bool,
+    /// The configured certificate, if any.
+    certificate: Option<Certificate>,
+    pub(super) metrics: Arc<Metrics>,
+    sessions: Arc<Sessions>,
+    pub(super) access: Access,
+    pub(super) startup: Arc<StartupProgress>,
+    watchers: Vec<BackgroundTask>,
+}
+
+impl Prepared {
+    /// Reads the configured files before anything is modified, and starts watching them.
+    pub(super) fn new(builder: Builder) -> Result<Self, StartError> {
+        let Builder {
+            mut settings,
+            schemas,
+            options,
+            member_options,
+            dual_stack,
+            transfer_on_shutdown,
+        } = builder;
+        if dual_stack {
+            listen_dual_stack(&mut settings);
+        }
+        let capacity = Capacity {
+            memory: options
+                .memory_limit
+                .unwrap_or_else(pliantdb_storage::memory::limit),
+            connections: file_limit::reserve(settings.max_connections)?,
+        };
+        let schemas = Arc::new(schemas?);
+        let (metrics, sessions) = (Arc::new(Metrics::default()), Arc::<Sessions>::default());
+        let files = AccessFiles::open(&settings)?;
+        let access = Access::new(files, Arc::clone(&sessions), Arc::clone(&metrics));
+        Ok(Self {
+            certificate: settings.certificate.clone().map(Certificate::open).transpose()?,
+            watchers: vec![spawn_background(access.clone().watch())],
+            startup: Arc::default(),
+            settings,
+            schemas,
+            options,
+            member_options,
+            capacity,
+            transfer_on_shutdown,
+            metrics,
+            sessions,
+            access,
+        })
+    }
+
+    /// Opens the databases and the QUIC socket. `http` is the address to advertise to other nodes.
+    pub(super) async fn open(self, http: Option<SocketAddr>) -> Result<Opened, StartError> {
+        let Self {
+            settings,
+            schemas,
+            options,
+            member_options,
+            capacity,
+            transfer_on_shutdown,
+            certificate: configured,
+            metrics,
+            sessions,
+            access,
+            startup,
+            watchers,
+        } = self;
+        let (failure, failed) = oneshot::channel();
+        let stopping = CancellationToken::new();
+        let executor = Arc::new(Executor::new(Arc::clone(&metrics), stopping.clone()));
+        let backend = match settings.clustering.clone() {
+            None => Backend::Storage(open_storage(&settings, options, &metrics, failure).await?),
+            Some(clustering) => Backend::Member(clustering, options, failure),
+        };
+        let certificate = match configured {
+            Some(certificate) => certificate,
+            None => Certificate::self_signed(&settings.data)?,
+        };
+        let listen_failed = |reason| StartError::Listen {
+            setting: "quicListen",
+            address: settings.quic_listen,
+            reason,
+        };
+        let endpoint = quic::bind(settings.quic_listen, &certificate, &instance_name(&settings))
+            .map_err(listen_failed)?;
+        let address = endpoint.local_addr().map_err(listen_failed)?;
+        let databases = match backend {
+            Backend::Storage(storage) => {
+                schemas.define_all(&storage).map_err(StartError::Schemas)?;
+                metrics.watch_storage(&storage);
+                Databases::Standalone(Arc::new(Standalone::new(storage, Arc::clone(&schemas), executor)))
+            }
+            Backend::Member(clustering, options, failure) => {
+                let endpoints = ClientEndpoints {
+                    http: http.map(|address| (address, settings.certificate.is_some())),
+                    quic: address,
+                    // Only a self-signed certificate needs its fingerprint published. Clients verify others by name.
+                    fingerprint: match settings.certificate {
+                        None => Some(certificate.fingerprint()),
+                        Some(_) => None,
+                    },
+                };
+                let dependencies = Dependencies {
+                    options,
+                    member_options,
+                    schemas: Arc::clone(&schemas),
+                    executor,
+                    sessions,
+                    memory: MemoryPlan::for_limit(capacity.memory),
+                    failure,
+                    startup,
+                };
+                let clustered = cluster::open(&settings, &clustering, &endpoints, dependencies).await?;
+                metrics.watch_cluster(&clustered);
+                Databases::Clustered(clustered)
+            }
+        };
+        access.attach(databases.clone());
+        if access.is_open() {
+            settings.check_loopback()?;
+        }
+        let app = Arc::new(App::new(
+            databases, schemas, metrics, access, capacity, stopping, &settings,
+        ));
+        Ok(Opened {
+            app,
+            endpoint,
+            address,
+            certificate,
+            settings,
+            capacity,
+            transfer_on_shutdown,
+            failed,
+            watchers,
+        })
+    }
+}
+
+fn listen_dual_stack(settings: &mut Settings) {
+    let nodes = settings
+        .clustering
+        .as_mut()
+        .map(|clustering| &mut clustering.listen);
+    let listeners = [
+        &mut settings.listen,
+        &mut settings.quic_listen,
+        &mut settings.admin_listen,
+    ];
+    for address in listeners.into_iter().chain(nodes) {
+        *address = socket::dual_stack(*address);
+    }
+}
+
+/// Distinguishes this node from others that may share its certificate, and stays the same across restarts.
+fn instance_name(settings: &Settings) -> String {
+    match (&settings.clustering, &settings.certificate) {
+        (Some(clustering), _) => clustering.name.clone(),
+        (None, Some(_)) => rustix::system::uname().nodename().to_string_lossy().into_owned(),
+        // A self-signed certificate is unique, and a container's host name may change.
+        (None, None) => String::new(),
+    }
+}
+
+#[allow(clippy::large_enum_variant, reason = "there is only one instance")]
+enum Backend {
+    /// A standalone node.
+    Storage(Storage),
+    /// A cluster member, with the channel that reports its failure.
+    Member(Clustering, Options, oneshot::Sender<StorageError>),
+}
+
+/// The open databases and the QUIC socket.
+pub(super) struct Opened {
+    pub(super) app: Arc<App>,
+    pub(super) endpoint: Endpoint,
+    pub(super) address: SocketAddr,
+    pub(super) certificate: Certificate,
+    pub(super) settings: Settings,
+    pub(super) capacity: Capacity,
+    pub(super) transfer_on_shutdown: bool,
+    /// Resolves when the storage fails permanently.
+    pub(super) failed: oneshot::Receiver<StorageError>,
+    pub(super) watchers: Vec<BackgroundTask>,
+}
+
+async fn open_storage(
+    settings: &Settings,
+    options: Options,
+    metrics: &Arc<Metrics>,
+    failure: oneshot::Sender<StorageError>,
+) -> Result<Storage, StartError> {
+    let observed = Arc::clone(metrics);
+    let options = Options {
+        min_free_space: settings.min_free_space,
+        encryption: encryption::master_key(settings.master_key_file.as_deref())?,
+        observer: Some(Box::new(move |commit| observed.commit(commit))),
+        on_failure: Some(Box::new(move |error| {
+            // Fails only if the server is gone.
+            let _ = failure.send(error);
+        })),
+        ..options
+    };
+    let path = settings.data.clone();
+    match tokio::task::spawn_blocking(move || Storage::open_with(path, options)).await {
+        Ok(storage) => Ok(storage?),
+        Err(_) => Err(StorageError::Closed.into()),
+    }
+}
