@@ -1,4 +1,4 @@
-//! Many clients at once, while the schema changes and views are built.
+//! Concurrent clients during schema changes and view builds.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -10,12 +10,12 @@ use pliantdb_core::{
 
 use crate::schema::{Shop, User};
 use crate::views::later;
-use crate::{DatabaseOf, Door, shop};
+use crate::{Backend, DatabaseOf, shop};
 
 const CLIENTS: u32 = 4;
 
-/// The ids behind a key of a view of the users, whichever version it has.
-fn ids<D: Door>(door: &D, database: &DatabaseOf<D>, view: &str, key: Vec<u8>) -> Vec<DocumentId> {
+/// The IDs under a key of a view of the users, in whichever version of the view is current.
+fn ids<D: Backend>(backend: &D, database: &DatabaseOf<D>, view: &str, key: Vec<u8>) -> Vec<DocumentId> {
     let query = Query {
         collection: User::NAME.parse().unwrap(),
         view: view.parse().unwrap(),
@@ -30,7 +30,7 @@ fn ids<D: Door>(door: &D, database: &DatabaseOf<D>, view: &str, key: Vec<u8>) ->
         query,
         with_documents,
     };
-    let rows = door.wait(database.ask(Ok(request), |answer| match answer {
+    let rows = backend.wait(database.ask(Ok(request), |response| match response {
         Response::Rows(rows) => Ok(rows),
         other => panic!("{other:?}"),
     }));
@@ -38,98 +38,107 @@ fn ids<D: Door>(door: &D, database: &DatabaseOf<D>, view: &str, key: Vec<u8>) ->
     rows.unwrap().iter().map(|row| id(row.id)).collect()
 }
 
-/// Whoever has written finds it, in views of every kind, before, while and after their versions change; and nothing is lost.
-pub fn clients_go_on_while_views_are_rebuilt<D: Door>() {
-    let (door, database) = shop::<D>();
-    let (is_over, rounds) = (AtomicBool::new(false), AtomicU32::new(0));
+/// Clients read their own writes in every kind of view before, during and after version changes. No write is lost.
+pub fn clients_continue_while_views_are_rebuilt<D: Backend>() {
+    let (backend, database) = shop::<D>();
+    let (is_stopped, rounds) = (AtomicBool::new(false), AtomicU32::new(0));
     let work = |client: u32| {
         let users = database.collection::<User>();
         let mut stored: BTreeMap<DocumentId, User> = BTreeMap::new();
-        let mut counted = 0;
+        let mut increments = 0;
         for n in 0.. {
-            if is_over.load(Ordering::Relaxed) {
+            if is_stopped.load(Ordering::Relaxed) {
                 break;
             }
             let id: DocumentId = format!("{client}-{}", n % 20).parse().unwrap();
             let before = stored.get(&id).cloned();
-            // Nobody else has these.
+            // These keys are unique to this client.
             let number = n * CLIENTS + client;
             let user = User::new(&format!("{number}@x"), &format!("c{number}"), number);
             if n % 7 == 6 {
                 if stored.remove(&id).is_some() {
-                    door.wait(users.delete_by_id(&id)).unwrap();
+                    backend.wait(users.delete_by_id(&id)).unwrap();
                 }
             } else {
-                door.wait(users.overwrite(&id, user.clone())).unwrap();
+                backend.wait(users.overwrite(&id, user.clone())).unwrap();
                 stored.insert(id.clone(), user.clone());
             }
             let now = Vec::from_iter(stored.contains_key(&id).then(|| id.clone()));
             assert_eq!(
-                ids(&door, &database, "by-country", user.country.encoded()),
+                ids(&backend, &database, "by-country", user.country.encoded()),
                 now,
                 "lazy, {number}"
             );
             assert_eq!(
-                ids(&door, &database, "by-age", user.age.encoded()),
+                ids(&backend, &database, "by-age", user.age.encoded()),
                 now,
                 "eager or unique, {number}"
             );
             if let Some(before) = before {
-                assert_eq!(ids(&door, &database, "by-country", before.country.encoded()), []);
-                assert_eq!(ids(&door, &database, "by-age", before.age.encoded()), []);
+                assert_eq!(
+                    ids(&backend, &database, "by-country", before.country.encoded()),
+                    []
+                );
+                assert_eq!(ids(&backend, &database, "by-age", before.age.encoded()), []);
             }
-            door.wait(database.key_value("n").increment("writes", 1)).unwrap();
-            counted += 1;
+            backend
+                .wait(database.key_value("n").increment("writes", 1))
+                .unwrap();
+            increments += 1;
             rounds.fetch_add(1, Ordering::Relaxed);
         }
-        (stored, counted)
+        (stored, increments)
     };
     let more_rounds = || {
         let until = rounds.load(Ordering::Relaxed) + 40;
         while rounds.load(Ordering::Relaxed) < until {
-            assert!(!is_over.load(Ordering::Relaxed));
+            assert!(!is_stopped.load(Ordering::Relaxed));
             std::thread::sleep(std::time::Duration::from_millis(1));
         }
     };
     let done = std::thread::scope(|scope| {
         let working: Vec<_> = (0..CLIENTS)
             .map(|client| {
-                let (work, is_over) = (&work, &is_over);
+                let (work, is_stopped) = (&work, &is_stopped);
                 scope.spawn(move || {
-                    let over = Over(is_over);
+                    let stop_guard = StopOnDrop(is_stopped);
                     let done = work(client);
-                    std::mem::forget(over);
+                    std::mem::forget(stop_guard);
                     done
                 })
             })
             .collect();
-        let over = Over(&is_over);
+        let stop_guard = StopOnDrop(&is_stopped);
         for _ in 0..3 {
             more_rounds();
-            let later = door.wait(door.storage().database::<later::Shop>("shop")).unwrap();
-            door.wait(later.view::<later::ByAge>().limit(1).query()).unwrap();
+            let upgraded = backend
+                .wait(backend.storage().database::<later::Shop>("shop"))
+                .unwrap();
+            backend
+                .wait(upgraded.view::<later::ByAge>().limit(1).query())
+                .unwrap();
             more_rounds();
-            door.wait(door.storage().database::<Shop>("shop")).unwrap();
-            ids(&door, &database, "by-email", "nobody@x".to_owned().encoded());
+            backend.wait(backend.storage().database::<Shop>("shop")).unwrap();
+            ids(&backend, &database, "by-email", "nobody@x".to_owned().encoded());
         }
         more_rounds();
-        drop(over);
+        drop(stop_guard);
         working
             .into_iter()
             .map(|client| client.join().unwrap())
             .collect::<Vec<_>>()
     });
     let mut stored = BTreeMap::new();
-    let mut counted = 0;
-    for (of_client, count) in done {
-        stored.extend(of_client);
-        counted += count;
+    let mut increments = 0;
+    for (documents, count) in done {
+        stored.extend(documents);
+        increments += count;
     }
-    let writes = door.wait(database.key_value("n").get::<i64>("writes"));
-    assert_eq!(writes, Ok(Some(counted)), "no count is lost");
-    let found = door.wait(database.collection::<User>().list().all()).unwrap();
+    let writes = backend.wait(database.key_value("n").get::<i64>("writes"));
+    assert_eq!(writes, Ok(Some(increments)), "no increment is lost");
+    let found = backend.wait(database.collection::<User>().list().all()).unwrap();
     let found: BTreeMap<_, _> = found.into_iter().map(|user| (user.id, user.contents)).collect();
-    assert_eq!(found, stored, "no document is lost, and none came back");
+    assert_eq!(found, stored, "no document is lost, and no deleted one reappears");
     for (id, user) in &stored {
         for (view, key) in [
             ("by-country", user.country.encoded()),
@@ -137,7 +146,7 @@ pub fn clients_go_on_while_views_are_rebuilt<D: Door>() {
             ("by-email", user.email.encoded()),
         ] {
             assert_eq!(
-                ids(&door, &database, view, key),
+                ids(&backend, &database, view, key),
                 std::slice::from_ref(id),
                 "{view}"
             );
@@ -145,23 +154,23 @@ pub fn clients_go_on_while_views_are_rebuilt<D: Door>() {
     }
 }
 
-/// Those who want the same key while the view that has it is built: one gets it, and is told so.
-pub fn a_unique_view_is_built_under_contention<D: Door>() {
-    let (door, database) = shop::<D>();
+/// When clients compete for a key while its unique view is being built, exactly one succeeds.
+pub fn a_unique_view_is_built_under_contention<D: Backend>() {
+    let (backend, database) = shop::<D>();
     let users = database.collection::<User>();
     for age in 0..500 {
-        door.wait(users.insert(User::new("", "UK", age))).unwrap();
+        backend.wait(users.insert(User::new("", "UK", age))).unwrap();
     }
     let is_defined = AtomicBool::new(false);
     let contend = |client: u32| {
         let mut own = 1000 * (client + 1);
         while !is_defined.load(Ordering::Relaxed) {
-            door.wait(users.insert(User::new("", "UK", own))).unwrap();
+            backend.wait(users.insert(User::new("", "UK", own))).unwrap();
             own += 1;
         }
         let mut won = Vec::new();
         for age in 100_000..100_050 {
-            match door.wait(users.insert(User::new("", "UK", age))) {
+            match backend.wait(users.insert(User::new("", "UK", age))) {
                 Ok(user) => won.push((age, user.id)),
                 Err(Error::Rejected(Rejection::NotUnique { .. })) => {}
                 Err(error) => panic!("{error:?}"),
@@ -169,44 +178,48 @@ pub fn a_unique_view_is_built_under_contention<D: Door>() {
         }
         (own - 1000 * (client + 1), won)
     };
-    let (later, done) = std::thread::scope(|scope| {
+    let (upgraded, done) = std::thread::scope(|scope| {
         let clients: Vec<_> = (0..CLIENTS)
             .map(|client| {
                 let contend = &contend;
                 scope.spawn(move || contend(client))
             })
             .collect();
-        let later = door.wait(door.storage().database::<later::Shop>("shop"));
+        let upgraded = backend.wait(backend.storage().database::<later::Shop>("shop"));
         is_defined.store(true, Ordering::Relaxed);
         let done = clients.into_iter().map(|client| client.join().unwrap());
-        (later.unwrap(), done.collect::<Vec<_>>())
+        (upgraded.unwrap(), done.collect::<Vec<_>>())
     });
-    let rows = door.wait(later.view::<later::ByAge>().query()).unwrap();
+    let rows = backend.wait(upgraded.view::<later::ByAge>().query()).unwrap();
     let found: BTreeMap<_, _> = rows.iter().map(|row| (row.key, row.id.clone())).collect();
-    assert_eq!(found.len(), rows.len(), "no key is there twice");
+    assert_eq!(found.len(), rows.len(), "no key is duplicated");
     let own: u32 = done.iter().map(|(own, _)| own).sum();
     assert_eq!(rows.len() as u32, 500 + own + 50, "no write is lost");
-    assert_eq!(door.wait(users.list().count()), Ok(rows.len() as u64));
+    assert_eq!(backend.wait(users.list().count()), Ok(rows.len() as u64));
     let mut won: Vec<_> = done.into_iter().flat_map(|(_, won)| won).collect();
     won.sort();
     let of_contended = found.into_iter().filter(|(age, _)| *age >= 100_000);
-    assert_eq!(won, of_contended.collect::<Vec<_>>(), "who was told so has it");
     assert_eq!(
-        door.wait(later.view::<later::ByCountry>().reduce()),
+        won,
+        of_contended.collect::<Vec<_>>(),
+        "each key belongs to the client whose insert succeeded"
+    );
+    assert_eq!(
+        backend.wait(upgraded.view::<later::ByCountry>().reduce()),
         Ok(rows.len() as u64)
     );
-    let twice = door.wait(users.insert(User::new("", "UK", 7))).unwrap_err();
+    let twice = backend.wait(users.insert(User::new("", "UK", 7))).unwrap_err();
     assert!(
         matches!(twice, Error::Rejected(Rejection::NotUnique { .. })),
         "{twice:?}"
     );
 }
 
-/// Tells threads to end when it is dropped: also when a test fails, whose scope would else wait for them for ever.
+/// Sets a stop flag when dropped, so that a failing test does not wait forever for its scoped threads.
 #[derive(Debug)]
-pub struct Over<'a>(pub &'a AtomicBool);
+pub struct StopOnDrop<'a>(pub &'a AtomicBool);
 
-impl Drop for Over<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }

@@ -1,4 +1,4 @@
-//! The feed of changes.
+//! The change feed.
 
 use std::time::{Duration, Instant};
 
@@ -7,17 +7,17 @@ use pliantdb_core::{
 };
 
 use crate::schema::{Order, Shop, User};
-use crate::{DatabaseOf, Door, shop};
+use crate::{Backend, DatabaseOf, shop};
 
-/// How long the doors keep changes.
+/// How long the backends retain changes.
 pub const RETENTION: Duration = Duration::from_secs(20);
 
-fn read<D: Door>(
-    door: &D,
+fn read<D: Backend>(
+    backend: &D,
     database: &DatabaseOf<D>,
     from: FeedStart,
 ) -> (Vec<Vec<(String, ChangeKind)>>, FeedCursor) {
-    let page = door.wait(database.changes(from, 100, Duration::ZERO)).unwrap();
+    let page = backend.wait(database.changes(from, 100, Duration::ZERO)).unwrap();
     let changes = page.transactions.iter().map(|transaction| {
         let change = |change: &pliantdb_core::ChangedDocument| {
             (
@@ -30,13 +30,13 @@ fn read<D: Door>(
     (changes.collect(), page.next)
 }
 
-/// Inserted, updated, deleted; transactions whole.
-pub fn tells_every_change_in_order<D: Door>() {
-    let (door, database) = shop::<D>();
+/// The feed reports inserts, updates and deletes, grouped by transaction.
+pub fn reports_every_change_in_order<D: Backend>() {
+    let (backend, database) = shop::<D>();
     let users = database.collection::<User>();
     let (a, b): (DocumentId, DocumentId) = ("a".parse().unwrap(), "b".parse().unwrap());
-    let first = door.wait(users.insert_as(&a, User::new("", "UK", 1))).unwrap();
-    door.wait(users.overwrite(&a, User::new("", "UK", 2))).unwrap();
+    let first = backend.wait(users.insert_as(&a, User::new("", "UK", 1))).unwrap();
+    backend.wait(users.overwrite(&a, User::new("", "UK", 2))).unwrap();
     let order = Order {
         user: a.clone(),
         item: "tea".to_owned(),
@@ -45,11 +45,11 @@ pub fn tells_every_change_in_order<D: Door>() {
         .insert_as(&b, &order)
         .check_exists::<User>(&a)
         .delete_by_id::<User>(&a);
-    door.wait(transaction.apply(&database)).unwrap();
-    // What is rejected is no change.
-    door.wait(users.update(&first)).unwrap_err();
-    door.wait(database.key_value("n").set("k", &1)).unwrap();
-    let (changes, next) = read(&door, &database, FeedStart::Oldest);
+    backend.wait(transaction.apply(&database)).unwrap();
+    // A rejected write does not appear in the feed.
+    backend.wait(users.update(&first)).unwrap_err();
+    backend.wait(database.key_value("n").set("k", &1)).unwrap();
+    let (changes, next) = read(&backend, &database, FeedStart::Oldest);
     let change = |name: &str, kind| (name.to_owned(), kind);
     assert_eq!(
         changes,
@@ -62,25 +62,28 @@ pub fn tells_every_change_in_order<D: Door>() {
             ],
         ]
     );
-    let page = door
+    let page = backend
         .wait(database.changes(FeedStart::Oldest, 1, Duration::ZERO))
         .unwrap();
     assert_eq!(page.transactions[0].revision(), first.revision);
-    assert_eq!(read(&door, &database, FeedStart::After(next)).0.len(), 0);
+    assert_eq!(read(&backend, &database, FeedStart::After(next)).0.len(), 0);
 }
 
-/// Also in pages, after the storage was opened again, and from a text.
-pub fn goes_on_from_a_cursor<D: Door>() {
-    let mut door = D::open();
-    let mut database = door.wait(door.storage().create_database::<Shop>("shop")).unwrap();
+/// A cursor works across pages, after reopening the storage, and after a round trip through a string.
+pub fn resumes_from_a_cursor<D: Backend>() {
+    let mut backend = D::open();
+    let mut database = backend
+        .wait(backend.storage().create_database::<Shop>("shop"))
+        .unwrap();
     for n in 0..50 {
-        door.wait(database.collection::<User>().insert(User::new("", "UK", n)))
+        backend
+            .wait(database.collection::<User>().insert(User::new("", "UK", n)))
             .unwrap();
     }
     let mut cursor = FeedStart::Oldest;
     let mut seen = 0;
     loop {
-        let page = door.wait(database.changes(cursor, 7, Duration::ZERO)).unwrap();
+        let page = backend.wait(database.changes(cursor, 7, Duration::ZERO)).unwrap();
         if page.transactions.is_empty() {
             cursor = FeedStart::After(page.next);
             break;
@@ -90,66 +93,69 @@ pub fn goes_on_from_a_cursor<D: Door>() {
         cursor = FeedStart::After(text.parse().unwrap());
         if seen == 21 {
             drop(database);
-            door.reopen();
-            database = door.wait(door.storage().database::<Shop>("shop")).unwrap();
+            backend.reopen();
+            database = backend.wait(backend.storage().database::<Shop>("shop")).unwrap();
         }
     }
     assert_eq!(seen, 50);
-    let other = door
-        .wait(door.storage().create_database::<Shop>("other"))
+    let other = backend
+        .wait(backend.storage().create_database::<Shop>("other"))
         .unwrap();
-    let error = door.wait(other.changes(cursor, 7, Duration::ZERO)).unwrap_err();
+    let error = backend
+        .wait(other.changes(cursor, 7, Duration::ZERO))
+        .unwrap_err();
     assert!(error.to_string().contains("another database"), "{error}");
 }
 
-/// Waits for the next change, and not for ever.
-pub fn waits_for_more<D: Door>() {
-    let (door, database) = shop::<D>();
-    let now = door
+/// A read waits for the next change, up to its timeout.
+pub fn waits_for_more<D: Backend>() {
+    let (backend, database) = shop::<D>();
+    let now = backend
         .wait(database.changes(FeedStart::Now, 1, Duration::ZERO))
         .unwrap();
     assert!(now.transactions.is_empty());
     let start = Instant::now();
     let wait = Duration::from_millis(200);
-    let none = door
+    let none = backend
         .wait(database.changes(FeedStart::After(now.next), 1, wait))
         .unwrap();
     assert!(none.transactions.is_empty() && start.elapsed() >= wait);
     let writer = {
         let user = database.collection::<User>().insert(User::new("", "UK", 1));
-        door.wait(user).unwrap()
+        backend.wait(user).unwrap()
     };
-    let page = door
+    let page = backend
         .wait(database.changes(FeedStart::After(none.next), 1, Duration::MAX))
         .unwrap();
     assert_eq!(page.transactions[0].revision(), writer.revision);
 }
 
-/// What is no longer kept is an error, never a gap.
-pub fn expires_with_an_error<D: Door>() {
-    let (door, database) = shop::<D>();
-    let start = door
+/// Reading changes past their retention is an error, never a silent gap.
+pub fn expired_cursor_is_an_error<D: Backend>() {
+    let (backend, database) = shop::<D>();
+    let start = backend
         .wait(database.changes(FeedStart::Now, 1, Duration::ZERO))
         .unwrap()
         .next;
-    door.wait(database.collection::<User>().insert(User::new("", "UK", 1)))
+    backend
+        .wait(database.collection::<User>().insert(User::new("", "UK", 1)))
         .unwrap();
     let deadline = Instant::now() + RETENTION * 4;
     loop {
-        match door.wait(database.changes(FeedStart::After(start), 10, Duration::ZERO)) {
+        match backend.wait(database.changes(FeedStart::After(start), 10, Duration::ZERO)) {
             Ok(page) => assert_eq!(page.transactions.len(), 1),
             Err(error) => {
                 assert_eq!(error, Error::CursorExpired);
                 break;
             }
         }
-        assert!(Instant::now() < deadline, "the change is still there");
+        assert!(Instant::now() < deadline, "the change did not expire");
         std::thread::sleep(Duration::from_millis(100));
     }
-    // One can begin again, and a view that has not read them is right.
-    assert_eq!(read(&door, &database, FeedStart::Oldest).0.len(), 0);
+    // A reader can start over, and a lazy view that missed the trimmed changes is still correct.
+    assert_eq!(read(&backend, &database, FeedStart::Oldest).0.len(), 0);
     assert_eq!(
-        door.wait(database.view::<crate::schema::ByCountry>().reduce()),
+        backend.wait(database.view::<crate::schema::ByCountry>().reduce()),
         Ok(1)
     );
 }

@@ -1,8 +1,6 @@
-//! One suite of tests that every way to a PliantDB database must pass: blocking and asynchronous, embedded, and later
-//! over the network and against clusters. Whoever adds a way implements [`Door`] and calls [`conformance!`]; the tests
-//! themselves know nothing of it.
-//!
-//! Tests fail by panicking, as tests do.
+//! One test suite that every way of accessing a PliantDB database must pass: blocking and async, embedded, remote and
+//! clustered. To add a backend, implement [`Backend`] and call [`conformance!`]. The tests are generic over the
+//! backend, and fail by panicking.
 
 #![allow(
     clippy::unwrap_used,
@@ -29,130 +27,130 @@ use std::time::Duration;
 
 use pliantdb_core::{Connection, Error, StorageConnection, StorageOutput, TakeSnapshot};
 
-/// A way to a storage. Each test has a storage of its own, which ends when the door is dropped.
-pub trait Door: Sync {
-    /// What leads to the storage.
+/// A way to access a storage. Each test has its own storage, which closes when the backend is dropped.
+pub trait Backend: Sync {
+    /// The connection to the storage.
     type Storage: StorageConnection<Database: TakeSnapshot>;
 
-    /// How long a subscription that was dropped may still be counted.
-    const UNSUBSCRIBES_WITHIN: Duration = Duration::ZERO;
+    /// How long a dropped subscription may still be counted as a receiver.
+    const UNSUBSCRIBE_DELAY: Duration = Duration::ZERO;
 
-    /// A new, empty storage that answers [`schema::apis`] and keeps changes for [`feed::RETENTION`].
+    /// Creates an empty storage that serves [`schema::apis`] and retains changes for [`feed::RETENTION`].
     fn open() -> Self;
 
-    /// The storage.
+    /// The connection to the storage.
     fn storage(&self) -> &Self::Storage;
 
-    /// Closes the storage and opens it again, with everything in it.
+    /// Closes the storage and reopens it with its data.
     fn reopen(&mut self);
 
-    /// Waits for an answer.
+    /// Blocks until an operation completes.
     ///
     /// # Errors
-    /// The answer's.
-    fn wait<T: Send + 'static>(&self, answer: StorageOutput<Self::Storage, T>) -> Result<T, Error>;
+    /// The operation's error.
+    fn wait<T: Send + 'static>(&self, output: StorageOutput<Self::Storage, T>) -> Result<T, Error>;
 
-    /// Waits for an answer of a snapshot.
+    /// Blocks until an operation on a snapshot completes.
     ///
     /// # Errors
-    /// The answer's.
-    fn wait_at<T: Send + 'static>(
+    /// The operation's error.
+    fn wait_snapshot<T: Send + 'static>(
         &self,
-        answer: <SnapshotOf<Self> as Connection>::Output<T>,
+        output: <SnapshotOf<Self> as Connection>::Output<T>,
     ) -> Result<T, Error>;
 }
 
-/// A database behind a door.
-pub type DatabaseOf<D> = <<D as Door>::Storage as StorageConnection>::Database;
+/// A backend's database type.
+pub type DatabaseOf<D> = <<D as Backend>::Storage as StorageConnection>::Database;
 
-/// What reads a moment of a database behind a door.
+/// A backend's snapshot type.
 pub type SnapshotOf<D> = <DatabaseOf<D> as TakeSnapshot>::Snapshot;
 
-/// What a database behind a door gives.
+/// The output type of a backend's database operations.
 pub type Output<D, T> = <DatabaseOf<D> as Connection>::Output<T>;
 
-/// A door with a database that has the schema [`schema::Shop`].
-pub(crate) fn shop<D: Door>() -> (D, DatabaseOf<D>) {
-    let door = D::open();
-    let database = door
-        .wait(door.storage().create_database::<schema::Shop>("shop"))
+/// Opens a backend and creates a database with the schema [`schema::Shop`].
+pub(crate) fn shop<D: Backend>() -> (D, DatabaseOf<D>) {
+    let backend = D::open();
+    let database = backend
+        .wait(backend.storage().create_database::<schema::Shop>("shop"))
         .unwrap();
-    (door, database)
+    (backend, database)
 }
 
-/// Makes a test of every function of the suite, for a door; or of some of its modules, for one that cannot do the rest.
+/// Generates the tests of the whole suite for a backend, or only those of the listed modules.
 #[macro_export]
 macro_rules! conformance {
-    ($door:ty) => {
-        $crate::conformance!($door: databases, documents, transactions, views, key_values, messages, feed, snapshots,
-            concurrency, apis);
+    ($backend:ty) => {
+        $crate::conformance!($backend: databases, documents, transactions, views, key_values, messages, feed,
+            snapshots, concurrency, apis);
     };
-    ($door:ty: $($module:ident),+) => {
-        $($crate::tests_in!($door, $module);)+
+    ($backend:ty: $($module:ident),+) => {
+        $($crate::tests_in!($backend, $module);)+
     };
 }
 
-/// Makes a test of every function of a module.
+/// Generates all tests of one module.
 #[macro_export]
 #[doc(hidden)]
 macro_rules! tests_in {
-    ($door:ty, databases) => {
-        $crate::tests_of!($door, databases: creates_lists_and_deletes, keeps_schemas_apart, survives_reopening);
+    ($backend:ty, databases) => {
+        $crate::tests_of!($backend, databases: creates_lists_and_deletes, rejects_another_schema, survives_reopening);
     };
-    ($door:ty, documents) => {
-        $crate::tests_of!($door, documents:
-            writes_and_reads, refuses_what_was_changed_meanwhile, modifies_under_contention, lists_in_order,
-            takes_natural_ids, keeps_natural_ids, finds_by_name, refuses_other_types, refuses_hostile_ids,
+    ($backend:ty, documents) => {
+        $crate::tests_of!($backend, documents:
+            writes_and_reads, rejects_stale_revisions, modifies_under_contention, lists_in_order,
+            uses_natural_ids, rejects_natural_id_mismatches, finds_by_name, rejects_other_types, rejects_invalid_ids,
             holds_deep_and_large_documents);
     };
-    ($door:ty, transactions) => {
-        $crate::tests_of!($door, transactions:
+    ($backend:ty, transactions) => {
+        $crate::tests_of!($backend, transactions:
             are_all_or_nothing, check_without_changing, see_their_own_changes, move_a_unique_key);
     };
-    ($door:ty, views) => {
-        $crate::tests_of!($door, views:
+    ($backend:ty, views) => {
+        $crate::tests_of!($backend, views:
             lazy_views_follow_every_change, eager_views_follow_every_change, ranges_orders_and_pages,
-            several_keys_and_documents, the_same_key_twice, unique_views_refuse_a_second, reduces_and_groups,
+            several_keys_and_documents, allows_duplicate_keys, unique_views_reject_duplicates, reduces_and_groups,
             reduces_many_with_changes, deletes_matching_documents, a_new_version_is_built_while_the_old_one_serves,
-            a_failed_build_says_why, unknown_views_are_named, a_map_that_panics_is_an_error);
+            a_failed_build_reports_its_cause, unknown_view_is_an_error, a_map_that_panics_is_an_error);
     };
-    ($door:ty, key_values) => {
-        $crate::tests_of!($door, key_values:
-            sets_gets_and_deletes, conditions_decide, expires, counts_atomically, lists_in_order, lists_in_pages,
-            refuses_hostile_keys);
+    ($backend:ty, key_values) => {
+        $crate::tests_of!($backend, key_values:
+            sets_gets_and_deletes, sets_conditionally, expires, increments_atomically, lists_in_order, lists_in_pages,
+            rejects_invalid_keys);
     };
-    ($door:ty, messages) => {
-        $crate::tests_of!($door, messages:
-            reach_whom_they_concern, tell_of_what_was_dropped, end_with_the_database);
+    ($backend:ty, messages) => {
+        $crate::tests_of!($backend, messages:
+            reach_matching_subscribers, slow_subscriber_gets_lagged_error, subscriptions_close_with_the_database);
     };
-    ($door:ty, feed) => {
-        $crate::tests_of!($door, feed:
-            tells_every_change_in_order, goes_on_from_a_cursor, waits_for_more, expires_with_an_error);
+    ($backend:ty, feed) => {
+        $crate::tests_of!($backend, feed:
+            reports_every_change_in_order, resumes_from_a_cursor, waits_for_more, expired_cursor_is_an_error);
     };
-    ($door:ty, snapshots) => {
-        $crate::tests_of!($door, snapshots: show_one_moment, change_nothing, stay_whatever_happens);
+    ($backend:ty, snapshots) => {
+        $crate::tests_of!($backend, snapshots: show_one_point_in_time, are_read_only, survive_concurrent_changes);
     };
-    ($door:ty, concurrency) => {
-        $crate::tests_of!($door, concurrency:
-            clients_go_on_while_views_are_rebuilt, a_unique_view_is_built_under_contention);
+    ($backend:ty, concurrency) => {
+        $crate::tests_of!($backend, concurrency:
+            clients_continue_while_views_are_rebuilt, a_unique_view_is_built_under_contention);
     };
-    ($door:ty, apis) => {
-        $crate::tests_of!($door, apis: answer_and_refuse, use_their_database, unknown_apis_are_named);
+    ($backend:ty, apis) => {
+        $crate::tests_of!($backend, apis: return_response_or_error, use_their_database, unknown_api_is_an_error);
     };
 }
 
-/// Makes tests of the functions of a module.
+/// Generates a test for each listed function of a module.
 #[macro_export]
 #[doc(hidden)]
 macro_rules! tests_of {
-    ($door:ty, $module:ident: $($test:ident),+) => {
+    ($backend:ty, $module:ident: $($test:ident),+) => {
         mod $module {
-            #[allow(unused_imports, reason = "the door may be named by its path")]
+            #[allow(unused_imports, reason = "the backend may be named by its path")]
             use super::*;
             $(
                 #[test]
                 fn $test() {
-                    $crate::$module::$test::<$door>();
+                    $crate::$module::$test::<$backend>();
                 }
             )+
         }

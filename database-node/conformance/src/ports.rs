@@ -12,7 +12,7 @@ const LOCK_OFFSET: u16 = 10_000;
 /// A loopback address that is free for TCP and UDP and reserved until this process exits. No other test process gets it,
 /// even while its server is stopped.
 #[must_use]
-pub fn lasting_address() -> SocketAddr {
+pub fn reserved_address() -> SocketAddr {
     // Processes start at different ports, so a port is rarely reused while clients of an earlier test still call it.
     let first = std::process::id() as usize % PORTS.len() * 7_919 % PORTS.len();
     let mut candidates = PORTS.cycle().skip(first).take(PORTS.len());
@@ -37,7 +37,7 @@ mod tests {
 
     #[test]
     fn an_unbound_address_stays_reserved() {
-        let address = lasting_address();
+        let address = reserved_address();
         assert_eq!(reserve(address.port()), None);
         TcpListener::bind(address).unwrap();
     }

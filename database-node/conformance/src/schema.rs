@@ -1,4 +1,4 @@
-//! What the tests keep.
+//! The schema and custom APIs that the tests use.
 
 use pliantdb_core::{Api, Collection, Connection, DocumentId, Emit, Error, Map, Reduce, Schema, View};
 use pliantdb_storage::{Apis, Database};
@@ -9,20 +9,20 @@ use serde::{Deserialize, Serialize};
 #[schema(name = "shop", collections = [User, Order, Invoice, Page])]
 pub struct Shop;
 
-/// Who buys.
+/// A customer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Collection)]
 #[collection(name = "users", views = [ByCountry, ByAge, ByEmail, Words])]
 pub struct User {
-    /// Unique.
+    /// The email address, which is unique.
     pub email: String,
-    /// Where.
+    /// The country of residence.
     pub country: String,
-    /// In years.
+    /// The age in years.
     pub age: u32,
 }
 
 impl User {
-    /// Someone.
+    /// Creates a user.
     #[must_use]
     pub fn new(email: &str, country: &str, age: u32) -> Self {
         Self {
@@ -33,7 +33,7 @@ impl User {
     }
 }
 
-/// How many live where. Lazy.
+/// A lazy view that counts users by country.
 #[derive(View)]
 #[view(collection = User, name = "by-country", key = String, value = u64, reduce)]
 pub struct ByCountry;
@@ -50,7 +50,7 @@ impl Reduce for ByCountry {
     }
 }
 
-/// Ages, with their sum. Eager.
+/// An eager view of users by age, which sums the ages.
 #[derive(View)]
 #[view(collection = User, name = "by-age", key = u32, value = u64, policy = eager, reduce)]
 pub struct ByAge;
@@ -67,7 +67,7 @@ impl Reduce for ByAge {
     }
 }
 
-/// No two have the same. An empty one is none.
+/// A unique view of email addresses. Empty addresses are not indexed.
 #[derive(View)]
 #[view(collection = User, name = "by-email", key = String, policy = unique)]
 pub struct ByEmail;
@@ -80,7 +80,7 @@ impl Map for ByEmail {
     }
 }
 
-/// The words of a country's name, each as often as it is there. Lazy, and several of a document.
+/// A lazy view with one entry for each word of the country's name, including repeated words.
 #[derive(View)]
 #[view(collection = User, name = "words", key = String, value = u64, reduce)]
 pub struct Words;
@@ -99,23 +99,23 @@ impl Reduce for Words {
     }
 }
 
-/// What is bought.
+/// An order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Collection)]
 #[collection(name = "orders")]
 pub struct Order {
-    /// By whom.
+    /// The ID of the buyer.
     pub user: DocumentId,
-    /// What.
+    /// The ordered item.
     pub item: String,
 }
 
-/// A document with a number of its own.
+/// A document with a natural ID.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Collection)]
 #[collection(name = "invoices", id = u64, natural_id = number)]
 pub struct Invoice {
-    /// Its id.
+    /// The natural ID.
     pub number: u64,
-    /// How much.
+    /// The amount.
     pub total: i64,
 }
 
@@ -131,42 +131,42 @@ pub struct Page {
 
 /// A custom API.
 #[derive(Debug, Serialize, Deserialize, Api)]
-#[api(name = "greet", response = String, error = Unwelcome)]
+#[api(name = "greet", response = String, error = GreetError)]
 pub struct Greet {
-    /// Whom.
+    /// The name to greet.
     pub name: String,
 }
 
-/// Why someone is not greeted.
+/// The error of [`Greet`].
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Unwelcome {
-    /// No name.
+pub enum GreetError {
+    /// The name is empty.
     Nameless,
 }
 
-/// Greets.
+/// Handles [`Greet`].
 ///
 /// # Errors
-/// [`Unwelcome`].
-pub fn greet(_: &Database, request: Greet) -> Result<String, Unwelcome> {
+/// [`GreetError`] if the name is empty.
+pub fn greet(_: &Database, request: Greet) -> Result<String, GreetError> {
     match request.name.as_str() {
-        "" => Err(Unwelcome::Nameless),
+        "" => Err(GreetError::Nameless),
         name => Ok(format!("Hello {name}")),
     }
 }
 
-/// A custom API that reads and writes; `email` is unique.
+/// A custom API that reads and writes its database.
 #[derive(Debug, Serialize, Deserialize, Api)]
 #[api(name = "enrol", response = u64, error = String)]
 pub struct Enrol {
-    /// Of whom.
+    /// The new user's email address, which must be unique.
     pub email: String,
 }
 
-/// Keeps a [`User`], tells of them on the topic `users.new`, and counts how many there are.
+/// Inserts a [`User`], publishes the address on the topic `users.new`, and returns the number of users.
 ///
 /// # Errors
-/// What the database refuses.
+/// The database's error, as a string.
 pub fn enrol(database: &Database, request: Enrol) -> Result<u64, String> {
     let enrol = || {
         let user = database
@@ -184,14 +184,14 @@ pub fn apis() -> Apis {
     Apis::default().with(greet).with(enrol)
 }
 
-/// Takes schemas, for servers: they run the views.
+/// A server builder that accepts schemas. A server needs them to run their views.
 pub trait Register: Sized {
-    /// Takes one.
+    /// Registers a schema.
     #[must_use]
     fn schema<S: Schema>(self) -> Self;
 }
 
-/// Gives a server all schemas of the tests, in the order in which their versions came.
+/// Registers all schemas of the tests, older versions first.
 pub fn register<R: Register>(server: R) -> R {
     server
         .schema::<Shop>()

@@ -8,7 +8,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use pliantdb_conformance::{Door, feed, schema};
+use pliantdb_conformance::{Backend, feed, schema};
 use pliantdb_core::{Error, StorageOutput};
 use pliantdb_storage::encryption::MasterKey;
 use pliantdb_storage::{AsyncStorage, Options, Storage};
@@ -23,7 +23,7 @@ fn options() -> Options {
     }
 }
 
-/// A storage that blocks.
+/// The blocking storage.
 struct Blocking {
     storage: Option<Storage>,
     directory: TempDir,
@@ -35,7 +35,7 @@ impl Blocking {
     }
 }
 
-impl Door for Blocking {
+impl Backend for Blocking {
     type Storage = Storage;
 
     fn open() -> Self {
@@ -53,16 +53,16 @@ impl Door for Blocking {
         self.storage = Some(Self::storage_in(self.directory.path()));
     }
 
-    fn wait<T: Send + 'static>(&self, answer: StorageOutput<Storage, T>) -> Result<T, Error> {
-        answer
+    fn wait<T: Send + 'static>(&self, output: StorageOutput<Storage, T>) -> Result<T, Error> {
+        output
     }
 
-    fn wait_at<T: Send + 'static>(&self, answer: Result<T, Error>) -> Result<T, Error> {
-        answer
+    fn wait_snapshot<T: Send + 'static>(&self, output: Result<T, Error>) -> Result<T, Error> {
+        output
     }
 }
 
-/// A storage that blocks, with encrypted values.
+/// The blocking storage with encrypted values.
 struct Encrypted(Blocking);
 
 impl Encrypted {
@@ -80,13 +80,13 @@ impl Encrypted {
         Storage::open_with(path, options).unwrap()
     }
 
-    /// The data directory lies beside its key.
+    /// The data directory, next to the key file.
     fn path(directory: &TempDir) -> PathBuf {
         directory.path().join("data")
     }
 }
 
-impl Door for Encrypted {
+impl Backend for Encrypted {
     type Storage = Storage;
 
     fn open() -> Self {
@@ -104,23 +104,23 @@ impl Door for Encrypted {
         self.0.storage = Some(Self::storage_in(&Self::path(&self.0.directory)));
     }
 
-    fn wait<T: Send + 'static>(&self, answer: StorageOutput<Storage, T>) -> Result<T, Error> {
-        answer
+    fn wait<T: Send + 'static>(&self, output: StorageOutput<Storage, T>) -> Result<T, Error> {
+        output
     }
 
-    fn wait_at<T: Send + 'static>(&self, answer: Result<T, Error>) -> Result<T, Error> {
-        answer
+    fn wait_snapshot<T: Send + 'static>(&self, output: Result<T, Error>) -> Result<T, Error> {
+        output
     }
 }
 
-/// A storage that does not.
+/// The async storage.
 struct Asynchronous {
     storage: Option<AsyncStorage>,
     runtime: Runtime,
     directory: TempDir,
 }
 
-impl Door for Asynchronous {
+impl Backend for Asynchronous {
     type Storage = AsyncStorage;
 
     fn open() -> Self {
@@ -154,13 +154,13 @@ impl Door for Asynchronous {
         self.storage = Some(opened.unwrap());
     }
 
-    fn wait<T: Send + 'static>(&self, answer: StorageOutput<AsyncStorage, T>) -> Result<T, Error> {
-        // On a worker, where everything must be possible without blocking it.
-        self.runtime.block_on(self.runtime.spawn(answer)).unwrap()
+    fn wait<T: Send + 'static>(&self, output: StorageOutput<AsyncStorage, T>) -> Result<T, Error> {
+        // Run on a worker thread, where no operation may block.
+        self.runtime.block_on(self.runtime.spawn(output)).unwrap()
     }
 
-    fn wait_at<T: Send + 'static>(&self, answer: StorageOutput<AsyncStorage, T>) -> Result<T, Error> {
-        self.wait(answer)
+    fn wait_snapshot<T: Send + 'static>(&self, output: StorageOutput<AsyncStorage, T>) -> Result<T, Error> {
+        self.wait(output)
     }
 }
 

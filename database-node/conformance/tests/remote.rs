@@ -1,55 +1,55 @@
-//! The suite against a server: by QUIC, asynchronous and blocking, and by WebSocket.
+//! The suite against a server: over QUIC, async and blocking, and over WebSocket.
 
 #![allow(clippy::unwrap_used, reason = "these are tests")]
 
 mod serving;
 
 use pliantdb_client::{AsyncClient, Client, Options};
-use pliantdb_conformance::Door;
+use pliantdb_conformance::Backend;
 use pliantdb_core::{Error, StorageOutput};
-use serving::Serving;
+use serving::TestServer;
 
-/// A client that does not block.
+/// The async client.
 struct Asynchronous {
     client: AsyncClient,
-    address: fn(&Serving) -> String,
-    /// Last, so that it ends after its client.
-    serving: Serving,
+    address: fn(&TestServer) -> String,
+    /// Declared last, so that it is dropped after its client.
+    server: TestServer,
 }
 
 impl Asynchronous {
-    fn to(address: fn(&Serving) -> String) -> Self {
-        let serving = Serving::start();
+    fn to(address: fn(&TestServer) -> String) -> Self {
+        let server = TestServer::start();
         Self {
-            client: Self::client(&serving, address),
+            client: Self::client(&server, address),
             address,
-            serving,
+            server,
         }
     }
 
-    fn client(serving: &Serving, address: fn(&Serving) -> String) -> AsyncClient {
-        let address = address(serving);
+    fn client(server: &TestServer, address: fn(&TestServer) -> String) -> AsyncClient {
+        let address = address(server);
         let connecting = AsyncClient::connect(&address, Options::default());
-        serving.runtime().block_on(connecting).unwrap()
+        server.runtime().block_on(connecting).unwrap()
     }
 
-    fn wait<T: Send + 'static>(&self, answer: StorageOutput<AsyncClient, T>) -> Result<T, Error> {
-        // On a worker, where everything must be possible without blocking it.
-        let runtime = self.serving.runtime();
-        runtime.block_on(runtime.spawn(answer)).unwrap()
+    fn wait<T: Send + 'static>(&self, output: StorageOutput<AsyncClient, T>) -> Result<T, Error> {
+        // Run on a worker thread, where no operation may block.
+        let runtime = self.server.runtime();
+        runtime.block_on(runtime.spawn(output)).unwrap()
     }
 
     fn reopen(&mut self) {
-        self.serving.restart();
-        self.client = Self::client(&self.serving, self.address);
+        self.server.restart();
+        self.client = Self::client(&self.server, self.address);
     }
 }
 
-macro_rules! asynchronous_door {
-    ($door:ident, $address:expr) => {
-        struct $door(Asynchronous);
+macro_rules! async_backend {
+    ($backend:ident, $address:expr) => {
+        struct $backend(Asynchronous);
 
-        impl Door for $door {
+        impl Backend for $backend {
             type Storage = AsyncClient;
 
             fn open() -> Self {
@@ -64,33 +64,36 @@ macro_rules! asynchronous_door {
                 self.0.reopen();
             }
 
-            fn wait<T: Send + 'static>(&self, answer: StorageOutput<AsyncClient, T>) -> Result<T, Error> {
-                self.0.wait(answer)
+            fn wait<T: Send + 'static>(&self, output: StorageOutput<AsyncClient, T>) -> Result<T, Error> {
+                self.0.wait(output)
             }
 
-            fn wait_at<T: Send + 'static>(&self, answer: StorageOutput<AsyncClient, T>) -> Result<T, Error> {
-                self.0.wait(answer)
+            fn wait_snapshot<T: Send + 'static>(
+                &self,
+                output: StorageOutput<AsyncClient, T>,
+            ) -> Result<T, Error> {
+                self.0.wait(output)
             }
         }
     };
 }
 
-asynchronous_door!(Quic, Serving::quic);
-asynchronous_door!(WebSocket, Serving::websocket);
+async_backend!(Quic, TestServer::quic);
+async_backend!(WebSocket, TestServer::websocket);
 
-/// A client that blocks.
+/// The blocking client.
 struct Blocking {
     client: Client,
-    serving: Serving,
+    server: TestServer,
 }
 
-impl Door for Blocking {
+impl Backend for Blocking {
     type Storage = Client;
 
     fn open() -> Self {
-        let serving = Serving::start();
-        let client = Client::connect(&serving.quic(), Options::default()).unwrap();
-        Self { client, serving }
+        let server = TestServer::start();
+        let client = Client::connect(&server.quic(), Options::default()).unwrap();
+        Self { client, server }
     }
 
     fn storage(&self) -> &Client {
@@ -98,16 +101,16 @@ impl Door for Blocking {
     }
 
     fn reopen(&mut self) {
-        self.serving.restart();
-        self.client = Client::connect(&self.serving.quic(), Options::default()).unwrap();
+        self.server.restart();
+        self.client = Client::connect(&self.server.quic(), Options::default()).unwrap();
     }
 
-    fn wait<T: Send + 'static>(&self, answer: StorageOutput<Client, T>) -> Result<T, Error> {
-        answer
+    fn wait<T: Send + 'static>(&self, output: StorageOutput<Client, T>) -> Result<T, Error> {
+        output
     }
 
-    fn wait_at<T: Send + 'static>(&self, answer: Result<T, Error>) -> Result<T, Error> {
-        answer
+    fn wait_snapshot<T: Send + 'static>(&self, output: Result<T, Error>) -> Result<T, Error> {
+        output
     }
 }
 

@@ -1,22 +1,21 @@
-//! What tests of bytes share in all crates: fuzz targets, and those that compare with bytes that were recorded. See
-//! docs/testing.md. For tests only.
+//! Test helpers shared by all crates, for fuzz targets and golden-bytes tests. See docs/testing.md.
 
-/// How often a target runs under `cargo test`; `cargo bolero` does not count.
+/// Iterations per fuzz target under `cargo test`. `cargo bolero` ignores it.
 pub const RUNS: usize = 10_000;
 
-/// Which seed, what becomes of its bytes, and bytes that are no seed.
+/// A fuzz input: the index of a seed, mutations to apply to it, and arbitrary bytes.
 pub type Input = (u8, Vec<(u16, u8)>, Vec<u8>);
 
-/// The bytes of an input: those of a seed with some changed and some appended, or others altogether.
+/// Builds the bytes for an input: a mutated seed, possibly with the arbitrary bytes appended, or only those bytes.
 ///
-/// Bytes at random are refused by their first; what is nearly right goes deeper.
+/// Decoders reject random data at the first byte, so nearly valid input reaches more code.
 #[must_use]
-pub fn bytes((seed, changes, others): &Input, seeds: &[Vec<u8>]) -> Vec<u8> {
+pub fn bytes((seed, mutations, arbitrary): &Input, seeds: &[Vec<u8>]) -> Vec<u8> {
     let Some(seed) = seeds.get(usize::from(*seed) % (seeds.len() + 1)) else {
-        return others.clone();
+        return arbitrary.clone();
     };
     let mut bytes = seed.clone();
-    for (at, byte) in changes {
+    for (at, byte) in mutations {
         let at = usize::from(*at) % (bytes.len() + 1);
         match byte % 8 {
             0 => bytes.truncate(at),
@@ -24,13 +23,13 @@ pub fn bytes((seed, changes, others): &Input, seeds: &[Vec<u8>]) -> Vec<u8> {
             _ => bytes.iter_mut().skip(at).take(1).for_each(|found| *found = *byte),
         }
     }
-    if changes.len() % 2 == 1 {
-        bytes.extend(others);
+    if mutations.len() % 2 == 1 {
+        bytes.extend(arbitrary);
     }
     bytes
 }
 
-/// Encoded values as lines, with what is no ASCII character escaped: as bytes are recorded that must never change.
+/// Formats encoded values one per line, with non-ASCII bytes escaped, for golden files.
 #[must_use]
 pub fn lines(values: impl IntoIterator<Item = Vec<u8>>) -> String {
     let line = |value: Vec<u8>| format!("{}\n", value.escape_ascii());

@@ -1,4 +1,4 @@
-//! Sending requests.
+//! Sends HTTP requests.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,30 +19,30 @@ pub struct Client {
     authorization: Option<String>,
 }
 
-/// What came back, when it is no problem.
+/// A successful response.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct HttpResponse {
     pub(crate) status: u16,
     pub(crate) etag: Option<String>,
     pub(crate) body: String,
 }
 
-impl Answer {
+impl HttpResponse {
     pub(crate) fn json(&self) -> Value {
         serde_json::from_str(&self.body).unwrap()
     }
 }
 
 impl Client {
-    /// For the server at this address.
+    /// Creates a client for one server.
     #[must_use]
     pub fn new(address: SocketAddr) -> Self {
-        Self::of_many(vec![address])
+        Self::for_cluster(vec![address])
     }
 
-    /// For the nodes of a cluster at these addresses: each request goes to another.
+    /// Creates a client that spreads its requests over the nodes of a cluster.
     #[must_use]
-    pub fn of_many(addresses: Vec<SocketAddr>) -> Self {
+    pub fn for_cluster(addresses: Vec<SocketAddr>) -> Self {
         let config = ureq::Agent::config_builder().http_status_as_error(false);
         Self {
             agent: config.build().new_agent(),
@@ -52,7 +52,7 @@ impl Client {
         }
     }
 
-    /// With this header `Authorization`.
+    /// Sets the `Authorization` header.
     #[must_use]
     pub fn with_authorization(self, authorization: String) -> Self {
         Self {
@@ -65,7 +65,7 @@ impl Client {
         self.authorization.as_deref()
     }
 
-    /// Where the next request goes, in no order that a test could go by.
+    /// The address for the next request, in a pseudo-random order that tests cannot rely on.
     pub(crate) fn address(&self) -> SocketAddr {
         let step = self
             .sent
@@ -78,14 +78,14 @@ impl Client {
     /// Sends a request.
     ///
     /// # Errors
-    /// The error that a problem tells.
+    /// The error in the problem details, or a transport error.
     pub(crate) fn send(
         &self,
         method: &str,
         path: &str,
         headers: &[(&str, String)],
         body: Option<&str>,
-    ) -> Result<Answer, Error> {
+    ) -> Result<HttpResponse, Error> {
         let mut request = ureq::http::Request::builder()
             .method(method)
             .uri(format!("http://{}{path}", self.address()));
@@ -95,7 +95,7 @@ impl Client {
         if let Some(authorization) = &self.authorization {
             request = request.header("Authorization", authorization);
         }
-        // Or a body that is too large would still be on its way when the server has refused it and hung up.
+        // Otherwise an oversized body would still be in flight when the server rejects it and closes the connection.
         if body.is_some_and(|body| body.len() > 1 << 20) {
             request = request.header("Expect", "100-continue");
         }
@@ -109,7 +109,7 @@ impl Client {
             .with_config()
             .limit(256 << 20)
             .read_to_string();
-        let answer = Answer {
+        let parsed = HttpResponse {
             status: response.status().as_u16(),
             etag: response
                 .headers()
@@ -117,9 +117,9 @@ impl Client {
                 .map(|tag| tag.to_str().unwrap().to_owned()),
             body: body.map_err(|error| Error::Disconnected(error.to_string()))?,
         };
-        match answer.status {
-            200..400 => Ok(answer),
-            _ => Err(problems::error(&answer.json())),
+        match parsed.status {
+            200..400 => Ok(parsed),
+            _ => Err(problems::error(&parsed.json())),
         }
     }
 }

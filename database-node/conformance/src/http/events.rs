@@ -1,4 +1,4 @@
-//! Listening by server-sent events.
+//! Subscriptions over server-sent events.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -13,18 +13,18 @@ use serde_json::value::RawValue;
 
 use super::{Client, Database, problems};
 
-/// A subscription, read by a thread of its own.
-pub struct Listener {
+/// A subscription that is read by its own thread.
+pub struct Subscription {
     inbox: Arc<Inbox>,
     stream: TcpStream,
-    reading: Option<JoinHandle<()>>,
+    reader: Option<JoinHandle<()>>,
 }
 
-impl Listener {
+impl Subscription {
     /// Subscribes.
     ///
     /// # Errors
-    /// The error that a problem tells.
+    /// The error in the problem details.
     pub(crate) fn start(
         client: &Client,
         database: &DatabaseName,
@@ -49,8 +49,8 @@ impl Listener {
         let mut lines = BufReader::new(stream.try_clone().unwrap());
         let mut line = String::new();
         lines.read_line(&mut line).unwrap();
-        let is_heard = line.starts_with("HTTP/1.1 200");
-        // From here on it hears everything.
+        let is_subscribed = line.starts_with("HTTP/1.1 200");
+        // After a successful response, the subscription receives every message.
         let mut length = 0;
         while line.trim() != "" {
             line.clear();
@@ -59,42 +59,42 @@ impl Listener {
                 length = value.trim().parse().unwrap();
             }
         }
-        if !is_heard {
+        if !is_subscribed {
             let mut problem = vec![0; length];
             lines.read_exact(&mut problem).unwrap();
             return Err(problems::error(&serde_json::from_slice(&problem).unwrap()));
         }
         let inbox = Arc::new(Inbox::default());
         let receiving = Arc::clone(&inbox);
-        let reading = std::thread::spawn(move || {
+        let reader = std::thread::spawn(move || {
             for event in events(BufReader::new(Chunks::of(lines))) {
-                take(&receiving, &event);
+                deliver(&receiving, &event);
             }
             receiving.close();
         });
         Ok(Self {
             inbox,
             stream,
-            reading: Some(reading),
+            reader: Some(reader),
         })
     }
 }
 
-impl Drop for Listener {
+impl Drop for Subscription {
     fn drop(&mut self) {
-        // The server hears that, and hangs up.
+        // The server sees the shutdown and closes the connection.
         let _ = self.stream.shutdown(Shutdown::Write);
-        let _ = self.reading.take().map(JoinHandle::join);
+        let _ = self.reader.take().map(JoinHandle::join);
     }
 }
 
-impl Subscriber<Database> for Listener {
+impl Subscriber<Database> for Subscription {
     fn receive(&self) -> Result<Message, Error> {
         self.inbox.receive()
     }
 
     fn try_receive(&self) -> Result<Option<Message>, Error> {
-        // What was published has been answered, and may still be on its way.
+        // A message may still be in flight after its publish has been acknowledged.
         std::thread::sleep(Duration::from_millis(50));
         self.inbox.try_receive()
     }
@@ -111,7 +111,7 @@ struct Lagged {
     dropped: u64,
 }
 
-fn take(inbox: &Inbox, (name, data): &(String, String)) {
+fn deliver(inbox: &Inbox, (name, data): &(String, String)) {
     match name.as_str() {
         "message" => {
             let message: Payload = serde_json::from_str(data).unwrap();
@@ -125,7 +125,7 @@ fn take(inbox: &Inbox, (name, data): &(String, String)) {
     }
 }
 
-/// The names and data of events.
+/// Parses a stream into the name and data of each event.
 fn events(lines: impl BufRead) -> impl Iterator<Item = (String, String)> {
     let (mut name, mut data) = (String::new(), Vec::new());
     lines.lines().map_while(Result::ok).filter_map(move |line| {
@@ -141,7 +141,7 @@ fn events(lines: impl BufRead) -> impl Iterator<Item = (String, String)> {
     })
 }
 
-/// The bytes in chunks.
+/// Decodes the chunked transfer encoding.
 struct Chunks<R> {
     from: R,
     left: usize,
@@ -157,7 +157,7 @@ impl<R: BufRead> Read for Chunks<R> {
     fn read(&mut self, to: &mut [u8]) -> std::io::Result<usize> {
         if self.left == 0 {
             let mut line = String::new();
-            // The end of the chunk before, if there was one, is an empty line.
+            // Skip the empty line that ends the previous chunk.
             while line.trim().is_empty() {
                 line.clear();
                 if self.from.read_line(&mut line)? == 0 {
@@ -166,8 +166,8 @@ impl<R: BufRead> Read for Chunks<R> {
             }
             self.left = usize::from_str_radix(line.trim(), 16).unwrap();
         }
-        let most = to.len().min(self.left);
-        let read = self.from.read(&mut to[..most])?;
+        let max_length = to.len().min(self.left);
+        let read = self.from.read(&mut to[..max_length])?;
         self.left -= read;
         Ok(read)
     }

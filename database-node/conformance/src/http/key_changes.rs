@@ -1,4 +1,4 @@
-//! Changes of keys as requests.
+//! Translates key-value changes to HTTP requests.
 
 use pliantdb_core::{Error, Expiry, KeyAction, KeyCondition, KeyOutcome, KeyStatus};
 use serde::Deserialize;
@@ -16,7 +16,7 @@ impl Database {
             previous: Option<Box<RawValue>>,
         }
         let parameters = Parameters::default().with("return_previous", "true");
-        let (answer, set) = match action {
+        let (response, set) = match action {
             KeyAction::Set {
                 value,
                 expiry,
@@ -33,8 +33,8 @@ impl Database {
                     KeyCondition::Vacant => parameters.with("if_vacant", "true"),
                     KeyCondition::Equals(value) => parameters.with("if_equals", value.as_str()),
                 };
-                let answer = self.send("PUT", &parameters.to(path), Some(value.as_str()))?;
-                (answer, Some(value))
+                let response = self.send("PUT", &parameters.to(path), Some(value.as_str()))?;
+                (response, Some(value))
             }
             KeyAction::Delete { condition } => {
                 let parameters = match &condition {
@@ -44,28 +44,28 @@ impl Database {
                 (self.send("DELETE", &parameters.to(path), None)?, None)
             }
             KeyAction::Expire { expiry } => {
-                let asked = match expiry {
+                let request_body = match expiry {
                     Expiry::After(ttl) => json!({ "ttl": format!("{}ms", ttl.as_millis()) }),
                     Expiry::Never | Expiry::Keep => json!({}),
                 };
                 let path = format!("{path}/_expire");
-                (self.send("POST", &path, Some(&asked.to_string()))?, None)
+                (self.send("POST", &path, Some(&request_body.to_string()))?, None)
             }
             KeyAction::Increment { by } => {
                 #[derive(Deserialize)]
                 struct Incremented {
                     value: Box<RawValue>,
                 }
-                let asked = format!("{{\"by\":{}}}", by.to_json().as_str());
-                let answer = self.send("POST", &format!("{path}/_increment"), Some(&asked))?;
+                let request_body = format!("{{\"by\":{}}}", by.to_json().as_str());
+                let response = self.send("POST", &format!("{path}/_increment"), Some(&request_body))?;
                 return Ok(KeyOutcome {
                     status: KeyStatus::Updated,
                     previous: None,
-                    current: Some(body(&read::<Incremented>(&answer).value)),
+                    current: Some(body(&read::<Incremented>(&response).value)),
                 });
             }
         };
-        let changed: Changed = read(&answer);
+        let changed: Changed = read(&response);
         let previous = changed.previous.as_deref().map(body);
         let status = match changed.status.as_str() {
             "created" => KeyStatus::Created,

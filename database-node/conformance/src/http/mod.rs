@@ -1,15 +1,15 @@
-//! HTTP as a way to a server: requests as anybody could send them, for tests.
+//! A test client that implements the connection traits with plain HTTP requests.
 
-mod asks;
 mod client;
 mod events;
 mod key_changes;
+mod operations;
 mod problems;
 mod translation;
 mod view_queries;
 
 pub use client::Client;
-pub use events::Listener;
+pub use events::Subscription;
 
 use pliantdb_core::protocol::SchemaOffer;
 use pliantdb_core::{
@@ -52,8 +52,8 @@ impl StorageConnection for Client {
 }
 
 impl Client {
-    fn opened(&self, name: DatabaseName, answer: client::Answer) -> Result<Database, Error> {
-        let number = answer.json()["number"].as_u64();
+    fn opened(&self, name: DatabaseName, response: client::HttpResponse) -> Result<Database, Error> {
+        let number = response.json()["number"].as_u64();
         Ok(Database {
             client: self.clone(),
             name,
@@ -79,7 +79,7 @@ fn describe(offer: &SchemaOffer) -> serde_json::Value {
     json!({ "schema": offer.name, "views": views.collect::<Vec<_>>() })
 }
 
-/// A database behind HTTP.
+/// A database accessed over HTTP.
 #[derive(Clone)]
 pub struct Database {
     client: Client,
@@ -89,7 +89,7 @@ pub struct Database {
 
 impl Connection for Database {
     type Output<T: Send + 'static> = Result<T, Error>;
-    type Subscriber = Listener;
+    type Subscriber = Subscription;
 
     fn converse<T: Send + 'static>(
         &self,
@@ -99,8 +99,8 @@ impl Connection for Database {
         run_steps(first, next, |request| self.execute(request))
     }
 
-    fn subscribe_to(&self, patterns: Result<Vec<TopicPattern>, Error>) -> Result<Listener, Error> {
-        Listener::start(&self.client, &self.name, &patterns?)
+    fn subscribe_to(&self, patterns: Result<Vec<TopicPattern>, Error>) -> Result<Subscription, Error> {
+        Subscription::start(&self.client, &self.name, &patterns?)
     }
 }
 
@@ -109,7 +109,7 @@ impl TakeSnapshot for Database {
 
     fn snapshot(&self) -> Result<Self, Error> {
         Err(Error::invalid(
-            "snapshots belong to a connection, which HTTP does not have",
+            "snapshots are not supported over HTTP, because they are tied to a connection",
         ))
     }
 }

@@ -1,9 +1,9 @@
-//! Problems as the errors that they tell of.
+//! Converts HTTP problem details to errors.
 
 use pliantdb_core::{Error, Precondition, Rejection};
 use serde_json::Value;
 
-/// The error that a problem tells of. What must have held is not in it: the translation knows what it asked for.
+/// The error that a problem describes. Problems omit the precondition, so the caller restores it from its request.
 pub(crate) fn error(problem: &Value) -> Error {
     let text = |name: &str| problem[name].as_str().unwrap_or_default();
     let detail = text("detail").to_owned();

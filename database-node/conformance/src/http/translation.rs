@@ -1,4 +1,4 @@
-//! Requests as HTTP requests, and what comes back as responses.
+//! Translates database requests to HTTP, and HTTP responses back.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::client::Answer;
+use super::client::HttpResponse;
 use super::{Database, view_queries};
 
 fn segment(text: &str) -> String {
@@ -85,12 +85,12 @@ impl From<JsonPage> for Page {
     }
 }
 
-pub(crate) fn read<'j, T: Deserialize<'j>>(answer: &'j Answer) -> T {
-    serde_json::from_str(&answer.body).unwrap_or_else(|error| panic!("{error}: {}", answer.body))
+pub(crate) fn read<'j, T: Deserialize<'j>>(response: &'j HttpResponse) -> T {
+    serde_json::from_str(&response.body).unwrap_or_else(|error| panic!("{error}: {}", response.body))
 }
 
 impl Database {
-    pub(crate) fn send(&self, method: &str, path: &str, body: Option<&str>) -> Result<Answer, Error> {
+    pub(crate) fn send(&self, method: &str, path: &str, body: Option<&str>) -> Result<HttpResponse, Error> {
         self.send_with(method, path, Vec::new(), body)
     }
 
@@ -100,7 +100,7 @@ impl Database {
         path: &str,
         mut headers: Vec<(&str, String)>,
         body: Option<&str>,
-    ) -> Result<Answer, Error> {
+    ) -> Result<HttpResponse, Error> {
         if let Some(number) = self.number {
             headers.push(("Database-Number", number.to_string()));
         }
@@ -117,9 +117,9 @@ impl Database {
                 [id] => self.get(collection.as_str(), id),
                 ids => {
                     let path = self.path(&format!("{collection}/_get"));
-                    let answer = self.send("POST", &path, Some(&json!(ids).to_string()))?;
+                    let response = self.send("POST", &path, Some(&json!(ids).to_string()))?;
                     Ok(Response::Documents(
-                        Page::from(read::<JsonPage>(&answer)).documents,
+                        Page::from(read::<JsonPage>(&response)).documents,
                     ))
                 }
             },
@@ -130,8 +130,8 @@ impl Database {
                     .with_some("after", listing.after.as_ref().map(DocumentId::as_str))
                     .with("limit", &listing.limit.min(1000).to_string())
                     .order(listing.order);
-                let answer = self.send("GET", &parameters.to(&self.path(collection.as_str())), None)?;
-                Ok(Response::Page(read::<JsonPage>(&answer).into()))
+                let response = self.send("GET", &parameters.to(&self.path(collection.as_str())), None)?;
+                Ok(Response::Page(read::<JsonPage>(&response).into()))
             }
             Request::Count { collection, listing } => {
                 let parameters = Parameters::default()
@@ -139,13 +139,13 @@ impl Database {
                     .with_some("after", listing.after.as_ref().map(DocumentId::as_str))
                     .order(listing.order);
                 let path = self.path(&format!("{collection}/_count"));
-                let answer = self.send("GET", &parameters.to(&path), None)?;
-                Ok(Response::Count(answer.json()["count"].as_u64().unwrap()))
+                let response = self.send("GET", &parameters.to(&path), None)?;
+                Ok(Response::Count(response.json()["count"].as_u64().unwrap()))
             }
             Request::Transact(changes) => {
                 let wanted: Vec<_> = changes.iter().map(wanted).collect();
                 self.transact(changes)
-                    .map_err(|error| with_wanted(error, &wanted))
+                    .map_err(|error| with_precondition(error, &wanted))
             }
             Request::Query { query, .. } if query.limit == Some(0) => Ok(Response::Rows(Rows::default())),
             Request::Query {
@@ -161,8 +161,8 @@ impl Database {
                     .selected(&query)
                     .with("reduce", "true")
                     .to(&self.view(&query));
-                let answer = self.send("GET", &path, None)?;
-                let value = read::<Reduced>(&answer).value.get().as_bytes().to_vec();
+                let response = self.send("GET", &path, None)?;
+                let value = read::<Reduced>(&response).value.get().as_bytes().to_vec();
                 Ok(Response::Groups(vec![Group {
                     key: Vec::new(),
                     value,
@@ -175,21 +175,21 @@ impl Database {
                     KeySelection::All => parameters.with("all", "true"),
                     _ => parameters,
                 };
-                let answer = self.send("DELETE", &parameters.to(&self.view(&query)), None)?;
-                Ok(Response::Count(answer.json()["deleted"].as_u64().unwrap()))
+                let response = self.send("DELETE", &parameters.to(&self.view(&query)), None)?;
+                Ok(Response::Count(response.json()["deleted"].as_u64().unwrap()))
             }
             Request::ViewStatus { collection, view } => {
-                let answer = self.send(
+                let response = self.send(
                     "GET",
                     &self.path(&format!("{collection}/_views/{view}/_status")),
                     None,
                 )?;
-                Ok(Response::ViewStatus(view_queries::view_status(&answer.json())))
+                Ok(Response::ViewStatus(view_queries::view_status(&response.json())))
             }
             Request::GetKey { namespace, key } => {
                 let path = self.path(&format!("_kv/{namespace}/{}", segment(key.as_str())));
                 match self.send("GET", &path, None) {
-                    Ok(answer) => Ok(Response::Value(Some(Body::try_from(answer.body).unwrap()))),
+                    Ok(response) => Ok(Response::Value(Some(Body::try_from(response.body).unwrap()))),
                     Err(Error::Storage(problem)) if problem.contains("unknown-key") => {
                         Ok(Response::Value(None))
                     }
@@ -215,8 +215,8 @@ impl Database {
                     .with("max_bytes", &listing.max_bytes.min(4 << 20).to_string())
                     .order(listing.order);
                 let path = parameters.to(&self.path(&format!("_kv/{namespace}")));
-                let answer = self.send("GET", &path, None)?;
-                let found: Entries = read(&answer);
+                let response = self.send("GET", &path, None)?;
+                let found: Entries = read(&response);
                 let keys = found.keys.iter();
                 Ok(Response::Keys(KeyPage {
                     keys: keys
@@ -235,14 +235,14 @@ impl Database {
             }
             Request::Publish(message) => {
                 let path = self.path(&format!("_topics/{}", segment(message.topic.as_str())));
-                let answer = self.send("POST", &path, Some(message.payload.as_str()))?;
-                Ok(Response::Count(answer.json()["receivers"].as_u64().unwrap()))
+                let response = self.send("POST", &path, Some(message.payload.as_str()))?;
+                Ok(Response::Count(response.json()["receivers"].as_u64().unwrap()))
             }
             Request::Changes { from, limit, wait } => self.changes(from, limit, wait),
             Request::Call { api, body } => {
                 let path = format!("/api/{}/{api}", self.name);
                 match self.send("POST", &path, Some(body.as_str())) {
-                    Ok(answer) => Ok(Response::Called(Ok(Body::try_from(answer.body).unwrap()))),
+                    Ok(response) => Ok(Response::Called(Ok(Body::try_from(response.body).unwrap()))),
                     Err(Error::Storage(problem)) if problem.contains("api-refused") => {
                         let problem: Value = serde_json::from_str(&problem).unwrap();
                         Ok(Response::Called(Err(Body::of(&problem["error"]).unwrap())))
@@ -256,10 +256,10 @@ impl Database {
     fn get(&self, collection: &str, id: &DocumentId) -> Result<Response, Error> {
         let path = self.path(&format!("{collection}/{}", segment(id.as_str())));
         match self.send("GET", &path, None) {
-            Ok(answer) => Ok(Response::Documents(vec![Document {
+            Ok(response) => Ok(Response::Documents(vec![Document {
                 id: id.clone(),
-                revision: answer.etag.unwrap().trim_matches('"').parse().unwrap(),
-                body: Body::try_from(answer.body).unwrap(),
+                revision: response.etag.unwrap().trim_matches('"').parse().unwrap(),
+                body: Body::try_from(response.body).unwrap(),
             }])),
             Err(Error::Rejected(Rejection::UnknownDocument { .. })) => Ok(Response::Documents(Vec::new())),
             Err(error) => Err(error),
@@ -276,10 +276,10 @@ impl Database {
         {
             return Ok(Response::Transacted(vec![outcome]));
         }
-        let asked: Vec<_> = changes.iter().map(change_json).collect();
-        let asked = format!("[{}]", asked.join(","));
-        let answer = self.send("POST", &self.path("_transaction"), Some(&asked))?;
-        let outcomes = read::<Outcomes>(&answer).outcomes;
+        let request_body: Vec<_> = changes.iter().map(change_json).collect();
+        let request_body = format!("[{}]", request_body.join(","));
+        let response = self.send("POST", &self.path("_transaction"), Some(&request_body))?;
+        let outcomes = read::<Outcomes>(&response).outcomes;
         let outcome = |outcome: &Value| match outcome["outcome"].as_str().unwrap() {
             "deleted" => ChangeOutcome::Deleted,
             "checked" => ChangeOutcome::Checked,
@@ -288,11 +288,11 @@ impl Database {
         Ok(Response::Transacted(outcomes.iter().map(outcome).collect()))
     }
 
-    /// Makes a change that there is a route for.
+    /// Applies a single change if it has its own route.
     fn change(&self, change: &Change) -> Result<Option<ChangeOutcome>, Error> {
         let Change { collection, action } = change;
         let at = |id: &DocumentId| self.path(&format!("{collection}/{}", segment(id.as_str())));
-        let answer = match action {
+        let response = match action {
             ChangeAction::Insert { id: None, body } => {
                 self.send("POST", &self.path(collection.as_str()), Some(body.as_str()))?
             }
@@ -307,7 +307,7 @@ impl Database {
             }
             ChangeAction::Insert { .. } | ChangeAction::Check { .. } => return Ok(None),
         };
-        Ok(Some(written(&answer.json(), answer.status == 201)))
+        Ok(Some(written(&response.json(), response.status == 201)))
     }
 
     fn changes(&self, from: FeedStart, limit: usize, wait: Duration) -> Result<Response, Error> {
@@ -338,8 +338,8 @@ impl Database {
                 FeedStart::Now => parameters.with("from", "now"),
                 FeedStart::After(cursor) => parameters.with("after", &cursor.to_string()),
             };
-            let answer = self.send("GET", &parameters.to(&self.path("_changes")), None)?;
-            let page: JsonChanges = read(&answer);
+            let response = self.send("GET", &parameters.to(&self.path("_changes")), None)?;
+            let page: JsonChanges = read(&response);
             let next = page.next.parse().unwrap();
             if page.transactions.is_empty() && start.elapsed() < wait {
                 from = FeedStart::After(next);
@@ -375,7 +375,7 @@ fn written(json: &Value, created: bool) -> ChangeOutcome {
     }
 }
 
-/// What a precondition is as headers.
+/// The headers that express a precondition.
 fn condition(precondition: &Precondition) -> Vec<(&'static str, String)> {
     match precondition {
         Precondition::None => Vec::new(),
@@ -385,7 +385,7 @@ fn condition(precondition: &Precondition) -> Vec<(&'static str, String)> {
     }
 }
 
-/// A change as a part of a transaction.
+/// A change as an element of a transaction's JSON body.
 fn change_json(change: &Change) -> String {
     let collection = &change.collection;
     let at = |id: &DocumentId| format!("\"collection\":\"{collection}\",\"id\":{}", json!(id));
@@ -428,7 +428,7 @@ fn change_json(change: &Change) -> String {
     }
 }
 
-/// What a change wants to hold, and of which document.
+/// A change's document ID and precondition.
 fn wanted(change: &Change) -> (Option<DocumentId>, Precondition) {
     match &change.action {
         ChangeAction::Insert { id, .. } => (id.clone(), Precondition::Absent),
@@ -438,12 +438,12 @@ fn wanted(change: &Change) -> (Option<DocumentId>, Precondition) {
     }
 }
 
-/// The error with what was wanted, which problems do not repeat.
-fn with_wanted(error: Error, asked: &[(Option<DocumentId>, Precondition)]) -> Error {
+/// Restores the failed precondition, which problem details omit.
+fn with_precondition(error: Error, preconditions: &[(Option<DocumentId>, Precondition)]) -> Error {
     match error {
         Error::Rejected(Rejection::PreconditionFailed { id, current, .. }) => {
-            let meant = asked.iter().find(|(of, _)| of.as_ref() == Some(&id));
-            let wanted = meant.map_or(Precondition::None, |(_, wanted)| *wanted);
+            let matching = preconditions.iter().find(|(of, _)| of.as_ref() == Some(&id));
+            let wanted = matching.map_or(Precondition::None, |(_, wanted)| *wanted);
             Rejection::PreconditionFailed { id, wanted, current }.into()
         }
         error => error,

@@ -1,4 +1,4 @@
-//! Queries of views as requests.
+//! Translates view queries to HTTP requests.
 
 use pliantdb_core::{
     Document, Error, Freshness, Group, KeySelection, Query, Response, RowCursor, Rows, ViewStatus, key_json,
@@ -34,7 +34,7 @@ impl Database {
                 }
             },
             KeySelection::Range(start, end) => match key_json::write(start) {
-                // The beginning of texts.
+                // A start that is not a complete key is a string prefix.
                 None if !start.is_empty() => {
                     let prefix = key_json::write(&[start.as_slice(), &[0, 1]].concat()).unwrap();
                     parameters.with("prefix", &prefix)
@@ -76,8 +76,8 @@ impl Database {
             true => parameters.with("with_docs", "true"),
             false => parameters,
         };
-        let answer = self.send("GET", &parameters.to(&self.view(query)), None)?;
-        let found: JsonRows = read(&answer);
+        let response = self.send("GET", &parameters.to(&self.view(query)), None)?;
+        let found: JsonRows = read(&response);
         let mut rows = Rows::default();
         for row in found.rows {
             let key = key_json::read(row.key.get()).unwrap();
@@ -99,16 +99,19 @@ impl Database {
             groups: Vec<JsonGroup>,
         }
         let path = self.selected(query).with("group", "true").to(&self.view(query));
-        let answer = self.send("GET", &path, None)?;
-        let groups = read::<JsonGroups>(&answer).groups.into_iter().map(|group| Group {
-            key: key_json::read(group.key.get()).unwrap(),
-            value: group.value.get().as_bytes().to_vec(),
-        });
+        let response = self.send("GET", &path, None)?;
+        let groups = read::<JsonGroups>(&response)
+            .groups
+            .into_iter()
+            .map(|group| Group {
+                key: key_json::read(group.key.get()).unwrap(),
+                value: group.value.get().as_bytes().to_vec(),
+            });
         Ok(Response::Groups(groups.collect()))
     }
 }
 
-/// The end of a range: a key that is not in it, or the first bytes behind one that is.
+/// Adds the end of a range. `end` is either an excluded key or the first bytes after an included one.
 fn end_of(parameters: Parameters, end: &[u8]) -> Parameters {
     if let Some(end) = key_json::write(end) {
         return parameters.with("end", &end);
@@ -121,7 +124,7 @@ fn end_of(parameters: Parameters, end: &[u8]) -> Parameters {
     parameters.with("end", &last).with("end_inclusive", "true")
 }
 
-/// How a view is doing.
+/// Parses a view's status.
 pub(crate) fn view_status(json: &Value) -> ViewStatus {
     let number = |name: &str| json[name].as_u64().unwrap();
     match json["state"].as_str().unwrap() {

@@ -1,5 +1,5 @@
-//! The suite against clusters of three nodes, in one-leader mode and in quorum mode, by QUIC, by WebSocket and by HTTP. Each
-//! request goes to another node.
+//! The suite against three-node clusters in one-leader mode and in quorum mode, over QUIC, WebSocket and HTTP. Requests
+//! are spread over the nodes.
 
 #![allow(
     clippy::indexing_slicing,
@@ -8,55 +8,55 @@
     reason = "these are tests"
 )]
 
-mod failing_over;
+mod balancer;
+mod failover;
 mod nodes;
-mod scattered;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use balancer::Balancer;
 use nodes::{Kind, Nodes};
 use pliantdb_client::{AsyncClient, Options};
-use pliantdb_conformance::Door;
+use pliantdb_conformance::Backend;
 use pliantdb_conformance::http::Client;
 use pliantdb_core::{Error, StorageOutput};
-use scattered::Scattered;
 
-/// Clusters that no test uses at the moment. To make one takes longer than most tests.
-struct Unused(Mutex<Vec<Nodes>>);
+/// Idle clusters for reuse. Starting a cluster takes longer than most tests.
+struct Pool(Mutex<Vec<Nodes>>);
 
-impl Unused {
+impl Pool {
     const fn new() -> Self {
         Self(Mutex::new(Vec::new()))
     }
 
     fn take(&self, kind: Kind) -> Nodes {
-        let unused = self.0.lock().unwrap().pop();
-        unused.unwrap_or_else(|| Nodes::start(kind))
+        let idle = self.0.lock().unwrap().pop();
+        idle.unwrap_or_else(|| Nodes::start(kind))
     }
 }
 
-static ONE_LEADER: Unused = Unused::new();
-static QUORUM: Unused = Unused::new();
-/// How many tests use one.
-static USED: AtomicUsize = AtomicUsize::new(0);
+static ONE_LEADER: Pool = Pool::new();
+static QUORUM: Pool = Pool::new();
+/// The number of clusters in use.
+static IN_USE: AtomicUsize = AtomicUsize::new(0);
 
-/// A cluster for one test.
-struct Lease {
+/// A cluster borrowed by one test.
+struct PooledCluster {
     nodes: Option<Nodes>,
-    of: &'static Unused,
+    pool: &'static Pool,
 }
 
-impl Lease {
+impl PooledCluster {
     fn take(kind: Kind) -> Self {
-        USED.fetch_add(1, Ordering::SeqCst);
-        let of = match kind {
+        IN_USE.fetch_add(1, Ordering::SeqCst);
+        let pool = match kind {
             Kind::OneLeader => &ONE_LEADER,
             Kind::Quorum => &QUORUM,
         };
         Self {
-            nodes: Some(of.take(kind)),
-            of,
+            nodes: Some(pool.take(kind)),
+            pool,
         }
     }
 
@@ -69,35 +69,35 @@ impl Lease {
     }
 }
 
-impl Drop for Lease {
+impl Drop for PooledCluster {
     fn drop(&mut self) {
-        // After a failure nobody knows how it is.
+        // After a failure the cluster's state is unknown, so it is not reused.
         if let Some(nodes) = self.nodes.take()
             && !std::thread::panicking()
         {
             nodes.clear();
-            self.of.0.lock().unwrap().push(nodes);
+            self.pool.0.lock().unwrap().push(nodes);
         }
-        if USED.fetch_sub(1, Ordering::SeqCst) == 1 {
-            // This may be the end of the process, which the storage engine must not see while it works.
-            for unused in [&ONE_LEADER, &QUORUM] {
-                unused.0.lock().unwrap().clear();
+        if IN_USE.fetch_sub(1, Ordering::SeqCst) == 1 {
+            // The process may exit next, and the storage engine must be stopped before then.
+            for idle in [&ONE_LEADER, &QUORUM] {
+                idle.0.lock().unwrap().clear();
             }
         }
     }
 }
 
-/// Clients that stay connected.
+/// Clients with persistent connections.
 struct Remote {
-    clients: Scattered,
+    clients: Balancer,
     addresses: fn(&Nodes) -> Vec<String>,
-    /// Last, so that it ends after its clients.
-    lease: Lease,
+    /// Declared last, so that it is dropped after its clients.
+    lease: PooledCluster,
 }
 
 impl Remote {
     fn to(kind: Kind, addresses: fn(&Nodes) -> Vec<String>) -> Self {
-        let lease = Lease::take(kind);
+        let lease = PooledCluster::take(kind);
         Self {
             clients: Self::clients(lease.nodes(), addresses),
             addresses,
@@ -105,9 +105,9 @@ impl Remote {
         }
     }
 
-    fn clients(nodes: &Nodes, addresses: fn(&Nodes) -> Vec<String>) -> Scattered {
+    fn clients(nodes: &Nodes, addresses: fn(&Nodes) -> Vec<String>) -> Balancer {
         let connect = |address: String| {
-            // Each goes to its node only, which hands on what is not for it.
+            // Pin each client to its node, which forwards requests as needed.
             let options = Options {
                 finds_nodes: false,
                 ..Options::default()
@@ -115,7 +115,7 @@ impl Remote {
             let connecting = AsyncClient::connect(&address, options);
             nodes.client_runtime().block_on(connecting).unwrap()
         };
-        Scattered(Arc::new(addresses(nodes).into_iter().map(connect).collect()))
+        Balancer(Arc::new(addresses(nodes).into_iter().map(connect).collect()))
     }
 
     fn reopen(&mut self) {
@@ -125,25 +125,25 @@ impl Remote {
 
     fn wait<T: Send + 'static>(
         &self,
-        answer: impl Future<Output = Result<T, Error>> + Send + 'static,
+        output: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> Result<T, Error> {
         let runtime = self.lease.nodes().client_runtime();
-        runtime.block_on(runtime.spawn(answer)).unwrap()
+        runtime.block_on(runtime.spawn(output)).unwrap()
     }
 }
 
-macro_rules! remote_door {
-    ($door:ident, $kind:ident, $addresses:expr) => {
-        struct $door(Remote);
+macro_rules! remote_backend {
+    ($backend:ident, $kind:ident, $addresses:expr) => {
+        struct $backend(Remote);
 
-        impl Door for $door {
-            type Storage = Scattered;
+        impl Backend for $backend {
+            type Storage = Balancer;
 
             fn open() -> Self {
                 Self(Remote::to(Kind::$kind, $addresses))
             }
 
-            fn storage(&self) -> &Scattered {
+            fn storage(&self) -> &Balancer {
                 &self.0.clients
             }
 
@@ -151,38 +151,38 @@ macro_rules! remote_door {
                 self.0.reopen();
             }
 
-            fn wait<T: Send + 'static>(&self, answer: StorageOutput<Scattered, T>) -> Result<T, Error> {
-                self.0.wait(answer)
+            fn wait<T: Send + 'static>(&self, output: StorageOutput<Balancer, T>) -> Result<T, Error> {
+                self.0.wait(output)
             }
 
-            fn wait_at<T: Send + 'static>(
+            fn wait_snapshot<T: Send + 'static>(
                 &self,
-                answer: StorageOutput<pliantdb_client::AsyncClient, T>,
+                output: StorageOutput<pliantdb_client::AsyncClient, T>,
             ) -> Result<T, Error> {
-                self.0.wait(answer)
+                self.0.wait(output)
             }
         }
     };
 }
 
-macro_rules! door {
+macro_rules! backends {
     ($kind:ident) => {
-        remote_door!(Quic, $kind, Nodes::quic);
+        remote_backend!(Quic, $kind, Nodes::quic);
 
         struct Http {
             client: Client,
-            lease: Lease,
+            lease: PooledCluster,
         }
 
-        impl Door for Http {
+        impl Backend for Http {
             type Storage = Client;
 
-            // The server lets it go after the connection, when it can tell nobody any more.
-            const UNSUBSCRIBES_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
+            // The server drops a subscription only after the connection has closed, so the client cannot wait for that.
+            const UNSUBSCRIBE_DELAY: std::time::Duration = std::time::Duration::from_secs(2);
 
             fn open() -> Self {
-                let lease = Lease::take(Kind::$kind);
-                let client = Client::of_many(lease.nodes().http());
+                let lease = PooledCluster::take(Kind::$kind);
+                let client = Client::for_cluster(lease.nodes().http());
                 Self { client, lease }
             }
 
@@ -194,12 +194,12 @@ macro_rules! door {
                 self.lease.restart();
             }
 
-            fn wait<T: Send + 'static>(&self, answer: StorageOutput<Client, T>) -> Result<T, Error> {
-                answer
+            fn wait<T: Send + 'static>(&self, output: StorageOutput<Client, T>) -> Result<T, Error> {
+                output
             }
 
-            fn wait_at<T: Send + 'static>(&self, answer: Result<T, Error>) -> Result<T, Error> {
-                answer
+            fn wait_snapshot<T: Send + 'static>(&self, output: Result<T, Error>) -> Result<T, Error> {
+                output
             }
         }
 
@@ -209,7 +209,7 @@ macro_rules! door {
             pliantdb_conformance::conformance!(Quic);
         }
 
-        // Without snapshots, which HTTP does not have.
+        // HTTP does not support snapshots.
         mod http {
             use super::Http;
 
@@ -222,15 +222,15 @@ macro_rules! door {
 mod one_leader {
     use super::*;
 
-    door!(OneLeader);
+    backends!(OneLeader);
 }
 
 mod quorum {
     use super::*;
 
-    door!(Quorum);
-    // Once is enough: what is behind a door does not know by which a request has come.
-    remote_door!(WebSocket, Quorum, Nodes::websocket);
+    backends!(Quorum);
+    // One mode is enough: the cluster layer does not depend on the protocol.
+    remote_backend!(WebSocket, Quorum, Nodes::websocket);
 
     mod websocket {
         use super::WebSocket;

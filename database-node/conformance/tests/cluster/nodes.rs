@@ -1,4 +1,4 @@
-//! Three servers in this process, which are one cluster.
+//! A cluster of three in-process servers.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use pliantdb_cluster::Mode;
 use pliantdb_cluster::meta::MetaCommand;
 use pliantdb_cluster_member::{DatabaseStatus, Member, Status};
-use pliantdb_conformance::ports::lasting_address;
+use pliantdb_conformance::ports::reserved_address;
 use pliantdb_conformance::{feed, schema};
 use pliantdb_core::{Schema, StorageConnection};
 use pliantdb_server::config::{Inputs, Settings};
@@ -19,20 +19,20 @@ use tokio::runtime::{Builder as RuntimeBuilder, Runtime};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-/// How many there are.
+/// The number of nodes.
 pub const NODES: usize = 3;
 
-/// How long a cluster may take to be as it is to be.
-const SETTLING: Duration = Duration::from_secs(60);
+/// How long a cluster may take to settle.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Whether writes are acknowledged by one node or by most.
+/// Whether writes are acknowledged by one node or by a majority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     OneLeader,
     Quorum,
 }
 
-/// A node that runs.
+/// A running node.
 struct Running {
     stop: oneshot::Sender<()>,
     task: JoinHandle<()>,
@@ -47,21 +47,21 @@ struct Running {
 pub struct Nodes {
     directory: TempDir,
     runtime: Runtime,
-    /// Of its own, as in another process: what a client computes must not hold up heartbeats.
+    /// A separate runtime, so that client work cannot delay heartbeats.
     client_runtime: Runtime,
     running: Vec<Running>,
 }
 
-struct Registering(Builder);
+struct Registrar(Builder);
 
-impl schema::Register for Registering {
+impl schema::Register for Registrar {
     fn schema<S: Schema>(self) -> Self {
         Self(self.0.schema::<S>())
     }
 }
 
 impl Nodes {
-    /// A new cluster, of which the first founds it and the others join.
+    /// Starts a new cluster. The first node bootstraps it and the others join.
     pub fn start(kind: Kind) -> Self {
         let runtime = || {
             RuntimeBuilder::new_multi_thread()
@@ -93,10 +93,10 @@ impl Nodes {
         self.directory.path().join(format!("node-{number}"))
     }
 
-    fn run(&self, number: usize, again_at: Option<(Addresses, SocketAddr)>) -> Running {
-        let (http, quic, nodes_address) = match &again_at {
+    fn run(&self, number: usize, previous: Option<(Addresses, SocketAddr)>) -> Running {
+        let (http, quic, nodes_address) = match &previous {
             Some((addresses, nodes)) => (addresses.http, addresses.quic, *nodes),
-            None => (lasting_address(), lasting_address(), lasting_address()),
+            None => (reserved_address(), reserved_address(), reserved_address()),
         };
         let mut inputs = Inputs {
             data: Some(self.data(number)),
@@ -110,8 +110,8 @@ impl Nodes {
             node_name: Some(format!("node-{number}")),
             ..Inputs::default()
         };
-        if let (Some(first), None) = (self.running.first(), again_at) {
-            let token = first.member.create_join_token(SETTLING);
+        if let (Some(first), None) = (self.running.first(), previous) {
+            let token = first.member.create_join_token(SETTLE_TIMEOUT);
             let (token, _) = self.runtime.block_on(token).unwrap();
             let file = self.directory.path().join(format!("token-{number}"));
             std::fs::write(&file, token.reveal()).unwrap();
@@ -121,11 +121,11 @@ impl Nodes {
         let settings = Settings::load(inputs, None).unwrap();
         let builder = Server::builder(settings)
             .change_retention(feed::RETENTION)
-            // Many of these are in one process.
+            // Many servers share this process.
             .memory_limit(256 << 20)
             .api(schema::greet)
             .api(schema::enrol);
-        let Registering(builder) = schema::register(Registering(builder));
+        let Registrar(builder) = schema::register(Registrar(builder));
         let server = self.runtime.block_on(builder.start()).unwrap();
         let member = server.member().unwrap();
         let (stop, stopped) = oneshot::channel();
@@ -148,24 +148,21 @@ impl Nodes {
     fn wait_until_settled(&self, kind: Kind) {
         let member = Arc::clone(&self.running[0].member);
         self.runtime.block_on(async {
-            let until = Instant::now() + SETTLING;
+            let until = Instant::now() + SETTLE_TIMEOUT;
             loop {
                 let status = member.status().await;
                 if status.as_ref().is_ok_and(|status| is_settled(status, kind)) {
                     return;
                 }
-                assert!(
-                    Instant::now() < until,
-                    "the cluster is not as it is to be: {status:?}"
-                );
+                assert!(Instant::now() < until, "the cluster did not settle: {status:?}");
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         });
     }
 
-    /// Ends all nodes, and starts them again at the same addresses.
+    /// Stops all nodes and restarts them at the same addresses.
     pub fn restart(&mut self) {
-        let ended = self.end();
+        let ended = self.stop_all();
         self.running = Vec::new();
         for (number, at) in ended.into_iter().enumerate() {
             let running = self.run(number, Some(at));
@@ -173,7 +170,7 @@ impl Nodes {
         }
     }
 
-    fn end(&mut self) -> Vec<(Addresses, SocketAddr)> {
+    fn stop_all(&mut self) -> Vec<(Addresses, SocketAddr)> {
         let mut ended = Vec::new();
         for running in self.running.drain(..) {
             let _ = running.stop.send(());
@@ -183,14 +180,14 @@ impl Nodes {
         ended
     }
 
-    /// Ends one node. The cluster is for no other test then, and the later nodes have another number.
+    /// Stops one node. The later nodes are renumbered, and the cluster cannot be reused.
     pub fn stop(&mut self, number: usize) {
         let running = self.running.remove(number);
         let _ = running.stop.send(());
         self.runtime.block_on(running.task).unwrap();
     }
 
-    /// Makes it as a new one: without databases but an empty `default`.
+    /// Deletes all databases and recreates an empty `default`.
     pub fn clear(&self) {
         let databases = &self.running[0].databases;
         self.runtime.block_on(async {
@@ -201,12 +198,12 @@ impl Nodes {
         });
     }
 
-    /// The databases of one node, for the program that it is part of.
+    /// The in-process connection to a node's databases.
     pub fn local(&self, number: usize) -> &Local {
         &self.running[number].databases
     }
 
-    /// The addresses of the nodes for QUIC.
+    /// The nodes' QUIC addresses.
     pub fn quic(&self) -> Vec<String> {
         let address = |running: &Running| {
             let Running {
@@ -219,13 +216,13 @@ impl Nodes {
         self.running.iter().map(address).collect()
     }
 
-    /// Where they serve WebSocket.
+    /// The nodes' WebSocket addresses.
     pub fn websocket(&self) -> Vec<String> {
         let addresses = self.http().into_iter();
         addresses.map(|address| format!("ws://{address}")).collect()
     }
 
-    /// The addresses of the nodes for HTTP.
+    /// The nodes' HTTP addresses.
     pub fn http(&self) -> Vec<SocketAddr> {
         self.running
             .iter()
@@ -233,7 +230,7 @@ impl Nodes {
             .collect()
     }
 
-    /// Runs clients.
+    /// The runtime for clients.
     pub fn client_runtime(&self) -> &Runtime {
         &self.client_runtime
     }
@@ -241,25 +238,24 @@ impl Nodes {
 
 impl Drop for Nodes {
     fn drop(&mut self) {
-        self.end();
+        self.stop_all();
     }
 }
 
 fn is_settled(status: &Status, kind: Kind) -> bool {
-    let is_whole = |database: &DatabaseStatus| {
+    let is_replicated = |database: &DatabaseStatus| {
         database.is_settled && database.voters.len() + database.learners.len() == NODES
     };
     (status.mode == Mode::Quorum) == (kind == Kind::Quorum)
         && status.switch.is_none()
         && status.nodes.len() == NODES
         && !status.databases.is_empty()
-        && status.databases.iter().all(is_whole)
+        && status.databases.iter().all(is_replicated)
 }
 
-/// Some node, another each time.
-pub fn any() -> usize {
+/// Picks a node in a pseudo-random order that tests cannot rely on.
+pub fn pick_node() -> usize {
     static LAST: AtomicUsize = AtomicUsize::new(0);
-    // By a walk that visits the nodes in no order that a test could go by.
     let step = LAST.fetch_add(1, Ordering::Relaxed);
     (step.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 33) % NODES
 }

@@ -1,33 +1,32 @@
-//! The suite over HTTP: plain requests, as anybody could send them, to a server in this process.
+//! The suite over plain HTTP requests to an in-process server.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "these are tests")]
 
-#[allow(dead_code, reason = "other doors need the rest")]
+#[allow(dead_code, reason = "other backends use the rest")]
 #[path = "../serving/mod.rs"]
 mod serving;
 
-use pliantdb_conformance::Door;
+use pliantdb_conformance::Backend;
 use pliantdb_conformance::http::Client;
 use pliantdb_core::{Error, StorageOutput};
-use serving::Serving;
+use serving::TestServer;
 
-/// HTTP.
 struct Http {
     storage: Client,
-    serving: Serving,
+    server: TestServer,
 }
 
-impl Door for Http {
+impl Backend for Http {
     type Storage = Client;
 
-    // The server lets it go after the connection, when it can tell nobody any more.
-    const UNSUBSCRIBES_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
+    // The server drops a subscription only after the connection has closed, so the client cannot wait for that.
+    const UNSUBSCRIBE_DELAY: std::time::Duration = std::time::Duration::from_secs(2);
 
     fn open() -> Self {
-        let serving = Serving::start();
+        let server = TestServer::start();
         Self {
-            storage: Client::new(serving.http()),
-            serving,
+            storage: Client::new(server.http()),
+            server,
         }
     }
 
@@ -36,18 +35,18 @@ impl Door for Http {
     }
 
     fn reopen(&mut self) {
-        self.serving.restart();
+        self.server.restart();
     }
 
-    fn wait<T: Send + 'static>(&self, answer: StorageOutput<Client, T>) -> Result<T, Error> {
-        answer
+    fn wait<T: Send + 'static>(&self, output: StorageOutput<Client, T>) -> Result<T, Error> {
+        output
     }
 
-    fn wait_at<T: Send + 'static>(&self, answer: Result<T, Error>) -> Result<T, Error> {
-        answer
+    fn wait_snapshot<T: Send + 'static>(&self, output: Result<T, Error>) -> Result<T, Error> {
+        output
     }
 }
 
-// Without snapshots, which are kept for a connection, and HTTP has none that a client could hold on to.
+// Snapshots are omitted: they are tied to a connection, which an HTTP client cannot hold on to.
 pliantdb_conformance::conformance!(Http: databases, documents, transactions, views, key_values, messages, feed,
     concurrency, apis);

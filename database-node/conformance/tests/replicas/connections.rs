@@ -1,5 +1,5 @@
-//! Ways to the databases of a node, blocking and not. A client names a database and its number each time: the one that had
-//! the name before is another one.
+//! Blocking and async connections to a node's databases. Each request carries the database's name and number, so that
+//! it cannot reach a recreated database.
 
 use std::pin::Pin;
 
@@ -15,15 +15,15 @@ use crate::storage::Replicas;
 
 type Future<T> = Pin<Box<dyn std::future::Future<Output = Result<T, Error>> + Send>>;
 
-/// A database, as a client means it.
+/// A database identified by name and number.
 #[derive(Clone)]
-pub struct Named {
+pub struct Handle {
     replicas: Replicas,
     name: DatabaseName,
     number: u32,
 }
 
-impl Named {
+impl Handle {
     fn of(replicas: &Replicas, database: &Database) -> Self {
         Self {
             replicas: replicas.clone(),
@@ -42,15 +42,15 @@ impl Named {
 }
 
 impl StorageConnection for Replicas {
-    type Database = Named;
+    type Database = Handle;
 
-    fn create_database<S: Schema>(&self, name: &str) -> Result<Named, Error> {
-        self.create::<S>(name).map(|database| Named::of(self, &database))
+    fn create_database<S: Schema>(&self, name: &str) -> Result<Handle, Error> {
+        self.create::<S>(name).map(|database| Handle::of(self, &database))
     }
 
-    fn database<S: Schema>(&self, name: &str) -> Result<Named, Error> {
+    fn database<S: Schema>(&self, name: &str) -> Result<Handle, Error> {
         self.open_database::<S>(name)
-            .map(|database| Named::of(self, &database))
+            .map(|database| Handle::of(self, &database))
     }
 
     fn delete_database(&self, name: &str) -> Result<(), Error> {
@@ -62,9 +62,9 @@ impl StorageConnection for Replicas {
     }
 }
 
-impl Connection for Named {
+impl Connection for Handle {
     type Output<T: Send + 'static> = Result<T, Error>;
-    type Subscriber = Receiving<Subscription>;
+    type Subscriber = MessageReceiver<Subscription>;
 
     fn converse<T: Send + 'static>(
         &self,
@@ -77,12 +77,12 @@ impl Connection for Named {
     fn subscribe_to(
         &self,
         patterns: Result<Vec<TopicPattern>, Error>,
-    ) -> Result<Receiving<Subscription>, Error> {
-        self.find()?.subscribe_to(patterns).map(Receiving)
+    ) -> Result<MessageReceiver<Subscription>, Error> {
+        self.find()?.subscribe_to(patterns).map(MessageReceiver)
     }
 }
 
-impl TakeSnapshot for Named {
+impl TakeSnapshot for Handle {
     type Snapshot = DatabaseSnapshot;
 
     fn snapshot(&self) -> Result<DatabaseSnapshot, Error> {
@@ -91,9 +91,9 @@ impl TakeSnapshot for Named {
 }
 
 /// Receives the messages of a database.
-pub struct Receiving<S>(S);
+pub struct MessageReceiver<S>(S);
 
-impl Subscriber<Named> for Receiving<Subscription> {
+impl Subscriber<Handle> for MessageReceiver<Subscription> {
     fn receive(&self) -> Result<Message, Error> {
         self.0.receive()
     }
@@ -103,7 +103,7 @@ impl Subscriber<Named> for Receiving<Subscription> {
     }
 }
 
-/// [`Replicas`] for asynchronous programs.
+/// The async version of [`Replicas`].
 #[derive(Clone)]
 pub struct AsyncReplicas(pub Replicas);
 
@@ -118,16 +118,16 @@ impl AsyncReplicas {
 }
 
 impl StorageConnection for AsyncReplicas {
-    type Database = AsyncNamed;
+    type Database = AsyncHandle;
 
-    fn create_database<S: Schema>(&self, name: &str) -> Future<AsyncNamed> {
+    fn create_database<S: Schema>(&self, name: &str) -> Future<AsyncHandle> {
         let name = name.to_owned();
-        self.run(move |replicas| replicas.create_database::<S>(&name).map(AsyncNamed))
+        self.run(move |replicas| replicas.create_database::<S>(&name).map(AsyncHandle))
     }
 
-    fn database<S: Schema>(&self, name: &str) -> Future<AsyncNamed> {
+    fn database<S: Schema>(&self, name: &str) -> Future<AsyncHandle> {
         let name = name.to_owned();
-        self.run(move |replicas| replicas.database::<S>(&name).map(AsyncNamed))
+        self.run(move |replicas| replicas.database::<S>(&name).map(AsyncHandle))
     }
 
     fn delete_database(&self, name: &str) -> StorageOutput<Self, ()> {
@@ -140,28 +140,28 @@ impl StorageConnection for AsyncReplicas {
     }
 }
 
-/// [`Named`] for asynchronous programs.
+/// The async version of [`Handle`].
 #[derive(Clone)]
-pub struct AsyncNamed(Named);
+pub struct AsyncHandle(Handle);
 
-impl AsyncNamed {
+impl AsyncHandle {
     fn find(&self) -> Result<AsyncDatabase, Error> {
         self.0.find().map(AsyncDatabase::from)
     }
 }
 
-impl Connection for AsyncNamed {
+impl Connection for AsyncHandle {
     type Output<T: Send + 'static> = Future<T>;
-    type Subscriber = Receiving<AsyncSubscription>;
+    type Subscriber = MessageReceiver<AsyncSubscription>;
 
     fn converse<T: Send + 'static>(
         &self,
         first: Result<Request, Error>,
         next: impl FnMut(Result<Response, Error>) -> Step<T> + Send + 'static,
     ) -> Future<T> {
-        let named = self.clone();
+        let handle = self.clone();
         Box::pin(run_steps_async(first, next, move |request| {
-            let found = named.find();
+            let found = handle.find();
             async move { found?.execute(request).await }
         }))
     }
@@ -169,13 +169,13 @@ impl Connection for AsyncNamed {
     fn subscribe_to(
         &self,
         patterns: Result<Vec<TopicPattern>, Error>,
-    ) -> Future<Receiving<AsyncSubscription>> {
+    ) -> Future<MessageReceiver<AsyncSubscription>> {
         let found = self.find();
-        Box::pin(async move { found?.subscribe_to(patterns).await.map(Receiving) })
+        Box::pin(async move { found?.subscribe_to(patterns).await.map(MessageReceiver) })
     }
 }
 
-impl TakeSnapshot for AsyncNamed {
+impl TakeSnapshot for AsyncHandle {
     type Snapshot = AsyncDatabaseSnapshot;
 
     fn snapshot(&self) -> Future<AsyncDatabaseSnapshot> {
@@ -184,7 +184,7 @@ impl TakeSnapshot for AsyncNamed {
     }
 }
 
-impl Subscriber<AsyncNamed> for Receiving<AsyncSubscription> {
+impl Subscriber<AsyncHandle> for MessageReceiver<AsyncSubscription> {
     fn receive(&self) -> Future<Message> {
         self.0.receive()
     }

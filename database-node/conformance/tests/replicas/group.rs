@@ -1,4 +1,4 @@
-//! A group of one replica: what is proposed is applied in its order, by a thread.
+//! A single-replica group. One thread applies proposals in order.
 
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Mutex};
@@ -10,40 +10,40 @@ use pliantdb_storage::group::{GroupState, LogEntry};
 use pliantdb_storage::store::{EncryptedStore, RocksStore};
 use pliantdb_storage::{Apis, Database, Done, Proposer, StorageError};
 
-/// What the replicas of a node lie in.
+/// The store that holds a node's replicas.
 pub type StateStore = EncryptedStore<RocksStore>;
 
-/// How many operations can wait.
-const WAITING: usize = 16;
+/// The capacity of the proposal queue.
+const QUEUE_CAPACITY: usize = 16;
 
 type Proposal = (Operation, Done);
 
-/// The way to the replica, until it is removed.
+/// A handle to the replica, valid until it is stopped.
 pub struct Group {
     queue: Mutex<Option<SyncSender<Proposal>>>,
-    applying: Mutex<Option<JoinHandle<()>>>,
+    applier: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl Group {
-    /// The group of a replica, and its database.
-    pub fn of(state: GroupState<StateStore>, apis: &Arc<Apis>) -> (Arc<Self>, Database) {
-        let (queue, proposals) = sync_channel(WAITING);
+    /// Starts a group on a replica's state, and returns it with its database.
+    pub fn start(state: GroupState<StateStore>, apis: &Arc<Apis>) -> (Arc<Self>, Database) {
+        let (queue, proposals) = sync_channel(QUEUE_CAPACITY);
         let group = Arc::new(Self {
             queue: Mutex::new(Some(queue)),
-            applying: Mutex::default(),
+            applier: Mutex::default(),
         });
         let proposer = Arc::clone(&group) as Arc<dyn Proposer>;
         let database = state.database(proposer, Arc::clone(apis)).unwrap();
-        let applying = std::thread::spawn(move || apply_all(state, &proposals));
-        *group.applying.lock().unwrap() = Some(applying);
+        let applier = std::thread::spawn(move || apply_all(state, &proposals));
+        *group.applier.lock().unwrap() = Some(applier);
         (group, database)
     }
 
-    /// Ends the replica; everything that it has applied is in the store.
-    pub fn end(&self) {
+    /// Stops the replica. Everything that it has applied is then in the store.
+    pub fn stop(&self) {
         drop(self.queue.lock().unwrap().take());
-        if let Some(applying) = self.applying.lock().unwrap().take() {
-            applying.join().unwrap();
+        if let Some(applier) = self.applier.lock().unwrap().take() {
+            applier.join().unwrap();
         }
     }
 
@@ -67,7 +67,7 @@ impl Proposer for Group {
     }
 }
 
-/// Applies what comes, as long as something can come. The replica ends with it.
+/// Applies proposals until the queue closes.
 fn apply_all(mut state: GroupState<StateStore>, proposals: &Receiver<Proposal>) {
     let mut clock = Clock::after(state.position().timestamp);
     while let Ok((operation, done)) = proposals.recv() {
@@ -80,11 +80,11 @@ fn apply(
     clock: &mut Clock,
     operation: Operation,
 ) -> Result<Outcome, StorageError> {
-    let wall = u64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
+    let wall_ms = u64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
     let entry = LogEntry {
         index: state.position().index + 1,
         term: 1,
-        command: Some(Command::new(clock.next(wall), operation)),
+        command: Some(Command::new(clock.next(wall_ms), operation)),
         config: None,
     };
     Ok(state.apply(&[entry])?.remove(0).unwrap()?)

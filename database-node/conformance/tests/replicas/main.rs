@@ -1,4 +1,4 @@
-//! The suite on databases of consensus groups, as their replicas have them: blocking and asynchronous.
+//! The suite on the replica state of consensus groups, blocking and async.
 
 #![allow(clippy::unwrap_used, reason = "these are tests")]
 
@@ -7,7 +7,7 @@ mod group;
 mod storage;
 
 use connections::AsyncReplicas;
-use pliantdb_conformance::Door;
+use pliantdb_conformance::Backend;
 use pliantdb_core::{Error, StorageOutput};
 use storage::{Replicas, Running};
 use tempfile::TempDir;
@@ -36,10 +36,10 @@ impl Node {
     }
 }
 
-/// Replicas that block.
+/// Blocking access to the replicas.
 struct Blocking(Node);
 
-impl Door for Blocking {
+impl Backend for Blocking {
     type Storage = Replicas;
 
     fn open() -> Self {
@@ -54,23 +54,23 @@ impl Door for Blocking {
         self.0.restart();
     }
 
-    fn wait<T: Send + 'static>(&self, answer: StorageOutput<Replicas, T>) -> Result<T, Error> {
-        answer
+    fn wait<T: Send + 'static>(&self, output: StorageOutput<Replicas, T>) -> Result<T, Error> {
+        output
     }
 
-    fn wait_at<T: Send + 'static>(&self, answer: Result<T, Error>) -> Result<T, Error> {
-        answer
+    fn wait_snapshot<T: Send + 'static>(&self, output: Result<T, Error>) -> Result<T, Error> {
+        output
     }
 }
 
-/// Replicas that do not.
+/// Async access to the replicas.
 struct Asynchronous {
     storage: Option<AsyncReplicas>,
     node: Node,
     runtime: Runtime,
 }
 
-impl Door for Asynchronous {
+impl Backend for Asynchronous {
     type Storage = AsyncReplicas;
 
     fn open() -> Self {
@@ -95,13 +95,13 @@ impl Door for Asynchronous {
         self.storage = Some(AsyncReplicas(self.node.replicas().clone()));
     }
 
-    fn wait<T: Send + 'static>(&self, answer: StorageOutput<AsyncReplicas, T>) -> Result<T, Error> {
-        // On a worker, where everything must be possible without blocking it.
-        self.runtime.block_on(self.runtime.spawn(answer)).unwrap()
+    fn wait<T: Send + 'static>(&self, output: StorageOutput<AsyncReplicas, T>) -> Result<T, Error> {
+        // Run on a worker thread, where no operation may block.
+        self.runtime.block_on(self.runtime.spawn(output)).unwrap()
     }
 
-    fn wait_at<T: Send + 'static>(&self, answer: StorageOutput<AsyncReplicas, T>) -> Result<T, Error> {
-        self.wait(answer)
+    fn wait_snapshot<T: Send + 'static>(&self, output: StorageOutput<AsyncReplicas, T>) -> Result<T, Error> {
+        self.wait(output)
     }
 }
 

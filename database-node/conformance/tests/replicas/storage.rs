@@ -1,5 +1,5 @@
-//! Databases of groups side by side in one store, as a node has them. What belongs to all of them together, and what a node
-//! does by itself, is done here in the simplest way: which databases there are is what is in the store.
+//! Several groups in one store, as on a node. This is a minimal stand-in for the meta group and for background
+//! maintenance: the store's contents define which databases exist.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,8 +17,8 @@ use pliantdb_storage::{Apis, Database, DatabaseEntry, DatabaseId};
 
 use crate::group::{Group, StateStore};
 
-/// How often a node looks after its databases.
-const TENDING: Duration = Duration::from_millis(10);
+/// The interval of background maintenance.
+const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The databases of a node.
 #[derive(Clone)]
@@ -28,12 +28,12 @@ struct Shared {
     store: Arc<StateStore>,
     apis: Arc<Apis>,
     databases: Mutex<BTreeMap<DatabaseName, (Arc<Group>, Database)>>,
-    /// The highest number that a database has had.
+    /// The highest database number used so far.
     last_number: AtomicU32,
 }
 
 impl Replicas {
-    /// Opens what is in a directory; an empty one gets the database `default`.
+    /// Opens a directory. A new one gets the database `default`.
     fn open(path: &Path) -> Self {
         let plan = MemoryPlan::for_limit(64 << 20);
         let is_new = !path.exists();
@@ -48,7 +48,7 @@ impl Replicas {
             last_number: AtomicU32::new(0),
         }));
         for group in GroupState::list(opened.0.store.as_ref()).unwrap() {
-            opened.keep(GroupState::open(&opened.0.store, group).unwrap().unwrap());
+            opened.register(GroupState::open(&opened.0.store, group).unwrap().unwrap());
         }
         if is_new {
             opened.create::<()>("default").unwrap();
@@ -56,16 +56,16 @@ impl Replicas {
         opened
     }
 
-    fn keep(&self, state: GroupState<StateStore>) -> Database {
+    fn register(&self, state: GroupState<StateStore>) -> Database {
         let shard = state.shard().clone();
-        let (group, database) = Group::of(state, &self.0.apis);
+        let (group, database) = Group::start(state, &self.0.apis);
         self.0.last_number.fetch_max(database.number(), Ordering::Relaxed);
-        let kept = (group, database.clone());
-        self.0.databases.lock().unwrap().insert(shard.database, kept);
+        let entry = (group, database.clone());
+        self.0.databases.lock().unwrap().insert(shard.database, entry);
         database
     }
 
-    /// Creates a database: its group has the number that it has.
+    /// Creates a database whose group ID equals its number.
     pub fn create<S: Schema>(&self, name: &str) -> Result<Database, Error> {
         let database: DatabaseName = name.parse()?;
         if self.find(&database).is_ok() {
@@ -84,12 +84,12 @@ impl Replicas {
         };
         let group = GroupId::new(number.into());
         let state = GroupState::create(&self.0.store, group, shard, Position::default())?;
-        let database = self.keep(state);
+        let database = self.register(state);
         database.define_schema::<S>()?;
         Ok(database)
     }
 
-    /// A database, which is given a schema.
+    /// Opens a database and defines its schema.
     pub fn open_database<S: Schema>(&self, name: &str) -> Result<Database, Error> {
         let database = self.find(&name.parse()?)?;
         database.define_schema::<S>()?;
@@ -101,12 +101,12 @@ impl Replicas {
         let name: DatabaseName = name.parse()?;
         let removed = self.0.databases.lock().unwrap().remove(&name);
         let (group, database) = removed.ok_or(Error::UnknownDatabase(name))?;
-        group.end();
+        group.stop();
         GroupState::destroy(&self.0.store, GroupId::new(database.number().into()))?;
         Ok(())
     }
 
-    /// The database that has a name now.
+    /// The database that currently has this name.
     pub fn find(&self, name: &DatabaseName) -> Result<Database, Error> {
         let databases = self.0.databases.lock().unwrap();
         let found = databases.get(name).map(|(_, database)| database.clone());
@@ -118,43 +118,43 @@ impl Replicas {
         self.0.databases.lock().unwrap().keys().cloned().collect()
     }
 
-    /// Does what a node does by itself.
-    fn tend(&self, is_wanted: &dyn Fn() -> bool) {
+    /// Runs background maintenance on every database.
+    fn maintain(&self, should_continue: &dyn Fn() -> bool) {
         for name in self.names() {
             let Ok(database) = self.find(&name) else { continue };
-            // It may be deleted meanwhile.
-            let _ = database.run_maintenance(feed::RETENTION, is_wanted);
+            // The database may have been deleted concurrently.
+            let _ = database.run_maintenance(feed::RETENTION, should_continue);
             database.refresh();
         }
     }
 }
 
-/// A node that runs.
+/// A running node.
 pub struct Running {
     replicas: Option<Replicas>,
     is_stopped: Arc<AtomicBool>,
-    tending: Option<JoinHandle<()>>,
+    maintenance: Option<JoinHandle<()>>,
 }
 
 impl Running {
-    /// Starts it on a directory.
+    /// Starts a node on a directory.
     pub fn start(path: &Path) -> Self {
         let replicas = Replicas::open(path);
         let is_stopped = Arc::new(AtomicBool::new(false));
-        let tending = {
+        let maintenance = {
             let (replicas, is_stopped) = (replicas.clone(), Arc::clone(&is_stopped));
-            let is_wanted = move || !is_stopped.load(Ordering::Acquire);
+            let should_continue = move || !is_stopped.load(Ordering::Acquire);
             std::thread::spawn(move || {
-                while is_wanted() {
-                    replicas.tend(&is_wanted);
-                    std::thread::sleep(TENDING);
+                while should_continue() {
+                    replicas.maintain(&should_continue);
+                    std::thread::sleep(MAINTENANCE_INTERVAL);
                 }
             })
         };
         Self {
             replicas: Some(replicas),
             is_stopped,
-            tending: Some(tending),
+            maintenance: Some(maintenance),
         }
     }
 
@@ -167,11 +167,11 @@ impl Running {
 impl Drop for Running {
     fn drop(&mut self) {
         self.is_stopped.store(true, Ordering::Release);
-        let tended = self.tending.take().map(JoinHandle::join);
-        assert!(tended.is_none_or(|tended| tended.is_ok()) || std::thread::panicking());
+        let joined = self.maintenance.take().map(JoinHandle::join);
+        assert!(joined.is_none_or(|joined| joined.is_ok()) || std::thread::panicking());
         if let Some(replicas) = self.replicas.take() {
             for (group, _) in std::mem::take(&mut *replicas.0.databases.lock().unwrap()).into_values() {
-                group.end();
+                group.stop();
             }
             replicas.0.store.sync().unwrap();
         }

@@ -1,8 +1,8 @@
-//! A server in this process, for the doors that lead to one.
+//! An in-process server for the remote backends.
 
 use std::net::SocketAddr;
 
-use pliantdb_conformance::ports::lasting_address;
+use pliantdb_conformance::ports::reserved_address;
 use pliantdb_conformance::{feed, schema};
 use pliantdb_core::Schema;
 use pliantdb_server::config::{Inputs, Settings};
@@ -12,8 +12,8 @@ use tokio::runtime::{Builder as RuntimeBuilder, Runtime};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-/// A server with its data, which it finds again when it is restarted at the same addresses.
-pub struct Serving {
+/// A server that keeps its data and addresses across restarts.
+pub struct TestServer {
     directory: TempDir,
     runtime: Runtime,
     running: Option<Running>,
@@ -26,29 +26,29 @@ struct Running {
     fingerprint: String,
 }
 
-struct Registering(Builder);
+struct Registrar(Builder);
 
-impl schema::Register for Registering {
+impl schema::Register for Registrar {
     fn schema<S: Schema>(self) -> Self {
         Self(self.0.schema::<S>())
     }
 }
 
-impl Serving {
-    /// A new, empty one.
+impl TestServer {
+    /// Starts a new, empty server.
     pub fn start() -> Self {
         let runtime = RuntimeBuilder::new_multi_thread()
             .worker_threads(2)
             .enable_all()
             .build()
             .unwrap();
-        let mut serving = Self {
+        let mut test_server = Self {
             directory: tempfile::tempdir().unwrap(),
             runtime,
             running: None,
         };
-        serving.run(lasting_address(), lasting_address());
-        serving
+        test_server.run(reserved_address(), reserved_address());
+        test_server
     }
 
     fn run(&mut self, listen: SocketAddr, quic_listen: SocketAddr) {
@@ -67,7 +67,7 @@ impl Serving {
             .change_retention(feed::RETENTION)
             .api(schema::greet)
             .api(schema::enrol);
-        let Registering(builder) = schema::register(Registering(builder));
+        let Registrar(builder) = schema::register(Registrar(builder));
         let server = self.runtime.block_on(builder.start()).unwrap();
         let (stop, stopped) = oneshot::channel();
         let (addresses, fingerprint) = (server.addresses(), server.fingerprint());
@@ -85,13 +85,13 @@ impl Serving {
         });
     }
 
-    /// Ends the server and starts it again, at the same addresses and with everything in it.
+    /// Stops the server and restarts it with the same addresses and data.
     pub fn restart(&mut self) {
-        let Addresses { http, quic, .. } = self.end();
+        let Addresses { http, quic, .. } = self.shut_down();
         self.run(http, quic);
     }
 
-    fn end(&mut self) -> Addresses {
+    fn shut_down(&mut self) -> Addresses {
         let Running {
             stop,
             task,
@@ -103,7 +103,7 @@ impl Serving {
         addresses
     }
 
-    /// Its address for QUIC.
+    /// The QUIC address.
     pub fn quic(&self) -> String {
         let Running {
             addresses,
@@ -113,26 +113,26 @@ impl Serving {
         format!("pliant://{}?fingerprint={fingerprint}", addresses.quic)
     }
 
-    /// Its address for WebSocket.
+    /// The WebSocket address.
     pub fn websocket(&self) -> String {
         format!("ws://{}", self.http())
     }
 
-    /// Its address for HTTP.
+    /// The HTTP address.
     pub fn http(&self) -> SocketAddr {
         self.running.as_ref().unwrap().addresses.http
     }
 
-    /// Runs what is asynchronous.
+    /// The server's runtime.
     pub fn runtime(&self) -> &Runtime {
         &self.runtime
     }
 }
 
-impl Drop for Serving {
+impl Drop for TestServer {
     fn drop(&mut self) {
         if self.running.is_some() {
-            self.end();
+            self.shut_down();
         }
     }
 }

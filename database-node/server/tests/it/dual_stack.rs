@@ -5,7 +5,7 @@ use std::path::Path;
 
 use pliantdb_client::blocking::Client;
 use pliantdb_client::{Credentials, Options, Secret, StorageConnection};
-use pliantdb_conformance::ports::lasting_address;
+use pliantdb_conformance::ports::reserved_address;
 
 use crate::node::{Node, agent, http_request, serve};
 
@@ -83,7 +83,7 @@ fn nodes_replicate_across_families() {
     let folder = tempfile::tempdir().unwrap();
     let member = |name: &str, advertise: IpAddr, extra_args: &[&str]| {
         let (listen, advertise) = (
-            format!("0.0.0.0:{}", lasting_address().port()),
+            format!("0.0.0.0:{}", reserved_address().port()),
             advertise.to_string(),
         );
         let own = [

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use nix::sys::ptrace;
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
-use pliantdb_conformance::ports::lasting_address;
+use pliantdb_conformance::ports::reserved_address;
 use serde_json::Value;
 
 /// The timeout of every wait in these tests.
@@ -31,7 +31,7 @@ pub(crate) fn serve(data: &Path, arguments: &[&str]) -> Command {
         .arg(data);
     for flag in ["--listen", "--quic-listen", "--admin-listen"] {
         if !arguments.contains(&flag) {
-            command.args([flag, &lasting_address().to_string()]);
+            command.args([flag, &reserved_address().to_string()]);
         }
     }
     command.args(arguments);

@@ -41,7 +41,7 @@ impl Caller {
     fn send(&self, request: ServerRequest) -> Option<Result<(), Error>> {
         match self {
             Self::Native(client) => Some(message(client, request)),
-            Self::Http(client) => client.ask(&request),
+            Self::Http(client) => client.request(&request),
         }
     }
 }

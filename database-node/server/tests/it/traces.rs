@@ -11,7 +11,7 @@ use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use pliantdb_client::blocking::Client;
 use pliantdb_client::{Error, Options, StorageConnection};
-use pliantdb_conformance::ports::lasting_address;
+use pliantdb_conformance::ports::reserved_address;
 use prost::Message;
 use tempfile::TempDir;
 
@@ -201,7 +201,7 @@ fn spans_are_sent_to_the_collector() {
 fn unreachable_collector_does_not_block_requests_or_shutdown() {
     // Accepts connections and never responds.
     let unresponsive = TcpListener::bind("127.0.0.1:0").unwrap();
-    let unbound = lasting_address();
+    let unbound = reserved_address();
     for address in [unresponsive.local_addr().unwrap(), unbound] {
         let folder = tempfile::tempdir().unwrap();
         let mut node = start(&folder, &format!("http://{address}"), "20");
@@ -222,7 +222,7 @@ fn unreachable_collector_does_not_block_requests_or_shutdown() {
 
 #[test]
 fn export_resumes_when_collector_recovers() {
-    let address = lasting_address();
+    let address = reserved_address();
     let folder = tempfile::tempdir().unwrap();
     let node = start(&folder, &format!("http://{address}"), "100");
     node.get("/v1/default/c/a");

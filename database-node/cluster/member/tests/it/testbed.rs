@@ -10,7 +10,7 @@ use pliantdb_cluster::node::Limits;
 use pliantdb_cluster::{NodeId, Timing};
 use pliantdb_cluster_member::{Certificates, Member, Options, StartError, Startup, Status};
 use pliantdb_cluster_transport::JoinToken;
-use pliantdb_conformance::ports::lasting_address;
+use pliantdb_conformance::ports::reserved_address;
 use pliantdb_core::GroupId;
 use pliantdb_storage::encryption::{KeyVault, MasterKey};
 use pliantdb_storage::memory::MemoryPlan;
@@ -36,7 +36,7 @@ impl Testbed {
             directory: self.directory(name),
             name: name.to_owned(),
             attributes: BTreeMap::new(),
-            listen: lasting_address(),
+            listen: reserved_address(),
             advertise: None,
             startup,
             certificates: Certificates::BuiltInCa {

@@ -8,7 +8,7 @@ use load::alone::report_latency;
 use pliantdb_cluster::wire::{Envelope, Message, Peer};
 use pliantdb_cluster_driver::Transport;
 use pliantdb_cluster_transport::{Hooks, Network, Options, TransportEvent};
-use pliantdb_conformance::ports::lasting_address;
+use pliantdb_conformance::ports::reserved_address;
 use pliantdb_core::protocol::framed;
 use tokio::task::spawn_blocking;
 
@@ -465,7 +465,7 @@ async fn joiner_receives_responses_on_its_own_connection() {
     introduce(&two, 1, &one);
     let joiner = Network::bind(any_port(), testbed.credentials(3), Options::default()).unwrap();
     let at_joiner = start_receiving(&joiner);
-    let unused = lasting_address();
+    let unused = reserved_address();
     let found: Mutex<Vec<Vec<Peer>>> = Mutex::default();
     // Only one of the two members is a seed. The joiner's own address and an unused one yield no nodes.
     let seeds = [

@@ -10,7 +10,7 @@ use pliantdb_cluster::wire::raft::{Body, RaftMessage, WireEntry};
 use pliantdb_cluster::wire::{ChunkData, Envelope, FetchedChunk, Message, NodeHeartbeat, Peer};
 use pliantdb_cluster::{EntryId, Incarnation, NodeId, ReplicaId};
 use pliantdb_cluster_transport::{Authority, CertificateFiles, Credentials, Hooks, Network, Options};
-use pliantdb_conformance::ports::lasting_address;
+use pliantdb_conformance::ports::reserved_address;
 use pliantdb_core::GroupId;
 use tempfile::TempDir;
 
@@ -61,7 +61,7 @@ impl Testbed {
     }
 
     pub fn network_with(&self, node: u32, options: Options) -> Network {
-        let network = Network::bind(lasting_address(), self.credentials(node), options).unwrap();
+        let network = Network::bind(reserved_address(), self.credentials(node), options).unwrap();
         network.set_identity(CLUSTER, id(node));
         network
     }

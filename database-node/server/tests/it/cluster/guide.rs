@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use pliantdb_conformance::ports::lasting_address;
+use pliantdb_conformance::ports::reserved_address;
 
 const GUIDE: &str = include_str!("../../../../../docs/guide/cluster.md");
 
@@ -22,7 +22,7 @@ fn works_as_written() {
     let (mut script, mut replaced) = (commands(), Vec::new());
     let documented = (64..67).flat_map(|node| (80..84).map(move |port| format!("{node}{port}")));
     for documented in documented {
-        let free = lasting_address().port();
+        let free = reserved_address().port();
         // Replace in two steps, because a free port may look like a documented one.
         script = script.replace(&format!("127.0.0.1:{documented}"), &format!("127.0.0.1:@{free}@"));
         replaced.push((format!("@{free}@"), free.to_string(), documented));

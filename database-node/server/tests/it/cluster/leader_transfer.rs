@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, mpsc};
 use std::time::Duration;
 
-use pliantdb_conformance::concurrency::Over;
-use pliantdb_conformance::ports::lasting_address;
+use pliantdb_conformance::concurrency::StopOnDrop;
+use pliantdb_conformance::ports::reserved_address;
 use pliantdb_server::config::{Inputs, Settings};
 use pliantdb_server::{Api, Database, Server};
 use serde::{Deserialize, Serialize};
@@ -46,7 +46,7 @@ fn stop_leader_under_load(nodes: &mut [Node; 3], round: usize) -> usize {
     let leader = NAMES.iter().position(|name| leader == name).unwrap();
     let (started, stop) = (&AtomicUsize::new(0), &AtomicBool::new(false));
     let paths = std::thread::scope(|scope| {
-        let over = Over(stop);
+        let over = StopOnDrop(stop);
         let addresses = nodes.each_ref().map(|node| node.address);
         let writers = addresses.map(|to| scope.spawn(move || write(to, round, started, stop)));
         while started.load(Ordering::Relaxed) < 3 && !writers.iter().any(|writer| writer.is_finished()) {
@@ -158,7 +158,7 @@ async fn a_forwarded_call_finishes_before_the_old_leader_exits() {
     let b = cluster.join("b", &token(&leader), &[]);
     let status = until(&leader, is_settled);
     leader.kill();
-    let free = || Some(lasting_address().to_string());
+    let free = || Some(reserved_address().to_string());
     let inputs = Inputs {
         data: Some(cluster.path("a")),
         quic_listen: free(),

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use pliantdb_conformance::ports::lasting_address;
+use pliantdb_conformance::ports::reserved_address;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -39,7 +39,7 @@ impl TestCluster {
 
     /// Starts a node. It bootstraps a cluster, unless its directory already belongs to one.
     pub(super) fn start(&self, name: &str, args: &[&str]) -> Node {
-        let address = lasting_address().to_string();
+        let address = reserved_address().to_string();
         let nodes = ["--nodes-listen", &address, "--node-name", name];
         let mut command = serve(&self.path(name), &[&nodes[..], args].concat());
         command.envs(self.env.iter().copied());

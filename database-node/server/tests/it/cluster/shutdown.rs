@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use load::alone::report_latency;
-use pliantdb_conformance::concurrency::Over;
+use pliantdb_conformance::concurrency::StopOnDrop;
 use serde_json::{Value, json};
 
 use super::nodes::{ADMIN, TestCluster, is_settled, node, send, status, until};
@@ -95,7 +95,7 @@ fn leader_shutdown_avoids_election_delay() {
         let other = nodes[(index + 1) % 3].address;
         let (written, stop) = (Mutex::new(Written::default()), AtomicBool::new(false));
         let stopped = std::thread::scope(|scope| {
-            let _over = Over(&stop);
+            let _over = StopOnDrop(&stop);
             let writing = scope.spawn(|| write(other, round, &written, &stop));
             while written.lock().unwrap().acknowledged.len() < 20 && !writing.is_finished() {
                 std::thread::sleep(Duration::from_millis(5));
