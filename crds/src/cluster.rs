@@ -1,4 +1,4 @@
-//! `PliantCluster`: a database that the operator runs.
+//! `PliantCluster`: a database cluster that the operator runs.
 
 use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};
@@ -8,11 +8,10 @@ use crate::{
     Rebalance, ServiceAccountTemplate, Services, Storage, Tls,
 };
 
-/// The longest name of a cluster. Its objects and the labels of its pods add up to 23 characters, and
-/// Kubernetes allows 63.
+/// The maximum length of a cluster name. Object names and pod labels add up to 23 characters, and Kubernetes allows 63.
 pub const MAX_NAME_LENGTH: usize = 40;
 
-/// What the database should be.
+/// The desired state of the cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, CustomResource, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[kube(
@@ -21,7 +20,8 @@ pub const MAX_NAME_LENGTH: usize = 40;
     kind = "PliantCluster",
     namespaced,
     derive = "PartialEq",
-    doc = "A PliantDB database. The operator turns it into a StatefulSet of database nodes with their volumes, Services, configuration and administrator token.",
+    doc = "A PliantDB cluster. The operator creates a StatefulSet of database nodes with their volumes, \
+         Services, configuration and admin token.",
     status = "PliantClusterStatus",
     shortname = "plc",
     category = "pliant",
@@ -30,43 +30,47 @@ pub const MAX_NAME_LENGTH: usize = 40;
         status_replicas_path = ".status.nodes",
         label_selector_path = ".status.selector"
     ),
-    printcolumn(name = "Mode", type_ = "string", json_path = ".status.mode.current", description = "Who acknowledges writes"),
-    printcolumn(name = "Nodes", type_ = "integer", json_path = ".status.nodes", description = "How many nodes there are"),
+    printcolumn(name = "Mode", type_ = "string", json_path = ".status.mode.current", description = "The current replication mode"),
+    printcolumn(name = "Nodes", type_ = "integer", json_path = ".status.nodes", description = "The number of database nodes"),
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status", description = "Whether every node serves requests"),
-    printcolumn(name = "Status", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].reason", description = "The reason of the condition Ready"),
-    printcolumn(name = "Leader", type_ = "string", json_path = ".status.leader", description = "The node that acknowledges writes, in the mode OneLeader"),
+    printcolumn(name = "Status", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].reason", description = "The reason of the Ready condition"),
+    printcolumn(name = "Leader", type_ = "string", json_path = ".status.leader", description = "The leader, in OneLeader mode"),
     printcolumn(name = "Image", type_ = "string", json_path = ".status.image", description = "The image of the nodes", priority = 1),
-    printcolumn(name = "Endpoint", type_ = "string", json_path = ".status.endpoint", description = "Where applications inside the Kubernetes cluster reach the database", priority = 1),
+    printcolumn(name = "Endpoint", type_ = "string", json_path = ".status.endpoint", description = "The client URL inside the Kubernetes cluster", priority = 1),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     validation = Rule::new("size(self.metadata.name) <= 40 && self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')")
-        .message("metadata.name must be at most 40 lower-case letters, digits and hyphens, begin with a letter and not end with a hyphen: Services and pod names are made from it"),
+        .message("metadata.name must consist of at most 40 lower-case letters, digits and hyphens, start with a \
+             letter and not end with a hyphen, because Service and pod names are derived from it"),
     validation = Rule::new("!has(self.status) || !has(self.status.volumeSize) || !quantity(self.spec.storage.size).isLessThan(quantity(self.status.volumeSize))")
-        .message("spec.storage.size cannot be smaller than the volumes already are (status.volumeSize): a volume only grows"),
+        .message("spec.storage.size cannot be smaller than the current volume size (status.volumeSize): volumes \
+             cannot shrink"),
     validation = Rule::new("!has(self.spec.nodeGroups) || self.spec.nodeGroups.all(group, size(self.metadata.name) + size(group.name) <= 51)")
-        .message("the names of the cluster and of each node group have at most 51 characters together: pod names are made from them")
+        .message("the cluster name and each node group name must have at most 51 characters together, because pod \
+             names are derived from them")
 )]
 #[x_kube(
-    validation = Rule::new("!(has(self.version) && has(self.image))").message("set version or image, not both: an image already names its version"),
-    validation = Rule::new("!(has(self.nodes) && has(self.nodeGroups))").message("set nodes or nodeGroups, not both: with groups each says how many nodes it has"),
+    validation = Rule::new("!(has(self.version) && has(self.image))").message("set version or image, not both: the image determines the version"),
+    validation = Rule::new("!(has(self.nodes) && has(self.nodeGroups))").message("set nodes or nodeGroups, not both: each node group has its own node count"),
     validation = Rule::new("self.mode != 'Quorum' || (has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : (has(self.nodes) ? self.nodes : 1)) >= 3")
-        .message("the mode Quorum needs at least 3 nodes: with fewer, none can be lost"),
+        .message("Quorum mode needs at least 3 nodes: a smaller cluster cannot tolerate a node failure"),
     validation = Rule::new("self.mode != 'Quorum' || (has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : (has(self.nodes) ? self.nodes : 1)) >= self.replicationFactor")
         .message("replicationFactor cannot be greater than the number of nodes"),
     validation = Rule::new("!has(self.failover) || !has(self.failover.policy) || self.failover.policy != 'Automatic' || (has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : (has(self.nodes) ? self.nodes : 1)) >= 3")
-        .message("failover.policy Automatic needs at least 3 nodes: of two, neither can tell that the other is gone")
+        .message("failover.policy Automatic needs at least 3 nodes: two nodes cannot tell a failed peer from a \
+             network partition")
 )]
 pub struct PliantClusterSpec {
-    /// Who acknowledges writes. It can be changed at any time, while clients write: nothing is lost and nothing stops.
+    /// The replication mode. It can be changed at any time, without downtime or data loss.
     #[serde(default)]
     pub mode: Mode,
 
-    /// How many nodes the database has; 1 when left out. A node that comes takes part when it has caught up; one that
-    /// goes does so when others have what it has.
+    /// The number of database nodes. Defaults to 1. A new node becomes active once it has caught up. A node is removed
+    /// only after its data is on other nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100))]
     pub nodes: Option<i32>,
 
-    /// Instead of nodes: groups of nodes that are alike, as those of a region.
+    /// Groups of identically configured nodes, for example one per region. Mutually exclusive with nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(min = 1, max = 16),
@@ -74,29 +78,29 @@ pub struct PliantClusterSpec {
     )]
     pub node_groups: Vec<NodeGroup>,
 
-    /// On how many nodes the data is in the mode Quorum. With 3, any one node may be lost, with 5 any two, with 7 any
-    /// three. In the mode OneLeader it is on all.
+    /// The number of replicas of each database in Quorum mode: 3, 5 or 7, which tolerate the loss of one, two or three
+    /// nodes. In OneLeader mode every node has a replica.
     #[serde(default = "default_replication_factor")]
     #[x_kube(
-        validation = Rule::new("self in [3, 5, 7]").message("replicationFactor must be 3, 5 or 7: an even number more makes nothing safer")
+        validation = Rule::new("self in [3, 5, 7]").message("replicationFactor must be 3, 5 or 7: an even number adds no fault tolerance")
     )]
     pub replication_factor: i32,
 
-    /// What happens in the mode OneLeader when the leader is gone.
+    /// How a failed leader is replaced in OneLeader mode.
     #[serde(default)]
     pub failover: Failover,
 
-    /// Asks for another leader, once. `kubectl pliant promote` writes it.
+    /// A one-time request to change the leader. Written by `kubectl pliant promote`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promotion: Option<Promotion>,
 
-    /// The version of PliantDB that the nodes run, such as 0.1.0. Left out, and without an image: the version
-    /// that came with the operator when this spec was last changed.
+    /// The PliantDB version to run, such as 0.1.0. If version and image are both unset, the nodes run the version that
+    /// was the operator's default when this spec last changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$"))]
     pub version: Option<String>,
 
-    /// The image that the nodes run, instead of the one that the version stands for.
+    /// The container image of the nodes. Mutually exclusive with version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512), regex(pattern = r"^[^\s]+$"))]
     pub image: Option<String>,
@@ -104,8 +108,8 @@ pub struct PliantClusterSpec {
     /// The volume of each node.
     pub storage: Storage,
 
-    /// The CPU and memory of each node. Left out: requests of 100m CPU and 256Mi memory, and a memory limit of
-    /// 512Mi. A change restarts the nodes.
+    /// The CPU and memory of each node. Defaults to requests of 100m CPU and 256Mi memory, and a memory limit of 512Mi.
+    /// A change restarts the nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     // Kubernetes 1.31 estimates the cost of an int-or-string by the largest request, which leaves no budget for all
     // resource names or for node groups. The operator checks those.
@@ -115,17 +119,17 @@ pub struct PliantClusterSpec {
     )]
     pub resources: Option<ComputeResources>,
 
-    /// The certificate that the nodes show their clients. Left out: HTTP and WebSocket without TLS, and QUIC with a
-    /// certificate that the node makes itself and whose fingerprint it logs. A change restarts the nodes, but for one
-    /// of names. Among each other the nodes always use certificates.
+    /// The TLS certificate for client connections. If unset, HTTP and WebSocket are unencrypted, and QUIC uses a
+    /// self-signed certificate whose fingerprint the node logs. Changing any field except names restarts the nodes.
+    /// Traffic between nodes always uses mutual TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<Tls>,
 
-    /// How clients outside of the Kubernetes cluster reach the database. Left out: not at all.
+    /// Exposes the database outside the Kubernetes cluster. By default it is not exposed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub services: Option<Services>,
 
-    /// When work may be done that can wait. Left out: everything is done at once.
+    /// Maintenance windows for non-urgent operations. If unset, all operations start immediately.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<Maintenance>,
 
@@ -138,18 +142,18 @@ pub struct PliantClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod_template: Option<PodTemplate>,
 
-    /// Additions to the pods' ServiceAccount. A change restarts no node.
+    /// Additions to the pods' ServiceAccount. A change does not restart the nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service_account: Option<ServiceAccountTemplate>,
 
-    /// True: the operator changes nothing of this cluster and only reports its status. The nodes go on.
+    /// If true, the operator only updates the status and changes nothing else. The nodes keep running.
     #[serde(default)]
     pub paused: bool,
 }
 
 impl PliantClusterSpec {
-    /// How many nodes the database is to have, of all groups.
-    pub fn all_nodes(&self) -> i32 {
+    /// The desired number of nodes across all groups.
+    pub fn total_nodes(&self) -> i32 {
         match self.node_groups.as_slice() {
             [] => self.nodes.unwrap_or(1),
             groups => groups

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
     printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.cluster", description = "The PliantCluster"),
     printcolumn(name = "Replicas", type_ = "integer", json_path = ".status.replicationFactor", description = "The replication factor"),
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status", description = "Whether the database exists and has this rule"),
-    printcolumn(name = "Status", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].reason", description = "The reason of the condition Ready"),
+    printcolumn(name = "Status", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].reason", description = "The reason of the Ready condition"),
     printcolumn(name = "Placed", type_ = "string", json_path = ".status.conditions[?(@.type==\"Placed\")].status", description = "Whether the replicas are on eligible nodes"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     validation = Rule::new("has(self.spec.name) || size(self.metadata.name) <= 63")
@@ -42,12 +42,12 @@ pub struct PliantDatabaseSpec {
     #[schemars(length(min = 1, max = 63), regex(pattern = r"^[A-Za-z0-9][A-Za-z0-9._-]*$"))]
     pub name: Option<String>,
 
-    /// The number of replicas in the mode Quorum: 3, 5 or 7. Defaults to the cluster's replication factor.
+    /// The number of replicas in Quorum mode: 3, 5 or 7. Defaults to the cluster's replication factor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = Rule::new("self in [3, 5, 7]").message("replicationFactor must be 3, 5 or 7"))]
     pub replication_factor: Option<i32>,
 
-    /// Which nodes get the replicas in the mode Quorum. By default they spread over zones, then over Kubernetes nodes.
+    /// Which nodes get the replicas in Quorum mode. By default they spread over zones, then over Kubernetes nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub placement: Option<Placement>,
 
@@ -69,7 +69,8 @@ impl PliantDatabase {
 #[serde(rename_all = "camelCase")]
 pub struct Placement {
     /// A CEL expression over node.name and node.labels, such as node.labels.region == 'eu'. Only nodes for which it is
-    /// true get a replica. The labels are zone, region, machine, group and those of the node group. Needs the mode Quorum.
+    /// true get a replica. The labels are zone, region, machine (the Kubernetes node), group and those of the node
+    /// group. Requires Quorum mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024))]
     pub filter: Option<String>,
@@ -108,7 +109,7 @@ pub struct PliantDatabaseStatus {
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
 
-    /// The replication factor that the spec results in.
+    /// The effective replication factor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication_factor: Option<i32>,
 
@@ -121,7 +122,7 @@ pub struct PliantDatabaseStatus {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodePlacement {
-    /// The node.
+    /// The node name.
     pub name: String,
     /// Why the node gets no replica. Absent if it is eligible.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -1,4 +1,4 @@
-//! Lengths of time, in the notation that people know from Kubernetes.
+//! Durations in Kubernetes notation.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -6,13 +6,13 @@ use std::fmt;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
-/// What the API server checks by itself; the same language as [`Duration::seconds`] reads.
+/// The pattern that the API server enforces. It matches what [`Duration::seconds`] parses.
 const PATTERN: &str = r"^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$";
 
-/// The units, in the order in which they are written, with the seconds that each stands for.
+/// The units in their required order, each with its length in seconds.
 const UNITS: [(char, u64); 3] = [('h', 3_600), ('m', 60), ('s', 1)];
 
-/// A length of time such as `30s`, `3h` or `1h30m`, written as a string.
+/// A duration string such as `30s`, `3h` or `1h30m`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Duration(pub String);
@@ -21,7 +21,7 @@ impl Duration {
     /// The length in seconds.
     ///
     /// # Errors
-    /// When the text is not a length of time.
+    /// If the string is not a valid duration.
     pub fn seconds(&self) -> Result<u64, InvalidDuration> {
         self.parse().ok_or_else(|| InvalidDuration(self.0.clone()))
     }
@@ -29,14 +29,14 @@ impl Duration {
     fn parse(&self) -> Option<u64> {
         let (mut rest, mut seconds) = (self.0.as_str(), 0);
         for (unit, factor) in UNITS {
-            let Some((digits, behind)) = rest.split_once(unit) else {
+            let Some((digits, remainder)) = rest.split_once(unit) else {
                 continue;
             };
             if !(1..=5).contains(&digits.len()) || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
                 return None;
             }
             seconds += digits.parse::<u64>().ok()? * factor;
-            rest = behind;
+            rest = remainder;
         }
         (rest.is_empty() && !self.0.is_empty()).then_some(seconds)
     }
@@ -62,7 +62,7 @@ impl JsonSchema for Duration {
     }
 }
 
-/// A text that is not a length of time.
+/// A string that is not a valid duration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InvalidDuration(pub String);
 
@@ -70,7 +70,7 @@ impl fmt::Display for InvalidDuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "\"{}\" is not a length of time; write hours, minutes and seconds, such as 30s, 3h or 1h30m",
+            "\"{}\" is not a valid duration; use hours, minutes and seconds, such as 30s, 3h or 1h30m",
             self.0
         )
     }
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_length_of_time_is_refused_by_name() {
+    fn invalid_duration_is_quoted_in_the_error() {
         for text in [
             "", "3", "h", "s30", "30m1h", "1.5h", "-1h", "1 h", "1d", "123456s", "3hh",
         ] {

@@ -27,8 +27,10 @@ pub use database::{
     DeletionPolicy, NodePlacement, Placement, PliantDatabase, PliantDatabaseSpec, PliantDatabaseStatus,
 };
 pub use duration::{Duration, InvalidDuration};
-pub use maintenance::{Apply, Decision, Exclusion, Maintenance, MaintenanceWindow, When, Work};
-pub use mode::{Consent, Failover, FailoverPolicy, Mode, Promotion};
+pub use maintenance::{
+    Apply, ApplyPolicy, Decision, Exclusion, Maintenance, MaintenanceWindow, OperationKind,
+};
+pub use mode::{Failover, FailoverPolicy, ForceMode, Mode, Promotion};
 pub use node_group::NodeGroup;
 pub use pod_template::{PodTemplate, RESERVED_LABEL_PREFIXES, RESERVED_VARIABLES};
 pub use quantity::{InvalidQuantity, Quantity};

@@ -1,4 +1,4 @@
-//! When the owner of a database allows what kind of work.
+//! Maintenance windows, exclusions and decisions about pending operations.
 
 use std::fmt;
 
@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::Duration;
 
-/// When work may be done that can wait. Healing and failover never wait.
+/// When non-urgent operations may run. Repair and failover never wait for a window.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Maintenance {
-    /// The times at which work may begin. Windows that overlap or touch count as one.
+    /// Recurring periods in which operations may start. Overlapping or adjacent windows are merged.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 32),
@@ -21,17 +21,18 @@ pub struct Maintenance {
     )]
     pub windows: Vec<MaintenanceWindow>,
 
-    /// Times at which nothing begins, whatever the windows say.
+    /// Periods in which no operation starts, even if a window is open.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub exclusions: Vec<Exclusion>,
 
-    /// What waits for a window, and what is done at once.
+    /// Which kinds of operation wait for a window.
     #[serde(default)]
     pub apply: Apply,
 
-    /// Decisions about single pieces of work that wait, by their name in status.pendingOperations. `kubectl pliant
-    /// approve`, `defer` and `cancel` write them here. One whose work is done is of no account and can be removed.
+    /// Approvals, deferrals and cancellations of individual operations, by their name in status.pendingOperations.
+    /// Written by `kubectl pliant approve`, `defer` and `cancel`. An entry for a finished operation has no effect and
+    /// can be removed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 32),
@@ -40,119 +41,121 @@ pub struct Maintenance {
     pub decisions: Vec<Decision>,
 }
 
-/// A time that comes again, in which work may be done.
+/// A recurring period in which operations may run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("duration(self.duration) >= duration('1m') && duration(self.duration) <= duration('168h')")
         .message("duration must be from 1m to 168h"),
     validation = Rule::new("!has(self.startCutoff) || duration(self.startCutoff) < duration(self.duration)")
-        .message("startCutoff must be shorter than duration, or nothing could begin")
+        .message("startCutoff must be shorter than duration, or no operation could ever start")
 )]
 pub struct MaintenanceWindow {
     /// The name of the window.
     #[schemars(length(min = 1, max = 63))]
     pub name: String,
 
-    /// When it opens, as the schedule of a CronJob: five fields (minute, hour, day of the month, month, day of the week)
-    /// such as 0 2 * * SAT, or one of @hourly, @daily, @midnight, @weekly, @monthly, @yearly and @annually. With both a
-    /// day of the month and a day of the week, it opens on days that match either.
+    /// When the window opens, as a CronJob schedule: five fields (minute, hour, day of the month, month, day of the
+    /// week) such as 0 2 * * SAT, or one of @hourly, @daily, @midnight, @weekly, @monthly, @yearly and @annually. If
+    /// both day fields are set, the window opens on days that match either.
     #[schemars(length(min = 6, max = 128), regex(pattern = r"^(@[A-Za-z]+|\S+(\s+\S+){4})$"))]
     pub start: String,
 
-    /// For how long it is open, in whole minutes, such as 3h.
+    /// How long the window stays open, in whole minutes, such as 3h.
     pub duration: Duration,
 
-    /// The time zone of start, by its name in the IANA database, such as Europe/Berlin.
+    /// The IANA time zone of start, such as Europe/Berlin.
     #[serde(default = "default_zone")]
     #[schemars(length(min = 1, max = 64))]
     pub time_zone: String,
 
-    /// For how long before it closes nothing begins any more, in whole minutes.
+    /// No operation starts within this time before the window closes. In whole minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_cutoff: Option<Duration>,
 
-    /// What may be done in it. Left out: everything.
-    #[serde(default = "everything")]
+    /// The kinds of operation that may run in this window. Defaults to all.
+    #[serde(default = "default_allow")]
     #[schemars(length(min = 1, max = 6))]
-    pub allow: Vec<Work>,
+    pub allow: Vec<OperationKind>,
 }
 
 fn default_zone() -> String {
     "UTC".into()
 }
 
-fn everything() -> Vec<Work> {
-    Work::ALL.into()
+fn default_allow() -> Vec<OperationKind> {
+    OperationKind::ALL.into()
 }
 
-/// A time at which nothing begins.
+/// A period in which no operation starts.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = Rule::new("self.from < self.to").message("an exclusion must end later than it begins"))]
+#[x_kube(validation = Rule::new("self.from < self.to").message("an exclusion must end after it starts: to must be later than from"))]
 pub struct Exclusion {
-    /// From then on.
+    /// The start of the exclusion, inclusive.
     pub from: Time,
-    /// Until then; work may begin at that moment.
+    /// The end of the exclusion, exclusive.
     pub to: Time,
-    /// Why.
+    /// A free-form explanation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 256))]
     pub reason: Option<String>,
 }
 
-/// What waits for a window. Rebalancing, splits and merges do whenever there are windows.
+/// Which kinds of operation wait for a window. If any window is defined, rebalancing, splits and merges always wait.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Apply {
     /// A change of spec.mode.
     #[serde(default)]
-    pub mode_switch: When,
-    /// A change of what the nodes run: version, image, resources, podTemplate, and what the operator's own upgrade
-    /// brings. Nodes that have not restarted when the window closes do so in the next one.
+    pub mode_switch: ApplyPolicy,
+    /// A rolling update, caused by a change of version, image, resources or podTemplate, or by an operator upgrade.
+    /// Nodes that have not restarted when the window closes restart in the next window.
     #[serde(default)]
-    pub upgrade: When,
-    /// New certificates. One that is about to expire does not wait.
+    pub upgrade: ApplyPolicy,
+    /// Certificate rotation. A certificate that is about to expire is rotated without waiting.
     #[serde(default)]
-    pub certificate_rotation: When,
+    pub certificate_rotation: ApplyPolicy,
 }
 
-/// When something is done.
+/// When an operation starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum When {
-    /// At once.
+pub enum ApplyPolicy {
+    /// Without waiting for a window.
     #[default]
     Immediately,
     /// In a maintenance window that allows it.
     InWindow,
 }
 
-/// What was decided about a piece of work that waits.
+/// An approval, deferral or cancellation of a pending operation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Decision {
-    /// The name of the work in status.pendingOperations.
+    /// The name of the operation in status.pendingOperations.
     #[schemars(length(min = 1, max = 128))]
     pub operation: String,
 
-    /// Not before that moment, whatever the windows say. Left out: at once, whatever they say.
+    /// Defers the operation until this time, even if a window opens earlier. If this and inWindow are unset, the
+    /// operation starts immediately, even outside a window.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_before: Option<Time>,
 
-    /// Not at all, until it is approved. What was asked for stays in the spec; whatever else is asked for is other work.
-    /// `kubectl pliant` writes a `notBefore` in the year 9999 beside it, for operators that do not know this field.
+    /// Blocks the operation until it is approved. The requested change stays in the spec, and a different change counts
+    /// as a new operation. `kubectl pliant` also sets `notBefore` to the year 9999, for older operators that ignore
+    /// this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cancelled: bool,
 
-    /// Approves the operation for the maintenance windows that allow it, instead of at once. With spec.rebalance.approval
-    /// Manual, a decision with notBefore approves a plan only if this is true.
+    /// Approves the operation for the maintenance windows that allow it, instead of starting it immediately. With
+    /// spec.rebalance.approval Manual, a decision with notBefore approves a plan only if this is true.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_window: bool,
 }
 
-/// A kind of work that can wait for a window.
+/// A kind of operation that can wait for a maintenance window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-pub enum Work {
+pub enum OperationKind {
     /// Replicas and leaders move to other nodes.
     Rebalance,
     /// A shard is split.
@@ -167,7 +170,7 @@ pub enum Work {
     CertificateRotation,
 }
 
-impl Work {
+impl OperationKind {
     /// All kinds.
     pub const ALL: [Self; 6] = [
         Self::Rebalance,
@@ -179,7 +182,7 @@ impl Work {
     ];
 }
 
-impl fmt::Display for Work {
+impl fmt::Display for OperationKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self, f)
     }
@@ -187,14 +190,14 @@ impl fmt::Display for Work {
 
 #[cfg(test)]
 mod tests {
-    use super::Work;
+    use super::OperationKind;
 
     #[test]
-    fn a_kind_of_work_is_known_by_its_name_alone() {
-        let read = serde_json::from_str::<Work>;
-        assert_eq!(read("\"Upgrade\"").expect("a kind"), Work::Upgrade);
+    fn operation_kind_is_case_sensitive() {
+        let read = serde_json::from_str::<OperationKind>;
+        assert_eq!(read("\"Upgrade\"").expect("a kind"), OperationKind::Upgrade);
         let error = read("\"upgrade\"").expect_err("another spelling");
         assert!(error.to_string().contains("CertificateRotation"), "{error}");
-        assert_eq!(Work::Upgrade.to_string(), "Upgrade");
+        assert_eq!(OperationKind::Upgrade.to_string(), "Upgrade");
     }
 }

@@ -1,4 +1,4 @@
-//! Who acknowledges writes, and what happens when that is no longer there.
+//! Replication modes, failover and promotion.
 
 use kube::KubeSchema;
 use schemars::JsonSchema;
@@ -6,27 +6,26 @@ use serde::{Deserialize, Serialize};
 
 use crate::Duration;
 
-/// Who acknowledges writes.
+/// The replication mode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Mode {
-    /// One node acknowledges a write when it is on its own disk; the others follow.
+    /// The leader acknowledges a write once it is on its own disk. The other nodes replicate asynchronously.
     #[default]
     OneLeader,
-    /// A write is acknowledged when a majority of the nodes that vote has it on disk: any one node may be lost.
+    /// A write is acknowledged once a majority of the voters has it on disk. Tolerates the loss of any one node.
     Quorum,
 }
 
-/// What happens in the mode OneLeader when the leader is gone.
+/// How a failed leader is replaced in OneLeader mode.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Failover {
-    /// Who decides that another node leads. Manual: you do, with `kubectl pliant promote`. Automatic: the other nodes,
-    /// after the delay; what the old leader had acknowledged and nobody else had is lost.
+    /// Manual: an administrator promotes a node with `kubectl pliant promote`. Automatic: the other nodes choose a new
+    /// leader after the delay, and acknowledged writes that the old leader had not yet replicated are lost.
     #[serde(default)]
     pub policy: FailoverPolicy,
 
-    /// How long a leader that is not heard is waited for before another replaces it, with the policy Automatic: from
-    /// 3s to 24h.
+    /// How long the leader must be unreachable before an automatic failover, from 3s to 24h.
     #[serde(default = "default_delay")]
     #[x_kube(
         validation = Rule::new("duration(self) >= duration('3s') && duration(self) <= duration('24h')").message("delay must be from 3s to 24h")
@@ -43,13 +42,13 @@ impl Default for Failover {
     }
 }
 
-/// Who decides that another node leads.
+/// How a failover is triggered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum FailoverPolicy {
-    /// The owner.
+    /// By an administrator.
     #[default]
     Manual,
-    /// The other nodes, of which there must be two at least.
+    /// By the other nodes. Requires at least two nodes besides the leader.
     Automatic,
 }
 
@@ -57,35 +56,36 @@ fn default_delay() -> Duration {
     Duration("30s".into())
 }
 
-/// Asks for another leader, once.
+/// A one-time request to change the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Promotion {
-    /// A name for this request, such as the time at which it was made. It is carried out once, and
-    /// status.promotion tells what came of it; another name asks again.
+    /// A unique identifier of this request, such as a timestamp. Each request runs once and reports its result in
+    /// status.promotion. Change the identifier to make a new request.
     #[schemars(
         length(min = 1, max = 63),
         regex(pattern = r"^[A-Za-z0-9]([A-Za-z0-9._:-]*[A-Za-z0-9])?$")
     )]
     pub request: String,
 
-    /// The node that is to lead, such as quickstart-1. In the mode Quorum no node leads alone, and it is left out: with
-    /// `force`, databases of which most voters are gone for good go on with what is left.
+    /// The node to promote, such as quickstart-1. Leave it unset in Quorum mode, which has no single leader. There, a
+    /// request with `force` recovers the databases that have permanently lost a majority of their voters from the
+    /// surviving replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub node: Option<String>,
 
-    /// Left out: the new leader has everything before it leads, and nothing is lost. Else what only the old leader has
-    /// is lost.
+    /// Forces the promotion without waiting for the old leader, whose unreplicated writes are lost. If unset, the node
+    /// catches up first and no data is lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub force: Option<Consent>,
+    pub force: Option<ForceMode>,
 }
 
-/// What makes it permissible to lose what only the old leader has.
+/// The precondition of a forced promotion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum Consent {
-    /// The old leader's process has ended: the operator goes on only when Kubernetes confirms that.
+pub enum ForceMode {
+    /// The old leader's process has stopped. The operator proceeds only after Kubernetes confirms this.
     OldLeaderIsGone,
-    /// The old leader may go on acknowledging writes, which are lost.
+    /// The old leader may still be acknowledging writes. Those writes are lost too.
     AcceptSplitBrain,
 }

@@ -1,4 +1,4 @@
-//! Nodes that are alike, as those of a region.
+//! Groups of identically configured nodes.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ComputeResources, GroupStorage};
 
-/// Nodes that are alike: one StatefulSet.
+/// A group of identically configured nodes, run as one StatefulSet.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -16,16 +16,16 @@ use crate::{ComputeResources, GroupStorage};
         .reason(Reason::FieldValueForbidden)
 )]
 pub struct NodeGroup {
-    /// The name of the group. Its nodes are called CLUSTER-GROUP-0, CLUSTER-GROUP-1 and so on.
+    /// The name of the group. Its nodes are named CLUSTER-GROUP-0, CLUSTER-GROUP-1 and so on.
     #[schemars(length(min = 1, max = 32), regex(pattern = r"^[a-z]([-a-z0-9]*[a-z0-9])?$"))]
     pub name: String,
 
-    /// How many nodes the group has.
+    /// The number of nodes in the group.
     #[schemars(range(min = 1, max = 100))]
     pub nodes: i32,
 
-    /// What is said of the group's nodes, such as tier: fast. The database knows each node by these, beside group, zone
-    /// and region, which it is told by itself. A change restarts the group's nodes.
+    /// Labels of the group's database nodes for placement rules, such as tier: fast. The labels group, zone and region
+    /// are set automatically. A change restarts the group's nodes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend(
         "maxProperties" = 16,
@@ -33,22 +33,24 @@ pub struct NodeGroup {
     ))]
     #[x_kube(
         validation = Rule::new("self.all(key, key.size() <= 63 && key.matches('^[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$'))")
-            .message("the name of a label is 1 to 63 letters, digits, and - _ . between them"),
+            .message("a label key must have 1 to 63 letters, digits, '-', '_' or '.', and start and end with a \
+                 letter or digit"),
         validation = Rule::new("self.all(key, !(key in ['address', 'http', 'quic', 'fingerprint', 'version', 'understands', 'machine', 'group', 'zone', 'region']))")
-            .message("address, http, quic, fingerprint, version, understands, machine, group, zone and region are what is said of each node by itself")
+            .message("the label keys address, http, quic, fingerprint, version, understands, machine, group, zone \
+                 and region are reserved: they are set automatically")
     )]
     pub labels: BTreeMap<String, String>,
 
-    /// Labels that a Kubernetes node must carry to run a node of this group, beside those of podTemplate.nodeSelector.
+    /// Labels that a Kubernetes node must have to run this group's pods, in addition to podTemplate.nodeSelector.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32))]
     pub node_selector: BTreeMap<String, String>,
 
-    /// The CPU and memory of each node of the group. Left out: those of the cluster.
+    /// The CPU and memory of each node in the group. Defaults to spec.resources.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<ComputeResources>,
 
-    /// The volume of each node of the group. Fields that are left out come from spec.storage.
+    /// The volume of each node in the group. Unset fields default to those of spec.storage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<GroupStorage>,
 }

@@ -1,4 +1,4 @@
-//! What a user may add to the nodes' pods.
+//! User additions to the nodes' pods.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::RawObject;
 
-/// Label and annotation keys that begin so belong to the operator.
+/// Label and annotation prefixes that are reserved for the operator.
 pub const RESERVED_LABEL_PREFIXES: [&str; 2] = ["app.kubernetes.io/", "pliantdb.dev/"];
 
 /// Variables that would move the node's data, ports, identity or credentials away from where the operator expects them.
@@ -29,31 +29,29 @@ pub const RESERVED_VARIABLES: [&str; 12] = [
     "PLIANT_TOKEN_FILE",
 ];
 
-/// Additions to the pods that run the nodes. What is not listed here belongs to the operator.
+/// Additions to the pods that run the nodes. The operator manages all other pod fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PodTemplate {
-    /// Labels to add to the pods. Keys that begin with app.kubernetes.io/ or pliantdb.dev/ belong to the
-    /// operator.
+    /// Labels to add to the pods. The prefixes app.kubernetes.io/ and pliantdb.dev/ are reserved.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32))]
     #[x_kube(
         validation = Rule::new("self.all(key, !key.startsWith('app.kubernetes.io/') && !key.startsWith('pliantdb.dev/'))")
-            .message("labels that begin with app.kubernetes.io/ or pliantdb.dev/ belong to the operator")
+            .message("labels that start with app.kubernetes.io/ or pliantdb.dev/ are reserved for the operator")
     )]
     pub labels: BTreeMap<String, String>,
 
-    /// Annotations to add to the pods. Keys that begin with app.kubernetes.io/ or pliantdb.dev/ belong to
-    /// the operator.
+    /// Annotations to add to the pods. The prefixes app.kubernetes.io/ and pliantdb.dev/ are reserved.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32))]
     #[x_kube(
         validation = Rule::new("self.all(key, !key.startsWith('app.kubernetes.io/') && !key.startsWith('pliantdb.dev/'))")
-            .message("annotations that begin with app.kubernetes.io/ or pliantdb.dev/ belong to the operator")
+            .message("annotations that start with app.kubernetes.io/ or pliantdb.dev/ are reserved for the operator")
     )]
     pub annotations: BTreeMap<String, String>,
 
-    /// Labels that a Kubernetes node must carry to run a pod of this cluster.
+    /// Labels that a Kubernetes node must have to run this cluster's pods.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32))]
     pub node_selector: BTreeMap<String, String>,
@@ -80,13 +78,13 @@ pub struct PodTemplate {
     #[schemars(length(min = 1, max = 253))]
     pub priority_class_name: Option<String>,
 
-    /// Secrets with which the image is pulled.
+    /// Secrets for pulling the image.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub image_pull_secrets: Vec<LocalObjectReference>,
 
-    /// Environment variables to add to the node's container, such as PLIANT_LOG_LEVEL. Those that would move
-    /// the data, the ports, the configuration, the node's name or the token belong to the operator.
+    /// Environment variables to add to the node's container, such as PLIANT_LOG_LEVEL. Variables that set the data
+    /// directory, ports, configuration file, node name or token are reserved.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 64),
@@ -94,12 +92,12 @@ pub struct PodTemplate {
     )]
     #[x_kube(
         validation = Rule::new("self.all(variable, !(variable.name in ['PLIANT_ADMIN_LISTEN', 'PLIANT_ADVERTISE', 'PLIANT_CERTIFICATE_FILE', 'PLIANT_CONFIG', 'PLIANT_DATA', 'PLIANT_JOIN', 'PLIANT_LISTEN', 'PLIANT_NODES_LISTEN', 'PLIANT_NODE_ATTRIBUTES', 'PLIANT_NODE_NAME', 'PLIANT_SHUTDOWN_TIMEOUT', 'PLIANT_TOKEN_FILE']))")
-            .message("PLIANT_ADMIN_LISTEN, PLIANT_ADVERTISE, PLIANT_CERTIFICATE_FILE, PLIANT_CONFIG, PLIANT_DATA, PLIANT_JOIN, PLIANT_LISTEN, PLIANT_NODES_LISTEN, PLIANT_NODE_ATTRIBUTES, PLIANT_NODE_NAME, PLIANT_SHUTDOWN_TIMEOUT and PLIANT_TOKEN_FILE belong to the operator")
+            .message("PLIANT_ADMIN_LISTEN, PLIANT_ADVERTISE, PLIANT_CERTIFICATE_FILE, PLIANT_CONFIG, PLIANT_DATA, PLIANT_JOIN, PLIANT_LISTEN, PLIANT_NODES_LISTEN, PLIANT_NODE_ATTRIBUTES, PLIANT_NODE_NAME, PLIANT_SHUTDOWN_TIMEOUT and PLIANT_TOKEN_FILE are reserved for the operator")
     )]
     pub env: Vec<EnvVar>,
 
-    /// Containers to run beside the node, as in a pod's containers. The operator validates them, and reports errors in the
-    /// condition Degraded.
+    /// Containers to run alongside the node, as in a pod's containers. The operator validates them and reports errors
+    /// in the Degraded condition.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub sidecars: Vec<RawObject>,

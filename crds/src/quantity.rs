@@ -1,4 +1,4 @@
-//! Kubernetes quantities, restricted to the notation that cannot be misread.
+//! Kubernetes quantities, restricted to an unambiguous notation.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -7,8 +7,7 @@ use k8s_openapi::apimachinery::pkg::api::resource;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// The suffixes that a quantity may carry, with the factor each stands for.
-/// Milli is last and is handled apart: it divides.
+/// The suffixes and their factors. Milli is handled separately, because it divides.
 const SUFFIXES: [(&str, u128); 12] = [
     ("Ki", 1 << 10),
     ("Mi", 1 << 20),
@@ -24,7 +23,7 @@ const SUFFIXES: [(&str, u128); 12] = [
     ("E", 1_000_000_000_000_000_000),
 ];
 
-/// What the API server checks by itself; the same language as [`Quantity::milli`] reads.
+/// The pattern that the API server enforces. It matches what [`Quantity::milli`] parses.
 const PATTERN: &str = r"^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$";
 
 /// An amount such as `10Gi`, `500m` or `1.5`. A number deserializes to the same value as its string.
@@ -37,7 +36,7 @@ impl Quantity {
     /// A fraction below a thousandth is rounded up, as Kubernetes does.
     ///
     /// # Errors
-    /// When the text is not a quantity.
+    /// If the string is not a valid quantity.
     pub fn milli(&self) -> Result<u128, InvalidQuantity> {
         self.parse().ok_or_else(|| InvalidQuantity(self.0.clone()))
     }
@@ -106,7 +105,7 @@ pub(crate) fn int_or_string_schema() -> Schema {
     json_schema!({"x-kubernetes-int-or-string": true, "pattern": PATTERN, "maxLength": 24, "minimum": 0})
 }
 
-/// A text that is not a quantity.
+/// A string that is not a valid quantity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InvalidQuantity(pub String);
 
@@ -147,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_quantity_is_refused_by_name() {
+    fn invalid_quantity_is_quoted_in_the_error() {
         for text in [
             "",
             "Gi",

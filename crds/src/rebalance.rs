@@ -12,7 +12,7 @@ use crate::{Duration, Quantity};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Rebalance {
-    /// Whether a plan needs the owner's approval. Repair and scale-in never do.
+    /// Whether a plan needs manual approval. Repair and scale-in never do.
     #[serde(default)]
     pub approval: Approval,
 
@@ -58,7 +58,7 @@ fn default_repair_delay() -> Duration {
     Duration("10m".into())
 }
 
-/// Whether a plan needs the owner's approval.
+/// Whether a plan needs manual approval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Approval {
     /// A plan runs in the next maintenance window that allows Rebalance, or at once if there are no windows.
@@ -178,7 +178,7 @@ impl PliantRebalanceSpec {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PliantRebalanceStatus {
-    /// How far the plan is.
+    /// The phase of the plan.
     pub phase: RebalancePhase,
     /// Why the plan was made.
     pub reason: String,
@@ -218,7 +218,7 @@ pub struct PliantRebalanceStatus {
     pub nodes: Vec<NodeBytes>,
 }
 
-/// How far a plan is.
+/// The phase of a plan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum RebalancePhase {
     /// The plan has not started and is not scheduled.
@@ -232,7 +232,7 @@ pub enum RebalancePhase {
     Paused,
     /// All moves are done.
     Completed,
-    /// The owner cancelled the plan. Approving it resumes it.
+    /// A user cancelled the plan. Approving it resumes it.
     Cancelled,
     /// The cluster changed, so the plan no longer applies.
     Superseded,

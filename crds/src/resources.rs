@@ -12,14 +12,14 @@ use crate::quantity::int_or_string_schema;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ComputeResources {
-    /// What the scheduler sets aside for the node, by resource name: cpu, memory, ephemeral-storage,
-    /// hugepages-SIZE or a device's name. An amount is a whole number or a string, such as 2, 500m or "0.5".
+    /// Resource requests by name: cpu, memory, ephemeral-storage, hugepages-SIZE or an extended resource. A quantity is
+    /// an integer or a string, such as 2, 500m or "0.5".
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 16, "additionalProperties" = int_or_string_schema()))]
     pub requests: BTreeMap<String, Quantity>,
 
-    /// What the node may use at most, by resource name. The memory limit also sizes the node's block cache
-    /// and write buffers; it must be at least 128Mi.
+    /// Resource limits by name. The memory limit also sizes the node's block cache and write buffers, and must be at
+    /// least 128Mi.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 16, "additionalProperties" = int_or_string_schema()))]
     #[x_kube(

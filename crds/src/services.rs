@@ -1,4 +1,4 @@
-//! How clients outside of the Kubernetes cluster reach a database.
+//! Exposing a database outside the Kubernetes cluster.
 
 use std::collections::BTreeMap;
 
@@ -6,24 +6,24 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The Services of a database. Each is there always; here they can be opened to the outside.
+/// Settings for the cluster's Services. All three always exist; these settings can expose them externally.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Services {
-    /// The Service NAME, which leads to any node.
+    /// The Service NAME, which routes to any node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub any: Option<ServiceTemplate>,
 
-    /// The Service NAME-leader, which leads to the node that acknowledges writes; in the mode Quorum, to any.
+    /// The Service NAME-leader, which routes to the leader, or to any node in Quorum mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<ServiceTemplate>,
 
-    /// The Service NAME-replicas, which leads to the nodes that follow; in the mode Quorum, to any.
+    /// The Service NAME-replicas, which routes to the followers, or to any node in Quorum mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<ServiceTemplate>,
 }
 
-/// How a Service is reached.
+/// How a Service is exposed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -31,12 +31,11 @@ pub struct Services {
     validation = Rule::new("!has(self.externalTrafficPolicy) || self.type != 'ClusterIP'").message("externalTrafficPolicy needs type NodePort or LoadBalancer")
 )]
 pub struct ServiceTemplate {
-    /// ClusterIP: from within the Kubernetes cluster only. NodePort: also by a port of every machine. LoadBalancer: also
-    /// by a load balancer of whoever runs the Kubernetes cluster.
+    /// The Service type: ClusterIP (internal only), NodePort or LoadBalancer.
     #[serde(default, rename = "type")]
     pub type_: ServiceType,
 
-    /// Annotations for the Service, such as those that a load balancer asks for.
+    /// Annotations for the Service, such as load balancer settings.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32))]
     pub annotations: BTreeMap<String, String>,
@@ -76,14 +75,14 @@ pub enum ExternalTrafficPolicy {
     Local,
 }
 
-/// From where a Service is reached.
+/// The type of a Service.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ServiceType {
-    /// From within the Kubernetes cluster.
+    /// Reachable only inside the Kubernetes cluster.
     #[default]
     ClusterIP,
-    /// By a port of every machine.
+    /// Also exposed on a port of every Kubernetes node.
     NodePort,
-    /// By a load balancer.
+    /// Also exposed through a load balancer.
     LoadBalancer,
 }

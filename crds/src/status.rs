@@ -1,4 +1,4 @@
-//! What the operator reports of a cluster.
+//! The status of a `PliantCluster`.
 
 use std::fmt;
 
@@ -7,14 +7,14 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Mode, Quantity, RebalanceSummary, Work};
+use crate::{Mode, OperationKind, Quantity, RebalanceSummary};
 
-/// What the operator last saw of the cluster.
+/// The observed state of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PliantClusterStatus {
-    /// The generation of the spec that this status speaks of. Smaller than metadata.generation: the operator
-    /// has not yet seen the newest spec.
+    /// The generation of the spec that this status describes. If it is less than metadata.generation, the operator has
+    /// not reconciled the latest spec yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
 
@@ -23,36 +23,36 @@ pub struct PliantClusterStatus {
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
 
-    /// How many nodes there are, ready or not.
+    /// The number of nodes, ready or not.
     #[serde(default)]
     pub nodes: i32,
 
-    /// How many nodes serve requests.
+    /// The number of ready nodes.
     #[serde(default)]
     pub ready_nodes: i32,
 
-    /// The number of the database cluster, as its nodes know it. Once it is known, no node ever founds another.
+    /// The cluster ID. Once it is set, no node bootstraps a new cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
 
-    /// Who acknowledges writes, and the change of that which is under way.
+    /// The replication mode, and any mode switch or leader change in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<ModeStatus>,
 
-    /// The node that acknowledges writes, in the mode OneLeader.
+    /// The leader, in OneLeader mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
 
-    /// The nodes as the cluster knows them.
+    /// The cluster's members, as reported by the database.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub members: Vec<Member>,
 
-    /// What came of spec.promotion.
+    /// The progress or result of spec.promotion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promotion: Option<PromotionStatus>,
 
-    /// The state of rebalancing, in the mode Quorum.
+    /// The state of rebalancing, in Quorum mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebalance: Option<RebalanceSummary>,
 
@@ -61,11 +61,11 @@ pub struct PliantClusterStatus {
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub pending_operations: Vec<PendingOperation>,
 
-    /// The maintenance window that is open, or opens next.
+    /// The current or next maintenance window.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_window: Option<UpcomingWindow>,
 
-    /// The maintenance window that was open last.
+    /// The most recently closed maintenance window.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_window: Option<PastWindow>,
 
@@ -73,12 +73,12 @@ pub struct PliantClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
 
-    /// The size that every volume has reached, not counting node groups with a size of their own. spec.storage.size
-    /// cannot go below it.
+    /// The size that every volume has reached, excluding node groups that set their own size. spec.storage.size cannot
+    /// be less than this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume_size: Option<Quantity>,
 
-    /// Where applications inside the Kubernetes cluster reach the database.
+    /// The client URL inside the Kubernetes cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<String>,
 
@@ -87,124 +87,125 @@ pub struct PliantClusterStatus {
     pub selector: Option<String>,
 }
 
-/// Who acknowledges writes.
+/// The replication mode and the progress of a switch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ModeStatus {
-    /// The mode of the cluster. During a change, the one before.
+    /// The current mode. During a switch, this is the old mode.
     pub current: Mode,
-    /// The mode that the spec asks for.
+    /// The mode in the spec.
     pub desired: Mode,
-    /// How the change of the mode or of the leader is that is under way.
+    /// The phase of the mode switch or leader change in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<SwitchPhase>,
-    /// The number of that change, or of the last: each attempt has another.
+    /// The ID of the current or most recent switch. Each attempt gets a new ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub switch_id: Option<i64>,
-    /// How many databases have come to where they are to be, and how many there are, as 2/3.
+    /// The number of replication groups that have completed the switch, out of the total, such as 2/3. There is one
+    /// group per database, plus the meta group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<String>,
-    /// How often the mode has changed. A decision about a change of the mode is for the next one alone, however often the
-    /// leader changes before.
+    /// The number of mode changes so far. It ties a maintenance decision to the next mode switch only. Leader changes
+    /// do not count.
     #[serde(default)]
     pub changes: i64,
-    /// How often, of all databases together, one went on without what only nodes had that were gone: by a forced promotion, or
-    /// as spec.failover says.
+    /// The number of forced failovers across all databases, by forced promotion or by spec.failover. Each may have lost
+    /// unreplicated writes.
     #[serde(default)]
     pub forced: i64,
 }
 
-/// How a change of the mode or of the leader is.
+/// The phase of a mode switch or leader change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum SwitchPhase {
-    /// It goes on.
+    /// The switch is in progress.
     Running,
-    /// It was given up, and everything goes back to where it was.
+    /// The switch was aborted and is rolling back.
     Aborting,
 }
 
-/// A node as the cluster knows it.
+/// A cluster member, as reported by the database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Member {
-    /// Its name, which is that of its pod.
+    /// The node name, which is also the name of its pod.
     pub name: String,
-    /// What it does for the cluster.
+    /// The node's role in replication.
     pub role: Role,
-    /// How it is.
+    /// The node's state.
     pub state: MemberState,
-    /// By how many changes it is behind the leader, in steps: 0 for fewer than 1000, then 1000, 10000 and so on. It comes
-    /// down from a step at half of it.
+    /// The number of changes by which the node trails the leader, rounded down to 0, 1000, 10000 and so on. To avoid
+    /// flapping, the value drops only once the lag is below half of it.
     #[serde(default)]
     pub lag: i64,
-    /// The version that it runs.
+    /// The PliantDB version of the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// The zone that it runs in.
+    /// The zone of the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
 }
 
-/// What a node does for the cluster.
+/// A node's role in replication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Role {
-    /// It alone acknowledges writes.
+    /// The only node that acknowledges writes.
     Leader,
-    /// It votes on what is acknowledged.
+    /// A member of the quorum that acknowledges writes.
     Voter,
-    /// It follows.
+    /// A follower that replicates without voting on writes.
     Replica,
 }
 
-/// How a node is.
+/// The state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum MemberState {
-    /// It takes part.
+    /// The node is working normally.
     Active,
-    /// Others take over what it has, so that it can go.
+    /// The node is being drained before its removal.
     Leaving,
-    /// The cluster does not hear it.
+    /// The node is unreachable.
     Silent,
-    /// A replica of it has stopped.
+    /// A replica on the node has stopped after an error.
     Halted,
 }
 
-/// What came of a promotion.
+/// The progress or result of a promotion.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PromotionStatus {
-    /// The request that this speaks of.
+    /// The value of spec.promotion.request that this status describes.
     pub request: String,
-    /// How it is.
+    /// The phase of the promotion.
     pub phase: PromotionPhase,
-    /// What is waited for, or what came of it.
+    /// What the promotion is waiting for, or its result.
     pub message: String,
 }
 
-/// How a promotion is.
+/// The phase of a promotion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum PromotionPhase {
-    /// It cannot begin yet.
+    /// The promotion cannot start yet.
     Waiting,
-    /// It goes on.
+    /// The promotion is in progress.
     Running,
-    /// The node leads.
+    /// The promotion has completed.
     Done,
-    /// It was refused.
+    /// The request was rejected.
     Refused,
 }
 
-/// Work that waits for a maintenance window.
+/// An operation that is waiting for a maintenance window or for approval.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PendingOperation {
-    /// Its name, by which spec.maintenance.decisions knows it.
+    /// The name to use in spec.maintenance.decisions.
     pub name: String,
-    /// What kind of work it is.
-    pub kind: Work,
-    /// What is to be done and why.
+    /// The kind of operation.
+    pub kind: OperationKind,
+    /// What the operation changes, and why.
     pub reason: String,
-    /// How long it is expected to take.
+    /// The expected duration in seconds.
     pub expected_seconds: i64,
     /// The bytes that a rebalancing plan copies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -212,29 +213,30 @@ pub struct PendingOperation {
     /// The state of a rebalancing plan, if nextWindow does not explain it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-    /// When it may begin. Absent if it was cancelled, if no window can hold it, or for the reason in message.
+    /// When the operation may start. Absent if it is cancelled, if no window is long enough, or for the reason in
+    /// message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_window: Option<Time>,
-    /// Whether its owner has cancelled it.
+    /// Whether the operation is cancelled.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cancelled: bool,
 }
 
-/// A maintenance window that is open or opens next.
+/// The current or next maintenance window.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UpcomingWindow {
-    /// When it opens, or has opened.
+    /// When the window opens or opened.
     pub opens: Time,
-    /// When it closes; nothing when that is more than eight days later.
+    /// When the window closes. Absent if it stays open for more than eight days.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closes: Option<Time>,
-    /// Whether it is open.
+    /// Whether the window is open.
     #[serde(default)]
     pub open: bool,
-    /// The names of the windows that it is made of.
+    /// The names of the configured windows that were merged into this one.
     pub windows: Vec<String>,
-    /// The work that was begun in it so far.
+    /// The operations started in this window so far.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub begun: Vec<String>,
 }
@@ -243,30 +245,30 @@ pub struct UpcomingWindow {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PastWindow {
-    /// When it opened.
+    /// When the window opened.
     pub opened: Time,
-    /// When it closed.
+    /// When the window closed.
     pub closed: Time,
-    /// The work that was begun in it.
+    /// The operations started in this window.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub done: Vec<String>,
-    /// The work that still waited when it closed.
+    /// The operations that were still pending when the window closed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left: Vec<String>,
 }
 
-/// The conditions that a cluster carries.
+/// The condition types of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ConditionType {
-    /// True: every node serves requests.
+    /// Every node serves requests.
     Ready,
-    /// True: the operator is on its way to what the spec says, or waits for Kubernetes to get there.
+    /// The operator is applying the spec, or is waiting for Kubernetes to do so.
     Progressing,
-    /// True: something keeps the cluster from what the spec says and needs a person.
+    /// A problem that needs human intervention keeps the cluster from matching the spec.
     Degraded,
-    /// True: the cluster is in the mode that the spec asks for.
+    /// The cluster is in the mode of the spec.
     ModeReached,
-    /// True: work waits that no maintenance window can hold. Only where there are windows.
+    /// A pending operation fits into no maintenance window. Present only if windows are defined.
     WindowTooShort,
 }
 

@@ -1,4 +1,4 @@
-//! Where a node keeps its data.
+//! The nodes' persistent volumes.
 
 use kube::KubeSchema;
 use schemars::JsonSchema;
@@ -11,25 +11,25 @@ use crate::Quantity;
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)")
-        .message("storageClassName cannot be changed: a volume keeps the class it was made with. Create a PliantCluster with the new class and copy the documents over")
+        .message("storageClassName cannot be changed, because a volume's storage class is immutable. Create a \
+             PliantCluster with the new class and copy the documents over")
         .reason(Reason::FieldValueForbidden)
 )]
 pub struct Storage {
-    /// The size of each node's volume, such as 10Gi. It can grow later where the storage class allows
-    /// expansion (allowVolumeExpansion); it cannot become smaller than the volumes already are.
+    /// The size of each node's volume, such as 10Gi. It can be increased if the storage class sets
+    /// allowVolumeExpansion. Existing volumes cannot shrink.
     #[x_kube(
-        validation = Rule::new("!quantity(self).isLessThan(quantity('256Mi'))").message("size must be at least 256Mi: the node keeps 64Mi and more of it free")
+        validation = Rule::new("!quantity(self).isLessThan(quantity('256Mi'))").message("size must be at least 256Mi: the node reserves at least 64Mi of free space")
     )]
     pub size: Quantity,
 
-    /// The storage class of the volumes. Left out: the default class of the Kubernetes cluster.
-    /// It cannot be changed later.
+    /// The storage class of the volumes. Defaults to the Kubernetes cluster's default class. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub storage_class_name: Option<String>,
 
-    /// What happens to the volumes when this PliantCluster is deleted. Retain keeps them: a PliantCluster
-    /// of the same name finds its data again. Delete removes them, and the data with them.
+    /// What happens to the volumes when this PliantCluster is deleted. Retain keeps them, and a new PliantCluster with
+    /// the same name reuses the data. Delete deletes the volumes and their data.
     #[serde(default)]
     pub retention: Retention,
 }
@@ -41,7 +41,7 @@ pub struct GroupStorage {
     /// The size of each volume, such as 10Gi. A larger size expands the volumes; a smaller one applies only to new volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(
-        validation = Rule::new("!quantity(self).isLessThan(quantity('256Mi'))").message("size must be at least 256Mi: the node keeps 64Mi and more of it free")
+        validation = Rule::new("!quantity(self).isLessThan(quantity('256Mi'))").message("size must be at least 256Mi: the node reserves at least 64Mi of free space")
     )]
     pub size: Option<Quantity>,
 
@@ -54,9 +54,9 @@ pub struct GroupStorage {
 /// What happens to the volumes of a cluster that is deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Retention {
-    /// The volumes, and so the data, stay.
+    /// The volumes and their data are kept.
     #[default]
     Retain,
-    /// The volumes are deleted, and the data with them.
+    /// The volumes and their data are deleted.
     Delete,
 }

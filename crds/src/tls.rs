@@ -1,20 +1,20 @@
-//! The certificates of a database.
+//! TLS certificates.
 
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The certificate that the nodes show their clients, over HTTP, WebSocket and QUIC, and who issues certificates.
+/// The server certificate for HTTP, WebSocket and QUIC clients, and its issuer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("has(self.secretName) != has(self.issuer)").message("set secretName, for a certificate that you bring, or issuer, for one that is made for you"),
-    validation = Rule::new("(has(self.issuer) && self.issuer == 'CertManager') == has(self.issuerRef)").message("issuerRef names the issuer of cert-manager: set it with issuer CertManager, and only then"),
-    validation = Rule::new("!has(self.names) || has(self.issuer)").message("names are for a certificate that is made for you: one that you bring has its own")
+    validation = Rule::new("has(self.secretName) != has(self.issuer)").message("set exactly one of secretName (to use your own certificate) and issuer (to have one issued)"),
+    validation = Rule::new("(has(self.issuer) && self.issuer == 'CertManager') == has(self.issuerRef)").message("issuerRef is required if issuer is CertManager, and not allowed otherwise"),
+    validation = Rule::new("!has(self.names) || has(self.issuer)").message("names requires issuer: the operator cannot add names to your own certificate")
 )]
 pub struct Tls {
-    /// A Secret of type kubernetes.io/tls in the cluster's namespace, with the keys tls.crt and tls.key. When it changes,
-    /// the nodes take it up within two minutes, without a restart.
+    /// A Secret of type kubernetes.io/tls in the cluster's namespace, with the keys tls.crt and tls.key. The nodes
+    /// reload it within two minutes of a change, without a restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         length(min = 1, max = 253),
@@ -22,20 +22,19 @@ pub struct Tls {
     )]
     pub secret_name: Option<String>,
 
-    /// Who issues the certificate for clients, in the Secret NAME-tls, where ca.crt is what clients trust. SelfManaged:
-    /// the operator, by an authority of this database's own. CertManager: cert-manager, which then also issues those
-    /// that the nodes show each other.
+    /// The issuer of the server certificate. The certificate is stored in the Secret NAME-tls, whose ca.crt clients
+    /// should trust. SelfManaged: the operator issues it from a CA dedicated to this cluster. CertManager: cert-manager
+    /// issues it, and also the certificates for traffic between nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer: Option<Issuer>,
 
-    /// The issuer of cert-manager. It must put its authority into ca.crt and allow URIs and client authentication, as
-    /// its CA issuers do.
+    /// The cert-manager issuer. It must populate ca.crt and allow URI SANs and client authentication, as CA issuers do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer_ref: Option<IssuerRef>,
 
-    /// By what else clients know the database, as by the name of a load balancer: IP addresses, and DNS names such as
-    /// db.example.com or *.db.example.com. They go into the certificate that is issued for clients, in which the names of
-    /// the Services are always. A change restarts nothing.
+    /// Additional subject alternative names for the server certificate, such as a load balancer's address: IP
+    /// addresses, or DNS names such as db.example.com or *.db.example.com. The Service names are always included. A
+    /// change does not restart the nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 32),
@@ -44,12 +43,13 @@ pub struct Tls {
     )]
     #[x_kube(
         validation = Rule::new("self.all(name, isIP(name) || (!name.contains(':') && !name.matches('(^|[.])[0-9]+$')))")
-            .message("what has a colon or ends in a number is an IP address, such as 192.0.2.10 or 2001:db8::1")
+            .message("a name that contains a colon or ends in a numeric label must be a valid IP address, such as \
+                 192.0.2.10 or 2001:db8::1")
     )]
     pub names: Vec<String>,
 }
 
-/// Who issues certificates.
+/// The issuer of certificates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Issuer {
     /// The operator.
@@ -58,11 +58,11 @@ pub enum Issuer {
     CertManager,
 }
 
-/// An issuer of cert-manager.
+/// A reference to a cert-manager issuer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct IssuerRef {
-    /// Its name.
+    /// The name of the issuer.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
 
@@ -71,12 +71,12 @@ pub struct IssuerRef {
     pub kind: IssuerKind,
 }
 
-/// Where an issuer of cert-manager lives.
+/// The kind of a cert-manager issuer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum IssuerKind {
     /// In the cluster's namespace.
     #[default]
     Issuer,
-    /// In no namespace.
+    /// Cluster-scoped.
     ClusterIssuer,
 }

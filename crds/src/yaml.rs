@@ -9,16 +9,16 @@ use crate::{PliantCluster, PliantDatabase, PliantRebalance};
 /// The first line of every generated file.
 const HEADER: &str = "# Generated from the Rust types by `cargo run -p pliant-crds`. Do not edit.\n";
 
-/// Where the manifests are kept, seen from this crate's folder: for people and tools, and for the Helm chart,
-/// which can only read below its own folder.
+/// The manifest directories, relative to this crate. The Helm chart needs a copy, because it can read only its own
+/// files.
 pub const MANIFEST_FOLDERS: [&str; 2] = ["yaml", "../helm/pliant-operator/files/crds"];
 
 /// One file of `crds/yaml/`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Manifest {
-    /// The file's name, made from the plural and the group.
+    /// The file name, derived from the plural and the group.
     pub file_name: String,
-    /// The file's text.
+    /// The file contents.
     pub yaml: String,
 }
 
@@ -47,8 +47,8 @@ fn manifest(definition: &CustomResourceDefinition) -> anyhow::Result<Manifest> {
     })
 }
 
-/// Makes one line of each paragraph in the descriptions: `kubectl explain` breaks lines by itself, and would
-/// keep those of the source as well.
+/// Joins the lines of each paragraph in the descriptions. `kubectl explain` wraps text itself, and would also keep the
+/// source's line breaks.
 fn join_lines(value: &mut Value) {
     match value {
         Value::Object(fields) => {

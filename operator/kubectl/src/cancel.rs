@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
-use pliant_crds::{Decision, Mode, PliantCluster, PliantClusterStatus, SwitchPhase, Work};
+use pliant_crds::{Decision, Mode, OperationKind, PliantCluster, PliantClusterStatus, SwitchPhase};
 use serde_json::json;
 
 use crate::access::Access;
@@ -89,8 +89,8 @@ fn meant(cluster: &PliantCluster, operation: Option<&str>) -> Result<Cancelled, 
     }
     let operation = decide::chosen(cluster, operation)?;
     Ok(match operation.kind {
-        Work::ModeSwitch => Cancelled::Mode(current),
-        Work::Rebalance => Cancelled::Plan(operation.name.clone()),
+        OperationKind::ModeSwitch => Cancelled::Mode(current),
+        OperationKind::Rebalance => Cancelled::Plan(operation.name.clone()),
         _ => Cancelled::Work(operation.name.clone()),
     })
 }

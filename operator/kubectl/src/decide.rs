@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
-use pliant_crds::{Approval, ConditionType, Decision, PendingOperation, PliantCluster, Work};
+use pliant_crds::{Approval, ConditionType, Decision, OperationKind, PendingOperation, PliantCluster};
 use serde_json::{Value, json};
 
 use crate::access::Access;
@@ -82,7 +82,7 @@ pub(crate) async fn defer(args: &DeferArgs, access: &Access, out: Output) -> Res
         .spec
         .rebalance
         .is_some_and(|spec| spec.approval == Approval::Manual);
-    if pending.kind == Work::Rebalance && is_manual {
+    if pending.kind == OperationKind::Rebalance && is_manual {
         text += ", and still needs approval";
     }
     out.result(

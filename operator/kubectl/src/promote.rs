@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use pliant_crds::{Consent, PliantCluster, PromotionPhase};
+use pliant_crds::{ForceMode, PliantCluster, PromotionPhase};
 use serde_json::json;
 
 use crate::access::Access;
@@ -55,11 +55,11 @@ pub(crate) struct PromoteArgs {
 }
 
 impl PromoteArgs {
-    fn consent(&self) -> Result<Option<Consent>, Failure> {
+    fn consent(&self) -> Result<Option<ForceMode>, Failure> {
         match (self.force, self.old_leader_is_gone, self.accept_split_brain) {
             (false, ..) => Ok(None),
-            (true, true, _) => Ok(Some(Consent::OldLeaderIsGone)),
-            (true, _, true) => Ok(Some(Consent::AcceptSplitBrain)),
+            (true, true, _) => Ok(Some(ForceMode::OldLeaderIsGone)),
+            (true, _, true) => Ok(Some(ForceMode::AcceptSplitBrain)),
             (true, false, false) => Err(Failure::usage(
                 "--force loses what only the old leader has. Say --old-leader-is-gone if its process has ended; else \
                  --accept-split-brain, if it may go on acknowledging writes that are lost",
@@ -101,7 +101,7 @@ pub(crate) async fn run(args: &PromoteArgs, access: &Access, out: Output) -> Res
 }
 
 /// What a force may cost, in words.
-fn losses(cluster: &PliantCluster, node: Option<&str>, consent: Consent) -> String {
+fn losses(cluster: &PliantCluster, node: Option<&str>, consent: ForceMode) -> String {
     let Some(node) = node else {
         return "Databases of which most voters are gone go on with what is left: what only the others have is lost."
             .to_owned();
@@ -119,8 +119,8 @@ fn losses(cluster: &PliantCluster, node: Option<&str>, consent: Consent) -> Stri
         None => format!("nobody knows how far {node} is behind"),
     };
     let split = match consent {
-        Consent::OldLeaderIsGone => String::new(),
-        Consent::AcceptSplitBrain => {
+        ForceMode::OldLeaderIsGone => String::new(),
+        ForceMode::AcceptSplitBrain => {
             format!(" {leader} may go on acknowledging writes until it is stopped: they are lost too.")
         }
     };
@@ -204,11 +204,11 @@ mod tests {
         let members = [member("shop-0", "Leader", 0), member("shop-1", "Replica", 10_000)];
         let cluster = cluster("a", json!({"leader": "shop-0", "members": members}));
         assert_eq!(
-            losses(&cluster, Some("shop-1"), Consent::AcceptSplitBrain),
+            losses(&cluster, Some("shop-1"), ForceMode::AcceptSplitBrain),
             "What only shop-0 has is lost: shop-1 was last seen 10000 changes or more behind. shop-0 may go on \
              acknowledging writes until it is stopped: they are lost too."
         );
-        let text = losses(&cluster, Some("shop-2"), Consent::OldLeaderIsGone);
+        let text = losses(&cluster, Some("shop-2"), ForceMode::OldLeaderIsGone);
         assert_eq!(
             text,
             "What only shop-0 has is lost: nobody knows how far shop-2 is behind."

@@ -4,7 +4,9 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use kube::ResourceExt;
-use pliant_crds::{ConditionType, Mode, ModeStatus, PliantCluster, PliantClusterStatus, SwitchPhase, Work};
+use pliant_crds::{
+    ConditionType, Mode, ModeStatus, OperationKind, PliantCluster, PliantClusterStatus, SwitchPhase,
+};
 use serde_json::json;
 
 use crate::access::Access;
@@ -108,7 +110,7 @@ fn outlook(cluster: &PliantCluster, generation: Option<i64>) -> Outlook {
         return Outlook::Reached;
     }
     let mut waiting = status.pending_operations.iter();
-    if let Some(operation) = waiting.find(|operation| operation.kind == Work::ModeSwitch) {
+    if let Some(operation) = waiting.find(|operation| operation.kind == OperationKind::ModeSwitch) {
         return Outlook::Ahead(format!(
             "it waits for a maintenance window ({}); to begin at once: kubectl pliant approve {} {}",
             decide::beginning(operation),

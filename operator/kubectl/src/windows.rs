@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use pliant_crds::{PendingOperation, Work};
+use pliant_crds::{OperationKind, PendingOperation};
 use pliant_maintenance::{Maintenance, Opening};
 use serde::Serialize;
 
@@ -35,7 +35,7 @@ struct Shown {
     starts_until: Option<Timestamp>,
     /// What it is made of.
     windows: Vec<String>,
-    allows: Vec<Work>,
+    allows: Vec<OperationKind>,
     /// What waits now and would begin then.
     operations: Vec<String>,
     #[serde(skip)]
@@ -87,10 +87,10 @@ fn upcoming(
         let windows: Vec<_> = windows
             .filter(|window| opening.windows.iter().any(|name| name == window.name()))
             .collect();
-        let is_allowed = |work: &Work| windows.iter().any(|window| window.allows(*work));
+        let is_allowed = |work: &OperationKind| windows.iter().any(|window| window.allows(*work));
         Shown {
             operations: operations.map(|operation| operation.name.clone()).collect(),
-            allows: Work::ALL.into_iter().filter(is_allowed).collect(),
+            allows: OperationKind::ALL.into_iter().filter(is_allowed).collect(),
             zone: windows
                 .first()
                 .map_or(TimeZone::UTC, |window| window.zone().clone()),
@@ -119,7 +119,7 @@ impl Shown {
             opens(&moment::zone()),
             length.map_or_else(|| "over 8 days".to_owned(), |length| format!("{length:#}")),
             self.windows.join(", "),
-            match allows.len() == Work::ALL.len() {
+            match allows.len() == OperationKind::ALL.len() {
                 true => "everything".to_owned(),
                 false => allows.join(", "),
             },

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use jiff::{SignedDuration, Timestamp};
-use pliant_crds::Work;
+use pliant_crds::OperationKind;
 
 use crate::maintenance::Maintenance;
 use crate::window::Window;
@@ -75,7 +75,7 @@ impl Gate {
 impl Maintenance {
     /// How things are for that kind of work, or for any.
     #[must_use]
-    pub fn gate(&self, work: Option<Work>, now: Timestamp) -> Gate {
+    pub fn gate(&self, work: Option<OperationKind>, now: Timestamp) -> Gate {
         match self.openings(work, now).next() {
             Some(opening) if opening.is_open(now) => Gate::Open(opening),
             next => Gate::Closed(next),
@@ -84,7 +84,7 @@ impl Maintenance {
 
     /// The openings for that kind of work, or for any, that close later than `from`, in order.
     #[must_use]
-    pub fn openings(&self, work: Option<Work>, from: Timestamp) -> Openings<'_> {
+    pub fn openings(&self, work: Option<OperationKind>, from: Timestamp) -> Openings<'_> {
         let allows = |window: &&Window| work.is_none_or(|work| window.allows(work));
         let windows = || self.windows().iter().filter(allows);
         // What is open then may have been for long: it is looked further back until it was not.
@@ -111,7 +111,12 @@ impl Maintenance {
 
     /// When work of that kind and length may begin, from a moment on; `None` when no opening has room for it.
     #[must_use]
-    pub fn begins(&self, work: Work, expected: SignedDuration, from: Timestamp) -> Option<Timestamp> {
+    pub fn begins(
+        &self,
+        work: OperationKind,
+        expected: SignedDuration,
+        from: Timestamp,
+    ) -> Option<Timestamp> {
         let end = later(from, AHEAD);
         let openings = self.openings(Some(work), from).take(OPENINGS);
         let mut soon = openings.take_while(|opening| opening.opens.is_none_or(|opens| opens <= end));
@@ -123,7 +128,7 @@ impl Maintenance {
     #[must_use]
     pub fn is_too_short(
         &self,
-        work: Work,
+        work: OperationKind,
         expected: SignedDuration,
         now: Timestamp,
         within: SignedDuration,

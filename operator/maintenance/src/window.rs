@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use croner::Cron;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, Zoned};
-use pliant_crds::Work;
+use pliant_crds::OperationKind;
 
 use crate::cron;
 
@@ -51,7 +51,7 @@ pub struct Window {
     duration: SignedDuration,
     zone: TimeZone,
     cutoff: SignedDuration,
-    allowed: BTreeSet<Work>,
+    allowed: BTreeSet<OperationKind>,
 }
 
 impl Window {
@@ -69,7 +69,7 @@ impl Window {
         duration: SignedDuration,
         zone: &str,
         cutoff: SignedDuration,
-        allowed: impl IntoIterator<Item = Work>,
+        allowed: impl IntoIterator<Item = OperationKind>,
     ) -> Result<Self, WindowError> {
         let wrong = |problem: String| WindowError::Start {
             start: start.to_owned(),
@@ -116,12 +116,12 @@ impl Window {
 
     /// Whether it allows that kind of work.
     #[must_use]
-    pub fn allows(&self, work: Work) -> bool {
+    pub fn allows(&self, work: OperationKind) -> bool {
         self.allowed.contains(&work)
     }
 
     /// The kinds of work that it allows.
-    pub fn allowed(&self) -> impl Iterator<Item = Work> {
+    pub fn allowed(&self) -> impl Iterator<Item = OperationKind> {
         self.allowed.iter().copied()
     }
 

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, ToSpan};
-use pliant_crds::Work;
+use pliant_crds::OperationKind;
 use pliant_maintenance::{Exclusion, Gate, Maintenance, Window};
 
 /// The days around a change that are gone through, and those that are compared.
@@ -255,7 +255,15 @@ fn check(zone: &TimeZone, name: &str, change: Timestamp, seed: u64) {
         let minutes = SignedDuration::from_mins;
         let (duration, cutoff) = (minutes(known.duration), minutes(known.cutoff));
         let start = known.start.text();
-        Window::new(&number.to_string(), &start, duration, name, cutoff, [Work::Split]).unwrap()
+        Window::new(
+            &number.to_string(),
+            &start,
+            duration,
+            name,
+            cutoff,
+            [OperationKind::Split],
+        )
+        .unwrap()
     });
     let excluded = exclusions.iter().map(|(from, to)| Exclusion {
         from: moment(*from),

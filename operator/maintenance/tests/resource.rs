@@ -2,7 +2,7 @@
 #![allow(clippy::panic, clippy::unwrap_used, reason = "tests")]
 
 use jiff::Timestamp;
-use pliant_crds::Work;
+use pliant_crds::OperationKind;
 use pliant_maintenance::{Maintenance, WrongField};
 use serde_json::{Value, json};
 
@@ -22,7 +22,7 @@ fn a_window_is_open_as_it_says() {
     let exclusion = json!({"from": "2026-12-19T00:00:00Z", "to": "2026-12-20T00:00:00Z"});
     let maintenance = read(json!({"windows": [window], "exclusions": [exclusion]})).unwrap();
     let opening = maintenance
-        .openings(Some(Work::Split), at("2026-12-18T12:00:00Z"))
+        .openings(Some(OperationKind::Split), at("2026-12-18T12:00:00Z"))
         .next()
         .unwrap();
     assert_eq!(opening.opens, Some(at("2026-12-26T01:00:00Z")));

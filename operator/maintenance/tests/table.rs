@@ -2,7 +2,7 @@
 #![allow(clippy::panic, clippy::unwrap_used, reason = "tests")]
 
 use jiff::{SignedDuration, Timestamp};
-use pliant_crds::Work;
+use pliant_crds::OperationKind;
 use pliant_maintenance::{Exclusion, Gate, Maintenance, MaintenanceError, Opening, Window, WindowError};
 
 fn at(text: &str) -> Timestamp {
@@ -17,7 +17,7 @@ fn window(name: &str, start: &str, duration: &str, zone: &str, cutoff: &str) -> 
         duration,
         zone,
         cutoff.parse().unwrap(),
-        [Work::Upgrade],
+        [OperationKind::Upgrade],
     )
 }
 
@@ -202,7 +202,7 @@ fn exclusions_win() {
             ("2026-12-29T22:00:00Z", "2026-12-30T02:00:00Z"),
         ],
     );
-    let gate = maintenance.gate(Some(Work::Upgrade), at("2026-12-28T22:40:00Z"));
+    let gate = maintenance.gate(Some(OperationKind::Upgrade), at("2026-12-28T22:40:00Z"));
     let Gate::Open(opening) = &gate else {
         panic!("{gate:?}")
     };
@@ -214,13 +214,13 @@ fn exclusions_win() {
         gate.changes(at("2026-12-28T22:40:00Z")),
         Some(at("2026-12-28T23:00:00Z"))
     );
-    let gate = maintenance.gate(Some(Work::Upgrade), at("2026-12-28T22:00:00Z"));
+    let gate = maintenance.gate(Some(OperationKind::Upgrade), at("2026-12-28T22:00:00Z"));
     assert_eq!(
         gate.changes(at("2026-12-28T22:00:00Z")),
         Some(at("2026-12-28T22:30:00Z"))
     );
     assert_eq!(
-        maintenance.gate(Some(Work::Merge), at("2026-12-28T22:40:00Z")),
+        maintenance.gate(Some(OperationKind::Merge), at("2026-12-28T22:40:00Z")),
         Gate::Closed(None)
     );
 }
@@ -244,7 +244,7 @@ fn an_exclusion_of_many_years_is_passed_over() {
 fn what_is_always_open_has_neither_beginning_nor_end() {
     let day = one("0 0 * * *", "24h", "UTC");
     for now in ["2026-06-01T00:00:00Z", "2026-06-01T13:07:00Z"] {
-        let gate = day.gate(Some(Work::Upgrade), at(now));
+        let gate = day.gate(Some(OperationKind::Upgrade), at(now));
         let Gate::Open(opening) = &gate else {
             panic!("{gate:?}")
         };
@@ -267,13 +267,13 @@ fn work_that_does_not_fit_waits_and_what_never_fits_is_told() {
     let hours = SignedDuration::from_hours;
     let now = at("2026-11-28T00:00:00Z");
     let week = hours(7 * 24);
-    assert!(!maintenance.is_too_short(Work::Upgrade, hours(4), now, week));
-    assert!(maintenance.is_too_short(Work::Upgrade, hours(5), now, week));
+    assert!(!maintenance.is_too_short(OperationKind::Upgrade, hours(4), now, week));
+    assert!(maintenance.is_too_short(OperationKind::Upgrade, hours(5), now, week));
     assert!(
-        maintenance.is_too_short(Work::Upgrade, hours(2), now, hours(24)),
+        maintenance.is_too_short(OperationKind::Upgrade, hours(2), now, hours(24)),
         "Saturday"
     );
-    assert!(maintenance.is_too_short(Work::Split, hours(0), now, week));
+    assert!(maintenance.is_too_short(OperationKind::Split, hours(0), now, week));
     let Gate::Open(saturday) = maintenance.gate(None, at("2026-11-28T01:00:00Z")) else {
         panic!()
     };

@@ -251,7 +251,7 @@ fn has_claim(pod: &Pod, claims: &[PersistentVolumeClaim]) -> bool {
 pub fn wanted(cluster: &PliantCluster) -> BTreeMap<String, i32> {
     let name = cluster.name_any();
     match cluster.spec.node_groups.as_slice() {
-        [] => [(names::main(&name), cluster.spec.all_nodes())].into(),
+        [] => [(names::main(&name), cluster.spec.total_nodes())].into(),
         groups => groups
             .iter()
             .map(|group| (names::group(&name, &group.name), group.nodes))

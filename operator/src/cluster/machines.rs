@@ -7,7 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Api;
-use pliant_crds::{Consent, PliantClusterStatus};
+use pliant_crds::{ForceMode, PliantClusterStatus};
 use pliantdb_core::admin::NodeStatus;
 
 use super::context::Context;
@@ -41,7 +41,7 @@ pub async fn running(
             .promotion
             .as_ref()
             .filter(|before| steering::has_ended(before));
-        asked.force == Some(Consent::OldLeaderIsGone)
+        asked.force == Some(ForceMode::OldLeaderIsGone)
             && ended.is_none_or(|ended| ended.request != asked.request)
     });
     let Some(status) = steering::account(&observed.nodes).filter(|_| needs_proof) else {

@@ -7,7 +7,7 @@
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
-use pliant_crds::Work;
+use pliant_crds::OperationKind;
 use serde::{Deserialize, Serialize};
 
 use super::fingerprint::fingerprint;
@@ -74,7 +74,7 @@ pub fn choose(
     };
     let next = take(built, before + 1);
     let is_asked = ![&group.request, &group.resized].contains(&&recorded.request);
-    if !is_asked && !schedule.is_gated(Work::Upgrade) {
+    if !is_asked && !schedule.is_gated(OperationKind::Upgrade) {
         return (recorded, Held::UntilAsked);
     }
     let reason = match is_asked {
@@ -142,7 +142,7 @@ fn upgrade(set: &str, record: &Record, reason: String, nodes: i32) -> Operation 
             record.upgrades,
             mark.get(..8).unwrap_or(&mark)
         ),
-        work: Work::Upgrade,
+        work: OperationKind::Upgrade,
         reason,
         expected: RESTART * nodes,
     }

@@ -4,7 +4,7 @@
 //! has decided about it.
 
 use jiff::{SignedDuration, Timestamp};
-use pliant_crds::{Apply, Decision, When, Work};
+use pliant_crds::{Apply, ApplyPolicy, Decision, OperationKind};
 use pliant_maintenance::{Maintenance, Opening};
 
 use super::validate::FieldError;
@@ -36,7 +36,7 @@ pub struct Operation {
     /// Its name, by which a decision of the owner knows it: another piece of work has another.
     pub name: String,
     /// What kind of work it is.
-    pub work: Work,
+    pub work: OperationKind,
     /// What is to be done and why, in words.
     pub reason: String,
     /// How long it is expected to take.
@@ -67,7 +67,7 @@ impl Schedule {
         let mut errors: Vec<FieldError> = Vec::new();
         for (field, work, when) in kinds(&given.apply) {
             let is_allowed = given.windows.iter().any(|window| window.allow.contains(&work));
-            if when == When::InWindow && !is_allowed {
+            if when == ApplyPolicy::InWindow && !is_allowed {
                 errors.push(FieldError {
                     field: format!("spec.maintenance.apply.{field}"),
                     problem: format!("InWindow, but no window allows {work}: add one, or say Immediately"),
@@ -107,11 +107,11 @@ impl Schedule {
     }
 
     /// Whether that kind of work waits for windows.
-    pub fn is_gated(&self, work: Work) -> bool {
+    pub fn is_gated(&self, work: OperationKind) -> bool {
         let mut kinds = kinds(&self.apply).into_iter();
         kinds
             .find(|(_, kind, _)| *kind == work)
-            .is_none_or(|(_, _, when)| when == When::InWindow)
+            .is_none_or(|(_, _, when)| when == ApplyPolicy::InWindow)
     }
 
     /// Whether a piece of work may begin now, or when.
@@ -149,13 +149,13 @@ impl Schedule {
 }
 
 /// What can be done at once or in a window, with the field that says so. Other kinds of work always wait for a window.
-fn kinds(apply: &Apply) -> [(&'static str, Work, When); 3] {
+fn kinds(apply: &Apply) -> [(&'static str, OperationKind, ApplyPolicy); 3] {
     [
-        ("modeSwitch", Work::ModeSwitch, apply.mode_switch),
-        ("upgrade", Work::Upgrade, apply.upgrade),
+        ("modeSwitch", OperationKind::ModeSwitch, apply.mode_switch),
+        ("upgrade", OperationKind::Upgrade, apply.upgrade),
         (
             "certificateRotation",
-            Work::CertificateRotation,
+            OperationKind::CertificateRotation,
             apply.certificate_rotation,
         ),
     ]
@@ -177,7 +177,7 @@ mod tests {
     fn switch(minutes: i64) -> Operation {
         Operation {
             name: "mode-switch-quorum".into(),
-            work: Work::ModeSwitch,
+            work: OperationKind::ModeSwitch,
             reason: String::new(),
             expected: SignedDuration::from_mins(minutes),
         }
@@ -221,9 +221,9 @@ mod tests {
         let now = at("2026-12-18T12:00:00Z");
         assert_eq!(Schedule::default().permit(&switch(5), now), Permit::Now);
         let mut upgrade = switch(5);
-        upgrade.work = Work::Upgrade;
+        upgrade.work = OperationKind::Upgrade;
         assert_eq!(nights(json!([])).permit(&upgrade, now), Permit::Now);
-        upgrade.work = Work::Rebalance;
+        upgrade.work = OperationKind::Rebalance;
         assert_eq!(
             Schedule::default().permit(&upgrade, now),
             Permit::Never,
@@ -276,7 +276,7 @@ mod tests {
         let schedule = Schedule::without_windows(&serde_json::from_value(given).expect("maintenance"));
         let (mut work, now) = (switch(5), at("2026-12-18T12:00:00Z"));
         assert_eq!(schedule.permit(&work, now), Permit::Never);
-        work.work = Work::Upgrade;
+        work.work = OperationKind::Upgrade;
         assert_eq!(schedule.permit(&work, now), Permit::Now);
     }
 }

@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
-use pliant_crds::{ConditionType, Mode, PendingOperation, PliantCluster, PliantClusterStatus, Work};
+use pliant_crds::{ConditionType, Mode, OperationKind, PendingOperation, PliantCluster, PliantClusterStatus};
 use pliantdb_core::admin::{FailoverPolicy, NodeStatus};
 
 use super::build;
@@ -125,7 +125,7 @@ pub fn status(
 
 /// Lists the current plan among the pending operations, and in the window that it runs in.
 fn add_rebalance(windows: &mut windows::Reported, observed: &Observed, before: &PliantClusterStatus) {
-    let is_plan = |operation: &PendingOperation| operation.kind == Work::Rebalance;
+    let is_plan = |operation: &PendingOperation| operation.kind == OperationKind::Rebalance;
     windows.pending.retain(|operation| !is_plan(operation));
     let Some(report) = &observed.rebalance else {
         windows
@@ -175,7 +175,7 @@ fn serves(pod: &Pod) -> bool {
 }
 
 fn ready(cluster: &PliantCluster, observed: &Observed, verdict: &Verdict) -> Finding {
-    let (wanted, ready) = (cluster.spec.all_nodes(), ready_wanted_nodes(cluster, observed));
+    let (wanted, ready) = (cluster.spec.total_nodes(), ready_wanted_nodes(cluster, observed));
     let type_ = ConditionType::Ready;
     if ready >= wanted {
         let message = format!("{wanted} of {wanted} nodes serve requests");
@@ -406,7 +406,7 @@ fn progressing(cluster: &PliantCluster, observed: &Observed, verdict: &Verdict) 
     }
     let pending = verdict.cluster.iter().flat_map(|found| &found.windows.pending);
     let waiting: Vec<_> = pending
-        .filter(|operation| operation.kind == Work::Upgrade)
+        .filter(|operation| operation.kind == OperationKind::Upgrade)
         .collect();
     let mut sets = observed.sets.iter();
     if sets.any(|(name, set)| {
@@ -419,7 +419,7 @@ fn progressing(cluster: &PliantCluster, observed: &Observed, verdict: &Verdict) 
             "nodes restart one at a time to run what the spec says".into(),
         );
     }
-    if ready_wanted_nodes(cluster, observed) < cluster.spec.all_nodes() {
+    if ready_wanted_nodes(cluster, observed) < cluster.spec.total_nodes() {
         return going("WaitingForNodes", "the nodes are not ready yet".into());
     }
     if !waiting.is_empty() {

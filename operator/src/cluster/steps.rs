@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use pliant_crds::{Consent, PliantCluster};
+use pliant_crds::{ForceMode, PliantCluster};
 use pliantdb_core::admin::{Bootstrap, Mode, Promotion, ReplicationFactor};
 
 use super::access::Access;
@@ -91,8 +91,8 @@ impl Nodes {
                 let promotion = Promotion {
                     node: node.clone(),
                     force: true,
-                    old_leader_is_gone: *consent == Consent::OldLeaderIsGone,
-                    accept_split_brain: *consent == Consent::AcceptSplitBrain,
+                    old_leader_is_gone: *consent == ForceMode::OldLeaderIsGone,
+                    accept_split_brain: *consent == ForceMode::AcceptSplitBrain,
                     alone: alone.is_some(),
                 };
                 let asked = match alone {

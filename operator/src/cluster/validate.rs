@@ -281,7 +281,7 @@ fn check_volume_size(field: &str, size: &Quantity, errors: &mut Errors) {
 }
 
 fn check_nodes(name: &str, spec: &PliantClusterSpec, errors: &mut Errors) {
-    let nodes = spec.all_nodes();
+    let nodes = spec.total_nodes();
     errors.check("spec.nodes", spec.nodes.is_none_or(|nodes| nodes > 0), || {
         format!("{nodes} must be 1 at least; to stop a database and keep its data, delete it with storage.retention Retain")
     });
@@ -377,12 +377,12 @@ fn groups(
     shared: &ResourceRequirements,
     errors: &mut Errors,
 ) -> Vec<Group> {
-    let is_cluster = spec.all_nodes() > 1;
+    let is_cluster = spec.total_nodes() > 1;
     if spec.node_groups.is_empty() {
         return vec![Group {
             name: None,
             set: names::main(cluster),
-            nodes: spec.all_nodes(),
+            nodes: spec.total_nodes(),
             labels: BTreeMap::new(),
             node_selector: BTreeMap::new(),
             resources: shared.clone(),

@@ -123,7 +123,7 @@ pub fn next_change(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pliant_crds::Work;
+    use pliant_crds::OperationKind;
     use serde_json::json;
 
     fn at(text: &str) -> Timestamp {
@@ -137,7 +137,7 @@ mod tests {
         let schedule = schedule.expect("right");
         let operation = |name: &str| Operation {
             name: name.into(),
-            work: Work::Upgrade,
+            work: OperationKind::Upgrade,
             reason: "why".into(),
             expected: SignedDuration::from_mins(1),
         };

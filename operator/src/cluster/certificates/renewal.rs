@@ -6,7 +6,7 @@
 //! how long the Secret has been as it is.
 
 use jiff::{SignedDuration, Timestamp};
-use pliant_crds::Work;
+use pliant_crds::OperationKind;
 use rcgen::Error;
 use rustls::pki_types::CertificateDer;
 
@@ -164,7 +164,7 @@ fn waits(
     let (secret, until) = (&subject.secret, shown.validity.expires.strftime("%Y-%m-%d"));
     let operation = Operation {
         name: format!("{secret}-{until}"),
-        work: Work::CertificateRotation,
+        work: OperationKind::CertificateRotation,
         reason: format!(
             "the certificate in the Secret {secret}, which is good until {until}, is to be replaced"
         ),

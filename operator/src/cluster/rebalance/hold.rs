@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use pliant_crds::{Mode, PendingOperation, PliantCluster, Work};
+use pliant_crds::{Mode, OperationKind, PendingOperation, PliantCluster};
 use pliantdb_core::admin::{self, ClusterStatus, NodeState};
 
 use crate::cluster::fetch::{Observed, wanted};
@@ -26,7 +26,9 @@ pub(super) fn reason(
         (None, None) => &[],
     };
     let mode_differs = (cluster.spec.mode == Mode::Quorum) != (members.mode == admin::Mode::Quorum);
-    let switch_waits = waiting.iter().any(|operation| operation.kind == Work::ModeSwitch);
+    let switch_waits = waiting
+        .iter()
+        .any(|operation| operation.kind == OperationKind::ModeSwitch);
     let restart_is_due = observed.sets.iter().any(|(name, set)| {
         let waits = |operation: &PendingOperation| release::is_upgrade_of(name, &operation.name);
         rollout::old_pods(set).next().is_some() && !waiting.iter().any(waits)

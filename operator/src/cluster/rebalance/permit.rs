@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use pliant_crds::{Approval, PliantCluster, Work};
+use pliant_crds::{Approval, OperationKind, PliantCluster};
 use pliant_maintenance::{Maintenance, Opening};
 use pliantdb_core::admin::display;
 use pliantdb_core::admin::rebalance::{Move, MoveState, Permit, Phase, Plan};
@@ -164,7 +164,11 @@ fn in_windows(
     now: Timestamp,
 ) -> Scheduling {
     let from = deferred.map_or(now, |deferred| deferred.max(now));
-    let openings = |from| maintenance.openings(Some(Work::Rebalance), from).take(OPENINGS);
+    let openings = |from| {
+        maintenance
+            .openings(Some(OperationKind::Rebalance), from)
+            .take(OPENINGS)
+    };
     let shortest = pending(plan).map(duration).min().unwrap_or_default();
     let sent_close = plan
         .permit

@@ -4,8 +4,8 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
 use pliant_crds::{
-    BlockedDatabase, NodeBytes, PendingOperation, PliantCluster, PliantRebalanceSpec, PliantRebalanceStatus,
-    RebalancePhase, RebalanceSummary, Work,
+    BlockedDatabase, NodeBytes, OperationKind, PendingOperation, PliantCluster, PliantRebalanceSpec,
+    PliantRebalanceStatus, RebalancePhase, RebalanceSummary,
 };
 use pliantdb_core::admin::display;
 use pliantdb_core::admin::rebalance::{
@@ -90,7 +90,7 @@ pub(super) fn pending(cluster: &PliantCluster, plan: &Plan, scheduling: &Schedul
     };
     PendingOperation {
         name: identity(cluster, plan).operation(),
-        kind: Work::Rebalance,
+        kind: OperationKind::Rebalance,
         reason: plan.reason.clone(),
         expected_seconds: signed(plan.expected_seconds),
         bytes: Some(signed(plan.bytes_total)),

@@ -64,7 +64,7 @@ impl Wish {
                 "shop"
             }
         };
-        let nodes = spec.all_nodes();
+        let nodes = spec.total_nodes();
         if self.quorum && nodes >= 3 {
             spec.mode = Mode::Quorum;
         }

@@ -23,7 +23,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use pliant_crds::{Consent, PromotionStatus};
+use pliant_crds::{ForceMode, PromotionStatus};
 use pliantdb_core::admin::{self, ClusterStatus, NodeState, NodeStatus, SwitchPhase};
 
 use super::names;
@@ -139,7 +139,7 @@ pub enum Step {
         /// The node that is to lead; none in quorum mode.
         node: Option<String>,
         /// What makes it permissible.
-        consent: Consent,
+        consent: ForceMode,
         /// The node that goes on alone, for most of those that decide are gone. It has to be told itself.
         alone: Option<String>,
     },

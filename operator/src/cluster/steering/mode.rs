@@ -1,7 +1,7 @@
 //! One leader or a quorum.
 
 use jiff::SignedDuration;
-use pliant_crds::{Mode, Work};
+use pliant_crds::{Mode, OperationKind};
 use pliantdb_core::admin::{self, ClusterStatus, NodeStatus, SwitchPhase};
 
 use super::{Next, Situation, Step, has_caught_up, is_heard};
@@ -73,7 +73,7 @@ pub(super) fn change(situation: &Situation<'_>, status: &ClusterStatus) -> Chang
     let operation = Operation {
         // A later change to the same mode is other work, about which nothing was decided.
         name: format!("mode-switch-{name}-{}", situation.mode_changes),
-        work: Work::ModeSwitch,
+        work: OperationKind::ModeSwitch,
         reason: format!("the mode is {:?}, and {wanted:?} is wanted", status.mode),
         expected: EXPECTED,
     };

@@ -1,6 +1,6 @@
 //! Another leader, planned or by force, as its owner asks for it: once for each request.
 
-use pliant_crds::{Consent, Promotion, PromotionPhase, PromotionStatus};
+use pliant_crds::{ForceMode, Promotion, PromotionPhase, PromotionStatus};
 use pliantdb_core::admin::{ClusterStatus, Mode, NodeState};
 
 use super::forming::leads_alone;
@@ -130,7 +130,7 @@ fn forced(
     situation: &Situation<'_>,
     status: &ClusterStatus,
     asked: &Promotion,
-    consent: Consent,
+    consent: ForceMode,
     was_begun: bool,
 ) -> Found {
     let node = asked.node.clone();
@@ -171,7 +171,7 @@ fn forced(
         (Some(leader), Mode::OneLeader) if status.supervised => vec![leader],
         _ => gone().map(|node| node.name.as_str()).collect(),
     };
-    if consent == Consent::OldLeaderIsGone {
+    if consent == ForceMode::OldLeaderIsGone {
         let is_back = |node: &&pliantdb_core::admin::NodeStatus| {
             let is_member = matches!(situation.nodes.get(&node.name), Some(Standing::Member(_)));
             is_member && is_heard(node) && replaced.contains(&node.name.as_str())

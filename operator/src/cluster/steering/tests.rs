@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use pliant_crds::{Consent, Mode, PromotionPhase};
+use pliant_crds::{ForceMode, Mode, PromotionPhase};
 use pliantdb_core::admin::{self, Role};
 use proptest::prelude::*;
 use serde_json::json;
@@ -140,7 +140,7 @@ fn a_lost_leader_is_explained_and_replaced_when_its_owner_says_so() {
 fn nobody_is_forced_while_the_old_leader_may_run() {
     let mut world = World::new();
     world.settle(&wanted(3, Mode::OneLeader));
-    let ask = |consent: Consent| {
+    let ask = |consent: ForceMode| {
         valid(|cluster| {
             cluster.spec.nodes = Some(3);
             let promotion = json!({"request": format!("{consent:?}"), "node": "shop-1", "force": consent});
@@ -148,7 +148,7 @@ fn nobody_is_forced_while_the_old_leader_may_run() {
         })
     };
     let promotion = world
-        .plan(&ask(Consent::OldLeaderIsGone))
+        .plan(&ask(ForceMode::OldLeaderIsGone))
         .promotion
         .expect("a promotion");
     assert_eq!(
@@ -162,7 +162,7 @@ fn nobody_is_forced_while_the_old_leader_may_run() {
     world.promoted = None;
     world.silent.insert("shop-0".into());
     let promotion = world
-        .plan(&ask(Consent::OldLeaderIsGone))
+        .plan(&ask(ForceMode::OldLeaderIsGone))
         .promotion
         .expect("a promotion");
     assert_eq!(promotion.phase, PromotionPhase::Waiting);
@@ -172,13 +172,13 @@ fn nobody_is_forced_while_the_old_leader_may_run() {
         promotion.message
     );
     // The nodes would refuse it for good, for they have heard it a moment ago.
-    let plan = world.plan(&ask(Consent::AcceptSplitBrain));
+    let plan = world.plan(&ask(ForceMode::AcceptSplitBrain));
     assert_eq!(
         plan.promotion.map(|promotion| promotion.phase),
         Some(PromotionPhase::Waiting)
     );
     world.status.as_mut().expect("a cluster").nodes[0].silent_seconds = Some(6.0);
-    let plan = world.plan(&ask(Consent::AcceptSplitBrain));
+    let plan = world.plan(&ask(ForceMode::AcceptSplitBrain));
     assert!(matches!(plan.next, Next::Do(Step::Force { .. })), "{plan:?}");
 }
 

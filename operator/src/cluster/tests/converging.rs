@@ -417,7 +417,7 @@ async fn come_to(happenings: Vec<Happening>, last: Wish) {
 
     let mut wanted = cluster();
     last.ask(&mut wanted);
-    let nodes = usize::try_from(wanted.spec.all_nodes()).expect("few");
+    let nodes = usize::try_from(wanted.spec.total_nodes()).expect("few");
     let writes = bed.api.objects().writes - before;
     let most = WRITES.0 + WRITES.1 * (had + nodes) as u64;
     println!("{writes} writes of {most}, {had} nodes before and {nodes} after");
