@@ -12,12 +12,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::metrics::Metrics;
 
-/// What the process can tell about itself.
+/// The state behind the health and metrics endpoints.
 #[derive(Clone)]
-pub struct Vitals {
+pub struct HealthState {
     /// The operator's metrics.
     pub metrics: Arc<Metrics>,
-    /// Whether the operator does what it is for: it stands by, or it acts and has seen all PliantClusters.
+    /// Whether the operator is ready: it is on standby, or it is the leader and can list PliantClusters.
     pub ready: Arc<AtomicBool>,
 }
 
@@ -39,30 +39,34 @@ pub async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 ///
 /// # Errors
 /// When the listener fails.
-pub async fn serve(listener: TcpListener, vitals: Vitals, stop: CancellationToken) -> anyhow::Result<()> {
+pub async fn serve(
+    listener: TcpListener,
+    health: HealthState,
+    stop: CancellationToken,
+) -> anyhow::Result<()> {
     let routes = Router::new()
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/readyz", get(readiness))
-        .route("/metrics", get(text))
-        .with_state(vitals);
+        .route("/metrics", get(metrics_text))
+        .with_state(health);
     axum::serve(listener, routes)
         .with_graceful_shutdown(stop.cancelled_owned())
         .await
         .context("cannot serve health and metrics")
 }
 
-async fn readiness(State(vitals): State<Vitals>) -> (StatusCode, &'static str) {
-    if vitals.ready.load(Ordering::Relaxed) {
+async fn readiness(State(health): State<HealthState>) -> (StatusCode, &'static str) {
+    if health.ready.load(Ordering::Relaxed) {
         (StatusCode::OK, "ok\n")
     } else {
         (
             StatusCode::SERVICE_UNAVAILABLE,
-            "the lease or the PliantClusters have not been seen yet\n",
+            "not ready: the Lease or the PliantClusters have not been read yet\n",
         )
     }
 }
 
-async fn text(State(vitals): State<Vitals>) -> impl IntoResponse {
+async fn metrics_text(State(health): State<HealthState>) -> impl IntoResponse {
     let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-    ([(header::CONTENT_TYPE, content_type)], vitals.metrics.text())
+    ([(header::CONTENT_TYPE, content_type)], health.metrics.text())
 }

@@ -1,13 +1,12 @@
-//! Only one replica of the operator acts at a time: the holder of a Lease.
+//! Leader election among the operator's replicas, using a Lease.
 //!
-//! The holder renews its lease and stops, by itself and at once, when it has not been able to for
-//! [`DEADLINE`]; the others take the lease over when they have seen it unchanged for [`DURATION`], which is
-//! longer. Both measure with their own monotonic clock, so clocks that differ do no harm. Every change of the
-//! lease carries the version it rests on, so that of two who try only one succeeds.
-//! docs/decisions/0003-leader-election.md says why no library does this.
+//! The leader steps down as soon as it has failed to renew the Lease for [`RENEW_DEADLINE`]. Another replica takes over
+//! after it has seen the Lease unchanged for [`LEASE_DURATION`], which is longer. Each uses its own monotonic clock, so
+//! clock skew is harmless. Every update carries a resource version, so only one of two racing candidates succeeds.
+//! docs/decisions/0003-leader-election.md explains why no library is used.
 //!
-//! A lease is still no fence (a process may be paused between two instructions), so every destructive request
-//! also carries the identity of the object that it was decided for, as a precondition.
+//! A Lease is not a fence, because a process can be paused at any point. Every destructive request therefore also
+//! carries the UID of its target as a precondition.
 
 use std::time::{Duration, Instant};
 
@@ -22,88 +21,74 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// How long a lease must have been seen unchanged before another replica takes it.
-const DURATION: Duration = Duration::from_secs(30);
-/// How long a holder goes on acting after the last renewal that succeeded.
-const DEADLINE: Duration = Duration::from_secs(15);
-/// How often the holder renews.
-const RENEWAL: Duration = Duration::from_secs(5);
-/// How often the others look, and how soon a failed renewal is tried again.
-const RETRY: Duration = Duration::from_secs(2);
-/// How long one request may take.
-const REQUEST: Duration = Duration::from_secs(4);
+/// How long a candidate must see the Lease unchanged before taking it.
+const LEASE_DURATION: Duration = Duration::from_secs(30);
+/// How long the leader keeps acting after its last successful renewal.
+const RENEW_DEADLINE: Duration = Duration::from_secs(15);
+const RENEW_INTERVAL: Duration = Duration::from_secs(5);
+/// How often candidates poll the Lease, and how soon a failed renewal is retried.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Where a replica stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
-    /// The lease has not been seen yet.
+enum ElectionState {
+    /// The Lease has not been read yet.
     Unknown,
-    /// Another replica holds the lease, or it is about to be taken.
+    /// Another replica holds the Lease, or this one is about to acquire it.
     Follower,
-    /// This replica holds the lease.
     Leader,
 }
 
-/// The competition for the lease, going on in the background.
+/// A leader election that runs in the background.
 pub struct Leadership {
-    standing: watch::Receiver<Standing>,
+    state: watch::Receiver<ElectionState>,
     resign: CancellationToken,
     task: JoinHandle<()>,
 }
 
 impl Leadership {
-    /// Starts to compete for the Lease `name` in the operator's own namespace, as `identity`.
-    pub fn compete(client: Client, name: &str, identity: &str) -> Self {
+    /// Starts campaigning as `identity` for the Lease `name` in the operator's namespace.
+    pub fn campaign(client: Client, name: &str, identity: &str) -> Self {
         let api = Api::default_namespaced(client);
-        let (sender, standing) = watch::channel(Standing::Unknown);
+        let (sender, state) = watch::channel(ElectionState::Unknown);
         let resign = CancellationToken::new();
         let candidate = Candidate {
             api,
             name: name.into(),
             identity: identity.into(),
-            watched: None,
+            observed: None,
         };
         let task = tokio::spawn(candidate.run(sender, resign.clone()));
-        Self {
-            standing,
-            resign,
-            task,
-        }
+        Self { state, resign, task }
     }
 
-    /// Waits until the lease has been seen, whoever holds it.
-    pub async fn seen(&mut self) {
-        // The sender lives as long as the task, which ends only when the lease is lost or given back.
+    /// Waits until the Lease has been read once, regardless of its holder.
+    pub async fn wait_until_observed(&mut self) {
+        // The sender is dropped only when the task ends, after the Lease is lost or released.
         let _ = self
-            .standing
-            .wait_for(|standing| *standing != Standing::Unknown)
+            .state
+            .wait_for(|state| *state != ElectionState::Unknown)
             .await;
     }
 
     /// Waits until this replica holds the lease.
     ///
     /// # Errors
-    /// When the competition has ended.
-    pub async fn won(&mut self) -> anyhow::Result<()> {
-        let won = self
-            .standing
-            .wait_for(|standing| *standing == Standing::Leader)
-            .await;
-        won.map(drop).context("the competition for the lease has ended")
+    /// If the election task has ended.
+    pub async fn wait_until_elected(&mut self) -> anyhow::Result<()> {
+        let won = self.state.wait_for(|state| *state == ElectionState::Leader).await;
+        won.map(drop).context("leader election has stopped")
     }
 
-    /// Waits until this replica no longer holds the lease it has won, or can no longer be sure of it.
-    pub async fn lost(&mut self) {
-        let _ = self
-            .standing
-            .wait_for(|standing| *standing != Standing::Leader)
-            .await;
+    /// Waits until this replica has lost the Lease, or can no longer be sure that it holds it.
+    pub async fn wait_until_lost(&mut self) {
+        let _ = self.state.wait_for(|state| *state != ElectionState::Leader).await;
     }
 
-    /// Gives the lease back, so that another replica need not wait for its end.
+    /// Releases the Lease, so that another replica need not wait for it to expire.
     pub async fn resign(self) {
         self.resign.cancel();
-        // The task bounds its requests; should it have failed, there is nothing left to give back.
+        // The task's requests have timeouts. If the task has panicked, there is nothing left to release.
         let _ = self.task.await;
     }
 }
@@ -112,68 +97,67 @@ struct Candidate {
     api: Api<Lease>,
     name: String,
     identity: String,
-    /// Another's lease as last seen, and when it was first seen so.
-    watched: Option<(LeaseSpec, Instant)>,
+    /// The Lease of another holder as last read, and when that version was first read.
+    observed: Option<(LeaseSpec, Instant)>,
 }
 
-/// What to do about the lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Decision {
-    /// It is free, or its holder is gone, or it is ours: write our name into it.
+    /// The Lease is free, expired or already ours: acquire or renew it.
     Hold,
-    /// Another holds it.
+    /// Another replica holds the Lease.
     Wait,
-    /// It was changed between reading and writing: look again.
-    LookAgain,
+    /// The write conflicted with another update.
+    Conflict,
 }
 
 impl Candidate {
-    async fn run(mut self, standing: watch::Sender<Standing>, resign: CancellationToken) {
+    async fn run(mut self, state: watch::Sender<ElectionState>, resign: CancellationToken) {
         let mut renewed: Option<Instant> = None;
         loop {
-            let began = Instant::now();
-            let pause = match timeout(REQUEST, self.step()).await {
+            let started = Instant::now();
+            let delay = match timeout(REQUEST_TIMEOUT, self.step()).await {
                 Ok(Ok(Decision::Hold)) => {
-                    renewed = Some(began);
-                    standing.send_replace(Standing::Leader);
-                    RENEWAL
+                    renewed = Some(started);
+                    state.send_replace(ElectionState::Leader);
+                    RENEW_INTERVAL
                 }
                 Ok(Ok(Decision::Wait)) if renewed.is_some() => {
-                    tracing::error!("another replica has taken the lease");
+                    tracing::error!("Another replica has taken the Lease");
                     break;
                 }
                 Ok(Ok(Decision::Wait)) => {
-                    standing.send_replace(Standing::Follower);
-                    RETRY
+                    state.send_replace(ElectionState::Follower);
+                    RETRY_INTERVAL
                 }
-                Ok(Ok(Decision::LookAgain)) => RETRY,
+                Ok(Ok(Decision::Conflict)) => RETRY_INTERVAL,
                 Ok(Err(error)) => {
-                    tracing::warn!("the lease {} cannot be read or renewed: {error}", self.name);
-                    RETRY
+                    tracing::warn!(lease = self.name, %error, "Cannot read or renew the Lease; retrying");
+                    RETRY_INTERVAL
                 }
                 Err(_) => {
-                    tracing::warn!("the API server does not answer about the lease {}", self.name);
-                    RETRY
+                    tracing::warn!(lease = self.name, "Lease request timed out; retrying");
+                    RETRY_INTERVAL
                 }
             };
-            let deadline = renewed.map(|renewed| renewed + DEADLINE);
-            if deadline.is_some_and(|deadline| Instant::now() + pause >= deadline) {
+            let deadline = renewed.map(|renewed| renewed + RENEW_DEADLINE);
+            if deadline.is_some_and(|deadline| Instant::now() + delay >= deadline) {
                 break;
             }
             tokio::select! {
-                () = tokio::time::sleep(pause) => {}
+                () = tokio::time::sleep(delay) => {}
                 () = resign.cancelled() => {
                     if renewed.is_some() {
-                        self.give_back().await;
+                        self.release().await;
                     }
                     break;
                 }
             }
         }
-        standing.send_replace(Standing::Follower);
+        state.send_replace(ElectionState::Follower);
     }
 
-    /// Looks at the lease, and takes or renews it where that is due.
+    /// Reads the Lease, and acquires or renews it if possible.
     async fn step(&mut self) -> Result<Decision, kube::Error> {
         let live = self.api.get_opt(&self.name).await?;
         let spec = live
@@ -194,7 +178,7 @@ impl Candidate {
         });
         lease.spec = Some(LeaseSpec {
             holder_identity: Some(self.identity.clone()),
-            lease_duration_seconds: i32::try_from(DURATION.as_secs()).ok(),
+            lease_duration_seconds: i32::try_from(LEASE_DURATION.as_secs()).ok(),
             acquire_time: if ours {
                 spec.acquire_time
             } else {
@@ -212,22 +196,22 @@ impl Candidate {
         if holder.is_empty() || holder == self.identity {
             return Decision::Hold;
         }
-        match &self.watched {
+        match &self.observed {
             Some((seen, since)) if seen == lease => {
-                if now.duration_since(*since) >= DURATION {
+                if now.duration_since(*since) >= LEASE_DURATION {
                     Decision::Hold
                 } else {
                     Decision::Wait
                 }
             }
             _ => {
-                self.watched = Some((lease.clone(), now));
+                self.observed = Some((lease.clone(), now));
                 Decision::Wait
             }
         }
     }
 
-    /// Creates the lease, or replaces the very version that was read.
+    /// Creates the Lease, or replaces exactly the version that was read.
     async fn write(&self, lease: &Lease) -> Result<Decision, kube::Error> {
         let params = PostParams::default();
         let written = match lease.metadata.resource_version {
@@ -236,13 +220,13 @@ impl Candidate {
         };
         match written {
             Ok(_) => Ok(Decision::Hold),
-            Err(kube::Error::Api(status)) if status.code == 409 => Ok(Decision::LookAgain),
+            Err(kube::Error::Api(status)) if status.code == 409 => Ok(Decision::Conflict),
             Err(error) => Err(error),
         }
     }
 
-    async fn give_back(&self) {
-        let given_back = async {
+    async fn release(&self) {
+        let released = async {
             let Some(mut lease) = self.api.get_opt(&self.name).await? else {
                 return Ok(());
             };
@@ -253,10 +237,10 @@ impl Candidate {
             }
             Ok::<(), kube::Error>(())
         };
-        match timeout(REQUEST, given_back).await {
-            Ok(Ok(())) => tracing::info!("the lease was given back"),
-            Ok(Err(error)) => tracing::warn!("the lease was not given back: {error}"),
-            Err(_) => tracing::warn!("the lease was not given back: no answer"),
+        match timeout(REQUEST_TIMEOUT, released).await {
+            Ok(Ok(())) => tracing::info!("Released the Lease"),
+            Ok(Err(error)) => tracing::warn!(%error, "Cannot release the Lease"),
+            Err(_) => tracing::warn!("Timed out releasing the Lease"),
         }
     }
 }
@@ -266,8 +250,9 @@ mod tests {
     use super::*;
 
     const _: () = assert!(
-        DEADLINE.as_secs() + REQUEST.as_secs() + RETRY.as_secs() < DURATION.as_secs(),
-        "a holder stops before another may begin"
+        RENEW_DEADLINE.as_secs() + REQUEST_TIMEOUT.as_secs() + RETRY_INTERVAL.as_secs()
+            < LEASE_DURATION.as_secs(),
+        "the leader must stop before another replica can take over"
     );
 
     fn lease(holder: &str, renewed_at: i64) -> LeaseSpec {
@@ -279,14 +264,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_lease_is_taken_only_when_seen_unchanged_for_its_duration() {
+    async fn lease_is_taken_only_after_unchanged_for_lease_duration() {
         let config = kube::Config::new("http://127.0.0.1:9".parse().expect("a URL"));
         let client = Client::try_from(config).expect("a client");
         let mut candidate = Candidate {
             api: Api::default_namespaced(client),
             name: "lease".into(),
             identity: "me".into(),
-            watched: None,
+            observed: None,
         };
         let start = Instant::now();
         let mut decide = |holder: &str, renewed_at: i64, seconds: u64| {
@@ -297,7 +282,7 @@ mod tests {
         assert_eq!(
             decide("you", 1, 0),
             Decision::Wait,
-            "seen for the first time, however old it says it is"
+            "first observation, regardless of renewTime"
         );
         assert_eq!(decide("you", 1, 29), Decision::Wait);
         assert_eq!(decide("you", 2, 31), Decision::Wait, "renewed");
@@ -307,6 +292,10 @@ mod tests {
             Decision::Hold,
             "not renewed for its duration"
         );
-        assert_eq!(decide("they", 2, 62), Decision::Wait, "another was faster");
+        assert_eq!(
+            decide("they", 2, 62),
+            Decision::Wait,
+            "another replica won the race"
+        );
     }
 }

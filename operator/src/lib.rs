@@ -1,12 +1,12 @@
-//! The Kubernetes operator of PliantDB: it turns `PliantCluster` resources into running databases.
+//! The PliantDB Kubernetes operator. It turns `PliantCluster` resources into running databases.
 //!
 //! - [`settings`]: flags and environment variables
-//! - [`run`]: the process, from start to graceful end
-//! - [`leadership`]: only one replica of the operator acts at a time
+//! - [`run`]: startup and graceful shutdown
+//! - [`leadership`]: leader election among the operator's replicas
 //! - [`cluster`]: the controllers of `PliantCluster` and `PliantDatabase`
-//! - [`nodes`]: speaking with database nodes
-//! - [`http`]: health, readiness and metrics
-//! - [`metrics`]: what is counted
+//! - [`nodes`]: the client of the database nodes' admin API
+//! - [`http`]: health, readiness and metrics endpoints
+//! - [`metrics`]: Prometheus metrics
 //! - [`logging`]: text or JSON logs
 
 pub mod cluster;

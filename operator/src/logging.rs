@@ -4,8 +4,7 @@ use tracing_subscriber::{EnvFilter, fmt, prelude::*};
 
 use crate::settings::LogFormat;
 
-/// Starts logging for the whole process. `level` was checked when the settings were read; should it be
-/// wrong all the same, everything from `info` up is logged.
+/// Installs the global subscriber. `level` was validated with the settings; an invalid one falls back to `info`.
 pub fn start(format: LogFormat, level: &str) {
     let filter = EnvFilter::try_new(level).unwrap_or_else(|_| EnvFilter::new("info"));
     let registry = tracing_subscriber::registry().with(filter);

@@ -1,15 +1,15 @@
-//! The operator's process: read the settings, run, report how it ended.
+//! The operator's entry point.
 
 use std::process::ExitCode;
 
 use clap::Parser;
 use pliant_operator::{logging, run, settings::Settings};
 
-// What many answers of the API server have taken is given back when they are read; by default it is kept in pieces.
+// jemalloc returns the memory of large API responses to the OS; the default allocator keeps it as fragments.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-// One thread is plenty for waiting on an API server, and keeps the memory at rest small.
+// The operator mostly waits for I/O, and a single thread keeps its idle memory small.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let settings = Settings::parse();
@@ -17,7 +17,7 @@ async fn main() -> ExitCode {
     match run::run(settings).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            tracing::error!("the operator stops: {error:#}");
+            tracing::error!(error = format!("{error:#}"), "Operator failed");
             ExitCode::FAILURE
         }
     }

@@ -1,4 +1,4 @@
-//! What the operator counts, in the OpenMetrics text format.
+//! The operator's metrics, in the OpenMetrics text format.
 
 use std::time::Duration;
 
@@ -56,7 +56,7 @@ pub enum RebalanceEvent {
     Resumed,
     /// All its moves are done.
     Completed,
-    /// The owner cancelled it.
+    /// A user cancelled it.
     Cancelled,
     /// The cluster changed.
     Superseded,
@@ -72,11 +72,11 @@ struct ResultLabel {
 /// How a reconciliation ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, EncodeLabelValue)]
 pub enum Outcome {
-    /// It came to its end.
+    /// It succeeded.
     Success,
-    /// It failed, and is tried again after a pause.
+    /// It failed and is retried with backoff.
     Error,
-    /// Nothing was tried, since the pause after a failure is not over.
+    /// It was skipped because the cluster is in backoff.
     Pause,
 }
 
@@ -86,7 +86,7 @@ struct WriteLabels {
     kind: String,
 }
 
-/// What was asked of the API server.
+/// The kind of a write request to the API server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, EncodeLabelValue)]
 pub enum Verb {
     /// An object was created or changed by server-side apply, or changed by a patch.
@@ -98,7 +98,7 @@ pub enum Verb {
 }
 
 impl Metrics {
-    /// Metrics at zero.
+    /// Registers all metrics.
     pub fn new() -> Self {
         let mut registry = Registry::with_prefix("pliant_operator");
         let reconciliations = Family::default();
@@ -110,20 +110,16 @@ impl Metrics {
         let reconciliation_time = Histogram::new(exponential_buckets(0.005, 2.0, 12));
         registry.register_with_unit(
             "reconciliation_duration",
-            "Time that a reconciliation took",
+            "Duration of reconciliations",
             Unit::Seconds,
             reconciliation_time.clone(),
         );
         let writes = Family::default();
-        registry.register(
-            "api_writes",
-            "Requests that change something on the API server",
-            writes.clone(),
-        );
+        registry.register("api_writes", "Write requests to the API server", writes.clone());
         let leader = Gauge::<i64>::default();
         registry.register(
             "leader",
-            "1 on the replica that acts, 0 on those that stand by",
+            "1 if this replica is the elected leader, 0 if it is on standby",
             leader.clone(),
         );
         let rebalance_events = Family::default();
@@ -163,13 +159,13 @@ impl Metrics {
     }
 
     /// Counts a reconciliation.
-    pub fn reconciled(&self, result: Outcome, took: Duration) {
+    pub fn record_reconcile(&self, result: Outcome, duration: Duration) {
         self.reconciliations.get_or_create(&ResultLabel { result }).inc();
-        self.reconciliation_time.observe(took.as_secs_f64());
+        self.reconciliation_time.observe(duration.as_secs_f64());
     }
 
     /// Counts a request that changes an object of `kind`.
-    pub fn wrote(&self, verb: Verb, kind: &str) {
+    pub fn record_write(&self, verb: Verb, kind: &str) {
         self.writes
             .get_or_create(&WriteLabels {
                 verb,
@@ -178,9 +174,9 @@ impl Metrics {
             .inc();
     }
 
-    /// Notes whether this replica acts.
-    pub fn leads(&self, leads: bool) {
-        self.leader.set(i64::from(leads));
+    /// Records whether this replica is the leader.
+    pub fn set_leader(&self, set_leader: bool) {
+        self.leader.set(i64::from(set_leader));
     }
 
     /// Counts a transition of a rebalancing plan.

@@ -1,4 +1,4 @@
-//! The process, from start to graceful end.
+//! Startup and graceful shutdown.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,26 +11,28 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster;
-use crate::http::{self, Vitals};
+use crate::http::{self, HealthState};
 use crate::leadership::Leadership;
 use crate::metrics::Metrics;
 use crate::settings::Settings;
 
-/// How long a silent connection to the API server is kept. A watch ends by itself a little earlier.
-const SILENCE: Duration = Duration::from_secs(295);
-/// How long reconciliations that have begun may take to finish when the operator is asked to stop.
-const PATIENCE: Duration = Duration::from_secs(15);
+/// The read timeout of API server connections. Watches time out slightly earlier.
+const READ_TIMEOUT: Duration = Duration::from_secs(295);
+/// How long running reconciliations may take to finish during shutdown.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Runs the operator until it is asked to stop (SIGTERM or SIGINT) or has lost its lease.
+/// Runs the operator until it receives SIGTERM or SIGINT, or loses its Lease.
 ///
 /// # Errors
-/// When there is no access to a Kubernetes cluster, the port is taken, or the lease was lost: another replica
-/// may act from then on, so this process must end at once.
+/// If Kubernetes access is not configured, the port is in use, or the Lease is lost. In the last case the process must
+/// exit immediately, because another replica may take over.
 pub async fn run(settings: Settings) -> anyhow::Result<()> {
-    tracing::info!(version = env!("CARGO_PKG_VERSION"), "the operator starts");
+    tracing::info!(version = env!("CARGO_PKG_VERSION"), "Starting the operator");
     let stop = stop_on_signal()?;
-    let client = client().await.context("no access to a Kubernetes cluster")?;
-    let vitals = Vitals {
+    let client = client()
+        .await
+        .context("cannot configure access to a Kubernetes cluster")?;
+    let health = HealthState {
         metrics: Arc::new(Metrics::new()),
         ready: Arc::new(AtomicBool::new(false)),
     };
@@ -38,82 +40,82 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     let listener = http::bind(settings.listen)
         .await
         .with_context(|| format!("cannot listen on {}", settings.listen))?;
-    let server = tokio::spawn(http::serve(listener, vitals.clone(), stop.clone()));
+    let server = tokio::spawn(http::serve(listener, health.clone(), stop.clone()));
 
-    let mut leadership = Leadership::compete(client.clone(), &settings.lease, &settings.identity);
+    let mut leadership = Leadership::campaign(client.clone(), &settings.lease, &settings.identity);
     let won = tokio::select! {
-        won = stand_by(&mut leadership, &vitals.ready) => { won?; true }
+        won = stand_by(&mut leadership, &health.ready) => { won?; true }
         () = stop.cancelled() => false,
     };
     if won {
-        tracing::info!("this replica holds the lease and acts");
-        act(client, settings, &vitals, &mut leadership, &stop).await?;
+        tracing::info!("Acquired the Lease; starting the controllers");
+        run_controllers(client, settings, &health, &mut leadership, &stop).await?;
     }
     leadership.resign().await;
     server.await??;
-    tracing::info!("the operator has stopped");
+    tracing::info!("Operator stopped");
     Ok(())
 }
 
 async fn client() -> anyhow::Result<Client> {
     let mut config = Config::infer().await?;
-    config.read_timeout = Some(SILENCE);
+    config.read_timeout = Some(READ_TIMEOUT);
     Ok(Client::try_from(config)?)
 }
 
 async fn stand_by(leadership: &mut Leadership, ready: &AtomicBool) -> anyhow::Result<()> {
-    leadership.seen().await;
-    // A replica that stands by is as ready as it can be, so that a rolling update comes to its end.
+    leadership.wait_until_observed().await;
+    // A standby replica must report ready, or a rolling update of the operator would never finish.
     ready.store(true, Ordering::Relaxed);
-    leadership.won().await
+    leadership.wait_until_elected().await
 }
 
-/// Runs the controllers until `stop`. Reconciliations that have begun may finish, before another replica may
-/// begin one; but not when the lease is lost, since another may have begun already.
-async fn act(
+/// Runs the controllers until `stop`, then lets running reconciliations finish before the Lease is released. If the
+/// Lease is lost, returns immediately, because another replica may already be reconciling.
+async fn run_controllers(
     client: Client,
     settings: Settings,
-    vitals: &Vitals,
+    health: &HealthState,
     leadership: &mut Leadership,
     stop: &CancellationToken,
 ) -> anyhow::Result<()> {
-    vitals.metrics.leads(true);
+    health.metrics.set_leader(true);
     let controllers = CancellationToken::new();
     let mut controller = tokio::spawn(cluster::run(
         client,
         settings,
-        vitals.metrics.clone(),
-        vitals.ready.clone(),
+        health.metrics.clone(),
+        health.ready.clone(),
         controllers.clone(),
     ));
     tokio::select! {
         () = stop.cancelled() => {}
-        () = leadership.lost() => bail!("the lease was lost"),
-        ended = &mut controller => {
-            ended.context("the controller failed")?;
-            bail!("the controller ended by itself");
+        () = leadership.wait_until_lost() => bail!("lost the leader election Lease"),
+        result = &mut controller => {
+            result.context("the controller failed")?;
+            bail!("the controller exited unexpectedly");
         }
     }
     controllers.cancel();
-    match timeout(PATIENCE, controller).await {
-        Ok(ended) => ended.context("the controller failed")?,
-        Err(_) => tracing::warn!("reconciliations are cut short after {PATIENCE:?}"),
+    match timeout(SHUTDOWN_TIMEOUT, controller).await {
+        Ok(result) => result.context("the controller failed")?,
+        Err(_) => tracing::warn!(timeout = ?SHUTDOWN_TIMEOUT, "Aborting unfinished reconciliations"),
     }
-    vitals.metrics.leads(false);
+    health.metrics.set_leader(false);
     Ok(())
 }
 
 fn stop_on_signal() -> anyhow::Result<CancellationToken> {
     let stop = CancellationToken::new();
-    let mut terminate = signal(SignalKind::terminate()).context("cannot wait for SIGTERM")?;
-    let mut interrupt = signal(SignalKind::interrupt()).context("cannot wait for SIGINT")?;
+    let mut terminate = signal(SignalKind::terminate()).context("cannot install the SIGTERM handler")?;
+    let mut interrupt = signal(SignalKind::interrupt()).context("cannot install the SIGINT handler")?;
     let token = stop.clone();
     tokio::spawn(async move {
         tokio::select! {
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }
-        tracing::info!("asked to stop");
+        tracing::info!("Received a shutdown signal");
         token.cancel();
     });
     Ok(stop)

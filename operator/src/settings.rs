@@ -8,11 +8,11 @@ use clap::{Parser, ValueEnum};
 #[derive(Clone, Debug, Parser)]
 #[command(name = "pliant-operator", version)]
 pub struct Settings {
-    /// Look after the PliantClusters of this namespace only. Left out: of all namespaces.
+    /// Watch only this namespace. By default, all namespaces are watched.
     #[arg(long, env = "PLIANT_OPERATOR_NAMESPACE", value_parser = non_empty)]
     pub namespace: Option<String>,
 
-    /// Where /healthz, /readyz and /metrics are served.
+    /// The address that serves /healthz, /readyz and /metrics.
     #[arg(long, env = "PLIANT_OPERATOR_LISTEN", default_value = "127.0.0.1:8080")]
     pub listen: SocketAddr,
 
@@ -24,7 +24,7 @@ pub struct Settings {
     )]
     pub node_image: String,
 
-    /// The version of the nodes of a PliantCluster that names neither a version nor an image.
+    /// The default node version, for PliantClusters that set neither version nor image.
     #[arg(long, env = "PLIANT_OPERATOR_NODE_VERSION", default_value = env!("CARGO_PKG_VERSION"))]
     pub node_version: String,
 
@@ -36,30 +36,29 @@ pub struct Settings {
     #[arg(long, env = "PLIANT_OPERATOR_IDENTITY", default_value_t = default_identity())]
     pub identity: String,
 
-    /// The name of the Lease that the operator's replicas compete for.
+    /// The name of the Lease used for leader election.
     #[arg(long, env = "PLIANT_OPERATOR_LEASE", default_value = "pliant-operator")]
     pub lease: String,
 
-    /// How log lines are written.
+    /// The log format.
     #[arg(long, env = "PLIANT_OPERATOR_LOG_FORMAT", default_value = "text")]
     pub log_format: LogFormat,
 
-    /// Which log lines are written: error, warn, info, debug, trace, or a filter such as
-    /// pliant_operator=debug,kube=info.
+    /// The log level (error, warn, info, debug or trace), or a filter such as pliant_operator=debug,kube=info.
     #[arg(long, env = "PLIANT_OPERATOR_LOG_LEVEL", default_value = "info", value_parser = filter)]
     pub log_level: String,
 }
 
-/// How log lines are written.
+/// The log format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// Unique as long as no identity is given by hand: the process id tells apart two on one machine.
+/// A unique default. The process ID distinguishes two operators on one host.
 fn default_identity() -> String {
     format!(
         "pliant-operator-{}-{:08x}",
@@ -70,7 +69,9 @@ fn default_identity() -> String {
 
 fn non_empty(text: &str) -> Result<String, String> {
     match text {
-        "" => Err("is empty; name a namespace, or leave it out for all namespaces".into()),
+        "" => {
+            Err("must not be empty; specify a namespace, or omit the option to watch all namespaces".into())
+        }
         _ => Ok(text.into()),
     }
 }

@@ -1,4 +1,4 @@
-//! Server-side apply of the objects of a cluster, without a request where nothing would change.
+//! Server-side apply of a cluster's objects, skipping requests that would change nothing.
 
 use std::fmt::Debug;
 
@@ -9,7 +9,7 @@ use kube::{Resource, ResourceExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::applied::Key;
+use super::apply_cache::Key;
 use super::context::Context;
 use super::error::Error;
 use super::fingerprint::fingerprint;
@@ -17,11 +17,11 @@ use super::names;
 use super::validate::ValidCluster;
 use crate::metrics::Verb;
 
-/// Brings one object to its desired form. Gives the object where a request was needed. `found` is what this reconciliation
-/// has seen of it; without that it is looked for by its name, for it may be there without the labels of the cluster.
+/// Applies one object, and returns it if a request was sent. `found` is the metadata that this reconciliation has
+/// already listed. Without it the object is read by name, because it may exist without the cluster's labels.
 ///
 /// # Errors
-/// When the object belongs to somebody else, is being deleted, or the API server refuses it.
+/// If the object has another owner or is being deleted, or the request fails.
 pub async fn apply<K>(
     context: &Context,
     cluster: &ValidCluster,
@@ -51,25 +51,25 @@ where
         namespace: cluster.namespace.clone(),
         cluster: cluster.name.clone(),
     };
-    let mark = fingerprint(desired);
+    let desired_hash = fingerprint(desired);
     if let Some(live) = live {
         check_owner(cluster, &key.kind, live)?;
-        if context.applied.is_current(&key, &mark, live) {
+        if context.apply_cache.is_current(&key, &desired_hash, live) {
             return Ok(None);
         }
     }
     let params = PatchParams::apply(names::FIELD_MANAGER).force();
-    context.metrics.wrote(Verb::Patch, &key.kind);
+    context.metrics.record_write(Verb::Patch, &key.kind);
     let result = api
         .patch(&key.name, &params, &Patch::Apply(desired))
         .await
         .map_err(Error::api(format!("apply the {} {}", key.kind, key.name)))?;
-    context.applied.note(key, mark, result.meta());
+    context.apply_cache.record(key, desired_hash, result.meta());
     Ok(Some(result))
 }
 
-/// Deletes the very object that the decision was made for, and no other that has come to carry its name.
-pub fn only_this(uid: Option<String>, resource_version: Option<String>) -> DeleteParams {
+/// Delete parameters with preconditions, so that a newer object with the same name is not deleted.
+pub fn with_preconditions(uid: Option<String>, resource_version: Option<String>) -> DeleteParams {
     DeleteParams {
         preconditions: Some(Preconditions {
             uid,
@@ -79,11 +79,10 @@ pub fn only_this(uid: Option<String>, resource_version: Option<String>) -> Delet
     }
 }
 
-/// Refuses to touch an object that belongs to somebody else, or that is being deleted.
+/// Fails if an object has another owner or is being deleted.
 ///
-/// An object without an owner that carries this cluster's labels was left by an earlier cluster of the name
-/// (deleted with `--cascade=orphan`) and is taken over. One that an earlier cluster still owns is about to be
-/// deleted by Kubernetes.
+/// An ownerless object with this cluster's labels is adopted: an earlier cluster of the same name left it behind
+/// (`--cascade=orphan`). An object that an earlier cluster still owns is about to be garbage-collected.
 pub fn check_owner(cluster: &ValidCluster, kind: &str, live: &ObjectMeta) -> Result<(), Error> {
     let name = live.name.clone().unwrap_or_default();
     let owner = live
@@ -155,10 +154,10 @@ mod tests {
             check(Some(("PliantCluster", "u-0")), true),
             Err(Error::Terminating { .. })
         ));
-        let mut going = live(own, false);
-        going.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
+        let mut terminating = live(own, false);
+        terminating.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
         assert!(matches!(
-            check_owner(&cluster, "Service", &going),
+            check_owner(&cluster, "Service", &terminating),
             Err(Error::Terminating { .. })
         ));
     }

@@ -1,4 +1,4 @@
-//! What every reconciliation works with.
+//! State shared by all reconciliations.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,67 +8,60 @@ use kube::runtime::events::{Recorder, Reporter};
 use kube::{Api, Client, Resource};
 use tokio::sync::{OnceCell, Semaphore};
 
-use super::applied::Applied;
+use super::apply_cache::ApplyCache;
 use super::failures::Failures;
-use super::lookout::Lookout;
 use super::names;
+use super::poller::StatusPoller;
 use super::topology::TopologyCache;
 use crate::metrics::Metrics;
 use crate::settings::Settings;
 
-/// How many clusters are reconciled at the same time.
-const TURNS: usize = 16;
-/// The longest pause after a failure.
-const PAUSE: Duration = Duration::from_secs(300);
-/// The longest pause after one beside the nodes: what else is beside them is not seen to meanwhile.
-const PAUSE_BESIDE: Duration = Duration::from_secs(60);
+const MAX_CONCURRENT_RECONCILES: usize = 16;
+const MAX_BACKOFF: Duration = Duration::from_secs(300);
+/// Shorter, because all auxiliary objects go unreconciled during this backoff.
+const MAX_AUXILIARY_BACKOFF: Duration = Duration::from_secs(60);
 
-/// What every reconciliation works with.
+/// State shared by all reconciliations.
 pub struct Context {
-    /// Access to the API server.
     pub client: Client,
-    /// The operator's settings.
     pub settings: Settings,
-    /// What is counted.
     pub metrics: Arc<Metrics>,
-    /// Publishes Kubernetes Events.
     pub recorder: Recorder,
-    /// What has been applied, so that it is not applied again.
-    pub applied: Applied,
-    /// What has failed, and when to try again.
+    pub apply_cache: ApplyCache,
+    /// The backoff of clusters whose reconciliation failed.
     pub failures: Failures,
-    /// What has failed beside the nodes, as of Services, which keeps none of them from being helped.
-    pub failures_beside: Failures,
-    /// Looks at clusters at rest.
-    pub lookout: Lookout,
+    /// A separate backoff for auxiliary objects such as Services, so that their failures do not block the nodes'
+    /// reconciliation.
+    pub auxiliary_failures: Failures,
+    /// Polls the nodes of idle clusters.
+    pub poller: StatusPoller,
     /// The zones and regions of Kubernetes nodes.
     pub topology: TopologyCache,
     /// Whether this is an OpenShift cluster, once that is known.
     pub is_openshift: OnceCell<bool>,
-    /// The turns that clusters take, in the order in which they have come. The controller would take them in no order, and
-    /// one might wait for as long as others come.
-    pub turns: Semaphore,
+    /// Limits concurrent reconciliations in FIFO order. The controller's own limit is unordered, and could starve a
+    /// cluster.
+    pub reconcile_slots: Semaphore,
 }
 
 impl Context {
-    /// The context of a controller, which is woken by `lookout`.
-    pub fn new(client: Client, settings: Settings, metrics: Arc<Metrics>, lookout: Lookout) -> Arc<Self> {
+    pub fn new(client: Client, settings: Settings, metrics: Arc<Metrics>, poller: StatusPoller) -> Arc<Self> {
         Arc::new(Self {
             recorder: recorder(&client, &settings),
             client,
             settings,
             metrics,
-            applied: Applied::default(),
-            failures: Failures::new(PAUSE),
-            failures_beside: Failures::new(PAUSE_BESIDE),
-            lookout,
+            apply_cache: ApplyCache::default(),
+            failures: Failures::new(MAX_BACKOFF),
+            auxiliary_failures: Failures::new(MAX_AUXILIARY_BACKOFF),
+            poller,
             topology: TopologyCache::default(),
             is_openshift: OnceCell::new(),
-            turns: Semaphore::new(TURNS),
+            reconcile_slots: Semaphore::new(MAX_CONCURRENT_RECONCILES),
         })
     }
 
-    /// The objects of one kind that the operator looks after: in one namespace or in all.
+    /// The API of one kind across the watched namespaces.
     pub fn watched<K>(&self) -> Api<K>
     where
         K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
@@ -79,7 +72,7 @@ impl Context {
         }
     }
 
-    /// The objects of one kind in one namespace.
+    /// The API of one kind in one namespace.
     pub fn api<K>(&self, namespace: &str) -> Api<K>
     where
         K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
@@ -87,12 +80,12 @@ impl Context {
         Api::namespaced(self.client.clone(), namespace)
     }
 
-    /// Forgets a cluster that is gone.
+    /// Drops all state of a deleted cluster.
     pub fn forget(&self, namespace: &str, name: &str) {
-        self.applied.forget(namespace, name);
+        self.apply_cache.forget(namespace, name);
         self.failures.forget(namespace, name);
-        self.failures_beside.forget(namespace, name);
-        self.lookout.forget(namespace, name);
+        self.auxiliary_failures.forget(namespace, name);
+        self.poller.forget(namespace, name);
         self.metrics.forget_cluster(namespace, name);
     }
 }

@@ -12,7 +12,7 @@ use kube::ResourceExt;
 use kube::api::ListParams;
 
 use super::context::Context;
-use super::error::answer;
+use super::error::api_message;
 use super::fetch::{NodeSet, Observed};
 use super::{build, names, pods, volumes};
 
@@ -49,7 +49,7 @@ struct Suspect<'a> {
 enum Symptom<'a> {
     MissingPod(String),
     PendingPod,
-    UnboundClaim,
+    UnboundPvc,
     UnfinishedExpansion(&'a PersistentVolumeClaim),
     NoAddress,
 }
@@ -93,7 +93,7 @@ async fn list_events(context: &Context, namespace: &str, object: &ObjectMeta) ->
     match context.api::<Event>(namespace).list(&params).await {
         Ok(events) => events.items,
         Err(error) => {
-            tracing::warn!(namespace, error = answer(&error), "Cannot list Events");
+            tracing::warn!(namespace, error = api_message(&error), "Cannot list Events");
             Vec::new()
         }
     }
@@ -116,13 +116,13 @@ fn suspects(observed: &Observed) -> Vec<Suspect<'_>> {
         for pod in set.pods.iter().filter(|pod| is_pending_without_reason(pod)) {
             add(&pod.metadata, Symptom::PendingPod);
         }
-        for claim in set.claims.iter().filter(|claim| !volumes::is_bound(claim)) {
-            if names::pod_of_claim(&claim.name_any()).is_some_and(has_pod) {
-                add(&claim.metadata, Symptom::UnboundClaim);
+        for pvc in set.pvcs.iter().filter(|pvc| !volumes::is_bound(pvc)) {
+            if names::pod_of_pvc(&pvc.name_any()).is_some_and(has_pod) {
+                add(&pvc.metadata, Symptom::UnboundPvc);
             }
         }
-        for claim in set.growing_claims() {
-            add(&claim.metadata, Symptom::UnfinishedExpansion(claim));
+        for pvc in set.growing_pvcs() {
+            add(&pvc.metadata, Symptom::UnfinishedExpansion(pvc));
         }
     }
     let services = observed
@@ -139,13 +139,13 @@ fn suspects(observed: &Observed) -> Vec<Suspect<'_>> {
 
 /// The StatefulSet controller creates pods in order, and stops after a failure.
 fn first_missing_pod(name: &str, set: &NodeSet) -> Option<String> {
-    let mut wanted = (0..set.replicas()).map(|ordinal| names::pod(name, ordinal));
-    wanted.find(|name| set.pods.iter().all(|pod| pod.name_any() != *name))
+    let mut expected = (0..set.replicas()).map(|ordinal| names::pod(name, ordinal));
+    expected.find(|name| set.pods.iter().all(|pod| pod.name_any() != *name))
 }
 
 fn is_pending_without_reason(pod: &Pod) -> bool {
     let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-    phase == Some("Pending") && !pods::is_terminating(pod) && pods::trouble(pod).is_none()
+    phase == Some("Pending") && !pods::is_terminating(pod) && pods::failure_message(pod).is_none()
 }
 
 /// The reason why an object waits, according to its Events. Pure.
@@ -174,7 +174,7 @@ fn explain(suspect: &Suspect<'_>, events: &[Event], now: Timestamp) -> Option<St
             (format!("{pod} cannot be created"), failure(&is_about_pod)?)
         }
         Symptom::PendingPod => (format!("{name} cannot start"), failure(&|_| true)?),
-        Symptom::UnboundClaim => {
+        Symptom::UnboundPvc => {
             let waits = |event: &Event| {
                 matches!(
                     event.reason.as_deref(),
@@ -184,18 +184,18 @@ fn explain(suspect: &Suspect<'_>, events: &[Event], now: Timestamp) -> Option<St
             let reason = failure(&is_warning).or_else(|| latest(&waits).map(message))?;
             (format!("the PVC {name} has no volume"), reason)
         }
-        Symptom::UnfinishedExpansion(claim) => {
+        Symptom::UnfinishedExpansion(pvc) => {
             let is_about_resize = |event: &Event| {
                 event
                     .reason
                     .as_ref()
                     .is_some_and(|reason| reason.contains("Resiz"))
             };
-            let reason = volumes::expansion_error(claim).or_else(|| failure(&is_about_resize))?;
-            (format!("the volume {name} does not grow"), reason)
+            let reason = volumes::expansion_error(pvc).or_else(|| failure(&is_about_resize))?;
+            (format!("cannot expand the PVC {name}"), reason)
         }
         Symptom::NoAddress => (
-            format!("the Service {name} gets no load balancer"),
+            format!("cannot provision a load balancer for the Service {name}"),
             failure(&is_warning)?,
         ),
     };
@@ -292,23 +292,23 @@ mod tests {
     }
 
     #[test]
-    fn unbound_claim_quotes_the_provisioner_or_its_absence() {
+    fn unbound_pvc_quotes_the_provisioner_or_its_absence() {
         let mut events = vec![event("Normal", "WaitForFirstConsumer", "no pod", (0, 0))];
-        assert_eq!(explain_at(600, Symptom::UnboundClaim, &events), None);
+        assert_eq!(explain_at(600, Symptom::UnboundPvc, &events), None);
         events.push(event(
             "Normal",
             "ExternalProvisioning",
             "waiting for ebs",
             (0, 59),
         ));
-        assert_eq!(explain_at(60, Symptom::UnboundClaim, &events), None);
-        let absent = explain_at(120, Symptom::UnboundClaim, &events);
+        assert_eq!(explain_at(60, Symptom::UnboundPvc, &events), None);
+        let absent = explain_at(120, Symptom::UnboundPvc, &events);
         assert_eq!(
             absent.as_deref(),
             Some("the PVC x has no volume: waiting for ebs")
         );
         events.push(event("Warning", "ProvisioningFailed", "too large", (1, 30)));
-        let failed = explain_at(60, Symptom::UnboundClaim, &events);
+        let failed = explain_at(60, Symptom::UnboundPvc, &events);
         assert_eq!(failed.as_deref(), Some("the PVC x has no volume: too large"));
     }
 }

@@ -1,4 +1,4 @@
-//! Server-side dry runs of pods, so that no running pod gives way to one that admission would refuse.
+//! Server-side dry runs of pods, so that a running pod is never replaced by one that admission would refuse.
 
 use k8s_openapi::api::core::v1::{
     PersistentVolumeClaimVolumeSource, Pod, PodTemplateSpec, ResourceQuota, Volume,
@@ -8,7 +8,7 @@ use kube::api::{ListParams, PostParams};
 use kube::{Resource, ResourceExt};
 
 use super::context::Context;
-use super::error::{Error, answer, is_refusal};
+use super::error::{Error, api_message, is_refusal};
 use super::fetch::{NodeSet, Observed};
 use super::validate::ValidCluster;
 use super::{names, quota};
@@ -85,14 +85,14 @@ async fn check(
         kube::Error::Api(status) if is_refusal(&error) || status.message.contains("webhook") => {
             Ok(Some(format!(
                 "the API server refused a dry run of the new pod {name}, so the running pods are kept: {}",
-                answer(&error)
+                api_message(&error)
             )))
         }
         _ => Err(Error::api(format!("dry-run the pod {name}"))(error)),
     }
 }
 
-/// Names a quota that has no room for `new` even after `old` is gone.
+/// Names a quota that `new` would exceed even after `old` is deleted.
 async fn check_quotas(
     context: &Context,
     cluster: &ValidCluster,
@@ -102,7 +102,7 @@ async fn check_quotas(
     let api = context.api::<ResourceQuota>(&cluster.namespace);
     let quotas = api.list(&ListParams::default()).await;
     let quotas = quotas.map_err(Error::api("list the resource quotas".to_owned()))?;
-    let full = quotas.iter().find(|quota| !quota::has_room(quota, old, new));
+    let full = quotas.iter().find(|quota| !quota::has_capacity(quota, old, new));
     Ok(full.map(|quota| {
         format!(
             "the new pod {} would exceed the quota {}, so the running pods are kept; raise the quota or lower the resources",
@@ -120,7 +120,7 @@ fn pod(cluster: &ValidCluster, set: &NodeSet, name: String, template: &PodTempla
     spec.volumes.get_or_insert_default().push(Volume {
         name: names::DATA_VOLUME.into(),
         persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
-            claim_name: names::claim(&name),
+            claim_name: names::pvc(&name),
             read_only: None,
         }),
         ..Volume::default()

@@ -1,4 +1,4 @@
-//! Why a reconciliation did not finish.
+//! Reconciliation errors.
 
 use std::fmt;
 
@@ -6,104 +6,86 @@ use thiserror::Error;
 
 use crate::nodes::NodeError;
 
-/// The longest answer of the API server that is passed on, in characters.
-const LONGEST_ANSWER: usize = 400;
+/// The maximum length of a quoted API server message, in characters.
+const MAX_MESSAGE_LENGTH: usize = 400;
 
-/// Why a reconciliation did not finish.
+/// A reconciliation error.
 #[derive(Debug, Error)]
 pub enum Error {
     /// A request to the API server failed.
-    #[error("cannot {doing}: {}", answer(source))]
+    #[error("cannot {action}: {}", api_message(source))]
     Api {
-        /// What the request was for.
-        doing: String,
-        /// What the API server answered, or why it did not.
+        /// The attempted action, as a verb phrase.
+        action: String,
         source: Box<kube::Error>,
     },
-    /// A node did not do what it was told.
-    #[error("{doing}: {source}")]
+    /// A request to a database node failed.
+    #[error("request to a node failed ({action}): {source}")]
     Node {
-        /// What it was told.
-        doing: String,
-        /// What it answered, or why it did not.
+        /// The attempted action.
+        action: String,
         source: NodeError,
     },
-    /// An object of the name that the cluster needs belongs to somebody else.
+    /// An object that the cluster needs exists and has another owner.
     #[error(
-        "the {kind} {name} exists and does not belong to this PliantCluster; rename the PliantCluster or remove the {kind}"
+        "the {kind} {name} already exists and does not belong to this PliantCluster; use another name for \
+         the PliantCluster, or delete the {kind}"
     )]
-    NameTaken {
-        /// The object's kind.
-        kind: String,
-        /// The object's name.
-        name: String,
-    },
-    /// A node would mount a volume that is somebody else's.
+    NameTaken { kind: String, name: String },
+    /// A new node would mount a PVC that belongs to another application or cluster.
     #[error(
-        "the PersistentVolumeClaim {name}, which a new node would mount, is somebody else's by its label {label}; give the PliantCluster or the node group another name, or remove that label if the volume is meant for the node"
+        "a new node would mount the PVC {name}, but its label {label} shows that it belongs to another \
+         application or cluster; use another name for the PliantCluster or node group, or remove the label if \
+         the PVC is meant for this node"
     )]
     VolumeTaken {
-        /// The claim's name.
         name: String,
         /// The label, as `key=value`.
         label: String,
     },
-    /// An object of an earlier time must be gone before a new one can take its place.
+    /// An old object must finish terminating before it can be recreated.
     #[error("the {kind} {name} is still being deleted")]
-    Terminating {
-        /// The object's kind.
-        kind: String,
-        /// The object's name.
-        name: String,
-    },
-    /// A certificate could not be made.
-    #[error("no certificate can be made for the Secret {secret}: {source}")]
-    Certificate {
-        /// The Secret that it is for.
-        secret: String,
-        /// Why.
-        source: rcgen::Error,
-    },
+    Terminating { kind: String, name: String },
+    #[error("cannot issue a certificate for the Secret {secret}: {source}")]
+    Certificate { secret: String, source: rcgen::Error },
 }
 
-/// What kind of failure it was.
+/// Determines how a failure is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureKind {
-    /// It may well succeed the next time.
-    Passing,
-    /// Something is being deleted; that takes its time.
+    /// A retry may succeed.
+    Transient,
+    /// An object or the namespace is being deleted.
     Waiting,
-    /// The API server refused the request for what it is.
+    /// The API server rejected the request as invalid or forbidden.
     Refused,
-    /// A name belongs to somebody else.
+    /// An object with a required name has another owner.
     NameTaken,
 }
 
-/// A failure, to be remembered and reported.
+/// A cloneable summary of an error, kept for the status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// What kind of failure it was.
     pub kind: FailureKind,
-    /// What happened, in one line.
+    /// A one-line message.
     pub message: String,
 }
 
 impl Error {
-    /// Makes an error of a failed request; for [`Result::map_err`].
-    pub fn api(doing: impl Into<String>) -> impl FnOnce(kube::Error) -> Self {
-        let doing = doing.into();
+    /// Wraps a failed API request, for use with [`Result::map_err`].
+    pub fn api(action: impl Into<String>) -> impl FnOnce(kube::Error) -> Self {
+        let action = action.into();
         move |source| Self::Api {
-            doing,
+            action,
             source: Box::new(source),
         }
     }
 
-    /// The failure to remember.
     pub fn failure(&self) -> Failure {
         let kind = match self {
             Self::Api { source, .. } if is_namespace_terminating(source) => FailureKind::Waiting,
             Self::Api { source, .. } if is_refusal(source) => FailureKind::Refused,
-            Self::Api { .. } | Self::Node { .. } | Self::Certificate { .. } => FailureKind::Passing,
+            Self::Api { .. } | Self::Node { .. } | Self::Certificate { .. } => FailureKind::Transient,
             Self::NameTaken { .. } | Self::VolumeTaken { .. } => FailureKind::NameTaken,
             Self::Terminating { .. } => FailureKind::Waiting,
         };
@@ -120,23 +102,22 @@ impl fmt::Display for Failure {
     }
 }
 
-/// Whether the API server refused a request for what it is: malformed, forbidden or invalid.
+/// Whether the API server rejected a request as malformed, forbidden or invalid.
 pub fn is_refusal(error: &kube::Error) -> bool {
     has_code(error, &[400, 403, 422])
 }
 
-/// Whether the object of a request was not there.
 pub fn is_not_found(error: &kube::Error) -> bool {
     has_code(error, &[404])
 }
 
-/// Whether an object was there already, or was changed by somebody else in between.
+/// Whether the object already exists or was modified concurrently.
 pub fn is_conflict(error: &kube::Error) -> bool {
     has_code(error, &[409])
 }
 
-/// Whether another object has taken the place of the one whose uid a patch names. The API server takes that for an attempt
-/// to change the uid.
+/// Whether the object whose UID a patch names was replaced. The API server reports this as an attempt to change the
+/// UID.
 pub fn is_replaced(error: &kube::Error) -> bool {
     let kube::Error::Api(status) = error else {
         return false;
@@ -150,13 +131,13 @@ pub fn is_unknown_field(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if status.message.contains("field not declared in schema"))
 }
 
-/// What the API server said, in one line and without a dump of its insides.
-pub fn answer(error: &kube::Error) -> String {
+/// The API server's message as one bounded line, without object dumps.
+pub fn api_message(error: &kube::Error) -> String {
     let text = match error {
         kube::Error::Api(status) if !status.message.is_empty() => status.message.clone(),
         other => other.to_string(),
     };
-    // A difference between two objects, line by line, begins with such a line; it is of no use here.
+    // Such a line starts a multi-line diff of two objects, which is not useful here.
     let words = text
         .split("\n")
         .take_while(|line| !line.trim_start().starts_with("core."));
@@ -164,7 +145,7 @@ pub fn answer(error: &kube::Error) -> String {
         .flat_map(str::split_whitespace)
         .collect::<Vec<_>>()
         .join(" ");
-    line.chars().take(LONGEST_ANSWER).collect()
+    line.chars().take(MAX_MESSAGE_LENGTH).collect()
 }
 
 fn has_code(error: &kube::Error, codes: &[u16]) -> bool {
@@ -181,7 +162,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn another_object_of_the_name_is_told_from_a_mistake() {
+    fn uid_mismatch_is_distinguished_from_other_invalid_fields() {
         let invalid = |field: &str| {
             let status = json!({
                 "kind": "Status", "status": "Failure", "code": 422, "reason": "Invalid",

@@ -1,4 +1,4 @@
-//! Kubernetes Events, one for each condition that changes and for each thing done to a node.
+//! Kubernetes Events for condition changes and for the operator's actions.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::Resource;
@@ -7,10 +7,10 @@ use pliant_crds::{ConditionType, PliantCluster, PliantClusterStatus};
 
 use super::context::{self, Context};
 
-/// What the API server takes as a note, in bytes.
-const LONGEST_NOTE: usize = 1_000;
+/// The API server's limit for an event's note, in bytes.
+const MAX_NOTE_LENGTH: usize = 1_000;
 
-/// Publishes what has changed from the status before to the one now.
+/// Publishes the changes between two statuses.
 pub async fn publish_changes(
     context: &Context,
     cluster: &PliantCluster,
@@ -18,12 +18,12 @@ pub async fn publish_changes(
     now: &PliantClusterStatus,
 ) {
     let conditions = changes(&before.conditions, &now.conditions);
-    for event in conditions.into_iter().chain(happenings(before, now)) {
+    for event in conditions.into_iter().chain(status_events(before, now)) {
         publish(&context.recorder, cluster, event).await;
     }
 }
 
-/// Publishes that something was done. `action` is what, `note` is to whom and why.
+/// Publishes an action of the operator. `action` becomes the event's reason and `note` its message.
 pub async fn publish_action(context: &Context, cluster: &PliantCluster, action: &'static str, note: String) {
     publish(
         &context.recorder,
@@ -52,9 +52,9 @@ pub async fn publish_rebalance(
 }
 
 async fn publish(recorder: &Recorder, cluster: &PliantCluster, event: Event) {
-    // An event is a courtesy; the status is the record. So a failure is logged and nothing waits for it.
+    // Events are best effort, since the status is the source of truth. A failure is only logged.
     if let Err(error) = recorder.publish(&event, &cluster.object_ref(&())).await {
-        tracing::warn!(reason = event.reason, "the event was not published: {error}");
+        tracing::warn!(reason = event.reason, %error, "Cannot publish an Event");
     }
 }
 
@@ -67,26 +67,26 @@ fn changes(before: &[Condition], now: &[Condition]) -> Vec<Event> {
     };
     now.iter()
         .filter(|condition| !same(condition))
-        .filter_map(|condition| announce(condition, before))
+        .filter_map(|condition| condition_event(condition, before))
         .collect()
 }
 
-/// The events of what happens by itself: maintenance windows open and close, and the nodes replace one that is gone.
-fn happenings(before: &PliantClusterStatus, now: &PliantClusterStatus) -> Vec<Event> {
+/// Events that the operator does not cause: windows opening and closing, and forced failovers.
+fn status_events(before: &PliantClusterStatus, now: &PliantClusterStatus) -> Vec<Event> {
     let mut events = Vec::new();
     if let Some(window) = now
         .last_window
         .as_ref()
         .filter(|_| now.last_window != before.last_window)
     {
-        let of = |names: &[String]| match names {
-            [] => "nothing".to_owned(),
+        let list = |names: &[String]| match names {
+            [] => "none".to_owned(),
             names => names.join(", "),
         };
         let note = format!(
-            "the maintenance window has closed; begun in it: {}; still waiting: {}",
-            of(&window.done),
-            of(&window.left)
+            "the maintenance window closed; started: {}; still pending: {}",
+            list(&window.done),
+            list(&window.left)
         );
         events.push(event(EventType::Normal, "WindowClosed", "Maintain", &note));
     }
@@ -98,43 +98,43 @@ fn happenings(before: &PliantClusterStatus, now: &PliantClusterStatus) -> Vec<Ev
             .closes
             .map_or("further notice".to_owned(), |Time(closes)| closes.to_string());
         let note = format!(
-            "maintenance is allowed until {until} ({})",
+            "the maintenance window is open until {until} ({})",
             window.windows.join(", ")
         );
         events.push(event(EventType::Normal, "WindowOpened", "Maintain", &note));
     }
-    if let (Some(was), Some(is)) = (&before.mode, &now.mode)
-        && is.forced > was.forced
+    if let (Some(previous), Some(current)) = (&before.mode, &now.mode)
+        && current.forced > previous.forced
     {
-        let leads = now
+        let new_leader = now
             .leader
             .as_ref()
-            .map_or(String::new(), |leader| format!("{leader} leads; "));
+            .map_or(String::new(), |leader| format!("{leader} is now the leader; "));
         let note = format!(
-            "{leads}what only nodes had that were gone is lost: when they are back, kubectl exec POD -- pliant-node cluster lost \
-             prints it"
+            "{new_leader}a forced failover may have lost unreplicated writes. If the failed nodes come back, list \
+             the lost writes with: kubectl exec POD -- pliant-node cluster lost"
         );
         events.push(event(EventType::Warning, "LossyFailover", "Failover", &note));
     }
     events
 }
 
-/// The event of a condition that has changed; none where another condition already tells it.
-fn announce(condition: &Condition, before: &[Condition]) -> Option<Event> {
-    let holds = condition.status == "True";
-    let was = before
+/// The event for a changed condition, or `None` if another condition's event covers the change.
+fn condition_event(condition: &Condition, before: &[Condition]) -> Option<Event> {
+    let is_true = condition.status == "True";
+    let was_true = before
         .iter()
         .find(|earlier| earlier.type_ == condition.type_)
         .map(|earlier| earlier.status == "True");
     let type_ = if condition.type_ == ConditionType::Ready.to_string() {
-        match (was, holds) {
+        match (was_true, is_true) {
             (Some(true), true) => return None,
             (_, true) => EventType::Normal,
             (Some(true), false) => EventType::Warning,
             (_, false) => return None,
         }
     } else if condition.type_ == ConditionType::Degraded.to_string() {
-        match (was, holds) {
+        match (was_true, is_true) {
             (_, true) => EventType::Warning,
             (Some(true), false) => EventType::Normal,
             (_, false) => return None,
@@ -154,7 +154,7 @@ fn event(type_: EventType, reason: &str, action: &str, note: &str) -> Event {
     Event {
         type_,
         reason: reason.into(),
-        note: Some(note[..note.floor_char_boundary(LONGEST_NOTE)].into()),
+        note: Some(note[..note.floor_char_boundary(MAX_NOTE_LENGTH)].into()),
         action: action.into(),
         secondary: None,
     }
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn windows_and_losses_are_told_once() {
+    fn window_and_failover_events_are_published_once() {
         let status = |status: serde_json::Value| -> PliantClusterStatus {
             serde_json::from_value(status).expect("a status")
         };
@@ -201,38 +201,47 @@ mod tests {
             status(json!({"lastWindow": last, "mode": mode(2)})),
             status(json!({"lastWindow": last, "mode": mode(2), "nodes": 3})),
         ];
-        let told = history.windows(2).map(|pair| {
-            let events = happenings(&pair[0], &pair[1]).into_iter();
+        let published = history.windows(2).map(|pair| {
+            let events = status_events(&pair[0], &pair[1]).into_iter();
             events.map(|event| event.reason).collect::<Vec<_>>().join(" ")
         });
-        let told: Vec<_> = told.collect();
-        assert_eq!(told, ["", "WindowOpened", "", "WindowClosed LossyFailover", ""]);
+        let published: Vec<_> = published.collect();
+        assert_eq!(
+            published,
+            ["", "WindowOpened", "", "WindowClosed LossyFailover", ""]
+        );
     }
 
     #[test]
-    fn only_changes_are_announced() {
+    fn only_changed_conditions_are_published() {
         let ready = condition(ConditionType::Ready, "True", "NodesReady");
         let waiting = condition(ConditionType::Ready, "False", "NodesNotReady");
-        let fine = condition(ConditionType::Degraded, "False", "AsExpected");
+        let healthy = condition(ConditionType::Degraded, "False", "AsExpected");
         let broken = condition(ConditionType::Degraded, "True", "NodesFailing");
         assert_eq!(
-            reasons(&[], &[waiting.clone(), fine.clone()]),
+            reasons(&[], &[waiting.clone(), healthy.clone()]),
             Vec::<String>::new()
         );
         assert_eq!(
-            reasons(&[waiting.clone(), fine.clone()], &[ready.clone(), fine.clone()]),
+            reasons(
+                &[waiting.clone(), healthy.clone()],
+                &[ready.clone(), healthy.clone()]
+            ),
             ["NodesReady"]
         );
         assert_eq!(
-            reasons(&[ready.clone(), fine.clone()], &[ready.clone(), fine.clone()]),
+            reasons(
+                &[ready.clone(), healthy.clone()],
+                &[ready.clone(), healthy.clone()]
+            ),
             Vec::<String>::new()
         );
         assert_eq!(
-            reasons(&[ready, fine.clone()], &[waiting.clone(), broken.clone()]),
+            reasons(&[ready, healthy.clone()], &[waiting.clone(), broken.clone()]),
             ["NodesNotReady", "NodesFailing"]
         );
         assert_eq!(
-            reasons(&[waiting.clone(), broken], &[waiting, fine]),
+            reasons(&[waiting.clone(), broken], &[waiting, healthy]),
             ["AsExpected"]
         );
     }

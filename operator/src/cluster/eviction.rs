@@ -9,22 +9,22 @@ use pliantdb_core::admin::Mode;
 
 use super::build::CONTAINER;
 use super::fetch::Observed;
-use super::{pods, steering};
-use crate::nodes::Standing;
+use super::{planner, pods};
+use crate::nodes::NodeReport;
 
 /// The node to promote, if the leader's pod is terminating and can still complete a transfer. An unfinished transfer would
 /// block automatic failover.
 pub fn successor(observed: &Observed) -> Option<String> {
-    let status = steering::account(&observed.nodes)
-        .filter(|status| status.mode == Mode::OneLeader && steering::is_settled(status))?;
+    let status = planner::cluster_status(&observed.nodes)
+        .filter(|status| status.mode == Mode::OneLeader && planner::is_settled(status))?;
     let pod = |name: &str| observed.pods().find(|pod| pod.name_any() == name);
     let leader = status.leader.as_deref()?;
-    let responds = matches!(observed.nodes.get(leader), Some(Standing::Member(_)));
+    let responds = matches!(observed.nodes.get(leader), Some(NodeReport::Member(_)));
     if !responds || !pod(leader).is_some_and(is_stopping_gracefully) {
         return None;
     }
     let stays = |pod: &Pod| pods::is_ready(pod) && !pods::is_terminating(pod);
-    let successor = steering::successor(status, |node| pod(&node.name).is_some_and(stays))?;
+    let successor = planner::successor(status, |node| pod(&node.name).is_some_and(stays))?;
     Some(successor.name.clone())
 }
 
@@ -42,7 +42,7 @@ fn is_stopping_gracefully(pod: &Pod) -> bool {
 mod tests {
     use super::*;
     use crate::cluster::fetch::NodeSet;
-    use crate::cluster::steering::samples;
+    use crate::cluster::planner::samples;
     use serde_json::json;
 
     const NODES: [&str; 3] = ["shop-0", "shop-1", "shop-2"];
@@ -68,7 +68,7 @@ mod tests {
         let member = |name: &str| {
             (
                 name.to_owned(),
-                Standing::Member(Box::new(samples::status("shop-0", &NODES))),
+                NodeReport::Member(Box::new(samples::status("shop-0", &NODES))),
             )
         };
         Observed {
@@ -106,7 +106,7 @@ mod tests {
         let mut unreachable = observed(&["shop-0"]);
         unreachable
             .nodes
-            .insert("shop-0".into(), Standing::Silent("timeout".into()));
+            .insert("shop-0".into(), NodeReport::Unreachable("timeout".into()));
         assert_eq!(successor(&unreachable), None);
     }
 }

@@ -1,4 +1,4 @@
-//! Failures of each cluster, and how long to wait before the next try.
+//! Per-cluster exponential backoff after failures.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,27 +9,25 @@ use pliant_crds::PliantCluster;
 
 use super::error::Failure;
 
-/// The first pause after a failure.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 
-/// The failures of the clusters that did not get on the last time.
+/// The clusters whose last reconciliation failed.
 pub struct Failures {
-    longest_pause: Duration,
+    max_backoff: Duration,
     /// By namespace and name.
     entries: Mutex<HashMap<(String, String), Entry>>,
 }
 
-/// What a failure belongs to: another cluster of the name, or another spec, begins anew.
+/// The cluster and generation that failed. A recreated cluster or a new spec is retried immediately.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Subject {
+pub struct FailureKey {
     namespace: String,
     name: String,
     uid: String,
     generation: i64,
 }
 
-impl Subject {
-    /// The cluster with its present spec.
+impl FailureKey {
     pub fn of(cluster: &PliantCluster) -> Self {
         Self {
             namespace: cluster.namespace().unwrap_or_default(),
@@ -44,86 +42,84 @@ impl Subject {
     }
 }
 
-/// A failure whose pause is not over.
+/// A failure whose backoff has not expired.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pending {
-    /// What failed.
+pub struct ActiveBackoff {
     pub failure: Failure,
-    /// How often it has failed in a row.
+    /// The number of consecutive failures.
     pub count: u32,
-    /// When to try again.
-    pub again: Duration,
+    /// The remaining backoff.
+    pub retry_in: Duration,
 }
 
 struct Entry {
-    subject: Subject,
+    subject: FailureKey,
     failure: Failure,
     count: u32,
     until: Instant,
 }
 
 impl Failures {
-    /// None yet. No pause after one is longer than that.
-    pub fn new(longest_pause: Duration) -> Self {
+    pub fn new(max_backoff: Duration) -> Self {
         Self {
-            longest_pause,
+            max_backoff,
             entries: Mutex::default(),
         }
     }
 
-    /// The failure whose pause is not over. A changed spec ends the pause: the change may be the cure.
-    pub fn pending(&self, subject: &Subject, now: Instant) -> Option<Pending> {
+    /// The active backoff, if any. A spec change ends it, because the change may be the fix.
+    pub fn pending(&self, subject: &FailureKey, now: Instant) -> Option<ActiveBackoff> {
         let failures = self.lock();
         let entry = failures
             .get(&subject.key())
             .filter(|entry| entry.subject == *subject)?;
-        let again = entry
+        let retry_in = entry
             .until
             .checked_duration_since(now)
-            .filter(|left| !left.is_zero())?;
-        Some(Pending {
+            .filter(|remaining| !remaining.is_zero())?;
+        Some(ActiveBackoff {
             failure: entry.failure.clone(),
             count: entry.count,
-            again,
+            retry_in,
         })
     }
 
-    /// Notes a failure. The pause is twice the one before, up to the longest, less up to a quarter by
-    /// `chance` (from 0 to 1), so that many clusters do not come back at the same moment.
-    pub fn note(&self, subject: Subject, failure: Failure, now: Instant, chance: f64) -> Pending {
+    /// Records a failure. The backoff doubles up to the maximum. `jitter`, from 0 to 1, shortens it by up to a quarter
+    /// so that clusters do not retry in lockstep.
+    pub fn record(&self, subject: FailureKey, failure: Failure, now: Instant, jitter: f64) -> ActiveBackoff {
         let mut failures = self.lock();
         let before = failures
             .get(&subject.key())
             .filter(|entry| entry.subject.uid == subject.uid);
         let count = before.map_or(0, |entry| entry.count).saturating_add(1);
-        let again = pause(count).min(self.longest_pause).mul_f64(1.0 - chance / 4.0);
+        let retry_in = backoff(count).min(self.max_backoff).mul_f64(1.0 - jitter / 4.0);
         let entry = Entry {
             subject,
             failure: failure.clone(),
             count,
-            until: now + again,
+            until: now + retry_in,
         };
         failures.insert(entry.subject.key(), entry);
-        Pending {
+        ActiveBackoff {
             failure,
             count,
-            again,
+            retry_in,
         }
     }
 
-    /// Notes a success, or that a cluster is gone: the next failure begins with the first pause.
+    /// Resets the backoff after a success or a deletion.
     pub fn forget(&self, namespace: &str, name: &str) {
         self.lock().remove(&(namespace.to_string(), name.to_string()));
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<(String, String), Entry>> {
-        // The map is whole between any two statements, also where a thread ended in a panic.
+        // Poisoning is harmless: every update leaves the map consistent.
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn pause(failures: u32) -> Duration {
-    FIRST_PAUSE.saturating_mul(1 << failures.saturating_sub(1).min(16))
+fn backoff(failures: u32) -> Duration {
+    INITIAL_BACKOFF.saturating_mul(1 << failures.saturating_sub(1).min(16))
 }
 
 #[cfg(test)]
@@ -133,13 +129,13 @@ mod tests {
 
     fn failure() -> Failure {
         Failure {
-            kind: FailureKind::Passing,
+            kind: FailureKind::Transient,
             message: "no answer".into(),
         }
     }
 
-    fn subject(uid: &str, generation: i64) -> Subject {
-        Subject {
+    fn subject(uid: &str, generation: i64) -> FailureKey {
+        FailureKey {
             namespace: "store".into(),
             name: "shop".into(),
             uid: uid.into(),
@@ -147,56 +143,56 @@ mod tests {
         }
     }
 
-    const LONGEST: Duration = Duration::from_secs(300);
+    const MAX_BACKOFF: Duration = Duration::from_secs(300);
 
     #[test]
-    fn pauses_double_up_to_the_longest() {
-        let (failures, now) = (Failures::new(LONGEST), Instant::now());
-        let pauses = (1..=11).map(|_| {
+    fn backoff_doubles_up_to_the_maximum() {
+        let (failures, now) = (Failures::new(MAX_BACKOFF), Instant::now());
+        let backoffs = (1..=11).map(|_| {
             failures
-                .note(subject("a", 1), failure(), now, 0.0)
-                .again
+                .record(subject("a", 1), failure(), now, 0.0)
+                .retry_in
                 .as_secs()
         });
-        let pauses: Vec<u64> = pauses.collect();
-        assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);
-        assert!(pause(u32::MAX) > LONGEST);
+        let backoffs: Vec<u64> = backoffs.collect();
+        assert_eq!(backoffs, [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);
+        assert!(backoff(u32::MAX) > MAX_BACKOFF);
     }
 
     #[test]
-    fn nothing_is_tried_during_the_pause_unless_the_spec_changes() {
-        let (failures, now) = (Failures::new(LONGEST), Instant::now());
-        failures.note(subject("a", 1), failure(), now, 0.0);
-        let second = failures.note(subject("a", 1), failure(), now, 0.0);
-        assert_eq!((second.count, second.again), (2, Duration::from_secs(2)));
-        let pause = |uid: &str, generation, seconds: f64| {
+    fn spec_change_ends_the_backoff() {
+        let (failures, now) = (Failures::new(MAX_BACKOFF), Instant::now());
+        failures.record(subject("a", 1), failure(), now, 0.0);
+        let second = failures.record(subject("a", 1), failure(), now, 0.0);
+        assert_eq!((second.count, second.retry_in), (2, Duration::from_secs(2)));
+        let remaining_at = |uid: &str, generation, seconds: f64| {
             let pending = failures.pending(&subject(uid, generation), now + Duration::from_secs_f64(seconds));
-            pending.map(|pending| pending.again.as_secs_f64())
+            pending.map(|pending| pending.retry_in.as_secs_f64())
         };
-        assert_eq!(pause("a", 1, 0.5), Some(1.5));
-        assert_eq!(pause("a", 2, 0.5), None, "another spec");
-        assert_eq!(pause("b", 1, 0.5), None, "another cluster of the name");
-        assert_eq!(pause("a", 1, 2.0), None, "the pause is over");
+        assert_eq!(remaining_at("a", 1, 0.5), Some(1.5));
+        assert_eq!(remaining_at("a", 2, 0.5), None, "another spec");
+        assert_eq!(remaining_at("b", 1, 0.5), None, "a recreated cluster");
+        assert_eq!(remaining_at("a", 1, 2.0), None, "the backoff has expired");
     }
 
     #[test]
-    fn a_success_and_another_cluster_begin_anew() {
-        let (failures, now) = (Failures::new(LONGEST), Instant::now());
-        failures.note(subject("a", 1), failure(), now, 0.0);
+    fn success_or_recreation_resets_the_backoff() {
+        let (failures, now) = (Failures::new(MAX_BACKOFF), Instant::now());
+        failures.record(subject("a", 1), failure(), now, 0.0);
         failures.forget("store", "shop");
         assert_eq!(
-            failures.note(subject("a", 1), failure(), now, 1.0).again,
+            failures.record(subject("a", 1), failure(), now, 1.0).retry_in,
             Duration::from_secs_f64(0.75)
         );
         assert_eq!(
-            failures.note(subject("a", 2), failure(), now, 0.0).count,
+            failures.record(subject("a", 2), failure(), now, 0.0).count,
             2,
             "the same cluster"
         );
         assert_eq!(
-            failures.note(subject("b", 1), failure(), now, 0.0).count,
+            failures.record(subject("b", 1), failure(), now, 0.0).count,
             1,
-            "another of the name"
+            "a recreated cluster"
         );
     }
 }

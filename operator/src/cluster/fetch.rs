@@ -1,4 +1,4 @@
-//! Everything that a reconciliation reads before it decides.
+//! Reads the observed state of a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -17,73 +17,70 @@ use super::build::RECORD_KEY;
 use super::context::Context;
 use super::diagnosis::Diagnosis;
 use super::error::Error;
-use super::known::Known;
+use super::inventory::Inventory;
 use super::names;
 use super::rebalance;
 use super::release::Record;
 use super::{pods, volumes};
-use crate::nodes::Standing;
+use crate::nodes::NodeReport;
 
-/// What there is of a cluster.
+/// The observed state of a cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Observed {
-    /// The StatefulSets that the spec asks for and those that are left of an earlier one, by name.
+    /// The desired StatefulSets and those left from earlier specs, by name.
     pub sets: BTreeMap<String, NodeSet>,
-    /// What else carries the cluster's labels.
-    pub known: Known,
-    /// The Services.
+    /// The metadata of the other objects with the cluster's labels.
+    pub inventory: Inventory,
     pub services: Vec<Service>,
     /// Why objects are stuck, according to their Events.
     pub diagnosis: Diagnosis,
-    /// The nodes that have a volume, of groups too that are no longer wanted.
+    /// The names of the nodes with a bound PVC, including those of removed groups.
     pub volumes: BTreeSet<String>,
-    /// Where the pods are that have a machine, whoever owns them, by their names.
-    pub placed: BTreeMap<String, Placed>,
-    /// What each node says of itself, by the names of their pods.
-    pub nodes: BTreeMap<String, Standing>,
+    /// The scheduled pods by name, regardless of their owner.
+    pub scheduled: BTreeMap<String, ScheduledPod>,
+    /// Each node's own report, by pod name.
+    pub nodes: BTreeMap<String, NodeReport>,
     /// The state of rebalancing; `None` if the nodes did not report it.
     pub rebalance: Option<rebalance::Report>,
 }
 
-/// Where a pod is.
+/// Where a pod is scheduled.
 #[derive(Clone, Debug)]
-pub struct Placed {
-    /// The machine, by the name of its Node.
-    pub machine: String,
-    /// Whether its process may be running there, as far as Kubernetes knows.
+pub struct ScheduledPod {
+    /// The name of the Kubernetes node.
+    pub kubernetes_node: String,
+    /// Whether the pod's process may be running, as far as Kubernetes knows.
     pub may_run: bool,
 }
 
-/// What there is of a StatefulSet.
+/// A StatefulSet with its pods and PVCs.
 #[derive(Clone, Debug, Default)]
 pub struct NodeSet {
-    /// The StatefulSet itself.
     pub stateful_set: Option<StatefulSet>,
-    /// Its pods.
     pub pods: Vec<Pod>,
-    /// The claims of its nodes' volumes, whoever made them: a volume that was restored from elsewhere counts.
-    pub claims: Vec<PersistentVolumeClaim>,
-    /// What the operator last let its nodes run.
+    /// The nodes' PVCs, matched by name so that manually restored ones count too.
+    pub pvcs: Vec<PersistentVolumeClaim>,
+    /// The release that the operator last chose for these nodes.
     pub record: Option<Record>,
-    /// The size that the spec asks of its volumes; `None` if the group was removed.
+    /// The desired volume size; `None` if the group was removed.
     pub volume_size: Option<Quantity>,
 }
 
 impl NodeSet {
     /// The PVCs that are being expanded and have not reached the spec's size.
-    pub fn growing_claims(&self) -> impl Iterator<Item = &PersistentVolumeClaim> {
+    pub fn growing_pvcs(&self) -> impl Iterator<Item = &PersistentVolumeClaim> {
         let size = self.volume_size.as_ref();
-        self.claims
+        self.pvcs
             .iter()
-            .filter(move |claim| size.is_some_and(|size| volumes::is_growing(size, claim)))
+            .filter(move |pvc| size.is_some_and(|size| volumes::is_growing(size, pvc)))
     }
 
-    /// Whether the StatefulSet was removed to be made anew, and its pods go on without it.
-    pub fn is_being_remade(&self) -> bool {
+    /// Whether the StatefulSet was deleted for recreation, leaving its pods running.
+    pub fn is_being_recreated(&self) -> bool {
         self.stateful_set.is_none() && !self.pods.is_empty()
     }
 
-    /// How many pods it is to have now.
+    /// The StatefulSet's replica count, or the number of pods while it is missing.
     pub fn replicas(&self) -> i32 {
         let spec = self.stateful_set.as_ref().and_then(|set| set.spec.as_ref());
         let pods = i32::try_from(self.pods.len()).unwrap_or(i32::MAX);
@@ -92,43 +89,43 @@ impl NodeSet {
 }
 
 impl Observed {
-    /// The pods of all nodes.
     pub fn pods(&self) -> impl Iterator<Item = &Pod> {
         self.sets.values().flat_map(|set| &set.pods)
     }
 
-    /// The claims of all nodes' volumes.
-    pub fn claims(&self) -> impl Iterator<Item = &PersistentVolumeClaim> {
-        self.sets.values().flat_map(|set| &set.claims)
+    pub fn pvcs(&self) -> impl Iterator<Item = &PersistentVolumeClaim> {
+        self.sets.values().flat_map(|set| &set.pvcs)
     }
 
     /// The first PVC that is being expanded and has not reached the spec's size.
-    pub fn growing_claim(&self) -> Option<&PersistentVolumeClaim> {
-        self.sets.values().flat_map(NodeSet::growing_claims).next()
+    pub fn growing_pvc(&self) -> Option<&PersistentVolumeClaim> {
+        self.sets.values().flat_map(NodeSet::growing_pvcs).next()
     }
 }
 
-/// Reads what there is of the cluster.
-///
-/// # Errors
-/// When the API server does not answer, or refuses.
+/// Reads the cluster's objects from the API server.
 pub async fn fetch(context: &Context, cluster: &PliantCluster) -> Result<Observed, Error> {
     let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
     let (own, all) = (
         ListParams::default().labels(&names::cluster_selector(&name)),
         ListParams::default(),
     );
-    // A volume that somebody has restored may have no labels. Its claim is known by its name, and so looked for among all:
-    // before there is a database, which must not begin beside one of an earlier time, and when a node seems to have none.
-    let is_founded = cluster
+    // A restored PVC may have no labels and is recognized only by name. All PVCs are therefore listed before bootstrap,
+    // which must not ignore existing data, and whenever a pod seems to have no PVC.
+    let is_bootstrapped = cluster
         .status
         .as_ref()
         .is_some_and(|status| status.cluster.is_some());
-    // In two rounds: each request that is under way has a connection of its own, and that keeps its buffers.
-    let (stateful_sets, pods, mut claims) = tokio::try_join!(
+    // Two batches, because each concurrent request opens a connection that keeps its buffers.
+    let (stateful_sets, pods, mut pvcs) = tokio::try_join!(
         list::<StatefulSet>(context, &namespace, &own),
         list::<Pod>(context, &namespace, &own),
-        list_claims(context, &namespace, &name, if is_founded { &own } else { &all }),
+        list_pvcs(
+            context,
+            &namespace,
+            &name,
+            if is_bootstrapped { &own } else { &all }
+        ),
     )?;
     let (config_maps, services, accounts, budgets) = tokio::try_join!(
         list::<ConfigMap>(context, &namespace, &own),
@@ -136,11 +133,11 @@ pub async fn fetch(context: &Context, cluster: &PliantCluster) -> Result<Observe
         list_metadata::<ServiceAccount>(context, &namespace, &own),
         list_metadata::<PodDisruptionBudget>(context, &namespace, &own)
     )?;
-    if is_founded && !pods.iter().all(|pod| has_claim(pod, &claims)) {
-        claims = list_claims(context, &namespace, &name, &all).await?;
+    if is_bootstrapped && !pods.iter().all(|pod| has_pvc(pod, &pvcs)) {
+        pvcs = list_pvcs(context, &namespace, &name, &all).await?;
     }
 
-    let mut sets: BTreeMap<String, NodeSet> = wanted(cluster)
+    let mut sets: BTreeMap<String, NodeSet> = desired_sets(cluster)
         .into_keys()
         .map(|name| {
             let size = own_volume_size(cluster, &name).unwrap_or(&cluster.spec.storage.size);
@@ -160,95 +157,93 @@ pub async fn fetch(context: &Context, cluster: &PliantCluster) -> Result<Observe
     for (name, set) in &mut sets {
         let is_own = |pod: &&Pod| is_node(pod, name, set.stateful_set.as_ref());
         set.pods = pods.iter().filter(is_own).cloned().collect();
-        let is_claim = |claim: &&PersistentVolumeClaim| {
-            let name_of_pod = claim.metadata.name.as_deref().and_then(names::pod_of_claim);
-            name_of_pod.is_some_and(|pod| names::ordinal(pod, name).is_some())
+        let is_own_pvc = |pvc: &&PersistentVolumeClaim| {
+            let pod_name = pvc.metadata.name.as_deref().and_then(names::pod_of_pvc);
+            pod_name.is_some_and(|pod| names::ordinal(pod, name).is_some())
         };
-        set.claims = claims.iter().filter(is_claim).cloned().collect();
+        set.pvcs = pvcs.iter().filter(is_own_pvc).cloned().collect();
         let record = names::release(name);
         let record = config_maps.iter().find(|found| found.name_any() == record);
         set.record = record.and_then(read_record);
     }
-    let placed = pods.iter().filter_map(|pod| {
-        let placed = Placed {
-            machine: pod.spec.as_ref()?.node_name.clone()?,
+    let scheduled = pods.iter().filter_map(|pod| {
+        let scheduled = ScheduledPod {
+            kubernetes_node: pod.spec.as_ref()?.node_name.clone()?,
             may_run: pods::may_run(pod),
         };
-        Some((pod.name_any(), placed))
+        Some((pod.name_any(), scheduled))
     });
-    let volumes = claims.iter().filter(|claim| {
-        // Those that were made for a node say whose they are; others are known by the names of nodes.
-        let is_labelled = names::is_of_cluster(claim.labels(), &name);
-        let mut found = sets.values().flat_map(|set| &set.claims);
-        volumes::is_bound(claim)
-            && (is_labelled || found.any(|found| found.metadata.name == claim.metadata.name))
+    let volumes = pvcs.iter().filter(|pvc| {
+        // PVCs created by a StatefulSet carry the cluster's labels. Others are recognized by name.
+        let is_labelled = names::is_of_cluster(pvc.labels(), &name);
+        let mut found = sets.values().flat_map(|set| &set.pvcs);
+        volumes::is_bound(pvc) && (is_labelled || found.any(|found| found.metadata.name == pvc.metadata.name))
     });
     let volumes =
-        volumes.filter_map(|claim| names::pod_of_claim(claim.metadata.name.as_deref()?).map(str::to_string));
-    let (placed, volumes) = (placed.collect(), volumes.collect());
-    let mut known = Known::default();
-    known.add::<ConfigMap>(config_maps.into_iter().map(|found| found.metadata));
-    known.add::<Service>(services.iter().map(|service| service.metadata.clone()));
-    known.add::<ServiceAccount>(accounts);
-    known.add::<PodDisruptionBudget>(budgets);
+        volumes.filter_map(|pvc| names::pod_of_pvc(pvc.metadata.name.as_deref()?).map(str::to_string));
+    let (scheduled, volumes) = (scheduled.collect(), volumes.collect());
+    let mut inventory = Inventory::default();
+    inventory.add::<ConfigMap>(config_maps.into_iter().map(|found| found.metadata));
+    inventory.add::<Service>(services.iter().map(|service| service.metadata.clone()));
+    inventory.add::<ServiceAccount>(accounts);
+    inventory.add::<PodDisruptionBudget>(budgets);
     Ok(Observed {
         sets,
-        known,
+        inventory,
         services,
         diagnosis: Diagnosis::default(),
         volumes,
-        placed,
+        scheduled,
         nodes: BTreeMap::new(),
         rebalance: None,
     })
 }
 
-async fn list<K>(context: &Context, namespace: &str, which: &ListParams) -> Result<Vec<K>, Error>
+async fn list<K>(context: &Context, namespace: &str, params: &ListParams) -> Result<Vec<K>, Error>
 where
     K: Resource<Scope = NamespaceResourceScope, DynamicType = ()> + Clone + Debug + DeserializeOwned,
 {
-    let found = context.api::<K>(namespace).list(which).await;
+    let found = context.api::<K>(namespace).list(params).await;
     let found = found.map_err(Error::api(format!("list the {}s", K::kind(&()))))?;
     Ok(found.items)
 }
 
-/// The claims that may be a cluster's. Those of others are dropped at once: a namespace may have hundreds.
-async fn list_claims(
+/// Lists the PVCs that may belong to the cluster. The rest are dropped early, because a namespace may have hundreds.
+async fn list_pvcs(
     context: &Context,
     namespace: &str,
     cluster: &str,
-    which: &ListParams,
+    params: &ListParams,
 ) -> Result<Vec<PersistentVolumeClaim>, Error> {
-    let prefix = names::claim(&format!("{cluster}-"));
-    let mut claims: Vec<PersistentVolumeClaim> = list(context, namespace, which).await?;
-    claims.retain(|claim| {
-        claim.name_any().starts_with(&prefix) && names::foreign_label(claim.labels(), cluster).is_none()
+    let prefix = names::pvc(&format!("{cluster}-"));
+    let mut pvcs: Vec<PersistentVolumeClaim> = list(context, namespace, params).await?;
+    pvcs.retain(|pvc| {
+        pvc.name_any().starts_with(&prefix) && names::foreign_label(pvc.labels(), cluster).is_none()
     });
-    claims.shrink_to_fit();
-    Ok(claims)
+    pvcs.shrink_to_fit();
+    Ok(pvcs)
 }
 
 async fn list_metadata<K>(
     context: &Context,
     namespace: &str,
-    which: &ListParams,
+    params: &ListParams,
 ) -> Result<Vec<ObjectMeta>, Error>
 where
     K: Resource<Scope = NamespaceResourceScope, DynamicType = ()> + Clone + Debug + DeserializeOwned,
 {
-    let found = context.api::<K>(namespace).list_metadata(which).await;
+    let found = context.api::<K>(namespace).list_metadata(params).await;
     let found = found.map_err(Error::api(format!("list the {}s", K::kind(&()))))?;
     Ok(found.items.into_iter().map(|found| found.metadata).collect())
 }
 
-/// Whether the claim of a pod's volume is among these.
-fn has_claim(pod: &Pod, claims: &[PersistentVolumeClaim]) -> bool {
-    let name = names::claim(&pod.name_any());
-    claims.iter().any(|claim| claim.name_any() == name)
+fn has_pvc(pod: &Pod, pvcs: &[PersistentVolumeClaim]) -> bool {
+    let name = names::pvc(&pod.name_any());
+    pvcs.iter().any(|pvc| pvc.name_any() == name)
 }
 
-/// The StatefulSets that a spec asks for, right or wrong, by their names, and how many nodes each is to have.
-pub fn wanted(cluster: &PliantCluster) -> BTreeMap<String, i32> {
+/// The node count of each StatefulSet in the spec, by name. The spec need not be valid.
+pub fn desired_sets(cluster: &PliantCluster) -> BTreeMap<String, i32> {
     let name = cluster.name_any();
     match cluster.spec.node_groups.as_slice() {
         [] => [(names::main(&name), cluster.spec.total_nodes())].into(),
@@ -266,8 +261,8 @@ pub fn own_volume_size<'a>(cluster: &'a PliantCluster, set: &str) -> Option<&'a 
     group.storage.as_ref()?.size.as_ref()
 }
 
-/// Whether a pod is a node of the StatefulSet `set`. Labels alone prove nothing: anybody may set them. A pod without an
-/// owner counts by its name: it has one while its StatefulSet is made anew.
+/// Whether a pod belongs to the StatefulSet `set`. Labels prove nothing, since anyone can set them. An ownerless pod is
+/// matched by name, because pods are orphaned while their StatefulSet is recreated.
 fn is_node(pod: &Pod, set: &str, stateful_set: Option<&StatefulSet>) -> bool {
     let owner = pod
         .owner_references()
@@ -280,11 +275,11 @@ fn is_node(pod: &Pod, set: &str, stateful_set: Option<&StatefulSet>) -> bool {
     }
 }
 
-/// The record, unless somebody has made something else of it.
+/// Parses the release record. A corrupt one is logged and ignored.
 fn read_record(config_map: &ConfigMap) -> Option<Record> {
     let record = serde_json::from_str(config_map.data.as_ref()?.get(RECORD_KEY)?);
     record
-        .inspect_err(|error| tracing::warn!("the record of a release cannot be read: {error}"))
+        .inspect_err(|error| tracing::warn!(%error, "Cannot parse a release record"))
         .ok()
 }
 
@@ -302,22 +297,22 @@ mod tests {
     }
 
     #[test]
-    fn labels_do_not_make_a_node() {
+    fn pods_are_matched_by_owner_not_labels() {
         let set: StatefulSet = serde_json::from_value(json!({"metadata": {"name": "shop", "uid": "s-1"}}))
             .expect("a StatefulSet");
         assert!(is_node(&pod("shop-0", Some("s-1")), "shop", Some(&set)));
         assert!(
             !is_node(&pod("shop-0", Some("s-0")), "shop", Some(&set)),
-            "of an earlier StatefulSet"
+            "owned by an earlier StatefulSet"
         );
         assert!(!is_node(&pod("stray", None), "shop", Some(&set)));
         assert!(
             is_node(&pod("shop-0", None), "shop", None),
-            "while the StatefulSet is made anew"
+            "orphaned while the StatefulSet is recreated"
         );
         assert!(
             !is_node(&pod("shop-0", Some("s-1")), "shop", None),
-            "of a StatefulSet that is gone"
+            "owned by a deleted StatefulSet"
         );
     }
 }

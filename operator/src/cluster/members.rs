@@ -1,7 +1,7 @@
-//! The database cluster as its nodes know it, in the terms of the status. Pure.
+//! Converts the nodes' view of the cluster into status fields. Pure.
 //!
-//! What is reported says the same as long as nothing happens: a number that grows with each write, or hovers around a step,
-//! would be written again and again. So it is made from what was reported before.
+//! The result must be stable while nothing happens, or the status would be rewritten constantly. Values such as lag are
+//! therefore bucketed, with hysteresis based on the previous status.
 
 use std::collections::BTreeMap;
 
@@ -11,41 +11,39 @@ use pliant_crds::{Member, MemberState, Mode, ModeStatus, PliantClusterStatus, Ro
 use pliantdb_core::admin::{self, ClusterStatus, NodeState, NodeStatus};
 
 use super::names::{FOLLOWS_LABEL, LEADS_LABEL};
-use super::steering::{self, is_heard};
-use crate::nodes::Standing;
+use super::planner::{self, is_reachable};
+use crate::nodes::NodeReport;
 
-/// The smallest lag that is told.
-const SMALLEST_LAG: u64 = 1_000;
+/// A smaller lag is reported as 0.
+const MIN_REPORTED_LAG: u64 = 1_000;
 
-/// What a status says of the database cluster.
+/// The status fields that describe the database cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Reported {
-    /// The number of the cluster.
+pub struct MembershipStatus {
+    /// The cluster ID.
     pub cluster: Option<String>,
-    /// Who acknowledges writes.
     pub mode: Option<ModeStatus>,
-    /// The node that does, with one leader.
+    /// The leader, in one-leader mode.
     pub leader: Option<String>,
-    /// The nodes.
     pub members: Vec<Member>,
 }
 
-impl Reported {
-    /// What to report, from what the nodes say and what was reported before.
-    pub fn next(nodes: &BTreeMap<String, Standing>, desired: Mode, before: &PliantClusterStatus) -> Self {
+impl MembershipStatus {
+    /// Computes the fields from the nodes' reports and the previous status.
+    pub fn next(nodes: &BTreeMap<String, NodeReport>, desired: Mode, before: &PliantClusterStatus) -> Self {
         let before = Self {
             cluster: before.cluster.clone(),
             mode: before.mode.clone(),
             leader: before.leader.clone(),
             members: before.members.clone(),
         };
-        match steering::account(nodes) {
+        match planner::cluster_status(nodes) {
             Some(status) => Self::of(status, desired, &before),
-            None => before.unheard(desired),
+            None => before.all_unreachable(desired),
         }
     }
 
-    /// What the nodes say, after what was reported before.
+    /// Computes the fields from one node's view and their previous values.
     pub fn of(status: &ClusterStatus, desired: Mode, before: &Self) -> Self {
         let switch = status.switch.as_ref();
         let (current, mode_before) = (mode(status.mode), before.mode.as_ref());
@@ -84,8 +82,8 @@ impl Reported {
         }
     }
 
-    /// The same when no node answers: who leads then, nobody can tell better.
-    fn unheard(self, desired: Mode) -> Self {
+    /// Marks all members unreachable when no node responds. The last known leader is kept.
+    fn all_unreachable(self, desired: Mode) -> Self {
         let members = self.members.into_iter().map(|member| Member {
             state: MemberState::Silent,
             ..member
@@ -115,77 +113,78 @@ fn member(node: &NodeStatus, lag_before: Option<i64>) -> Member {
             admin::Role::Replica => Role::Replica,
         },
         state: match node.state {
-            _ if !is_heard(node) => MemberState::Silent,
+            _ if !is_reachable(node) => MemberState::Silent,
             _ if is_halted => MemberState::Halted,
             NodeState::Draining => MemberState::Leaving,
             NodeState::Active => MemberState::Active,
         },
-        lag: steps(node.lag.unwrap_or_default(), lag_before.unwrap_or_default()),
+        lag: lag_bucket(node.lag.unwrap_or_default(), lag_before.unwrap_or_default()),
         version: node.version.clone(),
         zone: node.attributes.get("zone").cloned(),
     }
 }
 
-/// A lag as its power of ten, and nothing below a thousand; or what was told before, down to half of that.
-fn steps(lag: u64, before: i64) -> i64 {
-    let step = |lag: u64| match lag {
-        0..SMALLEST_LAG => 0,
+/// Rounds a lag down to a power of ten, or to 0 below 1000. The previous bucket is kept until the lag falls below half
+/// of it.
+fn lag_bucket(lag: u64, before: i64) -> i64 {
+    let bucket = |lag: u64| match lag {
+        0..MIN_REPORTED_LAG => 0,
         lag => 10_i64.saturating_pow(lag.ilog10()),
     };
-    if step(lag.saturating_mul(2)) == before {
+    if bucket(lag.saturating_mul(2)) == before {
         return before;
     }
-    step(lag)
+    bucket(lag)
 }
 
-/// The replicas that have stopped, in words.
+/// Describes each halted replica.
 pub fn halted(status: &ClusterStatus) -> Vec<String> {
     let nodes = status.nodes.iter();
     nodes
         .flat_map(|node| {
             node.halted.iter().map(|halted| {
-                let what = halted
+                let replica = halted
                     .database
                     .as_ref()
-                    .map_or("what it knows of the cluster".into(), |name| {
-                        format!("its replica of the database {name}")
+                    .map_or("the meta group replica".into(), |name| {
+                        format!("the replica of database {name}")
                     });
-                format!("{}: {what} has stopped: {}", node.name, halted.reason)
+                format!("{}: {replica} has halted: {}", node.name, halted.reason)
             })
         })
         .collect()
 }
 
-/// The labels by which Services find a pod, and the pods on which they are not as they should be. Without one leader, every
-/// node does for both.
+/// The pods whose role labels, which the Services select on, need changing, with the changes. Without a single leader,
+/// every pod gets both labels.
 pub fn mislabelled<'a>(
     pods: impl Iterator<Item = &'a Pod>,
     status: &ClusterStatus,
 ) -> Vec<(&'a Pod, BTreeMap<&'static str, Option<&'static str>>)> {
-    let is_alone = status.nodes.len() == 1;
-    let wanted = |pod: &Pod| {
+    let is_single_node = status.nodes.len() == 1;
+    let desired = |pod: &Pod| {
         let leads = status.leader.is_none() || status.leader == pod.metadata.name;
-        let follows = status.leader.is_none() || !leads || is_alone;
+        let follows = status.leader.is_none() || !leads || is_single_node;
         [(LEADS_LABEL, leads), (FOLLOWS_LABEL, follows)]
     };
     let is_member = |pod: &&Pod| status.nodes.iter().any(|node| node.name == pod.name_any());
-    let wrong = pods.filter(is_member).map(|pod| {
-        let differs = wanted(pod)
+    let outdated = pods.filter(is_member).map(|pod| {
+        let differs = desired(pod)
             .into_iter()
-            .filter(|(label, holds)| pod.labels().contains_key(*label) != *holds);
-        let changes = differs.map(|(label, holds)| (label, holds.then_some("true")));
+            .filter(|(label, present)| pod.labels().contains_key(*label) != *present);
+        let changes = differs.map(|(label, present)| (label, present.then_some("true")));
         (pod, changes.collect::<BTreeMap<_, _>>())
     });
-    let mut wrong: Vec<_> = wrong.filter(|(_, changes)| !changes.is_empty()).collect();
+    let mut outdated: Vec<_> = outdated.filter(|(_, changes)| !changes.is_empty()).collect();
     // The new leader is labelled first, so that the leader Service is never without an endpoint.
-    wrong.sort_by_key(|(_, changes)| changes.get(LEADS_LABEL) == Some(&None));
-    wrong
+    outdated.sort_by_key(|(_, changes)| changes.get(LEADS_LABEL) == Some(&None));
+    outdated
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::steering::samples;
+    use crate::cluster::planner::samples;
     use serde_json::{Value, json};
 
     fn pod(name: &str, labels: Value) -> Pod {
@@ -193,49 +192,51 @@ mod tests {
     }
 
     #[test]
-    fn a_lag_is_told_in_steps_and_nothing_else_moves() {
+    fn lag_is_bucketed_so_the_status_is_stable() {
         assert_eq!(
-            [0, 999, 1_000, 9_999, 12_345].map(|lag| steps(lag, 0)),
+            [0, 999, 1_000, 9_999, 12_345].map(|lag| lag_bucket(lag, 0)),
             [0, 0, 1_000, 1_000, 10_000]
         );
         let mut status = samples::status("a", &["a", "b"]);
-        let before = Reported::of(&status, Mode::OneLeader, &Reported::default());
+        let before = MembershipStatus::of(&status, Mode::OneLeader, &MembershipStatus::default());
         status.nodes[1].lag = Some(700);
         status.nodes[1].silent_seconds = Some(0.4);
-        assert_eq!(Reported::of(&status, Mode::OneLeader, &before), before);
+        assert_eq!(MembershipStatus::of(&status, Mode::OneLeader, &before), before);
         status.nodes[1].silent_seconds = Some(40.0);
-        let members = Reported::of(&status, Mode::OneLeader, &before).members;
+        let members = MembershipStatus::of(&status, Mode::OneLeader, &before).members;
         assert_eq!(members[1].state, MemberState::Silent);
     }
 
     #[test]
-    fn a_lag_that_hovers_around_a_step_is_told_once() {
-        let mut told = Vec::new();
+    fn lag_bucket_has_hysteresis() {
+        let mut buckets = Vec::new();
         let mut before = 0;
         for lag in [900, 1_100, 950, 1_050, 600, 9_900, 10_100, 9_900, 4_000, 300] {
-            before = steps(lag, before);
-            told.push(before);
+            before = lag_bucket(lag, before);
+            buckets.push(before);
         }
         assert_eq!(
-            told,
+            buckets,
             [0, 1_000, 1_000, 1_000, 1_000, 1_000, 10_000, 10_000, 1_000, 0]
         );
     }
 
     #[test]
-    fn changes_of_the_mode_are_counted_and_those_of_the_leader_are_not() {
-        let count = |reported: &Reported| reported.mode.as_ref().map(|mode| mode.changes);
-        let tell = |status: ClusterStatus, before: &Reported| Reported::of(&status, Mode::Quorum, before);
-        let first = tell(samples::status("a", &["a", "b"]), &Reported::default());
-        let promoted = tell(samples::status("b", &["a", "b"]), &first);
+    fn mode_changes_are_counted_but_leader_changes_are_not() {
+        let count = |reported: &MembershipStatus| reported.mode.as_ref().map(|mode| mode.changes);
+        let report = |status: ClusterStatus, before: &MembershipStatus| {
+            MembershipStatus::of(&status, Mode::Quorum, before)
+        };
+        let first = report(samples::status("a", &["a", "b"]), &MembershipStatus::default());
+        let promoted = report(samples::status("b", &["a", "b"]), &first);
         assert_eq!((count(&first), count(&promoted)), (Some(0), Some(0)));
-        let switched = tell(samples::quorum(&["a", "b"]), &promoted);
+        let switched = report(samples::quorum(&["a", "b"]), &promoted);
         assert_eq!(count(&switched), Some(1));
-        assert_eq!(count(&tell(samples::quorum(&["a", "b"]), &switched)), Some(1));
+        assert_eq!(count(&report(samples::quorum(&["a", "b"]), &switched)), Some(1));
     }
 
     #[test]
-    fn services_find_the_leader_and_those_that_follow() {
+    fn pods_are_labelled_as_leader_or_follower() {
         let pods = [
             pod("a", json!({})),
             pod(
@@ -245,8 +246,8 @@ mod tests {
             pod("stray", json!({})),
         ];
         let changes = |status: &ClusterStatus| -> Vec<(String, Value)> {
-            let wrong = mislabelled(pods.iter(), status).into_iter();
-            wrong
+            let outdated = mislabelled(pods.iter(), status).into_iter();
+            outdated
                 .map(|(pod, changes)| (pod.name_any(), json!(changes)))
                 .collect()
         };

@@ -1,53 +1,53 @@
 //! The controller of `PliantCluster`.
 //!
-//! [`reconcile`](reconcile::reconcile) reads as a sentence: fetch → validate → build → apply → status. What
-//! decides is pure and knows no API server; what talks to it decides nothing.
+//! [`reconcile`](reconcile::reconcile) runs fetch → validate → build → apply → status. Decisions are made by pure
+//! functions, and the code that calls the API server makes none.
 
-mod access;
-mod applied;
 mod apply;
+mod apply_cache;
 mod build;
 mod certificates;
-mod claims;
 mod context;
+mod credentials;
 mod databases;
 mod diagnosis;
 mod dry_run;
 mod error;
 mod events;
 mod eviction;
+mod executor;
 mod failures;
+mod fencing;
 mod fetch;
 mod fingerprint;
-mod known;
-mod lookout;
-mod machines;
+mod inventory;
 mod members;
 mod names;
-mod pause;
+mod planner;
 mod platform;
 mod pod_additions;
 mod pods;
-mod proceed;
+mod poller;
+mod pvcs;
 mod quota;
 mod rebalance;
 mod reconcile;
+mod reconcile_result;
 mod release;
 mod rollout;
 #[cfg(test)]
 mod samples;
 mod schedule;
-mod sets;
+mod stateful_sets;
 mod status;
-mod steering;
 mod steps;
 #[cfg(test)]
 mod tests;
 mod token;
 mod topology;
 mod validate;
-mod verdict;
 mod volumes;
+mod watch_backoff;
 mod windows;
 
 use std::sync::Arc;
@@ -71,16 +71,16 @@ use crate::metrics::Metrics;
 use crate::settings::Settings;
 
 use context::Context;
-use error::{Error, answer};
-use lookout::Lookout;
+use error::{Error, api_message};
+use poller::StatusPoller;
 
-/// How soon to see again whether PliantClusters can be read.
-const RETRY: Duration = Duration::from_secs(5);
-/// How many of the clusters' objects a watch reads at once when it begins: they are in memory together.
-const PAGE: u32 = 25;
+/// How often the readiness check retries listing PliantClusters.
+const READINESS_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// The page size of the initial list of owned objects. A whole page is held in memory.
+const PAGE_SIZE: u32 = 25;
 
-/// Runs the controller until `stop`; a reconciliation that has begun is finished. `ready` says whether all
-/// PliantClusters have been seen.
+/// Runs the controllers until `stop`, and lets running reconciliations finish. Sets `ready` once PliantClusters can be
+/// listed.
 pub async fn run(
     client: Client,
     settings: Settings,
@@ -88,21 +88,22 @@ pub async fn run(
     ready: Arc<AtomicBool>,
     stop: CancellationToken,
 ) {
-    let (lookout, woken) = Lookout::new();
-    let context = Context::new(client, settings, metrics, lookout);
+    let (poller, triggers) = StatusPoller::new();
+    let context = Context::new(client, settings, metrics, poller);
     let managed = || {
         watcher::Config::default()
             .labels(&names::managed_selector())
-            .page_size(PAGE)
+            .page_size(PAGE_SIZE)
     };
-    // Not in pages: the store has what is read anew only after the last, and a cluster that it has not is passed over.
+    // Unpaged: the store publishes a relist only after its last page, and the controller skips clusters that are not in
+    // the store.
     let all = watcher::Config {
         page_size: None,
         ..watcher::Config::default()
     };
     let (clusters, writer) = reflector::store();
     let specs = watcher(context.watched::<PliantCluster>(), all)
-        // A reconciliation reads its cluster anew, so what is large of it is not kept.
+        // Each reconciliation rereads its cluster, so the large fields need not be cached.
         .modify(|cluster| {
             cluster.metadata.managed_fields = None;
             cluster.metadata.annotations = None;
@@ -110,12 +111,13 @@ pub async fn run(
         })
         .reflect(writer)
         .applied_objects()
-        // Another spec, and the end, are another generation. Another status is not: the operator has written it itself.
+        // Spec changes and deletion increment the generation. The operator's own status updates do not.
         .predicate_filter(predicates::generation, PredicateConfig::default());
     let databases = databases::run(Arc::clone(&context), stop.clone());
     let stopping = {
         let context = Arc::clone(&context);
-        stop.cancelled_owned().map(move |()| context.turns.close())
+        stop.cancelled_owned()
+            .map(move |()| context.reconcile_slots.close())
     };
     let controller = Controller::for_stream(specs, clusters)
         .owns(context.watched::<StatefulSet>(), managed())
@@ -124,40 +126,42 @@ pub async fn run(
         .owns(context.watched::<ServiceAccount>(), managed())
         .owns(context.watched::<PodDisruptionBudget>(), managed())
         .watches(context.watched::<Pod>(), managed(), cluster_of)
-        .trigger_backoff(pause::Pause::default())
-        .reconcile_on(woken)
+        .trigger_backoff(watch_backoff::WatchBackoff::default())
+        .reconcile_on(triggers)
         .graceful_shutdown_on(stopping);
     ready.store(false, Ordering::Relaxed);
     tokio::spawn(watch_readiness(Arc::clone(&context), ready));
-    let looking = Arc::clone(&context);
-    let looking = AbortOnDropHandle::new(tokio::spawn(async move { looking.lookout.run().await }));
+    let polling = Arc::clone(&context);
+    let polling = AbortOnDropHandle::new(tokio::spawn(async move { polling.poller.run().await }));
     let clusters = controller
         .run(reconcile::reconcile, on_error, Arc::clone(&context))
         .for_each(|result| {
             match result {
                 Ok((cluster, _)) => tracing::debug!(%cluster, "reconciled"),
-                // A failed reconciliation was logged with its pause.
+                // The failure was already logged with its backoff.
                 Err(kube::runtime::controller::Error::ReconcilerFailed(..)) => {}
-                // The cluster is gone, or one of its objects has changed after it was.
+                // The cluster was deleted. Its objects can still trigger events afterwards.
                 Err(kube::runtime::controller::Error::ObjectNotFound(gone)) => {
                     context.forget(gone.namespace.as_deref().unwrap_or_default(), &gone.name);
                 }
-                Err(error) => tracing::warn!("{error}"),
+                Err(error) => tracing::warn!(%error, "Controller error; retrying"),
             }
             std::future::ready(())
         });
     tokio::join!(clusters, databases);
-    drop(looking);
+    drop(polling);
 }
 
-/// Says that the operator is ready once PliantClusters can be read, which takes the definition to be there and
-/// the rights to be given. The controller's own store cannot be asked: it wakes only one who waits for it
-/// (kube-runtime 5.0), and that is the controller.
+/// Sets `ready` once PliantClusters can be listed, which needs the CRD and RBAC rules. The controller's store cannot be
+/// used for this: it wakes only one waiter (kube-runtime 5.0), and that is the controller.
 async fn watch_readiness(context: Arc<Context>, ready: Arc<AtomicBool>) {
     let clusters = context.watched::<PliantCluster>();
     while let Err(error) = clusters.list_metadata(&ListParams::default().limit(1)).await {
-        tracing::warn!("PliantClusters cannot be read: {}", answer(&error));
-        tokio::time::sleep(RETRY).await;
+        tracing::warn!(
+            error = api_message(&error),
+            "Cannot list PliantClusters; retrying"
+        );
+        tokio::time::sleep(READINESS_RETRY_INTERVAL).await;
     }
     ready.store(true, Ordering::Relaxed);
 }
@@ -169,5 +173,5 @@ fn cluster_of(pod: Pod) -> Option<ObjectRef<PliantCluster>> {
 }
 
 fn on_error(cluster: Arc<PliantCluster>, error: &Error, context: Arc<Context>) -> Action {
-    Action::requeue(reconcile::note_failure(&context.failures, &cluster, error).again)
+    Action::requeue(reconcile::record_failure(&context.failures, &cluster, error).retry_in)
 }

@@ -1,4 +1,4 @@
-//! What the objects of a cluster are called, and the labels that tell them apart.
+//! The names and labels of a cluster's objects.
 
 use std::collections::BTreeMap;
 
@@ -8,15 +8,15 @@ const NAME_LABEL: &str = "app.kubernetes.io/name";
 const NAME: &str = "pliantdb";
 /// The label that names the cluster an object belongs to.
 pub const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
-/// The attribute by which a database cluster knows on which machine each node is: the name of a Kubernetes Node.
+/// The node attribute that holds the name of a database node's Kubernetes node.
 pub const MACHINE_ATTRIBUTE: &str = "machine";
 const COMPONENT_LABEL: &str = "app.kubernetes.io/component";
 const MANAGED_BY_LABEL: &str = "app.kubernetes.io/managed-by";
-/// The label that names the node group that a pod is of.
+/// The label with a pod's node group.
 pub const GROUP_LABEL: &str = "pliantdb.dev/group";
-/// The label of the pods that the Service of the leader leads to.
+/// The label that the leader Service selects.
 pub const LEADS_LABEL: &str = "pliantdb.dev/leads";
-/// The label of the pods that the Service of the replicas leads to.
+/// The label that the replicas Service selects.
 pub const FOLLOWS_LABEL: &str = "pliantdb.dev/follows";
 /// The well-known label of a Kubernetes node's zone.
 pub const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
@@ -28,9 +28,9 @@ pub const VERSION_LABEL: &str = "app.kubernetes.io/version";
 /// With this annotation set to `true`, a PliantCluster's pods are replaced without a dry run.
 pub const SKIP_DRY_RUN_ANNOTATION: &str = "pliantdb.dev/skip-dry-run";
 
-/// The volume of a node, and the prefix of its claim's name.
+/// The name of a node's data volume, and the prefix of its PVC's name.
 pub const DATA_VOLUME: &str = "data";
-/// What the name of each [`release`] ends with.
+/// The suffix of each [`release`] name.
 pub const RELEASE_SUFFIX: &str = "-release";
 
 /// Selects every object that the operator manages, of all clusters.
@@ -43,19 +43,19 @@ pub fn cluster_selector(cluster: &str) -> String {
     format!("{MANAGED_BY_LABEL}={FIELD_MANAGER},{INSTANCE_LABEL}={cluster}")
 }
 
-/// Whether [`cluster_selector`] selects an object with these labels. The instance alone may be that of any program.
+/// Whether [`cluster_selector`] matches these labels. The instance label alone could belong to any application.
 pub fn is_of_cluster(labels: &BTreeMap<String, String>, cluster: &str) -> bool {
     let label = |key| labels.get(key).map(String::as_str);
     label(MANAGED_BY_LABEL) == Some(FIELD_MANAGER) && label(INSTANCE_LABEL) == Some(cluster)
 }
 
-/// The label by which an object is another program's or another cluster's, as `key=value`; none if no label says so.
+/// The label, as `key=value`, that shows an object to belong to another application or cluster, if there is one.
 pub fn foreign_label(labels: &BTreeMap<String, String>, cluster: &str) -> Option<String> {
     let other = |key, own| {
         let value = labels.get(key).filter(|value| *value != own)?;
         Some(format!("{key}={value}"))
     };
-    // Tools such as Argo CD put an instance of their own on whatever they apply.
+    // Tools such as Argo CD set their own instance label on everything they apply.
     let is_managed = labels.get(MANAGED_BY_LABEL).is_some_and(|by| by == FIELD_MANAGER);
     other(NAME_LABEL, NAME).or(other(INSTANCE_LABEL, cluster).filter(|_| is_managed))
 }
@@ -83,30 +83,29 @@ pub fn no_prune_annotations() -> BTreeMap<String, String> {
     .into()
 }
 
-/// The labels of the objects of a node group; without a name, of the group that has all nodes.
+/// The labels of a node group's objects. `group` is `None` for a cluster without node groups.
 pub fn group_labels(cluster: &str, group: Option<&str>) -> BTreeMap<String, String> {
     let mut labels = labels(cluster);
     labels.extend(group.map(|group| (GROUP_LABEL.to_string(), group.to_string())));
     labels
 }
 
-/// The Service that leads to any node, the StatefulSet, the ServiceAccount and the PodDisruptionBudget carry
-/// the cluster's own name.
+/// The name of the main Service, the StatefulSet, the ServiceAccount and the PodDisruptionBudget.
 pub fn main(cluster: &str) -> String {
     cluster.to_string()
 }
 
-/// The headless Service that gives each node a name of its own.
+/// The headless Service that gives each node a DNS name.
 pub fn nodes_service(cluster: &str) -> String {
     format!("{cluster}-nodes")
 }
 
-/// The Service that leads to the node that acknowledges writes.
+/// The Service that routes to the leader.
 pub fn leader_service(cluster: &str) -> String {
     format!("{cluster}-leader")
 }
 
-/// The Service that leads to the nodes that follow.
+/// The Service that routes to the followers.
 pub fn replicas_service(cluster: &str) -> String {
     format!("{cluster}-replicas")
 }
@@ -116,32 +115,32 @@ pub fn group(cluster: &str, group: &str) -> String {
     format!("{cluster}-{group}")
 }
 
-/// The Secret with the authority that issues the nodes' certificates.
+/// The Secret with the cluster's CA.
 pub fn authority(cluster: &str) -> String {
     format!("{cluster}-authority")
 }
 
-/// The Secret with the certificate that the nodes show each other and the operator.
+/// The Secret with the certificate that nodes present to each other and to the operator.
 pub fn node_certificate(cluster: &str) -> String {
     format!("{cluster}-nodes-tls")
 }
 
-/// The Secret with the certificate that was issued to be shown to clients.
+/// The Secret with the issued certificate that nodes present to clients.
 pub fn client_certificate(cluster: &str) -> String {
     format!("{cluster}-tls")
 }
 
-/// The Secret into which cert-manager issues the certificate that the operator puts into `secret`.
+/// The Secret that cert-manager writes, from which the operator fills `secret`.
 pub fn issued(secret: &str) -> String {
     format!("{secret}-issued")
 }
 
-/// What the names of the ConfigMaps with the nodes' configuration begin with.
+/// The name prefix of the node configuration ConfigMaps.
 pub fn config_prefix(cluster: &str) -> String {
     format!("{cluster}-config-")
 }
 
-/// The ConfigMap with a certain configuration.
+/// The ConfigMap of the configuration with this fingerprint.
 pub fn config_map(cluster: &str, fingerprint: &str) -> String {
     format!(
         "{}{}",
@@ -150,35 +149,34 @@ pub fn config_map(cluster: &str, fingerprint: &str) -> String {
     )
 }
 
-/// The ConfigMap in which the operator records what it last let the nodes of a StatefulSet run.
+/// The ConfigMap with the release record of a StatefulSet.
 pub fn release(set: &str) -> String {
     format!("{set}{RELEASE_SUFFIX}")
 }
 
-/// The pod of a node, by its number in a StatefulSet.
 pub fn pod(set: &str, ordinal: i32) -> String {
     format!("{set}-{ordinal}")
 }
 
-/// The claim of the volume of a pod.
-pub fn claim(pod: &str) -> String {
+/// The PVC of a pod's data volume.
+pub fn pvc(pod: &str) -> String {
     format!("{DATA_VOLUME}-{pod}")
 }
 
-/// The pod whose volume a claim is of; none if it is not the claim of a node's volume.
-pub fn pod_of_claim(claim: &str) -> Option<&str> {
-    claim.strip_prefix(DATA_VOLUME)?.strip_prefix('-')
+/// The inverse of [`pvc`].
+pub fn pod_of_pvc(pvc: &str) -> Option<&str> {
+    pvc.strip_prefix(DATA_VOLUME)?.strip_prefix('-')
 }
 
-/// The number of a pod in the StatefulSet `set`; none if its name is not that of one.
+/// The ordinal of a pod in the StatefulSet `set`, or `None` if the name does not match.
 pub fn ordinal(pod: &str, set: &str) -> Option<i32> {
     let digits = pod.strip_prefix(set)?.strip_prefix('-')?;
     let number = digits.parse::<u16>().ok()?;
-    // Neither 00 nor +1.
+    // Rejects `00` and `+1`.
     (number.to_string() == digits).then_some(number.into())
 }
 
-/// The Secret with the administrator's token.
+/// The Secret with the admin token.
 pub fn admin_secret(cluster: &str) -> String {
     format!("{cluster}-admin")
 }
@@ -188,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbered_names_are_told_from_similar_ones() {
+    fn ordinal_rejects_similar_names() {
         assert_eq!(ordinal("shop-0", "shop"), Some(0));
         assert_eq!(ordinal("shop-12", "shop"), Some(12));
         for other in [

@@ -1,4 +1,4 @@
-//! What the pods say of themselves. Pure.
+//! Interprets pod statuses. Pure.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod, PodCondition};
@@ -7,61 +7,59 @@ use serde_json::Value;
 
 use super::build::CONTAINER;
 
-/// The longest part of a node's last words that is passed on, in characters.
-const LONGEST_MESSAGE: usize = 400;
-/// Restarts after which a node that is not ready counts as failing, whatever it does at the moment.
-const MANY_RESTARTS: i32 = 2;
+/// The maximum length of a quoted termination message, in characters.
+const MAX_MESSAGE_LENGTH: usize = 400;
+/// After this many restarts, an unready container counts as crash-looping even while it runs.
+const CRASH_LOOP_RESTARTS: i32 = 2;
 
 /// Whether the pod's readiness probe succeeds.
 pub fn is_ready(pod: &Pod) -> bool {
     condition(pod, "Ready").is_some_and(|(status, _)| status == "True")
 }
 
-/// Whether its process runs, as the kubelet has said last. That it has crashed before, or is yet to be probed, says nothing
-/// about that.
+/// Whether the kubelet last reported the node's container as running, regardless of earlier crashes or readiness.
 pub fn is_running(pod: &Pod) -> bool {
     let state = node(pod).and_then(|container| container.state.as_ref());
     state.is_some_and(|state| state.running.is_some())
 }
 
-/// Whether it does not run for a reason that another image or setting may be the cure for.
+/// Whether the pod is failing in a way that a different image or setting might fix.
 pub fn is_failing(pod: &Pod) -> bool {
-    trouble(pod).is_some() && (!is_running(pod) || added_container_trouble(pod).is_some())
+    failure_message(pod).is_some() && (!is_running(pod) || added_container_failure(pod).is_some())
 }
 
-/// Since when the pod has been ready, or has not been.
-pub fn unchanged_since(pod: &Pod) -> Option<Timestamp> {
+/// The last transition time of the pod's `Ready` condition.
+pub fn ready_transition_time(pod: &Pod) -> Option<Timestamp> {
     let ready = find_condition(pod, "Ready")?;
     ready.last_transition_time.as_ref().map(|Time(time)| *time)
 }
 
-/// Whether the pod is on its way out.
 pub fn is_terminating(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some()
 }
 
-/// Whether the process of a pod that has a machine may be running, as far as Kubernetes knows: of a machine that is not
-/// reached nobody can tell. One that keeps crashing may come up at any moment.
+/// Whether a scheduled pod's process may be running. This includes pods on unreachable Kubernetes nodes, and
+/// crash-looping pods, which can start at any time.
 pub fn may_run(pod: &Pod) -> bool {
     let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
     !matches!(phase, Some("Succeeded" | "Failed"))
 }
 
-/// What keeps a pod from running, in words for its owner; none when it runs, or is simply on its way.
-pub fn trouble(pod: &Pod) -> Option<String> {
+/// Describes why a pod is failing. `None` if it is ready, terminating or starting normally.
+pub fn failure_message(pod: &Pod) -> Option<String> {
     if is_ready(pod) || is_terminating(pod) {
         return None;
     }
     let name = pod.metadata.name.as_deref().unwrap_or_default();
     if let Some(("False", message)) = condition(pod, "PodScheduled") {
-        return Some(format!("{name} finds no Kubernetes node: {message}"));
+        return Some(format!("{name} cannot be scheduled: {message}"));
     }
-    let of_node = node(pod).and_then(|container| container_trouble(name, container));
-    of_node.or_else(|| added_container_trouble(pod))
+    let node_failure = node(pod).and_then(|container| container_failure(name, container));
+    node_failure.or_else(|| added_container_failure(pod))
 }
 
-/// What keeps a sidecar or an init container from running.
-fn added_container_trouble(pod: &Pod) -> Option<String> {
+/// Describes why a sidecar or an init container is failing.
+fn added_container_failure(pod: &Pod) -> Option<String> {
     let (name, status) = (pod.metadata.name.as_deref()?, pod.status.as_ref()?);
     let containers = status
         .init_container_statuses
@@ -71,35 +69,35 @@ fn added_container_trouble(pod: &Pod) -> Option<String> {
     // An init container that has completed counts as ready.
     let mut unready = containers.filter(|container| container.name != CONTAINER && !container.ready);
     unready.find_map(|container| {
-        container_trouble(&format!("the container {} of {name}", container.name), container)
+        container_failure(&format!("the container {} of {name}", container.name), container)
     })
 }
 
-fn container_trouble(name: &str, container: &ContainerStatus) -> Option<String> {
+fn container_failure(name: &str, container: &ContainerStatus) -> Option<String> {
     let waiting = container.state.as_ref().and_then(|state| state.waiting.as_ref());
     match waiting.and_then(|waiting| waiting.reason.as_deref()) {
         Some("ErrImagePull" | "ImagePullBackOff" | "InvalidImageName" | "ErrImageNeverPull") => {
-            return Some(format!("{name} cannot get the image {}", container.image));
+            return Some(format!("{name} cannot pull the image {}", container.image));
         }
         Some("CreateContainerConfigError" | "CreateContainerError" | "RunContainerError") => {
             let message = waiting.and_then(|waiting| waiting.message.as_deref());
             return Some(format!(
                 "{name} cannot start: {}",
-                message.unwrap_or("no reason is known")
+                message.unwrap_or("unknown reason")
             ));
         }
         _ => {}
     }
-    // Between two crashes the container runs for a moment; it has not recovered until it is ready.
-    let again = waiting.and_then(|waiting| waiting.reason.as_deref()) == Some("CrashLoopBackOff");
+    // A crash-looping container runs briefly between crashes. It has recovered only once it is ready.
+    let is_crash_looping = waiting.and_then(|waiting| waiting.reason.as_deref()) == Some("CrashLoopBackOff");
     let Some(failed) = last_failure(container) else {
-        return again.then(|| format!("{name} keeps exiting with code 0"));
+        return is_crash_looping.then(|| format!("{name} keeps exiting with code 0"));
     };
-    (again || container.restart_count >= MANY_RESTARTS)
-        .then(|| format!("{name} keeps failing: {}", last_words(failed)))
+    (is_crash_looping || container.restart_count >= CRASH_LOOP_RESTARTS)
+        .then(|| format!("{name} keeps failing: {}", termination_message(failed)))
 }
 
-/// The node's container: there may be others, which somebody else has put beside it.
+/// The status of the node's container, as opposed to sidecars.
 fn node(pod: &Pod) -> Option<&ContainerStatus> {
     let containers = pod.status.as_ref()?.container_statuses.as_ref()?;
     containers.iter().find(|container| container.name == CONTAINER)
@@ -113,8 +111,8 @@ fn last_failure(container: &ContainerStatus) -> Option<&ContainerStateTerminated
         .find(|terminated| terminated.exit_code != 0)
 }
 
-/// What a container said before it failed, without what differs from one failure to the next.
-fn last_words(failed: &ContainerStateTerminated) -> String {
+/// The error from a container's termination message, without timestamps that would differ between crashes.
+fn termination_message(failed: &ContainerStateTerminated) -> String {
     let log = failed.message.as_deref().unwrap_or_default().trim();
     let logged: Vec<Value> = log
         .lines()
@@ -132,14 +130,14 @@ fn last_words(failed: &ContainerStateTerminated) -> String {
             .collect::<Vec<_>>()
             .join(" ")
     };
-    let words = error.map_or_else(plain, str::to_string);
-    if words.is_empty() {
+    let message = error.map_or_else(plain, str::to_string);
+    if message.is_empty() {
         let reason = failed.reason.as_deref().unwrap_or("no message");
         return format!("exit code {} ({reason})", failed.exit_code);
     }
-    // The end is where the error stands.
-    let skipped = words.chars().count().saturating_sub(LONGEST_MESSAGE);
-    words.chars().skip(skipped).collect()
+    // Keep the end, which has the error.
+    let skipped = message.chars().count().saturating_sub(MAX_MESSAGE_LENGTH);
+    message.chars().skip(skipped).collect()
 }
 
 fn condition<'a>(pod: &'a Pod, type_: &str) -> Option<(&'a str, &'a str)> {
@@ -179,50 +177,50 @@ mod tests {
         )
     }
 
-    fn ended(message: &str) -> Value {
+    fn terminated(message: &str) -> Value {
         json!({"terminated": {"exitCode": 1, "message": message}})
     }
 
     #[test]
-    fn trouble_is_told_in_words() {
-        assert_eq!(trouble(&pod(json!({}))), None);
-        assert_eq!(trouble(&waiting("ContainerCreating", json!({}))), None);
+    fn pod_failures_are_described() {
+        assert_eq!(failure_message(&pod(json!({}))), None);
+        assert_eq!(failure_message(&waiting("ContainerCreating", json!({}))), None);
         assert_eq!(
-            trouble(&waiting("ImagePullBackOff", json!({}))).as_deref(),
+            failure_message(&waiting("ImagePullBackOff", json!({}))).as_deref(),
             Some("shop-0 cannot get the image example.test/node:9")
         );
         let killed = json!({"terminated": {"exitCode": 137, "reason": "OOMKilled"}});
         assert_eq!(
-            trouble(&waiting("CrashLoopBackOff", killed)).as_deref(),
+            failure_message(&waiting("CrashLoopBackOff", killed)).as_deref(),
             Some("shop-0 keeps failing: exit code 137 (OOMKilled)")
         );
-        let lonely = pod(json!({"conditions": [
+        let unschedulable = pod(json!({"conditions": [
             {"type": "PodScheduled", "status": "False", "message": "0/3 nodes are available"}
         ]}));
         assert_eq!(
-            trouble(&lonely).as_deref(),
+            failure_message(&unschedulable).as_deref(),
             Some("shop-0 finds no Kubernetes node: 0/3 nodes are available")
         );
     }
 
     #[test]
-    fn a_node_that_keeps_crashing_is_in_trouble_all_the_while() {
-        let words = Some("shop-0 keeps failing: error: data is locked, try again".to_string());
+    fn crash_loop_is_reported_in_every_container_state() {
+        let message = Some("shop-0 keeps failing: error: data is locked, try again".to_string());
         let log = "error: data is locked,\n  try again\n";
         let running = json!({"running": {}});
         let rounds = [
-            container(2, running.clone(), ended(log)),
-            container(2, ended(log), json!({})),
-            waiting("CrashLoopBackOff", ended(log)),
-            container(3, running.clone(), ended(log)),
+            container(2, running.clone(), terminated(log)),
+            container(2, terminated(log), json!({})),
+            waiting("CrashLoopBackOff", terminated(log)),
+            container(3, running.clone(), terminated(log)),
         ];
         for (round, pod) in rounds.iter().enumerate() {
-            assert_eq!(trouble(pod), words, "round {round}");
+            assert_eq!(failure_message(pod), message, "round {round}");
         }
         assert_eq!(
-            trouble(&container(1, running, ended(log))),
+            failure_message(&container(1, running, terminated(log))),
             None,
-            "one crash is no loop"
+            "a single crash is not a loop"
         );
     }
 
@@ -233,24 +231,24 @@ mod tests {
         let unpulled = status("log", false, json!({"waiting": {"reason": "ImagePullBackOff"}}));
         let sidecar = pod(json!({"containerStatuses": [unpulled, running]}));
         assert_eq!(
-            trouble(&sidecar).as_deref(),
+            failure_message(&sidecar).as_deref(),
             Some("the container log of shop-0 cannot get the image i:1")
         );
         assert!(is_failing(&sidecar), "a correction must not wait for a window");
-        let init = pod(json!({"initContainerStatuses": [status("seed", false, ended("no bucket"))]}));
+        let init = pod(json!({"initContainerStatuses": [status("seed", false, terminated("no bucket"))]}));
         assert_eq!(
-            trouble(&init).as_deref(),
+            failure_message(&init).as_deref(),
             Some("the container seed of shop-0 keeps failing: no bucket")
         );
     }
 
     #[test]
-    fn last_words_in_json_lose_their_time() {
+    fn json_termination_message_omits_the_timestamp() {
         let log = concat!(
             "{\"timestamp\":\"2026-01-01T00:00:00Z\",\"level\":\"INFO\",\"message\":\"starts\"}\n",
             "{\"timestamp\":\"2026-01-01T00:00:01Z\",\"level\":\"ERROR\",\"message\":\"the disk is gone\"}\n"
         );
-        let words = trouble(&waiting("CrashLoopBackOff", ended(log)));
-        assert_eq!(words.as_deref(), Some("shop-0 keeps failing: the disk is gone"));
+        let message = failure_message(&waiting("CrashLoopBackOff", terminated(log)));
+        assert_eq!(message.as_deref(), Some("shop-0 keeps failing: the disk is gone"));
     }
 }

@@ -10,9 +10,9 @@ pub fn fits_without(refusal: &str, old: &Pod) -> bool {
     check(refusal, old).unwrap_or(false)
 }
 
-/// Whether `quota` has room for what `new` needs beyond `old`. The API server reports only the first exceeded quota, which can
-/// hide this one. Scopes are not evaluated: every quota is assumed to apply.
-pub fn has_room(quota: &ResourceQuota, old: &Pod, new: &Pod) -> bool {
+/// Whether `quota` can accommodate what `new` needs beyond `old`. The API server reports only the first exceeded quota,
+/// which can hide this one. Scopes are not evaluated: every quota is assumed to apply.
+pub fn has_capacity(quota: &ResourceQuota, old: &Pod, new: &Pod) -> bool {
     let class = |pod: &Pod| pod.spec.as_ref()?.priority_class_name.clone();
     let selects_class = quota
         .spec
@@ -132,10 +132,10 @@ mod tests {
             serde_json::from_value(json!({"spec": spec, "status": status})).expect("a quota")
         };
         let (old, plain) = (pod("1Gi", None), quota(json!({})));
-        assert!(has_room(&plain, &old, &pod("1536Mi", Some("high"))));
-        assert!(!has_room(&plain, &old, &pod("1537Mi", None)));
+        assert!(has_capacity(&plain, &old, &pod("1536Mi", Some("high"))));
+        assert!(!has_capacity(&plain, &old, &pod("1537Mi", None)));
         let scoped = quota(json!({"scopeSelector": {}}));
-        assert!(has_room(&scoped, &old, &old));
-        assert!(!has_room(&scoped, &old, &pod("1Gi", Some("high"))));
+        assert!(has_capacity(&scoped, &old, &old));
+        assert!(!has_capacity(&scoped, &old, &pod("1Gi", Some("high"))));
     }
 }

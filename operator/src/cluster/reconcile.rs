@@ -1,4 +1,4 @@
-//! One reconciliation, as a sentence: fetch, validate, build, apply, report.
+//! One reconciliation: fetch, validate, build, apply and update the status.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,104 +11,107 @@ use kube::runtime::controller::Action;
 use pliant_crds::{PliantCluster, PliantClusterStatus};
 use serde_json::json;
 
-use super::access::Access;
 use super::apply::{apply, check_owner};
 use super::certificates::{self, Obstacle};
 use super::context::Context;
+use super::credentials::AdminCredentials;
 use super::error::{Error, FailureKind, is_not_found, is_unknown_field};
-use super::failures::{Failures, Pending, Subject};
+use super::failures::{ActiveBackoff, FailureKey, Failures};
 use super::fetch::{Observed, fetch};
-use super::lookout::Watched;
-use super::schedule::Agenda;
+use super::planner::{self, PlannerInput};
+use super::poller::PollTarget;
+use super::reconcile_result::{Activity, ClusterReport, Problem, ReconcileResult};
+use super::schedule::Operations;
 use super::status::{status, without_rebalancing};
-use super::steering::{self, Situation};
 use super::steps::Nodes;
 use super::validate::{ValidCluster, validate};
-use super::verdict::{ClusterVerdict, Doing, Problem, Verdict};
 use super::{
-    build, claims, diagnosis, dry_run, events, eviction, machines, members, names, platform, proceed,
-    rebalance, rollout, sets, token, topology, windows,
+    build, diagnosis, dry_run, events, eviction, executor, fencing, members, names, platform, pvcs,
+    rebalance, rollout, stateful_sets, token, topology, windows,
 };
 use crate::metrics::{Outcome, Verb};
 
-/// How soon to look again while something is on its way that no watch tells of.
-const SOON: Duration = Duration::from_secs(2);
-/// How soon to look again where a person has to help: no watch tells of volumes.
-const STUCK: Duration = Duration::from_secs(15);
-/// How soon to look again at a cluster at rest, for what no watch tells of: the Secret may be gone.
-const AT_REST: Duration = Duration::from_secs(600);
+/// The requeue interval while a change is in progress that no watch reports.
+const REQUEUE_IN_PROGRESS: Duration = Duration::from_secs(2);
+/// The requeue interval while waiting for human intervention, which may touch unwatched objects such as PVCs.
+const REQUEUE_STUCK: Duration = Duration::from_secs(15);
+/// The requeue interval of an idle cluster, which catches unwatched changes such as a deleted Secret.
+const REQUEUE_IDLE: Duration = Duration::from_secs(600);
 
-/// Brings one cluster closer to its spec, when those that have waited longer have had their turn.
+/// Reconciles one cluster, after waiting for a free slot in FIFO order.
 ///
 /// # Errors
-/// When the cluster cannot be read, or its status cannot be written; the controller tries again after a pause.
-/// A failure of anything in between is reported in the status, and has its own pause.
+/// If the cluster cannot be read or its status cannot be written; the controller retries with backoff. Any other
+/// failure is reported in the status and has its own backoff.
 pub async fn reconcile(cluster: Arc<PliantCluster>, context: Arc<Context>) -> Result<Action, Error> {
-    // When the operator stops, those that still wait are left to the next one.
-    let Ok(_turn) = context.turns.acquire().await else {
+    // The semaphore is closed at shutdown, which leaves queued clusters to the next leader.
+    let Ok(_slot) = context.reconcile_slots.acquire().await else {
         return Ok(Action::await_change());
     };
-    let began = Instant::now();
+    let started = Instant::now();
     let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
-    // Boxed, or each that waits for its turn would have the memory for it already.
-    let result = Box::pin(turn(&context, &namespace, &name)).await;
+    // Boxed, so that queued reconciliations do not already hold the memory of this large future.
+    let result = Box::pin(reconcile_once(&context, &namespace, &name)).await;
     let outcome = result.as_ref().map_or(Outcome::Error, |(_, outcome)| *outcome);
-    context.metrics.reconciled(outcome, began.elapsed());
+    context.metrics.record_reconcile(outcome, started.elapsed());
     result.map(|(action, _)| action)
 }
 
-async fn turn(context: &Context, namespace: &str, name: &str) -> Result<(Action, Outcome), Error> {
-    // What the watch has brought may be older than the status that was last written.
+async fn reconcile_once(context: &Context, namespace: &str, name: &str) -> Result<(Action, Outcome), Error> {
+    // The cached object may be older than the last status update.
     let clusters = context.api::<PliantCluster>(namespace);
     let cluster = clusters
         .get_opt(name)
         .await
         .map_err(Error::api(format!("read the PliantCluster {name}")))?;
     let Some(cluster) = cluster.filter(|cluster| cluster.metadata.deletion_timestamp.is_none()) else {
-        // Kubernetes removes what the cluster owned; the StatefulSet's retention policy says what becomes of
-        // the volumes.
+        // Kubernetes garbage-collects the owned objects. The StatefulSet's retention policy decides about the PVCs.
         context.forget(namespace, name);
         return Ok((Action::await_change(), Outcome::Success));
     };
-    let (mut observed, access) = tokio::try_join!(fetch(context, &cluster), Access::read(context, &cluster))?;
+    let (mut observed, credentials) = tokio::try_join!(
+        fetch(context, &cluster),
+        AdminCredentials::read(context, &cluster)
+    )?;
     observed.diagnosis = diagnosis::diagnose(context, namespace, &observed, Timestamp::now()).await;
-    let nodes = Nodes::find(context, &cluster, observed.pods(), &access);
+    let nodes = Nodes::find(context, &cluster, observed.pods(), &credentials);
     if let Some(nodes) = &nodes {
-        let founded = cluster
+        let cluster_id = cluster
             .status
             .as_ref()
             .and_then(|status| status.cluster.as_deref());
-        observed.nodes = nodes.standings(founded).await;
+        observed.nodes = nodes.reports(cluster_id).await;
     }
-    let (verdict, again, outcome) = attempt(context, &cluster, &mut observed, &access, nodes.as_ref()).await;
+    let (result, requeue_after, outcome) =
+        attempt(context, &cluster, &mut observed, &credentials, nodes.as_ref()).await;
     if let Some(nodes) = &nodes {
-        observed.rebalance = balance(context, &cluster, &observed, nodes, &verdict).await;
+        observed.rebalance = reconcile_rebalancing(context, &cluster, &observed, nodes, &result).await;
     }
     let requeue = observed.rebalance.as_ref().and_then(|report| report.requeue);
-    let again = requeue.map_or(again, |requeue| requeue.min(again));
-    let has_news = report(context, &cluster, &observed, &verdict).await?;
-    look_out(context, &cluster, &observed, nodes);
-    // What has just got on may get on further at once.
-    let again = match has_news && verdict.is_on_its_way() {
+    let requeue_after = requeue.map_or(requeue_after, |requeue| requeue.min(requeue_after));
+    let has_changed = update_status(context, &cluster, &observed, &result).await?;
+    update_poller(context, &cluster, &observed, nodes);
+    // After progress, the next step may be possible immediately.
+    let requeue_after = match has_changed && result.is_in_progress() {
         true => Duration::ZERO,
-        false => again,
+        false => requeue_after,
     };
-    Ok((Action::requeue(again), outcome))
+    Ok((Action::requeue(requeue_after), outcome))
 }
 
 /// Reconciles topology and rebalancing. Their failures do not delay anything else: the status poller retries them.
-async fn balance(
+async fn reconcile_rebalancing(
     context: &Context,
     cluster: &PliantCluster,
     observed: &Observed,
     nodes: &Nodes,
-    verdict: &Verdict,
+    result: &ReconcileResult,
 ) -> Option<rebalance::Report> {
     let topology = match cluster.spec.paused {
         true => Ok(()),
         false => topology::reconcile(context, cluster, observed, nodes).await,
     };
-    let mut report = rebalance::reconcile(context, cluster, observed, nodes, verdict).await?;
+    let mut report = rebalance::reconcile(context, cluster, observed, nodes, result).await?;
     if let Err(error) = topology {
         tracing::warn!(cluster = cluster.name_any(), %error, "Cannot set the topology; retrying");
         report.digest = None;
@@ -116,227 +119,244 @@ async fn balance(
     Some(report)
 }
 
-/// Has the cluster looked at while it is at rest.
-fn look_out(context: &Context, cluster: &PliantCluster, observed: &Observed, nodes: Option<Nodes>) {
+/// Registers the cluster with the status poller, or unregisters it if no node responded.
+fn update_poller(context: &Context, cluster: &PliantCluster, observed: &Observed, nodes: Option<Nodes>) {
     let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
     let before = cluster.status.clone().unwrap_or_default();
-    match (nodes, steering::account(&observed.nodes)) {
-        (Some(nodes), Some(_)) => context.lookout.note(
+    match (nodes, planner::cluster_status(&observed.nodes)) {
+        (Some(nodes), Some(_)) => context.poller.register(
             &namespace,
             &name,
-            Watched {
+            PollTarget {
                 client: nodes.client,
                 nodes: nodes.addresses.into_values().collect(),
                 desired: cluster.spec.mode,
-                reported: members::Reported::next(&observed.nodes, cluster.spec.mode, &before),
+                reported: members::MembershipStatus::next(&observed.nodes, cluster.spec.mode, &before),
                 rebalance: observed
                     .rebalance
                     .as_ref()
                     .and_then(|report| report.digest.clone()),
             },
         ),
-        _ => context.lookout.forget(&namespace, &name),
+        _ => context.poller.forget(&namespace, &name),
     }
 }
 
-/// Acts, unless the pause after a failure is not over. Gives what came of it, when to look again, and how to count it.
+/// Converges the cluster unless it is paused or in backoff. Returns the result, the requeue interval and the metric
+/// label.
 async fn attempt(
     context: &Context,
     cluster: &PliantCluster,
     observed: &mut Observed,
-    access: &Access,
+    credentials: &AdminCredentials,
     nodes: Option<&Nodes>,
-) -> (Verdict, Duration, Outcome) {
-    // What was begun is finished also in a pause: pods without a StatefulSet would not come back.
-    if cluster.spec.paused && !observed.sets.values().any(|set| set.is_being_remade()) {
-        let verdict = Verdict::doing(Doing::Pausing);
-        let again = again(&verdict, observed);
-        return (verdict, again, Outcome::Success);
+) -> (ReconcileResult, Duration, Outcome) {
+    // Finish recreating a StatefulSet even when paused, because orphaned pods would not be restarted.
+    if cluster.spec.paused && !observed.sets.values().any(|set| set.is_being_recreated()) {
+        let result = ReconcileResult::new(Activity::Paused);
+        let requeue_after = requeue_interval(&result, observed);
+        return (result, requeue_after, Outcome::Success);
     }
-    // Before anything else can fail, and while it is not tried again: clients look for the leader by it.
-    let labelled = match steering::account(&observed.nodes) {
-        Some(status) => proceed::label_pods(context, observed, status).await,
+    // Labels come first and ignore the backoff, because clients find the leader through them.
+    let labelled = match planner::cluster_status(&observed.nodes) {
+        Some(status) => executor::label_pods(context, observed, status).await,
         None => Ok(()),
     };
-    let subject = Subject::of(cluster);
-    if let Some(pending) = context.failures.pending(&subject, Instant::now()) {
-        let labels = labelled.map_err(|error| note_failure(&context.failures_beside, cluster, &error));
-        let again = labels.map_or_else(|labels| labels.again.min(pending.again), |()| pending.again);
-        return (Verdict::from(&pending), again, Outcome::Pause);
+    let key = FailureKey::of(cluster);
+    if let Some(pending) = context.failures.pending(&key, Instant::now()) {
+        let labels = labelled.map_err(|error| record_failure(&context.auxiliary_failures, cluster, &error));
+        let requeue_after = labels.map_or_else(
+            |labels| labels.retry_in.min(pending.retry_in),
+            |()| pending.retry_in,
+        );
+        return (ReconcileResult::from(&pending), requeue_after, Outcome::Pause);
     }
-    let failed_beside = context.failures_beside.pending(&subject, Instant::now());
-    match act(context, cluster, observed, access, nodes, labelled).await {
-        Ok(verdict) => {
+    let auxiliary_before = context.auxiliary_failures.pending(&key, Instant::now());
+    match converge(context, cluster, observed, credentials, nodes, labelled).await {
+        Ok(result) => {
             context
                 .failures
                 .forget(&cluster.namespace().unwrap_or_default(), &cluster.name_any());
-            let beside = context.failures_beside.pending(&subject, Instant::now());
-            let count = |pending: &Option<Pending>| pending.as_ref().map(|pending| pending.count);
-            let outcome = match count(&beside) > count(&failed_beside) {
+            let auxiliary = context.auxiliary_failures.pending(&key, Instant::now());
+            let count = |pending: &Option<ActiveBackoff>| pending.as_ref().map(|pending| pending.count);
+            let outcome = match count(&auxiliary) > count(&auxiliary_before) {
                 true => Outcome::Error,
                 false => Outcome::Success,
             };
-            let again = match (again(&verdict, observed), beside) {
-                (again, Some(beside)) => again.min(beside.again),
-                // Its pause is over already.
-                (again, None) if matches!(verdict.doing, Doing::Retrying(_)) => again.min(SOON),
-                (again, None) => again,
+            let requeue_after = match (requeue_interval(&result, observed), auxiliary) {
+                (requeue_after, Some(auxiliary)) => requeue_after.min(auxiliary.retry_in),
+                // The backoff has already expired.
+                (requeue_after, None) if matches!(result.activity, Activity::Retrying(_)) => {
+                    requeue_after.min(REQUEUE_IN_PROGRESS)
+                }
+                (requeue_after, None) => requeue_after,
             };
-            (verdict, again, outcome)
+            (result, requeue_after, outcome)
         }
         Err(error) => {
-            let pending = note_failure(&context.failures, cluster, &error);
-            (Verdict::from(&pending), pending.again, Outcome::Error)
+            let pending = record_failure(&context.failures, cluster, &error);
+            (ReconcileResult::from(&pending), pending.retry_in, Outcome::Error)
         }
     }
 }
 
-/// Remembers and logs a failure; gives what is remembered, with the pause before the next try.
-pub fn note_failure(failures: &Failures, cluster: &PliantCluster, error: &Error) -> Pending {
+/// Records and logs a failure, and returns its backoff.
+pub fn record_failure(failures: &Failures, cluster: &PliantCluster, error: &Error) -> ActiveBackoff {
     let now = Instant::now();
-    let pending = failures.note(Subject::of(cluster), error.failure(), now, rand::random());
+    let pending = failures.record(FailureKey::of(cluster), error.failure(), now, rand::random());
     let name = format!(
         "{}/{}",
         cluster.namespace().unwrap_or_default(),
         cluster.name_any()
     );
-    tracing::warn!(cluster = name, failures = pending.count, retry_in = ?pending.again, "{error}");
+    tracing::warn!(cluster = name, failures = pending.count, retry_in = ?pending.retry_in, %error, "Reconciliation failed");
     pending
 }
 
-/// When to look again.
-fn again(verdict: &Verdict, observed: &Observed) -> Duration {
+fn requeue_interval(result: &ReconcileResult, observed: &Observed) -> Duration {
     let is_resize_stuck = !observed.diagnosis.expansions.is_empty();
-    if verdict.is_on_its_way() || (observed.growing_claim().is_some() && !is_resize_stuck) {
-        return SOON;
+    if result.is_in_progress() || (observed.growing_pvc().is_some() && !is_resize_stuck) {
+        return REQUEUE_IN_PROGRESS;
     }
-    let at_rest = match diagnosis::has_suspects(observed) {
-        true => STUCK,
-        false => AT_REST,
+    let idle = match diagnosis::has_suspects(observed) {
+        true => REQUEUE_STUCK,
+        false => REQUEUE_IDLE,
     };
-    let Some(found) = &verdict.cluster else {
-        return at_rest;
+    let Some(cluster_report) = &result.cluster else {
+        return idle;
     };
-    // Nobody tells when there is room on a disk again.
-    let longest = match verdict.doing == Doing::Blocked || matches!(found.mode, steering::Reached::Missing(_))
+    // No watch reports when a disk has free space again.
+    let longest = match result.activity == Activity::Blocked
+        || matches!(cluster_report.mode, planner::ModeState::PreflightFailed(_))
     {
-        true => STUCK,
-        false => at_rest,
+        true => REQUEUE_STUCK,
+        false => idle,
     };
-    // Exactly when a maintenance window opens or closes.
+    // Requeue exactly when a maintenance window opens or closes.
     let now = Timestamp::now();
-    let change = windows::next_change(&found.windows, found.again, now);
+    let change = windows::next_change(&cluster_report.windows, cluster_report.recheck_at, now);
     change.map_or(longest, |change| change.min(longest))
 }
 
-/// Does what is to be done next, and says what that was.
-async fn act(
+/// Applies the cluster's objects and executes the next step.
+async fn converge(
     context: &Context,
     cluster: &PliantCluster,
     observed: &mut Observed,
-    access: &Access,
+    credentials: &AdminCredentials,
     nodes: Option<&Nodes>,
     labelled: Result<(), Error>,
-) -> Result<Verdict, Error> {
+) -> Result<ReconcileResult, Error> {
     let mut valid = match validate(cluster, &context.settings) {
         Ok(valid) => valid,
         Err(errors) => {
-            // So that it is tried again soon: the leader's Service is needed whatever the spec says.
+            // Schedule a retry, because the leader Service must work even with an invalid spec.
             if let Err(error) = labelled {
-                note_failure(&context.failures_beside, cluster, &error);
+                record_failure(&context.auxiliary_failures, cluster, &error);
             }
-            return Ok(Verdict::invalid(errors));
+            return Ok(ReconcileResult::invalid(errors));
         }
     };
     valid.is_openshift = platform::is_openshift(context).await?;
     for live in observed.sets.values().filter_map(|set| set.stateful_set.as_ref()) {
         check_owner(&valid, "StatefulSet", &live.metadata)?;
     }
-    let beside = surround(context, cluster, &valid, observed, labelled).await?;
-    token::ensure(context, &valid, access.admin.as_ref()).await?;
+    let auxiliary = reconcile_auxiliary(context, cluster, &valid, observed, labelled).await?;
+    token::ensure(context, &valid, credentials.admin.as_ref()).await?;
     let now = Timestamp::now();
-    let issued = certificates::ensure(context, &valid, access.certificate.as_ref(), now).await?;
+    let issued = certificates::ensure(context, &valid, credentials.certificate.as_ref(), now).await?;
 
     let before = cluster.status.clone().unwrap_or_default();
-    let mode = members::Reported::next(&observed.nodes, cluster.spec.mode, &before).mode;
-    let running = machines::running(context, &valid, &before, observed).await?;
-    let plan = steering::plan(&Situation {
-        wanted: &valid,
-        founded: before.cluster.as_deref(),
+    let mode = members::MembershipStatus::next(&observed.nodes, cluster.spec.mode, &before).mode;
+    let running = fencing::possibly_running(context, &valid, &before, observed).await?;
+    let plan = planner::plan(&PlannerInput {
+        desired: &valid,
+        cluster_id: before.cluster.as_deref(),
         nodes: &observed.nodes,
         volumes: &observed.volumes,
         running: &running,
-        promoted: before.promotion.as_ref(),
+        last_promotion: before.promotion.as_ref(),
         mode_changes: mode.map_or(0, |mode| mode.changes),
         now,
     });
-    let mut agenda = Agenda::default();
-    agenda.waiting.extend(issued.pending);
-    agenda.waiting.extend(plan.pending.clone());
-    let problem_of_sets = sets::run(context, cluster, &valid, observed, &mut agenda, now).await?;
-    let account = steering::account(&observed.nodes);
-    let (restart, refusal) = next_restart(context, &valid, observed, &mut agenda, now).await?;
-    let problem_of_sets = problem_of_sets.or(refusal);
-    let mut proceeded = proceed::next(context, cluster, observed, nodes, &plan, restart, &mut agenda).await?;
+    let mut operations = Operations::default();
+    operations.pending.extend(issued.pending);
+    operations.pending.extend(plan.pending.clone());
+    let stateful_set_problem =
+        stateful_sets::reconcile(context, cluster, &valid, observed, &mut operations, now).await?;
+    let cluster_status = planner::cluster_status(&observed.nodes);
+    let (restart, refusal) = next_restart(context, &valid, observed, &mut operations, now).await?;
+    let stateful_set_problem = stateful_set_problem.or(refusal);
+    let mut execution =
+        executor::execute(context, cluster, observed, nodes, &plan, restart, &mut operations).await?;
     match issued.obstacle {
-        Some(Obstacle::Wait(why)) => proceeded.doing = Doing::Changing(why),
-        Some(Obstacle::Problem(why)) => proceeded.problem = Some(Problem::NoCertificate(why)),
+        Some(Obstacle::Wait(message)) => execution.activity = Activity::Changing(message),
+        Some(Obstacle::Problem(message)) => execution.problem = Some(Problem::NoCertificate(message)),
         None => {}
     }
     // No watch reports when the name is free, or when admission accepts the pod.
-    if matches!(problem_of_sets, Some(Problem::NameTaken(_) | Problem::Refused(_)))
-        && matches!(proceeded.doing, Doing::Nothing | Doing::Holding)
+    if matches!(
+        stateful_set_problem,
+        Some(Problem::NameTaken(_) | Problem::Refused(_))
+    ) && matches!(execution.activity, Activity::Idle | Activity::UpdateHeld)
     {
-        proceeded.doing = Doing::Blocked;
+        execution.activity = Activity::Blocked;
     }
-    let mut problem_beside = None;
-    if let Some(beside) = beside {
-        problem_beside = beside.problem;
-        if matches!(proceeded.doing, Doing::Nothing | Doing::Holding) {
-            proceeded.doing = beside.doing;
+    let mut auxiliary_problem = None;
+    if let Some(auxiliary) = auxiliary {
+        auxiliary_problem = auxiliary.problem;
+        if matches!(execution.activity, Activity::Idle | Activity::UpdateHeld) {
+            execution.activity = auxiliary.activity;
         }
     }
-    claims::protect(context, &valid, observed).await;
-    if let Some(status) = account {
-        sets::release_volumes(context, observed, status).await?;
+    pvcs::protect(context, &valid, observed).await;
+    if let Some(status) = cluster_status {
+        stateful_sets::release_volumes(context, observed, status).await?;
     }
-    sets::prune(context, &valid, observed).await?;
-    let wrong_windows = Some(&valid.wrong_windows).filter(|wrong| !wrong.is_empty());
-    let mode = match (&proceeded.problem, &plan.next) {
-        (Some(Problem::ChangeRefused(why)), steering::Next::Do(steering::Step::Mode(_))) => {
-            steering::Reached::Missing(vec![why.clone()])
+    stateful_sets::prune(context, &valid, observed).await?;
+    let window_errors = Some(&valid.window_errors).filter(|errors| !errors.is_empty());
+    let mode = match (&execution.problem, &plan.next) {
+        (Some(Problem::ChangeRefused(message)), planner::Next::Do(planner::Step::Mode(_))) => {
+            planner::ModeState::PreflightFailed(vec![message.clone()])
         }
         _ => plan.mode,
     };
-    Ok(Verdict {
-        doing: proceeded.doing,
-        problem: proceeded
+    Ok(ReconcileResult {
+        activity: execution.activity,
+        problem: execution
             .problem
-            .or(problem_of_sets)
-            .or(problem_beside)
-            .or(wrong_windows.cloned().map(Problem::InvalidSpec)),
-        cluster: Some(ClusterVerdict {
+            .or(stateful_set_problem)
+            .or(auxiliary_problem)
+            .or(window_errors.cloned().map(Problem::InvalidSpec)),
+        cluster: Some(ClusterReport {
             mode,
-            promotion: proceeded.promotion,
-            windows: windows::report(&valid.schedule, &agenda.waiting, &agenda.begun, &before, now),
+            promotion: execution.promotion,
+            windows: windows::report(
+                &valid.schedule,
+                &operations.pending,
+                &operations.started,
+                &before,
+                now,
+            ),
             has_windows: valid.schedule.has_windows(),
-            again: issued.again,
+            recheck_at: issued.recheck_at,
         }),
     })
 }
 
-/// The next step of a rolling restart or an eviction. A pod whose replacement would be refused stays, which is the problem.
+/// The next step of a rolling restart or an eviction. If admission would refuse a pod's replacement, keeps the pod and
+/// returns the problem.
 pub async fn next_restart<'a>(
     context: &Context,
     valid: &ValidCluster,
     observed: &'a Observed,
-    agenda: &mut Agenda,
+    operations: &mut Operations,
     now: Timestamp,
 ) -> Result<(rollout::Next<'a>, Option<Problem>), Error> {
-    let account = steering::account(&observed.nodes);
-    let next = rollout::next(&observed.sets, account, &valid.schedule, agenda, now);
+    let cluster_status = planner::cluster_status(&observed.nodes);
+    let next = rollout::next(&observed.sets, cluster_status, &valid.schedule, operations, now);
     if let Some(successor) = eviction::successor(observed) {
-        return Ok((rollout::Next::HandOver(successor), None));
+        return Ok((rollout::Next::TransferLeadership(successor), None));
     }
     if let rollout::Next::Restart(pod) = next
         && let Some(refusal) = dry_run::check_restart(context, valid, observed, pod).await?
@@ -346,31 +366,31 @@ pub async fn next_restart<'a>(
     Ok((next, None))
 }
 
-/// Sees to what is beside the nodes. What is refused of it, as by a quota for Services, keeps no nodes from being made, and
-/// whatever fails of it keeps none that are there from being helped: it has a pause of its own before the next try, and what
-/// there is to say of it is given.
-async fn surround(
+/// Reconciles the auxiliary objects, with their own backoff, and returns their failure as a result to report. A
+/// refusal, such as a Service quota, never blocks creating the nodes. Once nodes exist, no failure here blocks their
+/// reconciliation.
+async fn reconcile_auxiliary(
     context: &Context,
     cluster: &PliantCluster,
     valid: &ValidCluster,
     observed: &Observed,
     labelled: Result<(), Error>,
-) -> Result<Option<Verdict>, Error> {
-    let failures = &context.failures_beside;
-    let pending = failures.pending(&Subject::of(cluster), Instant::now());
+) -> Result<Option<ReconcileResult>, Error> {
+    let failures = &context.auxiliary_failures;
+    let pending = failures.pending(&FailureKey::of(cluster), Instant::now());
     if let (Ok(()), Some(pending)) = (&labelled, pending) {
-        return Ok(Some(Verdict::from(&pending)));
+        return Ok(Some(ReconcileResult::from(&pending)));
     }
     let mut errors: Vec<Error> = labelled.err().into_iter().collect();
-    errors.extend(apply_surroundings(context, valid, observed).await);
-    // What needs a person comes first.
+    errors.extend(apply_auxiliary(context, valid, observed).await);
+    // Report errors that need human intervention first.
     errors.sort_by_key(|error| match error.failure().kind {
         FailureKind::Refused | FailureKind::NameTaken => 0,
-        FailureKind::Passing => 1,
+        FailureKind::Transient => 1,
         FailureKind::Waiting => 2,
     });
     let mut sets = observed.sets.values();
-    let has_nodes = sets.any(|set| set.stateful_set.is_some() || set.is_being_remade());
+    let has_nodes = sets.any(|set| set.stateful_set.is_some() || set.is_being_recreated());
     let is_no_refusal = |error: &Error| error.failure().kind != FailureKind::Refused;
     if !has_nodes && let Some(at) = errors.iter().position(is_no_refusal) {
         return Err(errors.swap_remove(at));
@@ -380,21 +400,24 @@ async fn surround(
         return Ok(None);
     };
     Ok(Some(match error.failure().kind {
-        // The watch tells when it is gone.
-        FailureKind::Waiting => Verdict::doing(Doing::Waiting(error.to_string())),
-        _ => Verdict::from(&note_failure(failures, cluster, error)),
+        // A watch reports when the deletion finishes.
+        FailureKind::Waiting => ReconcileResult::new(Activity::Waiting(error.to_string())),
+        _ => ReconcileResult::from(&record_failure(failures, cluster, error)),
     }))
 }
 
-/// Applies what changes nothing in a running node: all of it, whatever fails. Gives what has.
-async fn apply_surroundings(context: &Context, valid: &ValidCluster, observed: &Observed) -> Vec<Error> {
-    let (known, surroundings) = (&observed.known, build::surroundings(valid, &observed.services));
-    let (account, budget) = (&surroundings.service_account, &surroundings.pod_disruption_budget);
-    let services = surroundings.services.iter();
-    let services = services.map(|service| apply(context, valid, known.of(service), service));
+/// Applies all auxiliary objects, even if some fail, and returns the errors.
+async fn apply_auxiliary(context: &Context, valid: &ValidCluster, observed: &Observed) -> Vec<Error> {
+    let (inventory, objects) = (
+        &observed.inventory,
+        build::auxiliary_objects(valid, &observed.services),
+    );
+    let (account, budget) = (&objects.service_account, &objects.pod_disruption_budget);
+    let services = objects.services.iter();
+    let services = services.map(|service| apply(context, valid, inventory.get(service), service));
     let (account, budget, services) = tokio::join!(
-        apply(context, valid, known.of(account), account),
-        apply(context, valid, known.of(budget), budget),
+        apply(context, valid, inventory.get(account), account),
+        apply(context, valid, inventory.get(budget), budget),
         join_all(services)
     );
     let services = services.into_iter().map(|applied| applied.map(drop));
@@ -402,22 +425,22 @@ async fn apply_surroundings(context: &Context, valid: &ValidCluster, observed: &
     applied.filter_map(Result::err).collect()
 }
 
-/// Writes the status where it has changed, and publishes what has. Tells whether anything has.
-async fn report(
+/// Writes the status if it has changed, and publishes events. Returns whether anything other than rebalancing changed.
+async fn update_status(
     context: &Context,
     cluster: &PliantCluster,
     observed: &Observed,
-    verdict: &Verdict,
+    result: &ReconcileResult,
 ) -> Result<bool, Error> {
     let endpoint = build::endpoint(cluster, &context.settings.cluster_domain);
-    let now = status(cluster, observed, verdict, endpoint, Timestamp::now());
+    let now = status(cluster, observed, result, endpoint, Timestamp::now());
     if cluster.status.as_ref() == Some(&now) {
         return Ok(false);
     }
     let before = cluster.status.clone().unwrap_or_default();
     // The progress of a move changes all the time, and must not cause an immediate reconciliation.
     let reduced = without_rebalancing(&now);
-    let has_news = reduced != without_rebalancing(&before);
+    let has_changed = reduced != without_rebalancing(&before);
     let mut written = write_status(context, cluster, &now).await;
     // The installed CRD may predate rebalancing.
     if written.as_ref().is_err_and(is_unknown_field) {
@@ -425,11 +448,11 @@ async fn report(
     }
     match written {
         Ok(()) => events::publish_changes(context, cluster, &before, &now).await,
-        // It has just been deleted.
+        // The cluster was just deleted.
         Err(error) if is_not_found(&error) => {}
-        Err(error) => return Err(Error::api(format!("report the status of {}", cluster.name_any()))(error)),
+        Err(error) => return Err(Error::api(format!("update the status of {}", cluster.name_any()))(error)),
     }
-    Ok(has_news)
+    Ok(has_changed)
 }
 
 async fn write_status(
@@ -445,7 +468,7 @@ async fn write_status(
         "metadata": {"name": name, "uid": cluster.metadata.uid},
         "status": status,
     }));
-    context.metrics.wrote(Verb::Patch, "PliantCluster");
+    context.metrics.record_write(Verb::Patch, "PliantCluster");
     let params = PatchParams::apply(names::FIELD_MANAGER).force();
     api.patch_status(&name, &params, &patch).await.map(drop)
 }

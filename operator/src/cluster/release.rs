@@ -1,9 +1,9 @@
-//! What the nodes run, and since when. Pure.
+//! Chooses which release (configuration and pod template) the nodes run. Pure.
 //!
-//! An upgrade of the operator must not restart databases. So the operator records what it lets the nodes run
-//! together with what their owner asked for. As long as the owner asks for the same, it goes on with what is
-//! recorded, also where it has to make again what was deleted; a newer operator that would build it
-//! differently holds that back until the owner asks for something else, or a maintenance window opens for it.
+//! An operator upgrade must not restart databases. The operator therefore records each release together with a
+//! fingerprint of the spec that requested it. While that fingerprint is unchanged it keeps using the recorded release,
+//! even to recreate deleted objects. A newer operator holds its own changes back until the spec changes or a
+//! maintenance window for upgrades opens.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
@@ -14,46 +14,44 @@ use super::fingerprint::fingerprint;
 use super::schedule::{Operation, Permit, Schedule};
 use super::validate::Group;
 
-/// How long the restart of one node is expected to take, with what it has to catch up on.
-const RESTART: SignedDuration = SignedDuration::from_mins(2);
+/// The expected time to restart one node, including catching up.
+const RESTART_DURATION: SignedDuration = SignedDuration::from_mins(2);
 
-/// What the nodes run: their configuration, and the template of their pods, which names it.
+/// The nodes' configuration and the pod template that refers to it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Release {
-    /// The text of the configuration file.
+    /// The contents of the configuration file.
     pub config: String,
-    /// The pods.
     pub template: PodTemplateSpec,
 }
 
-/// What the nodes run, and what was asked for when it was built.
+/// A release and the spec fingerprint that it was built for.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Record {
-    /// [`Group::request`] at that time.
+    /// [`Group::spec_fingerprint`] when the release was built.
     pub request: String,
-    /// What the nodes run.
     pub release: Release,
-    /// How many releases they ran before: a decision about an upgrade is for that one alone, also when the same is asked for
-    /// again later.
+    /// The number of earlier releases. It is part of the operation's name, so that a decision does not carry over to a
+    /// later upgrade to the same release.
     #[serde(default)]
     pub upgrades: u64,
 }
 
-/// Why the nodes do not run what would be built for them now.
+/// Whether the newly built release is held back.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Held {
-    /// They do.
+    /// Nothing is held back.
     No,
-    /// They do from now on, which was work that can wait; here is its name.
-    Begun(String),
-    /// Only the operator has changed, and nobody has asked for a change.
-    UntilAsked,
-    /// It waits for a maintenance window, or for what its owner has decided.
+    /// The upgrade starts now, under this operation name.
+    Started(String),
+    /// Only the operator has changed, so the release is held until the spec changes.
+    UntilSpecChanges,
+    /// The upgrade waits for a maintenance window or an approval.
     Until(Operation, Permit),
 }
 
-/// Which release the nodes of a group are to run: what was `built` now, or what is `recorded`. Nodes that are `broken`
-/// take what their owner asks for at once: it may be the cure.
+/// Chooses between the newly `built` release and the `recorded` one. If the nodes are `broken`, a spec change applies
+/// immediately, because it may be the fix.
 pub fn choose(
     group: &Group,
     recorded: Option<Record>,
@@ -63,65 +61,64 @@ pub fn choose(
     now: Timestamp,
 ) -> (Record, Held) {
     let before = recorded.as_ref().map_or(0, |recorded| recorded.upgrades);
-    let take = |release, upgrades| Record {
-        request: group.request.clone(),
+    let new_record = |release, upgrades| Record {
+        request: group.spec_fingerprint.clone(),
         release,
         upgrades,
     };
-    let is_other = |recorded: &Record| fingerprint(&recorded.release) != fingerprint(&built);
-    let Some(recorded) = recorded.filter(is_other) else {
-        return (take(built, before), Held::No);
+    let differs = |recorded: &Record| fingerprint(&recorded.release) != fingerprint(&built);
+    let Some(recorded) = recorded.filter(differs) else {
+        return (new_record(built, before), Held::No);
     };
-    let next = take(built, before + 1);
-    let is_asked = ![&group.request, &group.resized].contains(&&recorded.request);
-    if !is_asked && !schedule.is_gated(OperationKind::Upgrade) {
-        return (recorded, Held::UntilAsked);
+    let next = new_record(built, before + 1);
+    let is_spec_changed = ![&group.spec_fingerprint, &group.resized_fingerprint].contains(&&recorded.request);
+    if !is_spec_changed && !schedule.is_gated(OperationKind::Upgrade) {
+        return (recorded, Held::UntilSpecChanges);
     }
-    let reason = match is_asked {
-        true => format!("the nodes of {} are to run what the spec says now", group.set),
+    let reason = match is_spec_changed {
+        true => format!("the spec of the nodes of {} has changed", group.set),
         false => format!(
-            "this version of the operator runs the nodes of {} differently",
+            "this operator version changes the pod template or configuration of {}",
             group.set
         ),
     };
     let operation = upgrade(&group.set, &next, reason, group.nodes);
     let permit = match schedule.permit(&operation, now) {
-        // No window can hold the whole: it goes on in one after the other.
+        // No window is long enough for all nodes, so spread the upgrade over several.
         Permit::Never => schedule.permit(&next_restart(&operation), now),
         permit => permit,
     };
     match permit {
-        Permit::Now | Permit::At(_) | Permit::Never if is_asked && broken => (next, Held::No),
-        Permit::Now => (next, Held::Begun(operation.name)),
+        Permit::Now | Permit::At(_) | Permit::Never if is_spec_changed && broken => (next, Held::No),
+        Permit::Now => (next, Held::Started(operation.name)),
         permit => (recorded, Held::Until(operation, permit)),
     }
 }
 
-/// What is left of the upgrade to what is `recorded`, when so many nodes of a StatefulSet have yet to restart, and whether
-/// the next one may.
-pub fn rest(
+/// The remainder of a started upgrade with `nodes` restarts to go, and whether the next restart may start.
+pub fn remaining_upgrade(
     set: &str,
     recorded: &Record,
     nodes: i32,
     schedule: &Schedule,
     now: Timestamp,
 ) -> (Operation, Permit) {
-    let reason = format!("the upgrade of the nodes of {set} has begun, and some have yet to restart");
+    let reason = format!("the upgrade of {set} has started, and some nodes still need to restart");
     let rest = upgrade(set, recorded, reason, nodes);
     let permit = schedule.permit(&next_restart(&rest), now);
     (rest, permit)
 }
 
-/// As much of an upgrade as a window has to hold: one node restarts at a time.
+/// The part of an upgrade that must fit into one window: the restart of one node.
 fn next_restart(upgrade: &Operation) -> Operation {
     Operation {
-        expected: RESTART,
+        expected: RESTART_DURATION,
         ..upgrade.clone()
     }
 }
 
-/// Whether work of this name is an upgrade of the nodes of a StatefulSet. What follows its name begins with a number, and the
-/// name of a group with a letter.
+/// Whether an operation is an upgrade of the StatefulSet `set`. The prefix is unambiguous, because a digit follows it
+/// and group names start with a letter.
 pub fn is_upgrade_of(set: &str, operation: &str) -> bool {
     let rest = operation.strip_prefix(&upgrade_prefix(set));
     rest.is_some_and(|rest| rest.starts_with(|first: char| first.is_ascii_digit()))
@@ -131,20 +128,20 @@ fn upgrade_prefix(set: &str) -> String {
     format!("upgrade-{set}-")
 }
 
-/// The upgrade of so many nodes of a StatefulSet to what is recorded, or would be. Its name stays until they all run that: what
-/// its owner decides is about the whole.
+/// The operation that upgrades `nodes` nodes to `record`. Its name is stable throughout the rollout, so that a decision
+/// covers all of it.
 fn upgrade(set: &str, record: &Record, reason: String, nodes: i32) -> Operation {
-    let mark = fingerprint(&record.release);
+    let hash = fingerprint(&record.release);
     Operation {
         name: format!(
             "{}{}-{}",
             upgrade_prefix(set),
             record.upgrades,
-            mark.get(..8).unwrap_or(&mark)
+            hash.get(..8).unwrap_or(&hash)
         ),
-        work: OperationKind::Upgrade,
+        kind: OperationKind::Upgrade,
         reason,
-        expected: RESTART * nodes,
+        expected: RESTART_DURATION * nodes,
     }
 }
 
@@ -159,11 +156,11 @@ mod tests {
 
     fn recorded(group: &Group, release: &Release) -> Option<Record> {
         let record = Record {
-            request: group.request.clone(),
+            request: group.spec_fingerprint.clone(),
             release: release.clone(),
             upgrades: 0,
         };
-        // As it comes back from the API server.
+        // Round-trip through JSON, as the ConfigMap does.
         serde_json::from_str(&serde_json::to_string(&record).expect("JSON")).expect("a record")
     }
 
@@ -176,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_operator_and_request_hold_nothing_back() {
+    fn unchanged_release_is_not_held() {
         let (group, release) = built("example.test/node:1");
         let schedule = Schedule::default();
         let before = recorded(&group, &release);
@@ -187,28 +184,28 @@ mod tests {
     }
 
     #[test]
-    fn another_operator_waits_for_another_request() {
+    fn operator_upgrade_is_held_until_the_spec_changes() {
         let (mut group, old) = built("example.test/node:1");
         let (_, newer) = built("example.test/newer:2");
         let (before, schedule) = (recorded(&group, &old), Schedule::default());
         let (chosen, held) = choose(&group, before.clone(), newer.clone(), &schedule, false, NOW);
-        assert_eq!((Some(chosen), held), (before.clone(), Held::UntilAsked));
+        assert_eq!((Some(chosen), held), (before.clone(), Held::UntilSpecChanges));
 
-        group.request = "something else".into();
+        group.spec_fingerprint = "something else".into();
         let (chosen, held) = choose(&group, before, newer.clone(), &schedule, false, NOW);
         assert_eq!(chosen.release, newer);
-        assert!(matches!(held, Held::Begun(_)), "{held:?}");
+        assert!(matches!(held, Held::Started(_)), "{held:?}");
     }
 
     #[test]
-    fn upgrades_wait_for_a_window_where_they_are_to_and_cures_do_not() {
+    fn upgrade_waits_for_a_window_unless_nodes_are_broken() {
         // Open on Saturdays; the epoch was a Thursday.
         let maintenance = json!({
             "windows": [{"name": "nights", "start": "0 2 * * SAT", "duration": "3h"}],
             "apply": {"upgrade": "InWindow"}
         });
         let maintenance = serde_json::from_value(maintenance).expect("maintenance");
-        let schedule = Schedule::read(Some(&maintenance)).expect("right");
+        let schedule = Schedule::read(Some(&maintenance)).expect("valid");
         let (mut group, old) = built("example.test/node:1");
         let (_, newer) = built("example.test/newer:2");
         let before = recorded(&group, &old);
@@ -220,38 +217,41 @@ mod tests {
             "{by_operator:?}"
         );
         let in_window = choose(&group, before.clone(), newer.clone(), &schedule, false, opens);
-        assert!(matches!(in_window.1, Held::Begun(_)), "{in_window:?}");
+        assert!(matches!(in_window.1, Held::Started(_)), "{in_window:?}");
 
-        group.request = "something else".into();
-        let asked = choose(&group, before.clone(), newer.clone(), &schedule, false, NOW);
-        let Held::Until(operation, _) = asked.1 else {
-            panic!("{asked:?}");
+        group.spec_fingerprint = "something else".into();
+        let requested = choose(&group, before.clone(), newer.clone(), &schedule, false, NOW);
+        let Held::Until(operation, _) = requested.1 else {
+            panic!("{requested:?}");
         };
         let decisions = json!({"decisions": [{"operation": operation.name, "cancelled": true}]});
         let cancelled = serde_json::from_value(decisions).expect("maintenance");
-        let cancelled = Schedule::read(Some(&cancelled)).expect("right");
-        let asked = choose(&group, before.clone(), newer.clone(), &cancelled, false, opens);
+        let cancelled = Schedule::read(Some(&cancelled)).expect("valid");
+        let requested = choose(&group, before.clone(), newer.clone(), &cancelled, false, opens);
         assert!(
-            matches!(asked.1, Held::Until(_, Permit::Cancelled)),
-            "also where no window is needed: {asked:?}"
+            matches!(requested.1, Held::Until(_, Permit::Cancelled)),
+            "cancellation applies even without windows: {requested:?}"
         );
         let broken = choose(&group, before.clone(), newer.clone(), &cancelled, true, opens).1;
-        assert!(matches!(broken, Held::Until(..)), "no cure: {broken:?}");
+        assert!(
+            matches!(broken, Held::Until(..)),
+            "a cancelled upgrade is held even for broken nodes: {broken:?}"
+        );
         assert_eq!(
             choose(&group, before, newer, &schedule, true, NOW).1,
             Held::No,
-            "a cure"
+            "a fix for broken nodes does not wait"
         );
     }
 
     #[test]
-    fn an_upgrade_that_no_window_can_hold_goes_on_in_several() {
+    fn long_upgrade_spans_several_windows() {
         let schedule = |duration: &str| {
             let maintenance = json!({
                 "windows": [{"name": "nights", "start": "0 2 * * SAT", "duration": duration}], "apply": {"upgrade": "InWindow"}
             });
             let maintenance = serde_json::from_value(maintenance).expect("maintenance");
-            Schedule::read(Some(&maintenance)).expect("right")
+            Schedule::read(Some(&maintenance)).expect("valid")
         };
         let (mut group, old) = built("example.test/node:1");
         let (_, newer) = built("example.test/newer:2");
@@ -270,15 +270,15 @@ mod tests {
             .1
         };
         assert!(matches!(held("3m", NOW), Held::Until(_, Permit::At(at)) if at == opens));
-        assert!(matches!(held("3m", opens), Held::Begun(_)));
+        assert!(matches!(held("3m", opens), Held::Started(_)));
         assert!(
             matches!(held("1m", opens), Held::Until(_, Permit::Never)),
-            "not even one node"
+            "too short for even one restart"
         );
     }
 
     #[test]
-    fn an_upgrade_that_has_begun_goes_on_in_the_next_window_or_when_it_was_approved() {
+    fn started_upgrade_resumes_in_next_window_or_on_approval() {
         let (group, old) = built("example.test/node:1");
         let (_, newer) = built("example.test/newer:2");
         let schedule = |decisions: &[&str]| {
@@ -288,7 +288,7 @@ mod tests {
                 "apply": {"upgrade": "InWindow"}, "decisions": decisions,
             });
             let maintenance = serde_json::from_value(maintenance).expect("maintenance");
-            Schedule::read(Some(&maintenance)).expect("right")
+            Schedule::read(Some(&maintenance)).expect("valid")
         };
         let at = |text: &str| text.parse::<Timestamp>().expect("a time");
         let opens = at("1970-01-03T02:00:00Z");
@@ -300,19 +300,19 @@ mod tests {
             false,
             opens,
         );
-        let Held::Begun(name) = held else {
+        let Held::Started(name) = held else {
             panic!("{held:?}");
         };
-        let permit = |schedule: &Schedule, now| rest("shop", &record, 2, schedule, now).1;
+        let permit = |schedule: &Schedule, now| remaining_upgrade("shop", &record, 2, schedule, now).1;
         assert_eq!(permit(&schedule(&[]), at("1970-01-03T04:50:00Z")), Permit::Now);
         let next = Permit::At(at("1970-01-10T02:00:00Z"));
         assert_eq!(permit(&schedule(&[]), at("1970-01-03T04:59:00Z")), next);
         let monday = at("1970-01-05T00:00:00Z");
         assert_eq!(permit(&schedule(&[&name]), monday), Permit::Now);
 
-        // Back, and the same again: what was approved was the first.
+        // Roll back, then repeat the upgrade. The approval covered only the first one.
         let (back, _) = choose(&group, Some(record.clone()), old, &schedule(&[]), false, opens);
-        let again = choose(
+        let repeated = choose(
             &group,
             Some(back),
             record.release,
@@ -320,18 +320,18 @@ mod tests {
             false,
             monday,
         );
-        assert!(matches!(again.1, Held::Until(..)), "{:?}", again.1);
+        assert!(matches!(repeated.1, Held::Until(..)), "{:?}", repeated.1);
     }
 
     #[test]
-    fn only_what_restarts_a_node_makes_another_request() {
+    fn fingerprint_covers_only_fields_that_restart_nodes() {
         let group = |edit: &dyn Fn(&mut PliantCluster)| {
             let mut cluster = samples::cluster();
             edit(&mut cluster);
             let valid = super::super::validate::validate(&cluster, &samples::settings());
             valid.expect("valid").groups[0].clone()
         };
-        let request = |edit: &dyn Fn(&mut PliantCluster)| group(edit).request;
+        let request = |edit: &dyn Fn(&mut PliantCluster)| group(edit).spec_fingerprint;
         let before = request(&|_| {});
         assert_eq!(request(&|cluster| cluster.metadata.generation = Some(99)), before);
         assert_eq!(request(&|cluster| cluster.spec.paused = true), before);
@@ -357,8 +357,8 @@ mod tests {
             "another cluster"
         );
         let three = request(&|cluster| cluster.spec.nodes = Some(3));
-        let resized = group(&|cluster| cluster.spec.nodes = Some(3)).resized;
-        assert_eq!(resized, before, "more nodes restart none");
+        let resized = group(&|cluster| cluster.spec.nodes = Some(3)).resized_fingerprint;
+        assert_eq!(resized, before, "scaling does not restart nodes");
         assert_eq!(request(&|cluster| cluster.spec.nodes = Some(5)), three);
         let quorum = |cluster: &mut PliantCluster| {
             cluster.spec.nodes = Some(3);
@@ -374,7 +374,7 @@ mod tests {
         assert_eq!(
             issued(&["db.example.test"]),
             issued(&[]),
-            "another certificate alone"
+            "names only change the certificate"
         );
     }
 }

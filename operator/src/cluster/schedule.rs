@@ -1,7 +1,7 @@
-//! What may be done now, and what waits for a maintenance window. Pure.
+//! Decides when an operation may start. Pure.
 //!
-//! When windows are open, `pliant_maintenance` knows; here is what that means for a piece of work, and what its owner
-//! has decided about it.
+//! `pliant_maintenance` computes when windows are open. This module adds `spec.maintenance.apply` and the user's
+//! decisions.
 
 use jiff::{SignedDuration, Timestamp};
 use pliant_crds::{Apply, ApplyPolicy, Decision, OperationKind};
@@ -9,7 +9,7 @@ use pliant_maintenance::{Maintenance, Opening};
 
 use super::validate::FieldError;
 
-/// When what may be done, as the owner wants it.
+/// The validated `spec.maintenance`.
 #[derive(Clone, Debug, Default)]
 pub struct Schedule {
     maintenance: Maintenance,
@@ -17,109 +17,100 @@ pub struct Schedule {
     decisions: Vec<Decision>,
 }
 
-/// Whether a piece of work may begin.
+/// When an operation may start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Permit {
-    /// Now.
     Now,
-    /// Then.
     At(Timestamp),
-    /// Never, as the windows are: none can hold it.
+    /// No window is long enough.
     Never,
-    /// Not before its owner approves it.
+    /// Not until it is approved.
     Cancelled,
 }
 
-/// A piece of work that may have to wait.
+/// An operation that may have to wait for a window.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
-    /// Its name, by which a decision of the owner knows it: another piece of work has another.
+    /// The unique name that decisions refer to.
     pub name: String,
-    /// What kind of work it is.
-    pub work: OperationKind,
-    /// What is to be done and why, in words.
+    pub kind: OperationKind,
+    /// What the operation changes, and why.
     pub reason: String,
-    /// How long it is expected to take.
+    /// The expected duration.
     pub expected: SignedDuration,
 }
 
-/// What of a reconciliation's work can wait for maintenance windows.
+/// The pending and started operations that one reconciliation collects.
 #[derive(Clone, Debug, Default)]
-pub struct Agenda {
-    /// What waits.
-    pub waiting: Vec<(Operation, Permit)>,
-    /// The names of what was begun.
-    pub begun: Vec<String>,
-    /// Whether something waits until the owner asks for it.
+pub struct Operations {
+    pub pending: Vec<(Operation, Permit)>,
+    /// The names of the operations that were started.
+    pub started: Vec<String>,
+    /// Whether an operator upgrade is held until the spec changes.
     pub is_held: bool,
 }
 
 impl Schedule {
-    /// Checks what the spec says.
-    ///
-    /// # Errors
-    /// Everything that is wrong with it.
-    pub fn read(given: Option<&pliant_crds::Maintenance>) -> Result<Self, Vec<FieldError>> {
-        let Some(given) = given else {
+    /// Validates `spec.maintenance`, and returns every invalid field on failure.
+    pub fn read(spec: Option<&pliant_crds::Maintenance>) -> Result<Self, Vec<FieldError>> {
+        let Some(spec) = spec else {
             return Ok(Self::default());
         };
-        let read = Maintenance::read(given);
+        let read = Maintenance::read(spec);
         let mut errors: Vec<FieldError> = Vec::new();
-        for (field, work, when) in kinds(&given.apply) {
-            let is_allowed = given.windows.iter().any(|window| window.allow.contains(&work));
-            if when == ApplyPolicy::InWindow && !is_allowed {
+        for (field, kind, policy) in kinds(&spec.apply) {
+            let is_allowed = spec.windows.iter().any(|window| window.allow.contains(&kind));
+            if policy == ApplyPolicy::InWindow && !is_allowed {
                 errors.push(FieldError {
                     field: format!("spec.maintenance.apply.{field}"),
-                    problem: format!("InWindow, but no window allows {work}: add one, or say Immediately"),
+                    problem: format!("is InWindow, but no window allows {kind}; add such a window, or set it to Immediately"),
                 });
             }
         }
         match read {
             Ok(maintenance) if errors.is_empty() => Ok(Self {
                 maintenance,
-                apply: given.apply.clone(),
-                decisions: given.decisions.clone(),
+                apply: spec.apply.clone(),
+                decisions: spec.decisions.clone(),
             }),
             read => {
-                let wrong = read.err().into_iter().flatten();
-                let wrong = wrong.map(|wrong| FieldError {
-                    field: wrong.field,
-                    problem: wrong.problem,
+                let invalid = read.err().into_iter().flatten();
+                let invalid = invalid.map(|invalid| FieldError {
+                    field: invalid.field,
+                    problem: invalid.problem,
                 });
-                Err(wrong.chain(errors).collect())
+                Err(invalid.chain(errors).collect())
             }
         }
     }
 
-    /// What holds while the windows are given wrongly: whatever is to wait for one waits until they are right, or its owner
-    /// approves it. The rest goes on.
-    pub fn without_windows(given: &pliant_crds::Maintenance) -> Self {
+    /// The fallback for invalid windows. Operations that need a window wait until the spec is fixed or they are
+    /// approved, and all others proceed.
+    pub fn without_windows(spec: &pliant_crds::Maintenance) -> Self {
         Self {
             maintenance: Maintenance::default(),
-            apply: given.apply.clone(),
-            decisions: given.decisions.clone(),
+            apply: spec.apply.clone(),
+            decisions: spec.decisions.clone(),
         }
     }
 
-    /// Whether there are windows at all.
     pub fn has_windows(&self) -> bool {
         !self.maintenance.windows().is_empty()
     }
 
-    /// Whether that kind of work waits for windows.
-    pub fn is_gated(&self, work: OperationKind) -> bool {
+    /// Whether this kind of operation waits for a window.
+    pub fn is_gated(&self, kind: OperationKind) -> bool {
         let mut kinds = kinds(&self.apply).into_iter();
         kinds
-            .find(|(_, kind, _)| *kind == work)
-            .is_none_or(|(_, _, when)| when == ApplyPolicy::InWindow)
+            .find(|(_, candidate, _)| *candidate == kind)
+            .is_none_or(|(_, _, policy)| policy == ApplyPolicy::InWindow)
     }
 
-    /// Whether a piece of work may begin now, or when.
     pub fn permit(&self, operation: &Operation, now: Timestamp) -> Permit {
         let decision = self
             .decisions
             .iter()
-            .find(|made| made.operation == operation.name);
+            .find(|candidate| candidate.operation == operation.name);
         if decision.is_some_and(|decision| decision.cancelled) {
             return Permit::Cancelled;
         }
@@ -129,11 +120,11 @@ impl Schedule {
             Some(Some(not_before)) => not_before.0.max(now),
             None => now,
         };
-        let at = match self.is_gated(operation.work) {
+        let at = match self.is_gated(operation.kind) {
             false => Some(earliest),
             true => self
                 .maintenance
-                .begins(operation.work, operation.expected, earliest),
+                .begins(operation.kind, operation.expected, earliest),
         };
         match at {
             Some(at) if at <= now => Permit::Now,
@@ -142,13 +133,14 @@ impl Schedule {
         }
     }
 
-    /// The opening that is there now or comes next, whatever it allows.
+    /// The current or next opening for any kind of operation.
     pub fn opening(&self, now: Timestamp) -> Option<Opening> {
         self.maintenance.openings(None, now).next()
     }
 }
 
-/// What can be done at once or in a window, with the field that says so. Other kinds of work always wait for a window.
+/// The kinds that `spec.maintenance.apply` configures, with their field names. All other kinds always wait for a
+/// window.
 fn kinds(apply: &Apply) -> [(&'static str, OperationKind, ApplyPolicy); 3] {
     [
         ("modeSwitch", OperationKind::ModeSwitch, apply.mode_switch),
@@ -177,21 +169,21 @@ mod tests {
     fn switch(minutes: i64) -> Operation {
         Operation {
             name: "mode-switch-quorum".into(),
-            work: OperationKind::ModeSwitch,
+            kind: OperationKind::ModeSwitch,
             reason: String::new(),
             expected: SignedDuration::from_mins(minutes),
         }
     }
 
-    /// Open on Saturdays from 2 to 5 in Berlin, where it is an hour later than by UTC in December.
+    /// Open on Saturdays from 02:00 to 05:00 in Berlin, which is UTC+1 in December.
     fn nights(decisions: Value) -> Schedule {
         let window = json!({"name": "nights", "start": "0 2 * * SAT", "duration": "3h", "timeZone": "Europe/Berlin", "startCutoff": "30m"});
         read(json!({"windows": [window], "apply": {"modeSwitch": "InWindow"}, "decisions": decisions}))
-            .expect("right")
+            .expect("valid")
     }
 
     #[test]
-    fn work_waits_for_a_window_that_can_hold_it() {
+    fn operation_waits_for_a_window_that_is_long_enough() {
         let schedule = nights(json!([]));
         let opens = Permit::At(at("2026-12-19T01:00:00Z"));
         assert_eq!(schedule.permit(&switch(5), at("2026-12-18T12:00:00Z")), opens);
@@ -203,12 +195,12 @@ mod tests {
         assert_eq!(
             schedule.permit(&switch(5), at("2026-12-19T03:30:00Z")),
             next,
-            "the cut-off"
+            "after the start cutoff"
         );
         assert_eq!(
             schedule.permit(&switch(120), at("2026-12-19T02:30:00Z")),
             next,
-            "too late to end"
+            "too late to finish"
         );
         assert_eq!(
             schedule.permit(&switch(240), at("2026-12-18T12:00:00Z")),
@@ -217,13 +209,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_asked_to_wait_does_not() {
+    fn ungated_operation_starts_immediately() {
         let now = at("2026-12-18T12:00:00Z");
         assert_eq!(Schedule::default().permit(&switch(5), now), Permit::Now);
         let mut upgrade = switch(5);
-        upgrade.work = OperationKind::Upgrade;
+        upgrade.kind = OperationKind::Upgrade;
         assert_eq!(nights(json!([])).permit(&upgrade, now), Permit::Now);
-        upgrade.work = OperationKind::Rebalance;
+        upgrade.kind = OperationKind::Rebalance;
         assert_eq!(
             Schedule::default().permit(&upgrade, now),
             Permit::Never,
@@ -232,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn the_owner_decides_about_single_pieces() {
+    fn decisions_approve_defer_and_cancel_one_operation() {
         let now = at("2026-12-18T12:00:00Z");
         let decided = |decision: Value| nights(json!([decision])).permit(&switch(5), now);
         assert_eq!(decided(json!({"operation": "mode-switch-quorum"})), Permit::Now);
@@ -247,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn each_mistake_is_named_with_its_field() {
+    fn each_error_names_its_field() {
         let errors = read(json!({
             "windows": [
                 {"name": "a", "start": "0 2 31 2 *", "duration": "3h"},
@@ -257,7 +249,7 @@ mod tests {
             "apply": {"upgrade": "InWindow"}
         }))
         .map(|_| ())
-        .expect_err("wrong");
+        .expect_err("invalid");
         let fields: Vec<_> = errors.iter().map(|error| error.field.as_str()).collect();
         assert_eq!(
             fields,
@@ -265,18 +257,18 @@ mod tests {
                 "spec.maintenance.windows[0].start",
                 "spec.maintenance.windows[1].timeZone"
             ],
-            "the first allows upgrades"
+            "the first window allows upgrades"
         );
         assert!(errors[1].problem.contains("\"Mars/Olympus\""), "{}", errors[1]);
     }
 
     #[test]
-    fn wrong_windows_hold_back_only_what_is_to_wait_for_them() {
-        let given = json!({"windows": [], "apply": {"modeSwitch": "InWindow"}});
-        let schedule = Schedule::without_windows(&serde_json::from_value(given).expect("maintenance"));
-        let (mut work, now) = (switch(5), at("2026-12-18T12:00:00Z"));
-        assert_eq!(schedule.permit(&work, now), Permit::Never);
-        work.work = OperationKind::Upgrade;
-        assert_eq!(schedule.permit(&work, now), Permit::Now);
+    fn invalid_windows_block_only_gated_operations() {
+        let spec = json!({"windows": [], "apply": {"modeSwitch": "InWindow"}});
+        let schedule = Schedule::without_windows(&serde_json::from_value(spec).expect("maintenance"));
+        let (mut operation, now) = (switch(5), at("2026-12-18T12:00:00Z"));
+        assert_eq!(schedule.permit(&operation, now), Permit::Never);
+        operation.kind = OperationKind::Upgrade;
+        assert_eq!(schedule.permit(&operation, now), Permit::Now);
     }
 }

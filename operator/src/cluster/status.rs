@@ -1,7 +1,7 @@
-//! The status of a cluster, from what was observed and what the reconciliation came to. Pure.
+//! Computes a cluster's status from the observed state and the reconcile result. Pure.
 //!
-//! Messages say the same as long as nothing happens: a message that counts or tells the time would be
-//! written again and again.
+//! Messages must be stable while nothing happens. A counter or the current time in a message would cause constant
+//! status updates.
 
 use std::collections::BTreeMap;
 
@@ -14,51 +14,51 @@ use pliant_crds::{ConditionType, Mode, OperationKind, PendingOperation, PliantCl
 use pliantdb_core::admin::{FailoverPolicy, NodeStatus};
 
 use super::build;
-use super::fetch::{Observed, own_volume_size, wanted};
+use super::fetch::{Observed, desired_sets, own_volume_size};
+use super::planner::{self, ModeState};
+use super::reconcile_result::{Activity, ClusterReport, Problem, ReconcileResult};
 use super::schedule::Permit;
-use super::steering::{self, Reached};
-use super::verdict::{ClusterVerdict, Doing, Problem, Verdict};
 use super::{members, names, pods, release, rollout, volumes, windows};
-use crate::nodes::Standing;
+use crate::nodes::NodeReport;
 
-/// A condition before it is dated.
-struct Finding {
+/// A condition without its transition time and generation.
+struct ConditionUpdate {
     type_: ConditionType,
     status: bool,
     reason: &'static str,
     message: String,
 }
 
-/// The status to report. `endpoint` is where the database is reached. Times change only with a condition's
-/// status, so an unchanged cluster has an unchanged status.
+/// Computes the status. Transition times change only with a condition's status, so an unchanged cluster yields an
+/// identical status.
 pub fn status(
     cluster: &PliantCluster,
     observed: &Observed,
-    verdict: &Verdict,
+    result: &ReconcileResult,
     endpoint: String,
     now: Timestamp,
 ) -> PliantClusterStatus {
     let before = cluster.status.clone().unwrap_or_default();
     let generation = cluster.metadata.generation;
-    let findings = [
-        Some(ready(cluster, observed, verdict)),
-        Some(progressing(cluster, observed, verdict)),
-        Some(degraded(cluster, observed, verdict)),
-        verdict
+    let updates = [
+        Some(ready(cluster, observed, result)),
+        Some(progressing(cluster, observed, result)),
+        Some(degraded(cluster, observed, result)),
+        result
             .cluster
             .as_ref()
             .map(|found| mode_reached(cluster, observed, found)),
-        verdict
+        result
             .cluster
             .as_ref()
             .and_then(|found| window_too_short(found, observed)),
     ];
-    let not_looked_at = before.conditions.iter().filter(|condition| {
-        let found_with_the_cluster = [ConditionType::ModeReached, ConditionType::WindowTooShort];
-        verdict.cluster.is_none()
-            // What was said of another spec is no answer to this one.
+    let carried_over = before.conditions.iter().filter(|condition| {
+        let planner_conditions = [ConditionType::ModeReached, ConditionType::WindowTooShort];
+        result.cluster.is_none()
+            // A condition computed for an older spec is stale.
             && condition.observed_generation == generation
-            && found_with_the_cluster.iter().any(|type_| type_.to_string() == condition.type_)
+            && planner_conditions.iter().any(|type_| type_.to_string() == condition.type_)
     });
     let sets = observed.sets.values().filter_map(|set| set.stateful_set.as_ref());
     let own: Vec<&StatefulSet> = sets
@@ -68,13 +68,13 @@ pub fn status(
         })
         .collect();
     let replicas = own.iter().filter_map(|set| set.status.as_ref());
-    let members = members::Reported::next(&observed.nodes, cluster.spec.mode, &before);
-    // What was not looked at is as it was.
-    let (promotion, mut windows) = match &verdict.cluster {
+    let members = members::MembershipStatus::next(&observed.nodes, cluster.spec.mode, &before);
+    // Fields that this reconciliation did not evaluate keep their values.
+    let (promotion, mut windows) = match &result.cluster {
         Some(found) => (found.promotion.clone(), found.windows.clone()),
         None => (
             before.promotion.clone(),
-            windows::Reported {
+            windows::WindowStatus {
                 pending: before.pending_operations.clone(),
                 next: before.next_window.clone(),
                 last: before.last_window.clone(),
@@ -82,22 +82,22 @@ pub fn status(
         ),
     };
     add_rebalance(&mut windows, observed, &before);
-    // Also when nothing was planned, as in a pause: from now on it would count as asked for again.
-    let has_found = before.cluster.is_none() && members.cluster.is_some();
-    let asked = cluster.spec.promotion.as_ref().filter(|_| has_found);
-    let promotion = asked.and_then(steering::copied).or(promotion);
+    // Needed even when the planner did not run, as when paused. Once the cluster ID is set, the request would look new.
+    let is_newly_bootstrapped = before.cluster.is_none() && members.cluster.is_some();
+    let requested = cluster.spec.promotion.as_ref().filter(|_| is_newly_bootstrapped);
+    let promotion = requested.and_then(planner::refuse_if_copied).or(promotion);
     let with_shared_size = observed
         .sets
         .iter()
         .filter(|(name, set)| set.volume_size.is_some() && own_volume_size(cluster, name).is_none());
-    let claims = with_shared_size.flat_map(|(_, set)| &set.claims);
+    let pvcs = with_shared_size.flat_map(|(_, set)| &set.pvcs);
     PliantClusterStatus {
         observed_generation: generation,
-        conditions: findings
+        conditions: updates
             .into_iter()
             .flatten()
-            .map(|finding| dated(finding, &before.conditions, generation, now))
-            .chain(not_looked_at.cloned())
+            .map(|update| to_condition(update, &before.conditions, generation, now))
+            .chain(carried_over.cloned())
             .collect(),
         nodes: replicas.map(|status| status.replicas).sum(),
         ready_nodes: ready_nodes(observed),
@@ -117,14 +117,14 @@ pub fn status(
             .first()
             .and_then(|set| build::node_image(set))
             .map(str::to_string),
-        volume_size: volumes::reached(&cluster.spec.storage.size, claims).or(before.volume_size),
+        volume_size: volumes::reached(&cluster.spec.storage.size, pvcs).or(before.volume_size),
         endpoint: Some(endpoint),
         selector: Some(names::cluster_selector(&cluster.name_any())),
     }
 }
 
 /// Lists the current plan among the pending operations, and in the window that it runs in.
-fn add_rebalance(windows: &mut windows::Reported, observed: &Observed, before: &PliantClusterStatus) {
+fn add_rebalance(windows: &mut windows::WindowStatus, observed: &Observed, before: &PliantClusterStatus) {
     let is_plan = |operation: &PendingOperation| operation.kind == OperationKind::Rebalance;
     windows.pending.retain(|operation| !is_plan(operation));
     let Some(report) = &observed.rebalance else {
@@ -154,59 +154,59 @@ pub fn without_rebalancing(status: &PliantClusterStatus) -> PliantClusterStatus 
 }
 
 fn ready_nodes(observed: &Observed) -> i32 {
-    let ready = observed.pods().filter(|pod| serves(pod)).count();
+    let ready = observed.pods().filter(|pod| is_serving(pod)).count();
     i32::try_from(ready).unwrap_or(i32::MAX)
 }
 
-/// Without those that are about to go.
-fn ready_wanted_nodes(cluster: &PliantCluster, observed: &Observed) -> i32 {
-    let wanted = wanted(cluster);
+/// Excludes nodes that are being scaled in.
+fn ready_desired_nodes(cluster: &PliantCluster, observed: &Observed) -> i32 {
+    let desired = desired_sets(cluster);
     let ready = observed.sets.iter().flat_map(|(set, found)| {
-        let wanted = wanted.get(set).copied().unwrap_or(0);
-        let is_wanted =
-            move |pod: &&Pod| names::ordinal(&pod.name_any(), set).is_some_and(|ordinal| ordinal < wanted);
-        found.pods.iter().filter(is_wanted).filter(|pod| serves(pod))
+        let desired = desired.get(set).copied().unwrap_or(0);
+        let is_desired =
+            move |pod: &&Pod| names::ordinal(&pod.name_any(), set).is_some_and(|ordinal| ordinal < desired);
+        found.pods.iter().filter(is_desired).filter(|pod| is_serving(pod))
     });
     i32::try_from(ready.count()).unwrap_or(i32::MAX)
 }
 
-fn serves(pod: &Pod) -> bool {
+fn is_serving(pod: &Pod) -> bool {
     pods::is_ready(pod) && !pods::is_terminating(pod)
 }
 
-fn ready(cluster: &PliantCluster, observed: &Observed, verdict: &Verdict) -> Finding {
-    let (wanted, ready) = (cluster.spec.total_nodes(), ready_wanted_nodes(cluster, observed));
+fn ready(cluster: &PliantCluster, observed: &Observed, result: &ReconcileResult) -> ConditionUpdate {
+    let (desired, ready) = (cluster.spec.total_nodes(), ready_desired_nodes(cluster, observed));
     let type_ = ConditionType::Ready;
-    if ready >= wanted {
-        let message = format!("{wanted} of {wanted} nodes serve requests");
-        return Finding {
+    if ready >= desired {
+        let message = format!("{desired} of {desired} nodes are ready");
+        return ConditionUpdate {
             type_,
             status: true,
             reason: "NodesReady",
             message,
         };
     }
-    let trouble = troubles(observed);
+    let failure = node_failures(observed);
     let has_nodes = observed
         .sets
         .values()
         .any(|set| set.stateful_set.is_some() || !set.pods.is_empty());
-    let (reason, message) = if let Some(trouble) = trouble {
-        ("NodesFailing", trouble)
+    let (reason, message) = if let Some(failure) = failure {
+        ("NodesFailing", failure)
     } else if has_nodes {
         (
             "NodesNotReady",
-            format!("{ready} of {wanted} nodes serve requests; the others are starting"),
+            format!("{ready} of {desired} nodes are ready; the others are starting"),
         )
-    } else if matches!(verdict.doing, Doing::Pausing | Doing::Blocked) {
+    } else if matches!(result.activity, Activity::Paused | Activity::Blocked) {
         (
             "NotCreated",
-            "the nodes have not been created; Progressing and Degraded say why".into(),
+            "the nodes have not been created; see the Progressing and Degraded conditions".into(),
         )
     } else {
         ("Creating", "the nodes are being created".into())
     };
-    Finding {
+    ConditionUpdate {
         type_,
         status: false,
         reason,
@@ -214,117 +214,126 @@ fn ready(cluster: &PliantCluster, observed: &Observed, verdict: &Verdict) -> Fin
     }
 }
 
-fn mode_reached(cluster: &PliantCluster, observed: &Observed, found: &ClusterVerdict) -> Finding {
-    let wanted = cluster.spec.mode;
-    let crowded = match wanted {
-        Mode::Quorum => crowded_machine(observed).unwrap_or_default(),
+fn mode_reached(cluster: &PliantCluster, observed: &Observed, found: &ClusterReport) -> ConditionUpdate {
+    let desired = cluster.spec.mode;
+    let risk = match desired {
+        Mode::Quorum => quorum_risk(observed).unwrap_or_default(),
         Mode::OneLeader => String::new(),
     };
     let (reason, message) = match &found.mode {
-        Reached::Yes => ("AsWanted", format!("the mode is {wanted:?}{crowded}")),
-        Reached::Switching => (
+        ModeState::Reached => ("AsWanted", format!("the mode is {desired:?}{risk}")),
+        ModeState::Switching => (
             "Switching",
             format!(
-                "the mode changes to {wanted:?}; status.mode has the progress{}{crowded}",
-                silent(observed)
+                "switching to {desired:?}; see status.mode for the progress{}{risk}",
+                unreachable_suffix(observed)
             ),
         ),
-        Reached::Aborting => (
+        ModeState::Aborting => (
             "Aborting",
             format!(
-                "a change was given up, and everything goes back to where it was{}",
-                silent(observed)
+                "the switch was aborted and is rolling back{}",
+                unreachable_suffix(observed)
             ),
         ),
-        Reached::Missing(missing) => ("Preflight", missing.join("; ")),
-        Reached::Waits(Permit::Now) => ("Switching", format!("the mode is about to change to {wanted:?}")),
-        Reached::Waits(Permit::At(at)) => (
+        ModeState::PreflightFailed(missing) => ("Preflight", missing.join("; ")),
+        ModeState::Pending(Permit::Now) => ("Switching", format!("about to switch to {desired:?}")),
+        ModeState::Pending(Permit::At(at)) => (
             "WaitingForWindow",
-            format!("the mode changes to {wanted:?} in the maintenance window that opens at {at}"),
+            format!("the switch to {desired:?} will start in the maintenance window that opens at {at}"),
         ),
-        Reached::Waits(Permit::Cancelled) => (
+        ModeState::Pending(Permit::Cancelled) => (
             "Cancelled",
-            format!("the change to {wanted:?} was cancelled; kubectl pliant approve begins it all the same"),
+            format!("the switch to {desired:?} was cancelled; to start it, run kubectl pliant approve"),
         ),
-        Reached::Waits(Permit::Never) => (
+        ModeState::Pending(Permit::Never) => (
             "WaitingForWindow",
-            format!("no maintenance window is long enough for a change to {wanted:?}"),
+            format!(
+                "no maintenance window is long enough for the switch to {desired:?}; lengthen a window, or \
+                 run kubectl pliant approve"
+            ),
         ),
-        Reached::Unknown => ("Unknown", "no node says how the cluster is".into()),
+        ModeState::Unknown => (
+            "Unknown",
+            "the cluster status is not available from any node".into(),
+        ),
     };
-    Finding {
+    ConditionUpdate {
         type_: ConditionType::ModeReached,
-        status: found.mode == Reached::Yes,
+        status: found.mode == ModeState::Reached,
         reason,
         message,
     }
 }
 
-/// The nodes that a change waits for, if any, to be said behind something else.
-fn silent(observed: &Observed) -> String {
-    let silent = steering::account(&observed.nodes).map(steering::silent);
-    match silent.unwrap_or_default().as_str() {
+/// A message suffix that names the unreachable nodes that a switch is waiting for, if any.
+fn unreachable_suffix(observed: &Observed) -> String {
+    let unreachable = planner::cluster_status(&observed.nodes).map(planner::unreachable_nodes);
+    match unreachable.unwrap_or_default().as_str() {
         "" => String::new(),
-        silent => format!(
-            "; it waits for {silent}, not heard: who is gone for good is replaced when its claim and its pod are deleted"
+        unreachable => format!(
+            "; waiting for unreachable nodes: {unreachable}. To replace a permanently lost node, delete its PVC and pod"
         ),
     }
 }
 
-/// What it means that the leader is not heard, where nobody replaces it by himself.
-fn silent_leader(cluster: &PliantCluster, observed: &Observed) -> Option<String> {
-    // Else nobody has asked all the others. Of two nodes only the leader would.
-    let status =
-        steering::account(&observed.nodes).filter(|status| status.supervised || status.nodes.len() == 2)?;
+/// The `Degraded` message for an unreachable leader, with the next step.
+fn unreachable_leader(cluster: &PliantCluster, observed: &Observed) -> Option<String> {
+    // Only the meta leader knows which nodes are reachable. With two nodes there is none once the leader is down.
+    let status = planner::cluster_status(&observed.nodes)
+        .filter(|status| status.supervised || status.nodes.len() == 2)?;
     let leader = status.leader.as_deref()?;
-    if matches!(observed.nodes.get(leader), Some(Standing::Member(_))) {
+    if matches!(observed.nodes.get(leader), Some(NodeReport::Member(_))) {
         return None;
     }
-    let is_silent = |node: &&NodeStatus| node.name == leader && !steering::is_heard(node);
-    status.nodes.iter().find(is_silent)?;
+    let is_unreachable = |node: &&NodeStatus| node.name == leader && !planner::is_reachable(node);
+    status.nodes.iter().find(is_unreachable)?;
     if status.failover.policy == FailoverPolicy::Automatic {
         return Some(format!(
-            "the leader {leader} is not heard; another node replaces it after the delay"
+            "the leader {leader} is unreachable; automatic failover will promote another node after \
+             spec.failover.delay"
         ));
     }
     let next = match status.supervised {
-        true => steering::successor(status, |node| node.name != leader),
+        true => planner::successor(status, |node| node.name != leader),
         false => status.nodes.iter().find(|node| node.name != leader),
     };
-    // One that keeps failing may come up at any moment: nothing proves that it is gone.
-    let keeps_failing = observed.placed.contains_key(leader)
+    // A crash-looping pod can start at any time, so the operator can never confirm that it is gone.
+    let keeps_failing = observed.scheduled.contains_key(leader)
         && observed
             .pods()
-            .any(|pod| pod.name_any() == leader && pods::trouble(pod).is_some());
-    let consent = match keeps_failing {
+            .any(|pod| pod.name_any() == leader && pods::failure_message(pod).is_some());
+    let force_flag = match keeps_failing {
         true => "--accept-split-brain",
         false => "--old-leader-is-gone",
     };
     Some(format!(
-        "the leader {leader} is not heard, and nothing is written until it is back. If it is gone for good: kubectl pliant \
-         promote {} {} --force {consent}",
+        "the leader {leader} is unreachable, and writes fail until it returns. If it is permanently lost, \
+         force a failover, which loses its unreplicated writes: kubectl pliant promote {} {} --force \
+         {force_flag}",
         cluster.name_any(),
         next.map_or("NODE", |next| &next.name)
     ))
 }
 
-/// The machine without which the other nodes would be no majority, if there is one: Kubernetes keeps nodes apart only as far as
-/// there is room.
-fn crowded_machine(observed: &Observed) -> Option<String> {
-    let mut machines: BTreeMap<&str, usize> = BTreeMap::new();
+/// A message suffix that names a Kubernetes node whose loss would cost the majority, if any. Pod anti-affinity is only
+/// a preference.
+fn quorum_risk(observed: &Observed) -> Option<String> {
+    let mut kubernetes_nodes: BTreeMap<&str, usize> = BTreeMap::new();
     for pod in observed.pods() {
-        let machine = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
-        *machines.entry(machine?).or_default() += 1;
+        let kubernetes_node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
+        *kubernetes_nodes.entry(kubernetes_node?).or_default() += 1;
     }
-    let all: usize = machines.values().sum();
-    let (machine, nodes) = machines.into_iter().max_by_key(|(_, nodes)| *nodes)?;
+    let all: usize = kubernetes_nodes.values().sum();
+    let (kubernetes_node, nodes) = kubernetes_nodes.into_iter().max_by_key(|(_, nodes)| *nodes)?;
     let is_needed = all - nodes < all / 2 + 1;
     is_needed
-        .then(|| format!("; {machine} runs {nodes} of {all} nodes, and without it the others cannot decide"))
+        .then(|| format!("; the Kubernetes node {kubernetes_node} runs {nodes} of {all} nodes, so its failure would cause a loss \
+             of quorum"))
 }
 
-/// Only where there are windows.
-fn window_too_short(found: &ClusterVerdict, observed: &Observed) -> Option<Finding> {
+/// `None` if no windows are defined.
+fn window_too_short(found: &ClusterReport, observed: &Observed) -> Option<ConditionUpdate> {
     let pending = found
         .windows
         .pending
@@ -333,7 +342,10 @@ fn window_too_short(found: &ClusterVerdict, observed: &Observed) -> Option<Findi
     let pending: Vec<&str> = pending.map(|pending| pending.name.as_str()).collect();
     let others = (!pending.is_empty()).then(|| {
         let names = pending.join(", ");
-        format!("no maintenance window within the next year can hold {names}; make one longer, or approve it")
+        format!(
+            "no maintenance window in the next year is long enough for {names}; lengthen a window, or run \
+             kubectl pliant approve"
+        )
     });
     let plan = observed.rebalance.as_ref().and_then(|report| {
         Some(format!(
@@ -346,11 +358,11 @@ fn window_too_short(found: &ClusterVerdict, observed: &Observed) -> Option<Findi
     let (reason, message) = match problems.is_empty() {
         true => (
             "WindowsSuffice",
-            "maintenance windows can hold all work that waits".into(),
+            "all pending operations fit into a maintenance window".into(),
         ),
         false => ("WindowTooShort", problems.join("; ")),
     };
-    found.has_windows.then_some(Finding {
+    found.has_windows.then_some(ConditionUpdate {
         type_: ConditionType::WindowTooShort,
         status: !problems.is_empty(),
         reason,
@@ -358,15 +370,15 @@ fn window_too_short(found: &ClusterVerdict, observed: &Observed) -> Option<Findi
     })
 }
 
-fn progressing(cluster: &PliantCluster, observed: &Observed, verdict: &Verdict) -> Finding {
+fn progressing(cluster: &PliantCluster, observed: &Observed, result: &ReconcileResult) -> ConditionUpdate {
     let type_ = ConditionType::Progressing;
-    let going = |reason, message| Finding {
+    let active = |reason, message| ConditionUpdate {
         type_,
         status: true,
         reason,
         message,
     };
-    let resting = |reason, message: &str| Finding {
+    let inactive = |reason, message: &str| ConditionUpdate {
         type_,
         status: false,
         reason,
@@ -376,35 +388,38 @@ fn progressing(cluster: &PliantCluster, observed: &Observed, verdict: &Verdict) 
     let running = observed.rebalance.as_ref().filter(|report| report.is_running);
     if let Some(plan) = running.and_then(|report| report.pending.as_ref())
         && matches!(
-            verdict.doing,
-            Doing::Nothing | Doing::Holding | Doing::Changing(_)
+            result.activity,
+            Activity::Idle | Activity::UpdateHeld | Activity::Changing(_)
         )
     {
-        return going(
+        return active(
             "Rebalancing",
             format!("{} is running; see kubectl pliant rebalance show", plan.name),
         );
     }
-    match &verdict.doing {
-        Doing::Pausing => {
-            return resting(
+    match &result.activity {
+        Activity::Paused => {
+            return inactive(
                 "Paused",
-                "spec.paused is true: the operator changes nothing of this cluster",
+                "reconciliation is suspended because spec.paused is true",
             );
         }
-        Doing::Blocked => return resting("Blocked", "a problem must be solved first; Degraded says which"),
-        Doing::Retrying(message) => return going("Retrying", message.clone()),
-        Doing::Waiting(message) => return going("Waiting", message.clone()),
-        Doing::Restarting(pod) => {
-            return going("Restarting", format!("{pod} restarts to run what the spec says"));
+        Activity::Blocked => return inactive("Blocked", "blocked by a problem; see the Degraded condition"),
+        Activity::Retrying(message) => return active("Retrying", message.clone()),
+        Activity::Waiting(message) => return active("Waiting", message.clone()),
+        Activity::Restarting(pod) => {
+            return active(
+                "Restarting",
+                format!("restarting {pod} to apply the updated pod template"),
+            );
         }
-        Doing::Changing(message) => return going("ChangingCluster", message.clone()),
-        Doing::Nothing | Doing::Holding => {}
+        Activity::Changing(message) => return active("ChangingCluster", message.clone()),
+        Activity::Idle | Activity::UpdateHeld => {}
     }
-    if let Some(message) = observed.growing_claim().and_then(volumes::growth) {
-        return going("ResizingVolumes", message);
+    if let Some(message) = observed.growing_pvc().and_then(volumes::growth) {
+        return active("ResizingVolumes", message);
     }
-    let pending = verdict.cluster.iter().flat_map(|found| &found.windows.pending);
+    let pending = result.cluster.iter().flat_map(|found| &found.windows.pending);
     let waiting: Vec<_> = pending
         .filter(|operation| operation.kind == OperationKind::Upgrade)
         .collect();
@@ -414,21 +429,23 @@ fn progressing(cluster: &PliantCluster, observed: &Observed, verdict: &Verdict) 
         let live = set.stateful_set.as_ref();
         !waiting.iter().any(waits) && live.is_some_and(|live| rollout::is_unfinished(live, &set.pods))
     }) {
-        return going(
+        return active(
             "Restarting",
-            "nodes restart one at a time to run what the spec says".into(),
+            "a rolling restart is applying the updated pod template".into(),
         );
     }
-    if ready_wanted_nodes(cluster, observed) < cluster.spec.total_nodes() {
-        return going("WaitingForNodes", "the nodes are not ready yet".into());
+    if ready_desired_nodes(cluster, observed) < cluster.spec.total_nodes() {
+        return active("WaitingForNodes", "waiting for the nodes to become ready".into());
     }
     if !waiting.is_empty() {
-        let message = "an upgrade waits for a maintenance window, or was cancelled; status.pendingOperations says which";
-        return resting("WaitingForWindow", message);
+        let message =
+            "an upgrade is waiting for a maintenance window or was cancelled; see status.pendingOperations";
+        return inactive("WaitingForWindow", message);
     }
-    if verdict.doing == Doing::Holding {
-        let message = "this version of the operator would run the nodes differently; it does so when spec.version, image, resources or podTemplate next change";
-        return resting("UpdateHeld", message);
+    if result.activity == Activity::UpdateHeld {
+        let message = "this operator version has pod changes that need a restart; they will be applied with the next \
+             change of spec.version, image, resources or podTemplate";
+        return inactive("UpdateHeld", message);
     }
     if let Some(service) = observed
         .services
@@ -439,20 +456,20 @@ fn progressing(cluster: &PliantCluster, observed: &Observed, verdict: &Verdict) 
             "the load balancer of the Service {} has no address yet; if its controller refuses to mix TCP and UDP, set its protocols in spec.services to [HTTP]",
             service.name_any()
         );
-        return going("WaitingForLoadBalancer", message);
+        return active("WaitingForLoadBalancer", message);
     }
-    resting("UpToDate", "the cluster is as the spec says")
+    inactive("UpToDate", "the cluster matches the spec")
 }
 
-fn degraded(cluster: &PliantCluster, observed: &Observed, verdict: &Verdict) -> Finding {
+fn degraded(cluster: &PliantCluster, observed: &Observed, result: &ReconcileResult) -> ConditionUpdate {
     let type_ = ConditionType::Degraded;
-    let found = |reason, message| Finding {
+    let found = |reason, message| ConditionUpdate {
         type_,
         status: true,
         reason,
         message,
     };
-    let problem = verdict.problem.as_ref().map(|problem| match problem {
+    let problem = result.problem.as_ref().map(|problem| match problem {
         Problem::InvalidSpec(errors) => {
             let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
             ("InvalidSpec", errors.join("; "))
@@ -468,52 +485,58 @@ fn degraded(cluster: &PliantCluster, observed: &Observed, verdict: &Verdict) -> 
     });
     let diagnosis = &observed.diagnosis;
     let expansion = diagnosis.expansions.first();
-    let trouble = problem
-        .or_else(|| Some(("NodesFailing", troubles(observed)?)))
+    let failure = problem
+        .or_else(|| Some(("NodesFailing", node_failures(observed)?)))
         .or_else(|| {
             Some((
                 "ResizeFailed",
-                format!("{}; fix the cause, or set the size back", expansion?),
+                format!("{}; fix the cause, or revert the size", expansion?),
             ))
         })
         .or_else(|| Some(("LoadBalancerFailed", diagnosis.load_balancers.first()?.clone())));
-    match (silent_leader(cluster, observed), trouble) {
-        // These say more of the same.
+    match (unreachable_leader(cluster, observed), failure) {
+        // These already describe the leader's failure in more detail.
         (_, Some((reason @ ("LeaderLost" | "DataLost"), message))) => found(reason, message),
-        // A problem that lasts must not hide it.
-        (Some(leader), trouble) => {
-            let trouble = trouble.map(|(_, message)| format!("; {message}"));
-            found("LeaderSilent", leader + &trouble.unwrap_or_default())
+        // Another persistent problem must not hide an unreachable leader.
+        (Some(leader), failure) => {
+            let failure = failure.map(|(_, message)| format!("; {message}"));
+            found("LeaderSilent", leader + &failure.unwrap_or_default())
         }
         (None, Some((reason, message))) => found(reason, message),
-        (None, None) => Finding {
+        (None, None) => ConditionUpdate {
             type_,
             status: false,
             reason: "AsExpected",
-            message: "no problem is known".into(),
+            message: "no problems detected".into(),
         },
     }
 }
 
-fn troubles(observed: &Observed) -> Option<String> {
-    let halted = steering::account(&observed.nodes)
+fn node_failures(observed: &Observed) -> Option<String> {
+    let halted = planner::cluster_status(&observed.nodes)
         .map(members::halted)
         .unwrap_or_default();
-    let strangers = observed.nodes.iter().filter_map(|(node, standing)| match standing {
-        Standing::Stranger(cluster) => Some(format!(
-            "{node} has the data of another database cluster ({cluster}): put its own volume back, or delete its claim and the pod"
+    let foreign = observed.nodes.iter().filter_map(|(node, node_report)| match node_report {
+        NodeReport::ForeignCluster(cluster) => Some(format!(
+            "{node} has data from another database cluster ({cluster}); restore its own volume, or delete \
+             its PVC and pod"
         )),
         _ => None,
     });
-    let pods = observed.pods().filter_map(pods::trouble);
+    let pods = observed.pods().filter_map(pods::failure_message);
     let stuck = observed.diagnosis.pods.values().flatten().cloned();
-    let troubles: Vec<String> = pods.chain(stuck).chain(halted).chain(strangers).collect();
-    (!troubles.is_empty()).then(|| troubles.join("; "))
+    let node_failures: Vec<String> = pods.chain(stuck).chain(halted).chain(foreign).collect();
+    (!node_failures.is_empty()).then(|| node_failures.join("; "))
 }
 
-fn dated(finding: Finding, before: &[Condition], generation: Option<i64>, now: Timestamp) -> Condition {
-    let type_ = finding.type_.to_string();
-    let status = if finding.status { "True" } else { "False" }.to_string();
+fn to_condition(
+    update: ConditionUpdate,
+    before: &[Condition],
+    generation: Option<i64>,
+    now: Timestamp,
+) -> Condition {
+    let type_ = update.type_.to_string();
+    let status = if update.status { "True" } else { "False" }.to_string();
     let earlier = before
         .iter()
         .find(|condition| condition.type_ == type_ && condition.status == status);
@@ -521,8 +544,8 @@ fn dated(finding: Finding, before: &[Condition], generation: Option<i64>, now: T
         last_transition_time: earlier.map_or(Time(now), |condition| condition.last_transition_time.clone()),
         type_,
         status,
-        reason: finding.reason.into(),
-        message: finding.message,
+        reason: update.reason.into(),
+        message: update.message,
         observed_generation: generation,
     }
 }
@@ -530,7 +553,7 @@ fn dated(finding: Finding, before: &[Condition], generation: Option<i64>, now: T
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::fetch::{NodeSet, Placed};
+    use crate::cluster::fetch::{NodeSet, ScheduledPod};
     use crate::cluster::samples;
     use serde_json::json;
 
@@ -561,11 +584,11 @@ mod tests {
     fn report(
         cluster: &PliantCluster,
         observed: &Observed,
-        verdict: &Verdict,
+        result: &ReconcileResult,
         second: i64,
     ) -> PliantClusterStatus {
         let now = Timestamp::from_second(second).expect("a time");
-        status(cluster, observed, verdict, "http://shop".into(), now)
+        status(cluster, observed, result, "http://shop".into(), now)
     }
 
     fn reason(status: &PliantClusterStatus, type_: ConditionType) -> (String, String) {
@@ -582,9 +605,14 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_at_rest_keeps_its_status_to_the_letter() {
+    fn idle_cluster_keeps_an_identical_status() {
         let mut cluster = samples::cluster();
-        let first = report(&cluster, &observed(true), &Verdict::doing(Doing::Nothing), 1);
+        let first = report(
+            &cluster,
+            &observed(true),
+            &ReconcileResult::new(Activity::Idle),
+            1,
+        );
         assert_eq!(reason(&first, ConditionType::Ready), found("True", "NodesReady"));
         assert_eq!(
             reason(&first, ConditionType::Progressing),
@@ -600,40 +628,50 @@ mod tests {
         );
         cluster.status = Some(first.clone());
         assert_eq!(
-            report(&cluster, &observed(true), &Verdict::doing(Doing::Nothing), 999),
+            report(
+                &cluster,
+                &observed(true),
+                &ReconcileResult::new(Activity::Idle),
+                999
+            ),
             first
         );
     }
 
     #[test]
-    fn a_forced_promotion_in_a_copy_is_over_when_its_database_is_found_also_in_a_pause() {
+    fn copied_forced_promotion_is_refused_even_while_paused() {
         let mut cluster = samples::cluster();
         let promotion = json!({"request": "r1", "node": "shop-1", "force": "AcceptSplitBrain"});
         cluster.spec.promotion = Some(serde_json::from_value(promotion).expect("a promotion"));
         let mut observed = observed(true);
-        let waiting = report(&cluster, &observed, &Verdict::doing(Doing::Pausing), 1);
+        let waiting = report(&cluster, &observed, &ReconcileResult::new(Activity::Paused), 1);
         assert_eq!((waiting.cluster, waiting.promotion), (None, None));
-        let member = Standing::Member(Box::new(steering::samples::status(
+        let member = NodeReport::Member(Box::new(planner::samples::status(
             "shop-0",
             &["shop-0", "shop-1"],
         )));
         observed.nodes = [("shop-1".to_string(), member)].into();
-        let found = report(&cluster, &observed, &Verdict::doing(Doing::Pausing), 2);
+        let found = report(&cluster, &observed, &ReconcileResult::new(Activity::Paused), 2);
         assert!(found.cluster.is_some());
-        let promotion = found.promotion.expect("what came of it");
+        let promotion = found.promotion.expect("a promotion status");
         assert_eq!(promotion.phase, pliant_crds::PromotionPhase::Refused);
     }
 
     #[test]
-    fn a_condition_is_dated_when_its_status_changes() {
+    fn transition_time_changes_only_with_the_status() {
         let mut cluster = samples::cluster();
         cluster.status = Some(report(
             &cluster,
             &observed(true),
-            &Verdict::doing(Doing::Nothing),
+            &ReconcileResult::new(Activity::Idle),
             1,
         ));
-        let second = report(&cluster, &observed(false), &Verdict::doing(Doing::Nothing), 2);
+        let second = report(
+            &cluster,
+            &observed(false),
+            &ReconcileResult::new(Activity::Idle),
+            2,
+        );
         let ready = &second.conditions[0];
         assert_eq!(
             (ready.status.as_str(), ready.last_transition_time.0.as_second()),
@@ -659,7 +697,7 @@ mod tests {
                 problem: "is too".into(),
             },
         ];
-        let status = report(&cluster, &observed(true), &Verdict::invalid(errors), 1);
+        let status = report(&cluster, &observed(true), &ReconcileResult::invalid(errors), 1);
         assert_eq!(reason(&status, ConditionType::Ready), found("True", "NodesReady"));
         assert_eq!(
             reason(&status, ConditionType::Degraded),
@@ -669,7 +707,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_kubernetes_has_not_seen_yet_is_progress() {
+    fn unobserved_stateful_set_generation_is_progressing() {
         let mut observed = observed(true);
         for set in observed
             .sets
@@ -678,7 +716,12 @@ mod tests {
         {
             set.metadata.generation = Some(2);
         }
-        let status = report(&samples::cluster(), &observed, &Verdict::doing(Doing::Nothing), 1);
+        let status = report(
+            &samples::cluster(),
+            &observed,
+            &ReconcileResult::new(Activity::Idle),
+            1,
+        );
         assert_eq!(
             reason(&status, ConditionType::Progressing),
             found("True", "Restarting")
@@ -686,25 +729,35 @@ mod tests {
     }
 
     #[test]
-    fn what_was_never_created_is_not_said_to_be_on_its_way() {
+    fn paused_cluster_without_nodes_is_not_created() {
         let none = Observed::default();
-        let status = report(&samples::cluster(), &none, &Verdict::doing(Doing::Pausing), 1);
+        let status = report(
+            &samples::cluster(),
+            &none,
+            &ReconcileResult::new(Activity::Paused),
+            1,
+        );
         assert_eq!(
             reason(&status, ConditionType::Ready),
             found("False", "NotCreated")
         );
-        let status = report(&samples::cluster(), &none, &Verdict::doing(Doing::Nothing), 1);
+        let status = report(
+            &samples::cluster(),
+            &none,
+            &ReconcileResult::new(Activity::Idle),
+            1,
+        );
         assert_eq!(reason(&status, ConditionType::Ready), found("False", "Creating"));
     }
 
     #[test]
     fn a_restart_does_not_hide_a_problem() {
         let problem = Some(Problem::ResizeRefused("the class says no".into()));
-        let verdict = Verdict {
+        let result = ReconcileResult {
             problem,
-            ..Verdict::doing(Doing::Restarting("shop-0".into()))
+            ..ReconcileResult::new(Activity::Restarting("shop-0".into()))
         };
-        let status = report(&samples::cluster(), &observed(true), &verdict, 1);
+        let status = report(&samples::cluster(), &observed(true), &result, 1);
         assert_eq!(
             reason(&status, ConditionType::Progressing),
             found("True", "Restarting")
@@ -716,7 +769,7 @@ mod tests {
     }
 
     #[test]
-    fn an_upgrade_that_waits_amid_its_restarts_is_no_progress() {
+    fn upgrade_waiting_for_a_window_is_not_progressing() {
         let mut observed = observed(true);
         for set in observed
             .sets
@@ -729,18 +782,18 @@ mod tests {
             let waits = waits.iter();
             let waits = waits
                 .map(|name| json!({"name": name, "kind": "Upgrade", "reason": "x", "expectedSeconds": 60}));
-            let mut verdict = Verdict::doing(Doing::Nothing);
-            verdict.cluster = Some(ClusterVerdict {
-                mode: Reached::Yes,
+            let mut result = ReconcileResult::new(Activity::Idle);
+            result.cluster = Some(ClusterReport {
+                mode: ModeState::Reached,
                 promotion: None,
-                windows: windows::Reported {
+                windows: windows::WindowStatus {
                     pending: serde_json::from_value(waits.collect()).expect("operations"),
-                    ..windows::Reported::default()
+                    ..windows::WindowStatus::default()
                 },
                 has_windows: true,
-                again: None,
+                recheck_at: None,
             });
-            let status = report(&samples::cluster(), &observed, &verdict, 1);
+            let status = report(&samples::cluster(), &observed, &result, 1);
             reason(&status, ConditionType::Progressing)
         };
         let restarting = found("True", "Restarting");
@@ -748,7 +801,7 @@ mod tests {
         assert_eq!(
             progressing(&["upgrade-shop-big-1-0a1b2c3d"]),
             restarting,
-            "another group waits"
+            "the pending upgrade belongs to another group"
         );
         assert_eq!(
             progressing(&["upgrade-shop-1-0a1b2c3d"]),
@@ -757,15 +810,15 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_without_which_a_quorum_ends_is_named() {
-        let told = |machines: [&str; 3]| {
-            let pod = |machine: &&str| {
-                serde_json::from_value(json!({"spec": {"nodeName": machine, "containers": []}}))
+    fn kubernetes_node_holding_a_majority_is_named() {
+        let risk_for = |kubernetes_nodes: [&str; 3]| {
+            let pod = |kubernetes_node: &&str| {
+                serde_json::from_value(json!({"spec": {"nodeName": kubernetes_node, "containers": []}}))
             };
             let set = NodeSet {
-                pods: machines
+                pods: kubernetes_nodes
                     .iter()
-                    .map(|machine| pod(machine).expect("a Pod"))
+                    .map(|kubernetes_node| pod(kubernetes_node).expect("a Pod"))
                     .collect(),
                 ..NodeSet::default()
             };
@@ -773,32 +826,32 @@ mod tests {
                 sets: [("shop".to_string(), set)].into(),
                 ..Observed::default()
             };
-            crowded_machine(&observed)
+            quorum_risk(&observed)
         };
-        assert_eq!(told(["a", "b", "c"]), None);
-        let message = told(["a", "b", "a"]).expect("a message");
+        assert_eq!(risk_for(["a", "b", "c"]), None);
+        let message = risk_for(["a", "b", "a"]).expect("a message");
         assert!(message.contains("a runs 2 of 3 nodes"), "{message}");
     }
 
     #[test]
-    fn what_a_failed_step_has_not_looked_at_stays_unless_the_spec_is_another() {
+    fn unevaluated_conditions_are_kept_until_the_spec_changes() {
         let mut cluster = samples::cluster();
         cluster.metadata.generation = Some(3);
-        let mut looked = Verdict::doing(Doing::Nothing);
-        looked.cluster = Some(ClusterVerdict {
-            mode: Reached::Yes,
+        let mut planned = ReconcileResult::new(Activity::Idle);
+        planned.cluster = Some(ClusterReport {
+            mode: ModeState::Reached,
             promotion: None,
-            windows: windows::Reported::default(),
+            windows: windows::WindowStatus::default(),
             has_windows: true,
-            again: None,
+            recheck_at: None,
         });
-        let first = report(&cluster, &observed(true), &looked, 1);
+        let first = report(&cluster, &observed(true), &planned, 1);
         assert_eq!(
             reason(&first, ConditionType::ModeReached),
             found("True", "AsWanted")
         );
         cluster.status = Some(first.clone());
-        let failed = Verdict::doing(Doing::Retrying("a node did not answer".into()));
+        let failed = ReconcileResult::new(Activity::Retrying("a node did not answer".into()));
         let kept = report(&cluster, &observed(true), &failed, 2);
         assert_eq!(kept.conditions[3..], first.conditions[3..]);
         cluster.metadata.generation = Some(4);
@@ -806,8 +859,8 @@ mod tests {
     }
 
     #[test]
-    fn of_two_nodes_the_leader_is_missed_though_nobody_is_left_to_decide() {
-        let mut nodes = steering::samples::status("shop-0", &["shop-0", "shop-1"]);
+    fn unreachable_leader_of_two_nodes_is_reported_without_a_meta_leader() {
+        let mut nodes = planner::samples::status("shop-0", &["shop-0", "shop-1"]);
         (nodes.node, nodes.supervised) = (Some("shop-1".into()), false);
         for node in &mut nodes.nodes {
             (node.silent_seconds, node.lag) = (None, None);
@@ -815,8 +868,13 @@ mod tests {
         let mut observed = observed(true);
         observed
             .nodes
-            .insert("shop-1".into(), Standing::Member(Box::new(nodes)));
-        let status = report(&samples::cluster(), &observed, &Verdict::doing(Doing::Nothing), 1);
+            .insert("shop-1".into(), NodeReport::Member(Box::new(nodes)));
+        let status = report(
+            &samples::cluster(),
+            &observed,
+            &ReconcileResult::new(Activity::Idle),
+            1,
+        );
         assert_eq!(
             reason(&status, ConditionType::Degraded),
             found("True", "LeaderSilent")
@@ -826,14 +884,14 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_is_not_heard_is_told_with_what_to_do() {
-        let mut nodes = steering::samples::status("shop-0", &["shop-0", "shop-1"]);
+    fn unreachable_leader_is_reported_with_the_promote_command() {
+        let mut nodes = planner::samples::status("shop-0", &["shop-0", "shop-1"]);
         nodes.nodes[0].silent_seconds = Some(9.0);
         let mut observed = observed(true);
-        let standing = Standing::Member(Box::new(nodes));
-        observed.nodes.insert("shop-1".into(), standing);
-        let verdict = Verdict::doing(Doing::Nothing);
-        let status = report(&samples::cluster(), &observed, &verdict, 1);
+        let node_report = NodeReport::Member(Box::new(nodes));
+        observed.nodes.insert("shop-1".into(), node_report);
+        let result = ReconcileResult::new(Activity::Idle);
+        let status = report(&samples::cluster(), &observed, &result, 1);
         assert_eq!(
             reason(&status, ConditionType::Degraded),
             found("True", "LeaderSilent")
@@ -844,10 +902,10 @@ mod tests {
             "{message}"
         );
 
-        // What else is wrong is told beside it.
-        let refused = Verdict {
+        // Other problems are appended to the message.
+        let refused = ReconcileResult {
             problem: Some(Problem::Refused("a quota says no".into())),
-            ..Verdict::doing(Doing::Blocked)
+            ..ReconcileResult::new(Activity::Blocked)
         };
         let status = report(&samples::cluster(), &observed, &refused, 1);
         assert_eq!(
@@ -860,7 +918,7 @@ mod tests {
             "{message}"
         );
 
-        // One that may come up at any moment is not gone.
+        // A crash-looping leader cannot be confirmed gone.
         let crashing = json!({"metadata": {"name": "shop-0"}, "status": {"containerStatuses": [{
             "name": "node", "image": "i:1", "imageID": "", "ready": false, "restartCount": 4,
             "state": {"waiting": {"reason": "CrashLoopBackOff"}},
@@ -868,12 +926,12 @@ mod tests {
         }]}});
         let set = observed.sets.get_mut("shop").expect("there");
         set.pods = vec![serde_json::from_value(crashing).expect("a Pod")];
-        let placed = Placed {
-            machine: "a".into(),
+        let scheduled = ScheduledPod {
+            kubernetes_node: "a".into(),
             may_run: true,
         };
-        observed.placed.insert("shop-0".into(), placed);
-        let status = report(&samples::cluster(), &observed, &verdict, 1);
+        observed.scheduled.insert("shop-0".into(), scheduled);
+        let status = report(&samples::cluster(), &observed, &result, 1);
         let message = &status.conditions[2].message;
         let advice = "kubectl pliant promote shop shop-1 --force --accept-split-brain; shop-0 keeps failing";
         assert!(message.contains(advice), "{message}");
@@ -889,8 +947,8 @@ mod tests {
             ..Default::default()
         });
         let mut cluster = samples::cluster();
-        let verdict = Verdict::doing(Doing::Changing("a group is unsettled".into()));
-        let status = report(&cluster, &moving, &verdict, 1);
+        let result = ReconcileResult::new(Activity::Changing("a group is unsettled".into()));
+        let status = report(&cluster, &moving, &result, 1);
         assert_eq!(
             reason(&status, ConditionType::Progressing),
             found("True", "Rebalancing")
@@ -904,18 +962,18 @@ mod tests {
         cluster.status = Some(status.clone());
         for observed in [moving, observed(true)] {
             assert_eq!(
-                report(&cluster, &observed, &verdict, 2).pending_operations,
+                report(&cluster, &observed, &result, 2).pending_operations,
                 status.pending_operations
             );
         }
     }
 
     #[test]
-    fn a_held_update_is_said() {
+    fn held_update_is_reported() {
         let status = report(
             &samples::cluster(),
             &observed(true),
-            &Verdict::doing(Doing::Holding),
+            &ReconcileResult::new(Activity::UpdateHeld),
             1,
         );
         assert_eq!(

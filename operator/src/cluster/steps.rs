@@ -1,4 +1,4 @@
-//! Tells the nodes what the plan says, and finds out how they are.
+//! Polls the nodes, and sends them the planner's steps.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -9,31 +9,30 @@ use kube::ResourceExt;
 use pliant_crds::{ForceMode, PliantCluster};
 use pliantdb_core::admin::{Bootstrap, Mode, Promotion, ReplicationFactor};
 
-use super::access::Access;
 use super::build;
 use super::context::Context;
+use super::credentials::AdminCredentials;
 use super::names;
-use super::steering::{Step, account};
-use crate::nodes::{Address, NodeClient, NodeError, Standing};
+use super::planner::{Step, cluster_status};
+use crate::nodes::{Address, NodeClient, NodeError, NodeReport};
 
-/// The nodes of a cluster, as they can be reached.
+/// A client and the addresses of a cluster's nodes.
 pub struct Nodes {
-    /// How they are asked.
     pub client: NodeClient,
-    /// Where each is, by the name of its pod.
+    /// By pod name.
     pub addresses: BTreeMap<String, Address>,
 }
 
 impl Nodes {
-    /// The nodes that there are; none while nobody can speak with them.
+    /// Addresses the pods that have an IP. `None` until the credentials exist.
     pub fn find<'a>(
         context: &Context,
         cluster: &PliantCluster,
         pods: impl Iterator<Item = &'a Pod>,
-        access: &Access,
+        credentials: &AdminCredentials,
     ) -> Option<Self> {
         let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
-        let client = access.client(&name)?;
+        let client = credentials.client(&name)?;
         let domain = &context.settings.cluster_domain;
         let service = names::nodes_service(&name);
         let address = |pod: &Pod| {
@@ -49,65 +48,70 @@ impl Nodes {
         })
     }
 
-    /// What each says of itself, beside the database cluster of that number, if it was founded.
-    pub async fn standings(&self, cluster: Option<&str>) -> BTreeMap<String, Standing> {
-        let asked = self.addresses.iter().map(|(name, address)| async move {
-            let standing = self.client.standing(address).await;
-            (name.clone(), standing.beside(cluster))
+    /// Fetches each node's report. `cluster` is the expected cluster ID, once bootstrapped.
+    pub async fn reports(&self, cluster: Option<&str>) -> BTreeMap<String, NodeReport> {
+        let requests = self.addresses.iter().map(|(name, address)| async move {
+            let report = self.client.report(address).await;
+            (name.clone(), report.check_cluster_id(cluster))
         });
-        join_all(asked).await.into_iter().collect()
+        join_all(requests).await.into_iter().collect()
     }
 
-    /// Carries out a step. `standings` say whom to ask.
-    ///
-    /// # Errors
-    /// What the node answered, or why none did.
-    pub async fn carry_out(
+    /// Sends a step to the appropriate node, chosen from `reports`.
+    pub async fn execute(
         &self,
         step: &Step,
-        standings: &BTreeMap<String, Standing>,
+        reports: &BTreeMap<String, NodeReport>,
     ) -> Result<(), NodeError> {
         let client = &self.client;
-        let decides = || self.coordinator(standings);
+        let coordinator = || self.coordinator(reports);
         match step {
-            Step::Found { node } => client.form(self.address(Some(node))?, &Bootstrap::Found).await,
-            Step::Join { node, seeds } => {
-                let formation = Bootstrap::Join(seeds.clone());
-                client.form(self.address(Some(node))?, &formation).await
+            Step::Bootstrap { node } => {
+                client
+                    .initialize(self.address(Some(node))?, &Bootstrap::Found)
+                    .await
             }
-            Step::Forget { node } => client.remove(decides()?, node, true).await,
-            Step::Remove { node } => client.remove(decides()?, node, false).await,
-            Step::Drain { node } => client.drain(decides()?, node).await,
-            Step::Keep { node } => client.undrain(decides()?, node).await,
-            Step::Mode(wanted) => client.set_mode(decides()?, wanted).await.map(drop),
+            Step::Join { node, seeds } => {
+                let bootstrap = Bootstrap::Join(seeds.clone());
+                client.initialize(self.address(Some(node))?, &bootstrap).await
+            }
+            Step::RemoveLost { node } => client.remove(coordinator()?, node, true).await,
+            Step::Remove { node } => client.remove(coordinator()?, node, false).await,
+            Step::Drain { node } => client.drain(coordinator()?, node).await,
+            Step::Undrain { node } => client.undrain(coordinator()?, node).await,
+            Step::Mode(desired) => client.set_mode(coordinator()?, desired).await.map(drop),
             Step::Promote { node, .. } => {
                 let promotion = Promotion {
                     node: Some(node.clone()),
                     ..Promotion::default()
                 };
-                client.promote(decides()?, &promotion).await.map(drop)
+                client.promote(coordinator()?, &promotion).await.map(drop)
             }
-            Step::Force { node, consent, alone } => {
+            Step::Force {
+                node,
+                force_mode,
+                recovery_node,
+            } => {
                 let promotion = Promotion {
                     node: node.clone(),
                     force: true,
-                    old_leader_is_gone: *consent == ForceMode::OldLeaderIsGone,
-                    accept_split_brain: *consent == ForceMode::AcceptSplitBrain,
-                    alone: alone.is_some(),
+                    old_leader_is_gone: *force_mode == ForceMode::OldLeaderIsGone,
+                    accept_split_brain: *force_mode == ForceMode::AcceptSplitBrain,
+                    alone: recovery_node.is_some(),
                 };
-                let asked = match alone {
+                let target = match recovery_node {
                     Some(node) => self.address(Some(node)),
-                    None => decides(),
+                    None => coordinator(),
                 };
-                client.promote(asked?, &promotion).await.map(drop)
+                client.promote(target?, &promotion).await.map(drop)
             }
             Step::ReplicationFactor(factor) => {
                 let factor = ReplicationFactor {
                     replication_factor: *factor,
                 };
-                client.set_replication_factor(decides()?, factor).await
+                client.set_replication_factor(coordinator()?, factor).await
             }
-            Step::Failover(failover) => client.set_failover(decides()?, failover).await,
+            Step::Failover(failover) => client.set_failover(coordinator()?, failover).await,
         }
     }
 
@@ -115,66 +119,82 @@ impl Nodes {
     ///
     /// # Errors
     /// When no member responded.
-    pub fn coordinator(&self, standings: &BTreeMap<String, Standing>) -> Result<&Address, NodeError> {
-        self.address(account(standings).and_then(|status| status.node.as_deref()))
+    pub fn coordinator(&self, reports: &BTreeMap<String, NodeReport>) -> Result<&Address, NodeError> {
+        self.address(cluster_status(reports).and_then(|status| status.node.as_deref()))
     }
 
     fn address(&self, node: Option<&str>) -> Result<&Address, NodeError> {
         let address = node.and_then(|node| self.addresses.get(node));
-        address.ok_or_else(|| NodeError::Unreached("its pod has no address yet".into()))
+        address.ok_or_else(|| NodeError::Unreachable("its pod has no address yet".into()))
     }
 }
 
 impl Step {
-    /// Whether it lets another node lead.
     pub fn is_promotion(&self) -> bool {
         matches!(self, Self::Promote { .. } | Self::Force { .. })
     }
 
-    /// Whether the nodes refuse it when the data cannot be placed afterwards. Only the owner can resolve that.
+    /// Whether the nodes refuse the step if the data cannot be placed afterwards. Only the user can resolve that.
     pub fn depends_on_placement(&self) -> bool {
         match self {
             Self::Drain { .. } | Self::ReplicationFactor(_) => true,
-            Self::Mode(wanted) => wanted.mode == Mode::OneLeader && wanted.leader.is_none(),
+            Self::Mode(desired) => desired.mode == Mode::OneLeader && desired.leader.is_none(),
             _ => false,
         }
     }
 
-    /// The reason and the words of the event that tells of it.
+    /// The reason and message of the step's event.
     pub fn event(&self) -> (&'static str, String) {
         match self {
-            Self::Found { node } => ("FoundingCluster", format!("{node} founds the database cluster")),
-            Self::Join { node, .. } => ("JoiningNode", format!("{node} joins the database cluster")),
-            Self::Forget { node } => (
-                "ReplacingNode",
-                format!("{node} has come back without its volume, and joins as a new node"),
+            Self::Bootstrap { node } => (
+                "FoundingCluster",
+                format!("bootstrapping the database cluster on {node}"),
             ),
-            Self::Drain { node } => ("DrainingNode", format!("other nodes take over what {node} holds")),
-            Self::Keep { node } => ("KeepingNode", format!("{node} stays, and holds data again")),
-            Self::Remove { node } => ("RemovingNode", format!("{node} has left the database cluster")),
-            Self::Mode(wanted) => (
+            Self::Join { node, .. } => ("JoiningNode", format!("adding {node} to the database cluster")),
+            Self::RemoveLost { node } => (
+                "ReplacingNode",
+                format!("replacing {node}, which has lost its volume; it will rejoin as a new member"),
+            ),
+            Self::Drain { node } => (
+                "DrainingNode",
+                format!("draining {node}: moving its replicas to other nodes"),
+            ),
+            Self::Undrain { node } => ("KeepingNode", format!("cancelling the drain of {node}")),
+            Self::Remove { node } => (
+                "RemovingNode",
+                format!("removing {node} from the database cluster"),
+            ),
+            Self::Mode(desired) => (
                 "SwitchingMode",
-                match &wanted.leader {
+                match &desired.leader {
                     Some(leader) => {
-                        format!("the change that is under way is given up: {leader} goes on to lead")
+                        format!("aborting the switch in progress; {leader} remains the leader")
                     }
-                    None => format!("the mode is to be {:?}", wanted.mode),
+                    None => format!("switching to {:?} mode", desired.mode),
                 },
             ),
-            Self::Promote { node, why } => ("PromotingNode", format!("{node} is to lead, for {why}")),
+            Self::Promote { node, reason } => (
+                "PromotingNode",
+                format!("promoting {node} to leader because {reason}"),
+            ),
             Self::Force { node: Some(node), .. } => (
                 "ForcingLeader",
-                format!("{node} leads with what it has; what only the old leader had is lost"),
+                format!("forcing a failover to {node}; the old leader's unreplicated writes are lost"),
             ),
             Self::Force { node: None, .. } => (
                 "ForcingLeader",
-                "the databases go on with what is left; what only lost nodes had is lost".into(),
+                "recovering the databases from the surviving replicas; writes that reached only the lost \
+                 nodes are lost"
+                    .into(),
             ),
             Self::ReplicationFactor(factor) => (
                 "SettingReplication",
-                format!("in the mode Quorum data is on {factor} nodes"),
+                format!("setting the replication factor for Quorum mode to {factor}"),
             ),
-            Self::Failover(failover) => ("SettingFailover", format!("failover is {:?}", failover.policy)),
+            Self::Failover(failover) => (
+                "SettingFailover",
+                format!("setting the failover policy to {:?}", failover.policy),
+            ),
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Reconciliations on an API server in memory, without any pod.
+//! Reconciliations against an in-memory API server that runs no pods.
 
 mod admission;
-mod converging;
-mod neighbours;
+mod convergence;
+mod name_conflicts;
 mod storage;
 mod stuck;
 
@@ -22,10 +22,9 @@ const CORE: &str = "/api/v1/namespaces/store";
 const SETS: &str = "/apis/apps/v1/namespaces/store/statefulsets";
 const CLUSTERS: &str = "/apis/pliantdb.dev/v1alpha1/namespaces/store/pliantclusters";
 
-/// A cluster whose database was founded, or was not yet.
-fn cluster(founded: bool) -> PliantCluster {
+fn cluster(bootstrapped: bool) -> PliantCluster {
     let mut cluster = samples::cluster();
-    let status = json!({"cluster": founded.then_some("c1")});
+    let status = json!({"cluster": bootstrapped.then_some("c1")});
     cluster.status = Some(serde_json::from_value(status).expect("a status"));
     cluster
 }
@@ -34,7 +33,7 @@ fn put(api: &Api, path: &str, object: Value) {
     api.objects().by_path.insert(path.to_owned(), object);
 }
 
-/// An API server with that cluster and its administrator's token.
+/// An API server with this cluster and its admin token.
 fn api(cluster: &PliantCluster) -> Api {
     let api = Api::default();
     let path = format!("{CLUSTERS}/shop");
@@ -44,9 +43,9 @@ fn api(cluster: &PliantCluster) -> Api {
     api
 }
 
-async fn turn(context: &Arc<Context>, cluster: &PliantCluster) -> Action {
-    let turn = reconcile(Arc::new(cluster.clone()), Arc::clone(context));
-    turn.await.expect("reconciled")
+async fn run_reconcile(context: &Arc<Context>, cluster: &PliantCluster) -> Action {
+    let result = reconcile(Arc::new(cluster.clone()), Arc::clone(context));
+    result.await.expect("reconciled")
 }
 
 fn get(api: &Api, path: &str) -> Value {
@@ -82,21 +81,21 @@ fn condition(api: &Api, type_: &str) -> (String, String) {
 async fn reconciled() -> (Api, Arc<Context>) {
     let api = api(&cluster(true));
     let context = samples::context(&api);
-    turn(&context, &cluster(true)).await;
+    run_reconcile(&context, &cluster(true)).await;
     (api, context)
 }
 
 #[tokio::test]
-async fn a_reconciliation_that_changes_nothing_reads_each_thing_once_and_writes_nothing() {
+async fn noop_reconcile_reads_each_kind_once_and_writes_nothing() {
     let cluster = cluster(true);
     let api = api(&cluster);
     let context = samples::context(&api);
     for _ in 0..3 {
-        turn(&context, &cluster).await;
+        run_reconcile(&context, &cluster).await;
     }
     let writes = api.objects().writes;
     api.objects().reads.clear();
-    turn(&context, &cluster).await;
+    run_reconcile(&context, &cluster).await;
     let objects = api.objects();
     assert_eq!(objects.writes, writes);
     let own = names::cluster_selector("shop");
@@ -125,32 +124,28 @@ async fn a_reconciliation_that_changes_nothing_reads_each_thing_once_and_writes_
 }
 
 #[tokio::test]
-async fn a_volume_without_labels_is_found() {
-    let claim = |name: &str| json!({"metadata": {"name": name}, "status": {"phase": "Bound"}});
-    for founded in [false, true] {
-        let cluster = cluster(founded);
+async fn unlabelled_pvc_is_found() {
+    let pvc = |name: &str| json!({"metadata": {"name": name}, "status": {"phase": "Bound"}});
+    for bootstrapped in [false, true] {
+        let cluster = cluster(bootstrapped);
         let api = api(&cluster);
         let pod = json!({"metadata": {"name": "shop-0", "labels": names::labels("shop")}});
         put(&api, &format!("{CORE}/pods/shop-0"), pod);
         for name in ["data-shop-0", "data-else-0"] {
-            put(
-                &api,
-                &format!("{CORE}/persistentvolumeclaims/{name}"),
-                claim(name),
-            );
+            put(&api, &format!("{CORE}/persistentvolumeclaims/{name}"), pvc(name));
         }
         let observed = fetch(&samples::context(&api), &cluster).await.expect("fetched");
-        assert_eq!(observed.volumes, ["shop-0".to_string()].into(), "{founded}");
-        assert_eq!(observed.claims().count(), 1);
+        assert_eq!(observed.volumes, ["shop-0".to_string()].into(), "{bootstrapped}");
+        assert_eq!(observed.pvcs().count(), 1);
     }
 }
 
 #[tokio::test]
-async fn nothing_begins_when_the_operator_stops() {
+async fn no_reconcile_starts_during_shutdown() {
     let cluster = cluster(true);
     let api = api(&cluster);
     let context = samples::context(&api);
-    context.turns.close();
-    assert_eq!(turn(&context, &cluster).await, Action::await_change());
+    context.reconcile_slots.close();
+    assert_eq!(run_reconcile(&context, &cluster).await, Action::await_change());
     assert!(api.objects().reads.is_empty());
 }

@@ -1,4 +1,4 @@
-//! The administrator's token: made once, kept as it is, never shown.
+//! The admin token, which is generated once and never changed or logged.
 
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Patch, PatchParams, PostParams};
@@ -12,28 +12,27 @@ use super::names;
 use super::validate::ValidCluster;
 use crate::metrics::Verb;
 
-/// Makes sure that the Secret with the administrator's token exists, of which this is `live`. A token that is there,
-/// whoever made it and whenever, stays as it is.
+/// Ensures that the admin Secret has a token. `live` is the Secret as last read. An existing token is kept, regardless
+/// of who created it.
 ///
 /// # Errors
-/// When the API server does not answer, the Secret is a service account's, belongs to somebody else and has no token, or
-/// was changed in the meantime.
+/// If a request fails or conflicts, or the Secret is a service account token, or it has another owner and no token.
 pub async fn ensure(context: &Context, cluster: &ValidCluster, live: Option<&Secret>) -> Result<(), Error> {
     let name = names::admin_secret(&cluster.name);
     let api = context.api::<Secret>(&cluster.namespace);
     let Some(live) = live else {
-        context.metrics.wrote(Verb::Create, "Secret");
+        context.metrics.record_write(Verb::Create, "Secret");
         return match api
             .create(&PostParams::default(), &admin_secret(cluster, random_token()))
             .await
         {
             Ok(_) => Ok(()),
-            // Somebody was faster, and with a token of their own, which counts.
+            // Another writer created the Secret first, and its token wins.
             Err(error) if is_conflict(&error) => Ok(()),
             Err(error) => Err(Error::api(format!("create the Secret {name}"))(error)),
         };
     };
-    // Its key is called the same, and it is a credential for Kubernetes.
+    // Such a Secret also has a `token` key, but that is a Kubernetes credential.
     if live.type_.as_deref() == Some("kubernetes.io/service-account-token") {
         let kind = "Secret".into();
         return Err(Error::NameTaken { kind, name });
@@ -47,18 +46,18 @@ pub async fn ensure(context: &Context, cluster: &ValidCluster, live: Option<&Sec
         return Ok(());
     }
     check_owner(cluster, "Secret", &live.metadata)?;
-    context.metrics.wrote(Verb::Patch, "Secret");
+    context.metrics.record_write(Verb::Patch, "Secret");
     let patch = Patch::Merge(json!({
         "metadata": {"resourceVersion": live.metadata.resource_version},
         "stringData": {TOKEN_KEY: random_token()},
     }));
     api.patch(&name, &PatchParams::default(), &patch)
         .await
-        .map_err(Error::api(format!("put a token into the Secret {name}")))?;
+        .map_err(Error::api(format!("add a token to the Secret {name}")))?;
     Ok(())
 }
 
-/// 256 bits of the operating system's randomness, as 64 hexadecimal digits.
+/// 256 random bits as 64 hexadecimal digits.
 fn random_token() -> String {
     let bytes: [u8; 32] = rand::random();
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()

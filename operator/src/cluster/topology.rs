@@ -16,7 +16,7 @@ use super::context::Context;
 use super::error::{Error, is_not_found, is_refusal};
 use super::fetch::Observed;
 use super::steps::Nodes;
-use super::{events, names, rebalance, steering};
+use super::{events, names, planner, rebalance};
 
 /// Each attribute with the label that it comes from.
 const LABELS: [(&str, &str); 2] = [("zone", names::ZONE_LABEL), ("region", names::REGION_LABEL)];
@@ -47,20 +47,20 @@ pub async fn reconcile(
     observed: &Observed,
     nodes: &Nodes,
 ) -> Result<(), Error> {
-    let status = steering::account(&observed.nodes);
+    let status = planner::cluster_status(&observed.nodes);
     let Some(status) = status.filter(|status| status.supervised && rebalance::is_supported(status)) else {
         return Ok(());
     };
     for member in &status.nodes {
         let pod = observed.pods().find(|pod| pod.name_any() == member.name);
-        let (Some(pod), Some(placed)) = (pod, observed.placed.get(&member.name)) else {
+        let (Some(pod), Some(scheduled)) = (pod, observed.scheduled.get(&member.name)) else {
             continue;
         };
         let managed = managed_attributes(cluster, pod, member);
         if managed.is_empty() {
             continue;
         }
-        let attributes = read(context, &placed.machine).await?;
+        let attributes = read(context, &scheduled.kubernetes_node).await?;
         let differs = |name: &&str| {
             attributes
                 .get(*name)
@@ -77,7 +77,7 @@ pub async fn reconcile(
             "set {} for {} from the Kubernetes node {}",
             values.join(", "),
             member.name,
-            placed.machine
+            scheduled.kubernetes_node
         );
         let sent = async {
             let node = nodes.coordinator(&observed.nodes)?;
@@ -87,7 +87,7 @@ pub async fn reconcile(
                 .await
         };
         if let Err(source) = sent.await {
-            return Err(Error::Node { doing: note, source });
+            return Err(Error::Node { action: note, source });
         }
         events::publish_action(context, cluster, "SettingTopology", note).await;
     }
@@ -106,18 +106,18 @@ fn managed_attributes(cluster: &PliantCluster, pod: &Pod, member: &NodeStatus) -
     managed.map(|(name, _)| name).collect()
 }
 
-async fn read(context: &Context, machine: &str) -> Result<Attributes, Error> {
-    if let Some((_, attributes)) = context.topology.entries().get(machine) {
+async fn read(context: &Context, kubernetes_node: &str) -> Result<Attributes, Error> {
+    if let Some((_, attributes)) = context.topology.entries().get(kubernetes_node) {
         return Ok(attributes.clone());
     }
     let labels = match Api::<Node>::all(context.client.clone())
-        .get_metadata(machine)
+        .get_metadata(kubernetes_node)
         .await
     {
         Ok(node) => node.metadata.labels.unwrap_or_default(),
         // An operator that is limited to one namespace may not read Kubernetes nodes.
         Err(error) if is_refusal(&error) || is_not_found(&error) => BTreeMap::new(),
-        Err(error) => return Err(Error::api(format!("read the Node {machine}"))(error)),
+        Err(error) => return Err(Error::api(format!("read the Node {kubernetes_node}"))(error)),
     };
     let attribute = |(name, label): (&str, &str)| {
         let value = labels.get(label).filter(|value| !value.is_empty())?;
@@ -127,7 +127,7 @@ async fn read(context: &Context, machine: &str) -> Result<Attributes, Error> {
     context
         .topology
         .entries()
-        .insert(machine.to_owned(), (Instant::now(), attributes.clone()));
+        .insert(kubernetes_node.to_owned(), (Instant::now(), attributes.clone()));
     Ok(attributes)
 }
 
@@ -142,7 +142,7 @@ mod tests {
         let mut cluster = samples::cluster();
         let groups = json!([{"name": "east", "nodes": 3, "labels": {"zone": "z1"}}]);
         cluster.spec.node_groups = serde_json::from_value(groups).expect("groups");
-        let member = steering::samples::quorum(&["shop-0"]).nodes.remove(0);
+        let member = planner::samples::quorum(&["shop-0"]).nodes.remove(0);
         let managed = |labels: Value| {
             let pod = serde_json::from_value(json!({"metadata": {"labels": labels}})).expect("a Pod");
             managed_attributes(&cluster, &pod, &member)

@@ -1,7 +1,7 @@
-//! From the resource as it was written to a cluster that can be built without failing.
+//! Validates a `PliantCluster`, so that building its objects cannot fail.
 //!
-//! The CRD refuses the same mistakes at `kubectl apply`. They are checked again here because an older CRD may
-//! still be installed, and because the Rust types are what the builders rest on.
+//! The CRD rejects the same errors at `kubectl apply`. They are checked again here because an older CRD may be
+//! installed, and because the builders rely on the validated types.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,69 +22,53 @@ use super::schedule::Schedule;
 use super::{names, rebalance};
 use crate::settings::Settings;
 
-/// Seconds that a node has to finish the requests it took, when the spec does not say.
 const DEFAULT_TERMINATION_GRACE_PERIOD_SECONDS: i64 = 30;
 /// The smallest memory limit of a node, in bytes.
-const SMALLEST_MEMORY_LIMIT: u128 = 128 << 20;
+const MIN_MEMORY_LIMIT: u128 = 128 << 20;
 /// The smallest volume, in bytes.
-const SMALLEST_VOLUME: u128 = 256 << 20;
+const MIN_VOLUME_SIZE: u128 = 256 << 20;
 /// The field with the size of all volumes whose node group sets none.
 const SIZE_FIELD: &str = "spec.storage.size";
-/// The fewest nodes of which one can be lost while the others still agree.
-const SMALLEST_MAJORITY: i32 = 3;
-/// How many characters the names of a cluster and of a node group have at most together.
-const MAX_GROUP_NAMES: usize = 51;
-/// How long a leader may be waited for, in seconds.
+/// The smallest cluster that keeps a majority after losing one node.
+const MIN_QUORUM_NODES: i32 = 3;
+/// The maximum combined length of a cluster name and a node group name.
+const MAX_COMBINED_NAME_LENGTH: usize = 51;
+/// The valid range of `spec.failover.delay`, in seconds.
 const FAILOVER_DELAYS: std::ops::RangeInclusive<u64> = 3..=86_400;
 
-/// A cluster of which every part is known to be right.
+/// A validated cluster with defaults applied.
 #[derive(Clone, Debug)]
 pub struct ValidCluster {
-    /// The cluster's name, from which the names of its objects are made.
     pub name: String,
-    /// The namespace of the cluster and of its objects.
     pub namespace: String,
-    /// The cluster's identity: another cluster of the same name has another.
     pub uid: String,
-    /// What makes the cluster the owner of its objects.
+    /// The owner reference for the cluster's objects.
     pub owner: OwnerReference,
     /// The DNS domain of the Kubernetes cluster.
     pub domain: String,
-    /// Who is to acknowledge writes.
     pub mode: Mode,
-    /// The nodes, by groups that are alike; there is one at least.
+    /// Never empty.
     pub groups: Vec<Group>,
-    /// On how many nodes the data is to be in quorum mode.
     pub replication_factor: u8,
-    /// What is to happen when the leader is gone.
     pub failover: Failover,
-    /// Another leader that is asked for.
     pub promotion: Option<Promotion>,
-    /// How the outside reaches the database.
     pub services: Services,
-    /// When what may be done.
     pub schedule: Schedule,
-    /// What is wrong with the maintenance windows: then there are none.
-    pub wrong_windows: Vec<FieldError>,
-    /// The image of the nodes.
+    /// The errors in the maintenance windows. If there are any, `schedule` has no windows.
+    pub window_errors: Vec<FieldError>,
     pub image: String,
-    /// The version of the nodes; unknown when the spec names an image.
+    /// `None` if the spec sets an image.
     pub version: Option<String>,
-    /// What becomes of the volumes of a deleted cluster.
     pub retention: Retention,
-    /// Who issues the certificates.
     pub issuer: IssuedBy,
-    /// The certificate that clients are shown.
+    /// The certificate that nodes present to clients.
     pub client_certificate: ClientCertificate,
-    /// By what else clients know the database, where that certificate is issued.
+    /// Additional subject alternative names for that certificate, if it is issued.
     pub names: Names,
-    /// Additions to the pods.
     pub pod_template: PodTemplate,
     /// The schemaless fields of `pod_template`, parsed.
     pub pod_additions: PodAdditions,
-    /// Additions to the ServiceAccount.
     pub service_account: ServiceAccountTemplate,
-    /// Seconds that a pod has to stop.
     pub termination_grace_period_seconds: i64,
     /// Whether pods are replaced without a dry run.
     pub skips_dry_run: bool,
@@ -92,70 +76,67 @@ pub struct ValidCluster {
     pub is_openshift: bool,
 }
 
-/// Nodes that are alike: one StatefulSet.
+/// A validated node group, run as one StatefulSet.
 #[derive(Clone, Debug)]
 pub struct Group {
-    /// What the owner calls it; none: there are no groups but this one.
+    /// `None` if the spec has no node groups.
     pub name: Option<String>,
-    /// The name of the StatefulSet, with which those of its pods begin.
+    /// The name of the StatefulSet.
     pub set: String,
-    /// How many nodes there are to be.
+    /// The desired number of nodes.
     pub nodes: i32,
-    /// What is said of its nodes.
+    /// The labels of the database nodes, for placement.
     pub labels: BTreeMap<String, String>,
-    /// Labels of the Kubernetes nodes that may run them.
     pub node_selector: BTreeMap<String, String>,
-    /// CPU and memory of each node.
     pub resources: ResourceRequirements,
-    /// The size of each volume.
     pub volume_size: Quantity,
     /// The path of the field that sets that size.
     pub size_field: String,
     /// The storage class of the volumes; `None` for the default class.
     pub storage_class_name: Option<String>,
-    /// A mark of what the owner asks the nodes to run: another one is asked for, and only then, when it differs.
-    pub request: String,
-    /// The mark that the same has with one node instead of several, or with several instead of one.
-    pub resized: String,
+    /// A fingerprint of the spec fields whose change restarts the nodes.
+    pub spec_fingerprint: String,
+    /// The same fingerprint with "single node" and "several nodes" swapped, so that scaling across that boundary is not
+    /// taken for a spec change.
+    pub resized_fingerprint: String,
 }
 
-/// Who issues the certificates that the nodes show each other, and clients where they are to be issued.
+/// The issuer of the node certificate and, if one is issued, of the certificate for clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IssuedBy {
-    /// The operator, by an authority of the cluster's own.
+    /// The operator, from the cluster's own CA.
     Operator,
-    /// cert-manager.
     CertManager(IssuerRef),
 }
 
-/// The certificate that clients are shown.
+/// The certificate that nodes present to clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientCertificate {
-    /// None: HTTP without TLS, and QUIC with one that each node makes itself.
+    /// Plain HTTP, and QUIC with a self-signed certificate per node.
     None,
-    /// The owner brings it, in this Secret.
-    Brought(String),
-    /// It is issued, into the Secret [`names::client_certificate`].
+    /// Provided by the user in this Secret.
+    Provided(String),
+    /// Issued into the Secret [`names::client_certificate`].
     Issued,
 }
 
 impl ClientCertificate {
-    /// The Secret that has it.
+    /// The name of the certificate's Secret.
     pub fn secret(&self, cluster: &str) -> Option<String> {
         match self {
             Self::None => None,
-            Self::Brought(name) => Some(name.clone()),
+            Self::Provided(name) => Some(name.clone()),
             Self::Issued => Some(names::client_certificate(cluster)),
         }
     }
 }
 
-/// One thing that is wrong with a resource.
+/// A validation error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldError {
     /// The path of the field.
     pub field: String,
-    /// What is wrong with its value, and what would be right.
+    /// Why the value is invalid, and how to fix it.
     pub problem: String,
 }
 
@@ -165,10 +146,7 @@ impl fmt::Display for FieldError {
     }
 }
 
-/// Checks a resource as a whole.
-///
-/// # Errors
-/// Everything that is wrong with it, not only the first.
+/// Validates a resource, and returns all errors on failure.
 pub fn validate(cluster: &PliantCluster, settings: &Settings) -> Result<ValidCluster, Vec<FieldError>> {
     let mut errors = Errors::default();
     let spec = &cluster.spec;
@@ -176,13 +154,16 @@ pub fn validate(cluster: &PliantCluster, settings: &Settings) -> Result<ValidClu
     let pod_template = spec.pod_template.clone().unwrap_or_default();
 
     errors.check("metadata.name", is_name(&name), || {
-        format!("\"{name}\" must be at most {MAX_NAME_LENGTH} lower-case letters, digits and hyphens, begin with a letter and not end with a hyphen")
+        format!(
+            "\"{name}\" must consist of at most {MAX_NAME_LENGTH} lower-case letters, digits and hyphens, \
+             start with a letter and not end with a hyphen"
+        )
     });
     check_nodes(&name, spec, &mut errors);
     errors.check(
         "spec.version",
         spec.version.is_none() || spec.image.is_none(),
-        || "set version or image, not both: an image already names its version".into(),
+        || "set version or image, not both: the image determines the version".into(),
     );
     check_volume_size(SIZE_FIELD, &spec.storage.size, &mut errors);
     let resources = resources("spec.resources", spec.resources.as_ref(), &mut errors);
@@ -198,8 +179,8 @@ pub fn validate(cluster: &PliantCluster, settings: &Settings) -> Result<ValidClu
         .0
         .extend(rebalance::settings::read(spec).err().unwrap_or_default());
     let maintenance = spec.maintenance.as_ref();
-    // Healing and failover do not wait for somebody to correct them.
-    let (schedule, wrong_windows) = match Schedule::read(maintenance) {
+    // Invalid windows are not fatal, because repair and failover must not wait for the user to fix them.
+    let (schedule, window_errors) = match Schedule::read(maintenance) {
         Ok(schedule) => (schedule, Vec::new()),
         Err(problems) => (
             maintenance.map(Schedule::without_windows).unwrap_or_default(),
@@ -250,7 +231,7 @@ pub fn validate(cluster: &PliantCluster, settings: &Settings) -> Result<ValidClu
         promotion: spec.promotion.clone(),
         services: spec.services.clone().unwrap_or_default(),
         schedule,
-        wrong_windows,
+        window_errors,
         image,
         version,
         retention: spec.storage.retention,
@@ -273,8 +254,8 @@ pub fn validate(cluster: &PliantCluster, settings: &Settings) -> Result<ValidClu
 
 fn check_volume_size(field: &str, size: &Quantity, errors: &mut Errors) {
     match size.milli() {
-        Ok(milli) => errors.check(field, milli >= SMALLEST_VOLUME * 1_000, || {
-            format!("{size} must be at least 256Mi: the node keeps 64Mi and more of it free")
+        Ok(milli) => errors.check(field, milli >= MIN_VOLUME_SIZE * 1_000, || {
+            format!("{size} must be at least 256Mi: the node reserves at least 64Mi of free space")
         }),
         Err(error) => errors.add(field, error.to_string()),
     }
@@ -283,18 +264,23 @@ fn check_volume_size(field: &str, size: &Quantity, errors: &mut Errors) {
 fn check_nodes(name: &str, spec: &PliantClusterSpec, errors: &mut Errors) {
     let nodes = spec.total_nodes();
     errors.check("spec.nodes", spec.nodes.is_none_or(|nodes| nodes > 0), || {
-        format!("{nodes} must be 1 at least; to stop a database and keep its data, delete it with storage.retention Retain")
+        format!(
+            "{nodes} must be at least 1; to stop a database and keep its data, delete the PliantCluster with \
+             storage.retention set to Retain"
+        )
     });
     errors.check(
         "spec.nodeGroups",
         spec.nodes.is_none() || spec.node_groups.is_empty(),
-        || "set nodes or nodeGroups, not both: with groups each says how many nodes it has".into(),
+        || "set nodes or nodeGroups, not both: each node group has its own node count".into(),
     );
     for (index, group) in spec.node_groups.iter().enumerate() {
         let field = format!("spec.nodeGroups[{index}]");
-        errors.check(&format!("{field}.name"), is_name(&group.name) && name.len() + group.name.len() <= MAX_GROUP_NAMES, || {
+        errors.check(&format!("{field}.name"), is_name(&group.name) && name.len() + group.name.len() <= MAX_COMBINED_NAME_LENGTH, || {
             format!(
-                "\"{}\" must be lower-case letters, digits and hyphens, begin with a letter and not end with a hyphen, and have at most {MAX_GROUP_NAMES} characters together with the cluster's name",
+                "\"{}\" must consist of lower-case letters, digits and hyphens, start with a letter and not \
+                 end with a hyphen, and have at most {MAX_COMBINED_NAME_LENGTH} characters together with the cluster's \
+                 name",
                 group.name
             )
         });
@@ -302,11 +288,11 @@ fn check_nodes(name: &str, spec: &PliantClusterSpec, errors: &mut Errors) {
         errors.check(
             &format!("{field}.name"),
             before.all(|other| other.name != group.name),
-            || format!("there are two groups called \"{}\"", group.name),
+            || format!("duplicate node group name \"{}\"", group.name),
         );
         errors.check(&format!("{field}.nodes"), group.nodes > 0, || {
             format!(
-                "{} must be 1 at least; to do without the group, remove it",
+                "{} must be at least 1; to remove the group, delete its entry",
                 group.nodes
             )
         });
@@ -317,8 +303,8 @@ fn check_nodes(name: &str, spec: &PliantClusterSpec, errors: &mut Errors) {
         || format!("{} must be 3, 5 or 7", spec.replication_factor),
     );
     if spec.mode == Mode::Quorum {
-        errors.check("spec.mode", nodes >= SMALLEST_MAJORITY, || {
-            format!("the mode Quorum needs at least {SMALLEST_MAJORITY} nodes, and there are to be {nodes}")
+        errors.check("spec.mode", nodes >= MIN_QUORUM_NODES, || {
+            format!("Quorum mode needs at least {MIN_QUORUM_NODES} nodes, but the spec has {nodes}")
         });
         errors.check("spec.replicationFactor", nodes >= spec.replication_factor, || {
             format!(
@@ -328,8 +314,8 @@ fn check_nodes(name: &str, spec: &PliantClusterSpec, errors: &mut Errors) {
         });
     }
     if spec.failover.policy == FailoverPolicy::Automatic {
-        errors.check("spec.failover.policy", nodes >= SMALLEST_MAJORITY, || {
-            format!("Automatic needs at least {SMALLEST_MAJORITY} nodes, and there are to be {nodes}")
+        errors.check("spec.failover.policy", nodes >= MIN_QUORUM_NODES, || {
+            format!("Automatic needs at least {MIN_QUORUM_NODES} nodes, but the spec has {nodes}")
         });
     }
     match spec.failover.delay.seconds() {
@@ -346,30 +332,32 @@ fn certificates(tls: Option<&Tls>, errors: &mut Errors) -> (IssuedBy, ClientCert
     };
     if let Some(name) = &tls.secret_name {
         errors.check("spec.tls.secretName", is_secret_name(name), || {
-            format!("\"{name}\" must be the name of a Secret: at most 253 lower-case letters, digits, hyphens and dots, that begins and ends with a letter or digit")
+            format!(
+                "\"{name}\" is not a valid Secret name: use at most 253 lower-case letters, digits, hyphens \
+                 and dots, starting and ending with a letter or digit"
+            )
         });
     }
     errors.check(
         "spec.tls.names",
         tls.names.is_empty() || tls.issuer.is_some(),
-        || "are for a certificate that is made for you: set issuer, or leave them out".into(),
+        || "applies only to issued certificates; set spec.tls.issuer, or remove the names".into(),
     );
     match (&tls.secret_name, tls.issuer, &tls.issuer_ref) {
-        (Some(name), None, None) => (IssuedBy::Operator, ClientCertificate::Brought(name.clone())),
+        (Some(name), None, None) => (IssuedBy::Operator, ClientCertificate::Provided(name.clone())),
         (None, Some(Issuer::SelfManaged), None) => (IssuedBy::Operator, ClientCertificate::Issued),
         (None, Some(Issuer::CertManager), Some(issuer)) => {
             (IssuedBy::CertManager(issuer.clone()), ClientCertificate::Issued)
         }
         _ => {
-            let right =
-                "set secretName alone, issuer SelfManaged alone, or issuer CertManager with issuerRef";
-            errors.add("spec.tls", right.into());
+            let hint = "set either secretName, or issuer SelfManaged, or issuer CertManager with issuerRef";
+            errors.add("spec.tls", hint.into());
             (IssuedBy::Operator, ClientCertificate::None)
         }
     }
 }
 
-/// The nodes by groups; without any that are named, one that has them all.
+/// The node groups. A spec without groups yields one unnamed group with all nodes.
 fn groups(
     uid: &str,
     cluster: &str,
@@ -377,7 +365,7 @@ fn groups(
     shared: &ResourceRequirements,
     errors: &mut Errors,
 ) -> Vec<Group> {
-    let is_cluster = spec.total_nodes() > 1;
+    let is_multi_node = spec.total_nodes() > 1;
     if spec.node_groups.is_empty() {
         return vec![Group {
             name: None,
@@ -389,8 +377,8 @@ fn groups(
             volume_size: spec.storage.size.clone(),
             size_field: SIZE_FIELD.into(),
             storage_class_name: spec.storage.storage_class_name.clone(),
-            request: request(uid, spec, None, is_cluster),
-            resized: request(uid, spec, None, !is_cluster),
+            spec_fingerprint: spec_fingerprint(uid, spec, None, is_multi_node),
+            resized_fingerprint: spec_fingerprint(uid, spec, None, !is_multi_node),
         }];
     }
     let groups = spec.node_groups.iter().enumerate();
@@ -424,16 +412,21 @@ fn groups(
                 storage_class_name: storage
                     .storage_class_name
                     .or_else(|| spec.storage.storage_class_name.clone()),
-                request: request(uid, spec, Some(group), is_cluster),
-                resized: request(uid, spec, Some(group), !is_cluster),
+                spec_fingerprint: spec_fingerprint(uid, spec, Some(group), is_multi_node),
+                resized_fingerprint: spec_fingerprint(uid, spec, Some(group), !is_multi_node),
             }
         })
         .collect()
 }
 
-/// What of a spec restarts nodes. A field that came later counts only where it is set, so that an operator that knows
-/// it restarts nothing.
-fn request(uid: &str, spec: &PliantClusterSpec, group: Option<&NodeGroup>, is_cluster: bool) -> String {
+/// Fingerprints the spec fields whose change restarts the nodes. Newer fields count only when set, so that an operator
+/// upgrade keeps existing fingerprints.
+fn spec_fingerprint(
+    uid: &str,
+    spec: &PliantClusterSpec,
+    group: Option<&NodeGroup>,
+    is_multi_node: bool,
+) -> String {
     let parts = (
         uid,
         &spec.version,
@@ -442,15 +435,15 @@ fn request(uid: &str, spec: &PliantClusterSpec, group: Option<&NodeGroup>, is_cl
         &spec.pod_template,
     );
     let group = group.map(|group| (&group.name, &group.labels, &group.node_selector, &group.resources));
-    // Other names are another certificate, which nodes take up while they run.
+    // `names` only changes the certificate, which nodes reload without a restart.
     let tls = spec.tls.clone().map(|tls| Tls {
         names: Vec::new(),
         ..tls
     });
-    match (&tls, group, is_cluster) {
+    match (&tls, group, is_multi_node) {
         (None, None, false) => fingerprint(&parts),
         (Some(tls), None, false) => fingerprint(&(parts, tls)),
-        (tls, group, is_cluster) => fingerprint(&(parts, tls, group, is_cluster)),
+        (tls, group, is_multi_node) => fingerprint(&(parts, tls, group, is_multi_node)),
     }
 }
 
@@ -475,8 +468,8 @@ impl Errors {
         });
     }
 
-    fn check(&mut self, field: &str, right: bool, problem: impl FnOnce() -> String) {
-        if !right {
+    fn check(&mut self, field: &str, is_valid: bool, problem: impl FnOnce() -> String) {
+        if !is_valid {
             self.add(field, problem());
         }
     }
@@ -531,7 +524,7 @@ fn resources(field: &str, given: Option<&ComputeResources>, errors: &mut Errors)
     if let Some(limit) = limits.get("memory") {
         errors.check(
             &format!("{field}.limits.memory"),
-            *limit >= SMALLEST_MEMORY_LIMIT * 1_000,
+            *limit >= MIN_MEMORY_LIMIT * 1_000,
             || {
                 format!(
                     "{} must be at least 128Mi: below that a node cannot hold its write buffers and cache",
@@ -572,7 +565,10 @@ fn check_pod_template(template: &PodTemplate, errors: &mut Errors) {
                 .iter()
                 .any(|prefix| key.starts_with(prefix));
             errors.check(&format!("spec.podTemplate.{field}"), !reserved, || {
-                format!("\"{key}\" belongs to the operator, as all keys that begin with app.kubernetes.io/ or pliantdb.dev/")
+                format!(
+                    "\"{key}\" is reserved: the prefixes app.kubernetes.io/ and pliantdb.dev/ belong to the \
+                     operator"
+                )
             });
         }
     }
@@ -580,7 +576,7 @@ fn check_pod_template(template: &PodTemplate, errors: &mut Errors) {
         let reserved = RESERVED_VARIABLES.contains(&variable.name.as_str());
         errors.check(&format!("spec.podTemplate.env[{index}].name"), !reserved, || {
             format!(
-                "{} belongs to the operator, as {}",
+                "{} is reserved for the operator; the reserved variables are {}",
                 variable.name,
                 RESERVED_VARIABLES.join(", ")
             )
@@ -623,7 +619,7 @@ mod tests {
     }
 
     #[test]
-    fn every_mistake_is_named_at_once() {
+    fn all_validation_errors_are_reported_together() {
         let mut cluster = samples::cluster();
         cluster.metadata.name = Some("Not-a-name-".into());
         cluster.spec = serde_json::from_value(serde_json::json!({
@@ -671,7 +667,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_kubernetes_cannot_take_are_refused() {
+    fn invalid_kubernetes_names_are_rejected() {
         for name in ["", "9lives", "-a", "a-", "a.b", "a_b", &"a".repeat(41)] {
             assert!(!is_name(name), "{name}");
         }

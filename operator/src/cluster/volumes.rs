@@ -1,4 +1,4 @@
-//! How the volumes are resized. Pure.
+//! Plans volume resizes. Pure.
 //!
 //! Kubernetes expands a volume when its PVC requests more. The claim template of a StatefulSet is immutable, so the
 //! operator then deletes the StatefulSet without its pods and recreates it. A size that was never reached can be reverted.
@@ -16,7 +16,7 @@ pub const REQUESTED_SIZE: &str = "pliantdb.dev/requested-size";
 /// One mebibyte, in thousandths of a byte.
 const MEBIBYTE: u128 = 1_000 << 20;
 
-/// What is to be done about the volumes.
+/// The changes that bring the volumes to the desired size.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     /// The PVCs that must request more.
@@ -26,15 +26,11 @@ pub struct Plan {
     /// The PVCs that never got a volume of the old, larger size. Their requests are immutable, so they are recreated.
     pub discard: Vec<String>,
     /// Whether the StatefulSet must be recreated with another claim template.
-    pub remake_stateful_set: bool,
+    pub recreate_stateful_set: bool,
 }
 
-/// What is to be done so that every volume has at least the size `desired`, and new ones get that size.
-pub fn plan(
-    desired: &Quantity,
-    stateful_set: Option<&StatefulSet>,
-    claims: &[PersistentVolumeClaim],
-) -> Plan {
+/// Plans the changes so that every volume has at least the size `desired`, and new ones get that size.
+pub fn plan(desired: &Quantity, stateful_set: Option<&StatefulSet>, pvcs: &[PersistentVolumeClaim]) -> Plan {
     let Ok(size) = desired.milli() else {
         return Plan::default();
     };
@@ -43,25 +39,25 @@ pub fn plan(
         .and_then(requested)
         .and_then(milli);
     let mut plan = Plan {
-        remake_stateful_set: template_size.is_some_and(|old| old != size),
+        recreate_stateful_set: template_size.is_some_and(|old| old != size),
         ..Plan::default()
     };
-    for claim in claims {
-        let Some(request) = requested(claim).and_then(milli) else {
+    for pvc in pvcs {
+        let Some(request) = requested(pvc).and_then(milli) else {
             continue;
         };
-        let annotated = claim.annotations().get(REQUESTED_SIZE);
+        let annotated = pvc.annotations().get(REQUESTED_SIZE);
         let annotated = annotated.and_then(|size| Quantity(size.clone()).milli().ok());
         // A request that was raised by hand is left alone.
         let is_reverted = request > size && [template_size, annotated].contains(&Some(request));
-        if is_bound(claim) && request < size {
-            plan.grow.push(claim.name_any());
-        } else if is_bound(claim) && is_reverted {
-            let lowered = lowered_request(desired, claim);
+        if is_bound(pvc) && request < size {
+            plan.grow.push(pvc.name_any());
+        } else if is_bound(pvc) && is_reverted {
+            let lowered = lowered_request(desired, pvc);
             plan.lower
-                .extend(lowered.map(|lowered| (claim.name_any(), lowered)));
-        } else if is_reverted && is_empty(claim) {
-            plan.discard.push(claim.name_any());
+                .extend(lowered.map(|lowered| (pvc.name_any(), lowered)));
+        } else if is_reverted && is_empty(pvc) {
+            plan.discard.push(pvc.name_any());
         }
     }
     plan
@@ -69,32 +65,32 @@ pub fn plan(
 
 /// The request closest to `desired` that the API server accepts, if it is lower than the current one. A lowered request must
 /// stay above the volume's capacity.
-fn lowered_request(desired: &Quantity, claim: &PersistentVolumeClaim) -> Option<Quantity> {
-    let capacity = milli(capacity(claim)?)?;
+fn lowered_request(desired: &Quantity, pvc: &PersistentVolumeClaim) -> Option<Quantity> {
+    let capacity = milli(capacity(pvc)?)?;
     let lowered = match desired.milli().ok()? > capacity {
         true => desired.clone(),
         false => Quantity(format!("{}Mi", capacity / MEBIBYTE + 1)),
     };
-    (lowered.milli().ok()? < milli(requested(claim)?)?).then_some(lowered)
+    (lowered.milli().ok()? < milli(requested(pvc)?)?).then_some(lowered)
 }
 
 /// Whether the StatefulSet created the PVC, and it neither has nor refers to any data.
-pub fn is_empty(claim: &PersistentVolumeClaim) -> bool {
-    let has_no_source = claim.spec.as_ref().is_some_and(|spec| {
+pub fn is_empty(pvc: &PersistentVolumeClaim) -> bool {
+    let has_no_source = pvc.spec.as_ref().is_some_and(|spec| {
         spec.volume_name.is_none()
             && spec.selector.is_none()
             && spec.data_source.is_none()
             && spec.data_source_ref.is_none()
     });
-    let instance = claim.labels().get(names::INSTANCE_LABEL);
-    has_no_source && instance.is_some_and(|cluster| names::is_of_cluster(claim.labels(), cluster))
+    let instance = pvc.labels().get(names::INSTANCE_LABEL);
+    has_no_source && instance.is_some_and(|cluster| names::is_of_cluster(pvc.labels(), cluster))
 }
 
 fn claim_template(stateful_set: &StatefulSet) -> Option<&PersistentVolumeClaim> {
     let templates = stateful_set.spec.as_ref()?.volume_claim_templates.as_ref()?;
     templates
         .iter()
-        .find(|claim| claim.metadata.name.as_deref() == Some(names::DATA_VOLUME))
+        .find(|pvc| pvc.metadata.name.as_deref() == Some(names::DATA_VOLUME))
 }
 
 /// The size in the StatefulSet's claim template.
@@ -115,11 +111,11 @@ pub fn template_class(stateful_set: &StatefulSet) -> Option<&str> {
 /// expansions and capacity beyond the request do not count.
 pub fn reached<'a>(
     desired: &Quantity,
-    claims: impl Iterator<Item = &'a PersistentVolumeClaim>,
+    pvcs: impl Iterator<Item = &'a PersistentVolumeClaim>,
 ) -> Option<Quantity> {
-    let sizes = claims
-        .filter(|claim| is_bound(claim))
-        .flat_map(|claim| [requested(claim), capacity(claim)])
+    let sizes = pvcs
+        .filter(|pvc| is_bound(pvc))
+        .flat_map(|pvc| [requested(pvc), capacity(pvc)])
         .flatten();
     let (smallest, size) = sizes
         .filter_map(|size| Some((milli(size)?, size)))
@@ -130,38 +126,38 @@ pub fn reached<'a>(
     })
 }
 
-/// Puts a claim that has changed in the place of what was known of it.
-pub fn replace(claims: &mut [PersistentVolumeClaim], changed: PersistentVolumeClaim) {
-    if let Some(place) = claims
+/// Replaces the cached copy of a PVC that was just updated.
+pub fn replace(pvcs: &mut [PersistentVolumeClaim], changed: PersistentVolumeClaim) {
+    if let Some(cached) = pvcs
         .iter_mut()
-        .find(|claim| claim.metadata.name == changed.metadata.name)
+        .find(|pvc| pvc.metadata.name == changed.metadata.name)
     {
-        *place = changed;
+        *cached = changed;
     }
 }
 
 /// Whether a volume is smaller than both its PVC's request and `desired`.
-pub fn is_growing(desired: &Quantity, claim: &PersistentVolumeClaim) -> bool {
-    let target = requested(claim).and_then(milli).min(desired.milli().ok());
-    capacity(claim)
+pub fn is_growing(desired: &Quantity, pvc: &PersistentVolumeClaim) -> bool {
+    let target = requested(pvc).and_then(milli).min(desired.milli().ok());
+    capacity(pvc)
         .and_then(milli)
         .is_some_and(|capacity| Some(capacity) < target)
 }
 
 /// Describes an expansion in progress.
-pub fn growth(claim: &PersistentVolumeClaim) -> Option<String> {
-    let (name, from, to) = (claim.name_any(), &capacity(claim)?.0, &requested(claim)?.0);
-    let pending = condition(claim, &["FileSystemResizePending"]).map(|message| format!(": {message}"));
+pub fn growth(pvc: &PersistentVolumeClaim) -> Option<String> {
+    let (name, from, to) = (pvc.name_any(), &capacity(pvc)?.0, &requested(pvc)?.0);
+    let pending = condition(pvc, &["FileSystemResizePending"]).map(|message| format!(": {message}"));
     Some(format!(
-        "the volume {name} grows from {from} to {to}{}",
+        "expanding the PVC {name} from {from} to {to}{}",
         pending.unwrap_or_default()
     ))
 }
 
 /// The storage driver's error, if the PVC's status has one.
-pub fn expansion_error(claim: &PersistentVolumeClaim) -> Option<String> {
-    condition(claim, &["ControllerResizeError", "NodeResizeError"]).or_else(|| {
-        let state = claim
+pub fn expansion_error(pvc: &PersistentVolumeClaim) -> Option<String> {
+    condition(pvc, &["ControllerResizeError", "NodeResizeError"]).or_else(|| {
+        let state = pvc
             .status
             .as_ref()?
             .allocated_resource_statuses
@@ -172,24 +168,22 @@ pub fn expansion_error(claim: &PersistentVolumeClaim) -> Option<String> {
 }
 
 /// The message of the first true condition of these types.
-fn condition(claim: &PersistentVolumeClaim, types: &[&str]) -> Option<String> {
-    let mut conditions = claim.status.as_ref()?.conditions.as_ref()?.iter();
+fn condition(pvc: &PersistentVolumeClaim, types: &[&str]) -> Option<String> {
+    let mut conditions = pvc.status.as_ref()?.conditions.as_ref()?.iter();
     let found = conditions.find(|found| found.status == "True" && types.contains(&found.type_.as_str()))?;
     Some(found.message.clone().unwrap_or_else(|| found.type_.clone()))
 }
 
-fn capacity(claim: &PersistentVolumeClaim) -> Option<&resource::Quantity> {
-    claim.status.as_ref()?.capacity.as_ref()?.get("storage")
+fn capacity(pvc: &PersistentVolumeClaim) -> Option<&resource::Quantity> {
+    pvc.status.as_ref()?.capacity.as_ref()?.get("storage")
 }
 
-/// Whether there is a volume for a claim.
-pub fn is_bound(claim: &PersistentVolumeClaim) -> bool {
-    claim.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Bound")
+pub fn is_bound(pvc: &PersistentVolumeClaim) -> bool {
+    pvc.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Bound")
 }
 
-fn requested(claim: &PersistentVolumeClaim) -> Option<&resource::Quantity> {
-    claim
-        .spec
+fn requested(pvc: &PersistentVolumeClaim) -> Option<&resource::Quantity> {
+    pvc.spec
         .as_ref()?
         .resources
         .as_ref()?
@@ -207,11 +201,11 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn claim(name: &str, requested: &str, has: &str) -> PersistentVolumeClaim {
+    fn pvc(name: &str, requested: &str, actual: &str) -> PersistentVolumeClaim {
         serde_json::from_value(json!({
             "metadata": {"name": name},
             "spec": {"resources": {"requests": {"storage": requested}}},
-            "status": {"phase": "Bound", "capacity": {"storage": has}}
+            "status": {"phase": "Bound", "capacity": {"storage": actual}}
         }))
         .expect("a claim")
     }
@@ -234,27 +228,24 @@ mod tests {
     }
 
     #[test]
-    fn nothing_happens_while_sizes_agree_whatever_their_notation() {
+    fn equal_sizes_in_different_notation_need_no_change() {
         let plan = plan(
             &size("1024Mi"),
             Some(&stateful_set("1Gi")),
-            &[claim("data-shop-0", "1Gi", "1Gi")],
+            &[pvc("data-shop-0", "1Gi", "1Gi")],
         );
         assert_eq!(plan, Plan::default());
     }
 
     #[test]
-    fn smaller_claims_grow_and_the_stateful_set_is_made_anew() {
-        let claims = [
-            claim("data-shop-0", "1Gi", "1Gi"),
-            claim("data-shop-1", "2Gi", "2Gi"),
-        ];
-        let plan = plan(&size("2Gi"), Some(&stateful_set("1Gi")), &claims);
+    fn smaller_pvcs_grow_and_the_stateful_set_is_recreated() {
+        let pvcs = [pvc("data-shop-0", "1Gi", "1Gi"), pvc("data-shop-1", "2Gi", "2Gi")];
+        let plan = plan(&size("2Gi"), Some(&stateful_set("1Gi")), &pvcs);
         assert_eq!(
             plan,
             Plan {
                 grow: vec!["data-shop-0".into()],
-                remake_stateful_set: true,
+                recreate_stateful_set: true,
                 ..Plan::default()
             }
         );
@@ -262,33 +253,33 @@ mod tests {
 
     #[test]
     fn a_larger_volume_of_an_earlier_cluster_is_kept() {
-        let claims = [claim("data-shop-0", "5Gi", "5Gi")];
+        let pvcs = [pvc("data-shop-0", "5Gi", "5Gi")];
         assert_eq!(
-            plan(&size("1Gi"), Some(&stateful_set("1Gi")), &claims),
+            plan(&size("1Gi"), Some(&stateful_set("1Gi")), &pvcs),
             Plan::default()
         );
-        assert_eq!(reached(&size("1Gi"), claims.iter()), Some(size("1Gi")));
+        assert_eq!(reached(&size("1Gi"), pvcs.iter()), Some(size("1Gi")));
     }
 
     #[test]
-    fn a_claim_without_a_volume_does_not_grow_and_binds_nobody() {
-        let mut waiting = claim("data-shop-0", "100Ti", "0");
+    fn unbound_pvc_is_neither_expanded_nor_counted() {
+        let mut waiting = pvc("data-shop-0", "100Ti", "0");
         waiting.status = None;
-        let claims = [waiting];
-        assert_eq!(plan(&size("200Ti"), None, &claims), Plan::default());
-        assert_eq!(reached(&size("1Gi"), claims.iter()), None);
+        let pvcs = [waiting];
+        assert_eq!(plan(&size("200Ti"), None, &pvcs), Plan::default());
+        assert_eq!(reached(&size("1Gi"), pvcs.iter()), None);
     }
 
     #[test]
-    fn sizes_in_a_notation_that_is_not_ours_are_left_alone() {
-        let claims = [claim("data-shop-0", "1e9", "1e9")];
-        assert_eq!(plan(&size("2Gi"), None, &claims), Plan::default());
-        assert_eq!(reached(&size("1Gi"), claims.iter()), None);
+    fn unsupported_size_notation_is_ignored() {
+        let pvcs = [pvc("data-shop-0", "1e9", "1e9")];
+        assert_eq!(plan(&size("2Gi"), None, &pvcs), Plan::default());
+        assert_eq!(reached(&size("1Gi"), pvcs.iter()), None);
     }
 
     #[test]
     fn growth_is_reported_until_the_desired_size_is_reached() {
-        let unfinished = claim("data-shop-0", "2Gi", "1Gi");
+        let unfinished = pvc("data-shop-0", "2Gi", "1Gi");
         assert!(is_growing(&size("2Gi"), &unfinished));
         assert_eq!(
             growth(&unfinished).as_deref(),
@@ -296,16 +287,16 @@ mod tests {
         );
         assert!(!is_growing(&size("1Gi"), &unfinished), "reverted");
         assert!(
-            !is_growing(&size("4Gi"), &claim("data-shop-0", "2Gi", "2Gi")),
+            !is_growing(&size("4Gi"), &pvc("data-shop-0", "2Gi", "2Gi")),
             "refused"
         );
     }
 
     #[test]
     fn unfinished_expansion_can_be_reverted() {
-        let claims = [claim("data-shop-0", "100Ti", "100Gi")];
-        assert_eq!(reached(&size("100Ti"), claims.iter()), Some(size("100Gi")));
-        let lowered = |desired: &str| plan(&size(desired), Some(&stateful_set("100Ti")), &claims).lower;
+        let pvcs = [pvc("data-shop-0", "100Ti", "100Gi")];
+        assert_eq!(reached(&size("100Ti"), pvcs.iter()), Some(size("100Gi")));
+        let lowered = |desired: &str| plan(&size(desired), Some(&stateful_set("100Ti")), &pvcs).lower;
         assert_eq!(lowered("200Gi"), [("data-shop-0".into(), size("200Gi"))]);
         assert_eq!(lowered("100Gi"), [("data-shop-0".into(), size("102401Mi"))]);
         assert_eq!(lowered("100Ti"), []);
@@ -314,13 +305,10 @@ mod tests {
     #[test]
     fn only_requests_of_the_operator_are_lowered_and_only_once() {
         let lowered = |request: &str, annotation: Option<&str>| {
-            let mut claim = claim("data-shop-0", request, "1Gi");
-            claim
-                .annotations_mut()
+            let mut pvc = pvc("data-shop-0", request, "1Gi");
+            pvc.annotations_mut()
                 .extend(annotation.map(|size| (REQUESTED_SIZE.into(), size.into())));
-            plan(&size("1Gi"), Some(&stateful_set("1Gi")), &[claim])
-                .lower
-                .len()
+            plan(&size("1Gi"), Some(&stateful_set("1Gi")), &[pvc]).lower.len()
         };
         assert_eq!(lowered("5Gi", Some("5120Mi")), 1);
         assert_eq!(lowered("5Gi", None), 0);
@@ -329,15 +317,15 @@ mod tests {
     }
 
     #[test]
-    fn only_claims_without_any_data_are_discarded() {
+    fn only_empty_pvcs_are_discarded() {
         let discarded = |labels, field: &str, value| {
-            let mut claim = json!({
+            let mut pvc = json!({
                 "metadata": {"name": "data-shop-0", "labels": labels},
                 "spec": {"resources": {"requests": {"storage": "100Ti"}}}
             });
-            claim["spec"][field] = value;
-            let claims = [serde_json::from_value(claim).expect("a claim")];
-            plan(&size("1Gi"), Some(&stateful_set("100Ti")), &claims)
+            pvc["spec"][field] = value;
+            let pvcs = [serde_json::from_value(pvc).expect("a claim")];
+            plan(&size("1Gi"), Some(&stateful_set("100Ti")), &pvcs)
                 .discard
                 .len()
         };

@@ -1,4 +1,4 @@
-//! Maintenance windows in the terms of the status: what waits, what opens next, and what came of the last. Pure.
+//! Computes the status fields for pending operations and maintenance windows. Pure.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -7,36 +7,35 @@ use pliant_maintenance::Opening;
 
 use super::schedule::{Operation, Permit, Schedule};
 
-/// What a status says of maintenance windows.
+/// The status fields for maintenance windows.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Reported {
-    /// What waits.
+pub struct WindowStatus {
     pub pending: Vec<PendingOperation>,
-    /// The window that is open or opens next.
+    /// The current or next window.
     pub next: Option<UpcomingWindow>,
-    /// The one that was open last.
+    /// The most recently closed window.
     pub last: Option<PastWindow>,
 }
 
-/// What to report, from what was reported before. `begun` is what was begun just now that might have had to wait.
+/// Computes the fields from the previous status. `started` names the operations that this reconciliation started.
 pub fn report(
     schedule: &Schedule,
     waiting: &[(Operation, Permit)],
-    begun: &[String],
+    started: &[String],
     before: &PliantClusterStatus,
     now: Timestamp,
-) -> Reported {
+) -> WindowStatus {
     let opening = schedule.opening(now);
     let pending: Vec<PendingOperation> = waiting
         .iter()
         .map(|(operation, permit)| pending(operation, *permit))
         .collect();
     let was_open = before.next_window.as_ref().filter(|window| window.opens.0 <= now);
-    let (mut last, mut begun_before) = (before.last_window.clone(), Vec::new());
+    let (mut last, mut started_before) = (before.last_window.clone(), Vec::new());
     if let Some(window) = was_open {
-        let is_still = opening.as_ref().is_some_and(|opening| is_same(opening, window));
-        match (is_still, &window.closes) {
-            (true, _) => begun_before.clone_from(&window.begun),
+        let is_still_open = opening.as_ref().is_some_and(|opening| is_same(opening, window));
+        match (is_still_open, &window.closes) {
+            (true, _) => started_before.clone_from(&window.begun),
             (false, closes) => {
                 last = Some(PastWindow {
                     opened: window.opens.clone(),
@@ -56,12 +55,12 @@ pub fn report(
     }
     let next = opening.map(|opening| {
         let is_open = opening.opens.is_none_or(|opens| opens <= now);
-        let new = begun
+        let new = started
             .iter()
-            .filter(|name| is_open && !begun_before.contains(name))
+            .filter(|name| is_open && !started_before.contains(name))
             .cloned();
-        let begun = begun_before.iter().cloned().chain(new).collect();
-        // One that has been open for longer than is known opened when it was first seen.
+        let started = started_before.iter().cloned().chain(new).collect();
+        // If the opening time is beyond the search horizon, use the time at which it was first observed.
         let opens = opening
             .opens
             .map(Time)
@@ -71,13 +70,13 @@ pub fn report(
             closes: opening.closes.map(Time),
             open: is_open,
             windows: opening.windows,
-            begun,
+            begun: started,
         }
     });
-    Reported { pending, next, last }
+    WindowStatus { pending, next, last }
 }
 
-/// Whether an opening is the one that was reported.
+/// Whether `opening` is the window in the status.
 fn is_same(opening: &Opening, window: &UpcomingWindow) -> bool {
     opening.opens.is_none_or(|opens| opens == window.opens.0)
 }
@@ -85,7 +84,7 @@ fn is_same(opening: &Opening, window: &UpcomingWindow) -> bool {
 fn pending(operation: &Operation, permit: Permit) -> PendingOperation {
     PendingOperation {
         name: operation.name.clone(),
-        kind: operation.work,
+        kind: operation.kind,
         reason: operation.reason.clone(),
         expected_seconds: operation.expected.as_secs(),
         bytes: None,
@@ -98,11 +97,11 @@ fn pending(operation: &Operation, permit: Permit) -> PendingOperation {
     }
 }
 
-/// How long it is until something changes by itself: a window opens or closes, something that waits may begin, or it is
-/// `another` moment.
+/// The time until the next scheduled event: a window opens or closes, a pending operation may start, or `other` is
+/// reached.
 pub fn next_change(
-    reported: &Reported,
-    another: Option<Timestamp>,
+    reported: &WindowStatus,
+    other: Option<Timestamp>,
     now: Timestamp,
 ) -> Option<std::time::Duration> {
     let window = reported
@@ -113,11 +112,11 @@ pub fn next_change(
         .pending
         .iter()
         .map(|pending| pending.next_window.as_ref());
-    let moments = window.chain(waiting).flatten().map(|time| time.0).chain(another);
-    let next = moments.filter(|moment| *moment > now).min()?;
-    // Not a moment too early.
-    let left = next.duration_since(now) + SignedDuration::from_millis(20);
-    std::time::Duration::try_from(left).ok()
+    let times = window.chain(waiting).flatten().map(|time| time.0).chain(other);
+    let next = times.filter(|time| *time > now).min()?;
+    // The margin avoids waking up just before the event.
+    let remaining = next.duration_since(now) + SignedDuration::from_millis(20);
+    std::time::Duration::try_from(remaining).ok()
 }
 
 #[cfg(test)]
@@ -131,53 +130,56 @@ mod tests {
     }
 
     #[test]
-    fn a_window_is_told_before_while_and_after_it_is_open() {
+    fn window_is_reported_before_during_and_after_opening() {
         let maintenance = json!({"windows": [{"name": "nights", "start": "0 2 * * SAT", "duration": "3h"}]});
         let schedule = Schedule::read(Some(&serde_json::from_value(maintenance).expect("maintenance")));
-        let schedule = schedule.expect("right");
+        let schedule = schedule.expect("valid");
         let operation = |name: &str| Operation {
             name: name.into(),
-            work: OperationKind::Upgrade,
+            kind: OperationKind::Upgrade,
             reason: "why".into(),
             expected: SignedDuration::from_mins(1),
         };
         let mut status = PliantClusterStatus::default();
-        let mut tell = |now: &str, waiting: &[&str], begun: &[&str]| {
+        let mut step = |now: &str, waiting: &[&str], started: &[&str]| {
             let (now, opens) = (at(now), at("2026-12-19T02:00:00Z"));
             let waiting: Vec<_> = waiting
                 .iter()
                 .map(|name| (operation(name), Permit::At(opens)))
                 .collect();
-            let begun: Vec<String> = begun.iter().map(ToString::to_string).collect();
-            let told = report(&schedule, &waiting, &begun, &status, now);
-            status.pending_operations.clone_from(&told.pending);
-            status.next_window.clone_from(&told.next);
-            status.last_window.clone_from(&told.last);
-            let wait = next_change(&told, None, now).map(|wait| wait.as_secs());
-            (told, wait)
+            let started: Vec<String> = started.iter().map(ToString::to_string).collect();
+            let status_fields = report(&schedule, &waiting, &started, &status, now);
+            status.pending_operations.clone_from(&status_fields.pending);
+            status.next_window.clone_from(&status_fields.next);
+            status.last_window.clone_from(&status_fields.last);
+            let wait = next_change(&status_fields, None, now).map(|wait| wait.as_secs());
+            (status_fields, wait)
         };
-        let (told, wait) = tell("2026-12-19T01:59:00Z", &["a", "b"], &["early"]);
-        let next = told.next.expect("a window");
+        let (status_fields, wait) = step("2026-12-19T01:59:00Z", &["a", "b"], &["early"]);
+        let next = status_fields.next.expect("a window");
         assert_eq!(
             (next.opens.0, next.open, next.begun.len()),
             (at("2026-12-19T02:00:00Z"), false, 0)
         );
-        assert_eq!((told.last, wait), (None, Some(60)));
+        assert_eq!((status_fields.last, wait), (None, Some(60)));
 
-        tell("2026-12-19T02:00:00Z", &["b"], &["a"]);
-        let (told, wait) = tell("2026-12-19T02:10:00Z", &["b"], &[]);
-        let next = told.next.expect("a window");
+        step("2026-12-19T02:00:00Z", &["b"], &["a"]);
+        let (status_fields, wait) = step("2026-12-19T02:10:00Z", &["b"], &[]);
+        let next = status_fields.next.expect("a window");
         assert!(next.open);
         assert_eq!(next.begun, ["a"]);
         assert_eq!(wait, Some(2 * 3_600 + 50 * 60));
 
-        let (told, _) = tell("2026-12-19T05:00:00Z", &["b"], &[]);
-        let last = told.last.expect("the last window");
+        let (status_fields, _) = step("2026-12-19T05:00:00Z", &["b"], &[]);
+        let last = status_fields.last.expect("the last window");
         assert_eq!(
             (last.done, last.left),
             (vec!["a".to_string()], vec!["b".to_string()])
         );
         assert_eq!(last.closed.0, at("2026-12-19T05:00:00Z"));
-        assert_eq!(told.next.expect("a window").opens.0, at("2026-12-26T02:00:00Z"));
+        assert_eq!(
+            status_fields.next.expect("a window").opens.0,
+            at("2026-12-26T02:00:00Z")
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! What can be asked of a node.
+//! The cluster routes of the admin API.
 
 use std::fmt;
 use std::sync::Arc;
@@ -22,58 +22,56 @@ use serde::de::DeserializeOwned;
 use thiserror::Error;
 use tokio_rustls::TlsConnector;
 
-use super::error::{NodeError, Problem, line};
-use super::exchange::{Address, Answer, Broken, exchange};
-use super::standing::Standing;
+use super::error::{NodeError, Problem, single_line};
+use super::exchange::{Address, Response, TransportError, exchange};
+use super::report::NodeReport;
 
-/// How long a node may take to say how its cluster is. It looks for the one that decides for three seconds, and says
-/// also that there is none.
-pub(super) const TELLING: Duration = Duration::from_secs(5);
-/// How long a change may take: a node looks for the one that decides for a while, and waits for it.
-pub(super) const CHANGING: Duration = Duration::from_secs(45);
+/// The timeout of reads. A node searches for the meta leader for three seconds before it reports that there is none.
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout of changes, for which a node must find the meta leader and wait for its response.
+pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// No body.
-pub(super) const NOTHING: Option<&()> = None;
+pub(super) const NO_BODY: Option<&()> = None;
 
-/// Access to the nodes of one cluster, as its administrator.
+/// An admin client for the nodes of one cluster.
 pub struct NodeClient {
     tls: TlsConnector,
     authorization: HeaderValue,
 }
 
-/// Why nodes cannot be asked at all.
+/// The credentials cannot be used to build a client.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum Unusable {
-    /// There is nothing by which a node could be known.
-    #[error("the nodes' authority cannot be used: {0}")]
+pub enum InvalidCredentials {
+    /// The CA bundle is empty or invalid.
+    #[error("invalid CA bundle for the nodes: {0}")]
     Authority(String),
-    /// The token cannot be sent.
-    #[error("the administrator's token has characters that no token can have; it must be printable ASCII")]
+    /// The token is not a valid header value.
+    #[error("the admin token contains invalid characters; it must be printable ASCII")]
     Token,
 }
 
 impl NodeClient {
-    /// Access to nodes whose certificates rest on one of these authorities (PEM), with the administrator's token.
+    /// Creates a client that trusts these PEM CAs and authenticates with the admin token.
     ///
     /// # Errors
-    /// [`Unusable`], which does not repeat the token.
-    pub fn new(authorities: &str, token: &str) -> Result<Self, Unusable> {
-        let unusable = |error: &dyn fmt::Display| Unusable::Authority(error.to_string());
+    /// If either is invalid. The error never contains the token.
+    pub fn new(authorities: &str, token: &str) -> Result<Self, InvalidCredentials> {
+        let invalid = |error: &dyn fmt::Display| InvalidCredentials::Authority(error.to_string());
         let mut roots = RootCertStore::empty();
         for authority in CertificateDer::pem_slice_iter(authorities.as_bytes()) {
-            let authority = authority.map_err(|error| unusable(&error))?;
-            roots.add(authority).map_err(|error| unusable(&error))?;
+            let authority = authority.map_err(|error| invalid(&error))?;
+            roots.add(authority).map_err(|error| invalid(&error))?;
         }
         if roots.is_empty() {
-            return Err(unusable(&"there is no certificate in PEM in it"));
+            return Err(invalid(&"it contains no PEM certificate"));
         }
         let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
             .with_protocol_versions(&[&rustls::version::TLS13])
-            .map_err(|error| unusable(&error))?;
+            .map_err(|error| invalid(&error))?;
         let mut config = config.with_root_certificates(roots).with_no_client_auth();
         config.resumption = Resumption::disabled();
-        let mut authorization =
-            HeaderValue::from_str(&format!("Bearer {}", token.trim())).map_err(|_| Unusable::Token)?;
+        let mut authorization = HeaderValue::from_str(&format!("Bearer {}", token.trim()))
+            .map_err(|_| InvalidCredentials::Token)?;
         authorization.set_sensitive(true);
         Ok(Self {
             tls: TlsConnector::from(Arc::new(config)),
@@ -81,30 +79,32 @@ impl NodeClient {
         })
     }
 
-    /// What a node says of itself and its cluster.
-    pub async fn standing(&self, node: &Address) -> Standing {
-        self.ask(node, Method::GET, "", NOTHING, TELLING).await.into()
+    /// Fetches a node's view of itself and its cluster.
+    pub async fn report(&self, node: &Address) -> NodeReport {
+        self.request(node, Method::GET, "", NO_BODY, READ_TIMEOUT)
+            .await
+            .into()
     }
 
-    /// Tells a node that waits for it how it becomes part of a cluster.
+    /// Makes an uninitialized node bootstrap or join a cluster.
     ///
     /// # Errors
-    /// [`NodeError::Refused`] when it does not wait, or has databases and is to join.
-    pub async fn form(&self, node: &Address, formation: &Bootstrap) -> Result<(), NodeError> {
-        self.change(node, Method::POST, "/formation", Some(formation))
+    /// [`NodeError::Refused`] if the node is already initialized, or is asked to join although it has databases.
+    pub async fn initialize(&self, node: &Address, bootstrap: &Bootstrap) -> Result<(), NodeError> {
+        self.change(node, Method::POST, "/formation", Some(bootstrap))
             .await
             .map(drop)
     }
 
-    /// Brings the cluster into a mode, or back into that of before.
+    /// Starts a mode switch, or aborts one by requesting the current mode.
     ///
     /// # Errors
     /// [`NodeError`].
-    pub async fn set_mode(&self, node: &Address, wanted: &DesiredMode) -> Result<StartedSwitch, NodeError> {
-        read(&self.change(node, Method::PUT, "/mode", Some(wanted)).await?)
+    pub async fn set_mode(&self, node: &Address, desired: &DesiredMode) -> Result<StartedSwitch, NodeError> {
+        read(&self.change(node, Method::PUT, "/mode", Some(desired)).await?)
     }
 
-    /// Lets another node lead.
+    /// Promotes a node, or forces a failover.
     ///
     /// # Errors
     /// [`NodeError`].
@@ -116,39 +116,40 @@ impl NodeClient {
         )
     }
 
-    /// Lets others take over what the node `name` holds.
+    /// Starts moving the replicas of the node `name` to other nodes.
     ///
     /// # Errors
     /// [`NodeError`].
     pub async fn drain(&self, node: &Address, name: &str) -> Result<(), NodeError> {
-        let path = format!("{}/drain", path_of(name));
-        self.change(node, Method::POST, &path, NOTHING).await.map(drop)
+        let path = format!("{}/drain", node_path(name));
+        self.change(node, Method::POST, &path, NO_BODY).await.map(drop)
     }
 
-    /// Lets the node `name` hold data again.
+    /// Cancels the drain of the node `name`.
     ///
     /// # Errors
     /// [`NodeError`].
     pub async fn undrain(&self, node: &Address, name: &str) -> Result<(), NodeError> {
-        let path = format!("{}/undrain", path_of(name));
-        self.change(node, Method::POST, &path, NOTHING).await.map(drop)
+        let path = format!("{}/undrain", node_path(name));
+        self.change(node, Method::POST, &path, NO_BODY).await.map(drop)
     }
 
-    /// Takes the node `name` out of the cluster: one that holds nothing any more, or one that is `lost` with what it
-    /// holds. One that is no part of it is out.
+    /// Removes the node `name`, which must be drained unless it is `lost`. An unknown node is not an error.
     ///
     /// # Errors
     /// [`NodeError`].
     pub async fn remove(&self, node: &Address, name: &str, lost: bool) -> Result<(), NodeError> {
-        let path = format!("{}{}", path_of(name), if lost { "?lost=true" } else { "" });
-        let answer = self.ask(node, Method::DELETE, &path, NOTHING, CHANGING).await?;
-        match Problem::of(&answer).is("unknown-node") {
+        let path = format!("{}{}", node_path(name), if lost { "?lost=true" } else { "" });
+        let response = self
+            .request(node, Method::DELETE, &path, NO_BODY, CHANGE_TIMEOUT)
+            .await?;
+        match Problem::of(&response).is("unknown-node") {
             true => Ok(()),
-            false => done(answer).map(drop),
+            false => check_status(response).map(drop),
         }
     }
 
-    /// Says what happens when the leader is gone.
+    /// Sets the failover policy.
     ///
     /// # Errors
     /// [`NodeError`].
@@ -158,7 +159,7 @@ impl NodeClient {
             .map(drop)
     }
 
-    /// Says on how many nodes the data is to be in quorum mode.
+    /// Sets the replication factor for quorum mode.
     ///
     /// # Errors
     /// [`NodeError`].
@@ -179,19 +180,19 @@ impl NodeClient {
         method: Method,
         path: &str,
         body: Option<&impl Serialize>,
-    ) -> Result<Answer, NodeError> {
-        done(self.ask(node, method, path, body, CHANGING).await?)
+    ) -> Result<Response, NodeError> {
+        check_status(self.request(node, method, path, body, CHANGE_TIMEOUT).await?)
     }
 
-    pub(super) async fn ask(
+    pub(super) async fn request(
         &self,
         node: &Address,
         method: Method,
         path: &str,
         body: Option<&impl Serialize>,
-        patience: Duration,
-    ) -> Result<Answer, Broken> {
-        // Names, numbers and choices can always be written.
+        timeout: Duration,
+    ) -> Result<Response, TransportError> {
+        // Serializing these request types cannot fail.
         let body = body.map(|body| serde_json::to_vec(body).unwrap_or_default());
         let request = Request::builder()
             .method(method)
@@ -200,31 +201,31 @@ impl NodeClient {
             .header(AUTHORIZATION, &self.authorization)
             .header(CONNECTION, "close")
             .body(Full::new(Bytes::from(body.unwrap_or_default())))
-            .map_err(|error| Broken::Unsent(error.to_string()))?;
-        exchange(&self.tls, node, request, patience).await
+            .map_err(|error| TransportError::NotSent(error.to_string()))?;
+        exchange(&self.tls, node, request, timeout).await
     }
 }
 
-/// Without the token.
+/// Omits the token.
 impl fmt::Debug for NodeClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("NodeClient").finish_non_exhaustive()
     }
 }
 
-pub(super) fn path_of(name: &str) -> String {
+pub(super) fn node_path(name: &str) -> String {
     format!("/nodes/{}", utf8_percent_encode(name, NON_ALPHANUMERIC))
 }
 
-/// The answer, if the node did what it was asked for.
-pub(super) fn done(answer: Answer) -> Result<Answer, NodeError> {
-    match answer.status.is_success() {
-        true => Ok(answer),
-        false => Err(NodeError::from(&answer)),
+/// Turns an error status into a [`NodeError`].
+pub(super) fn check_status(response: Response) -> Result<Response, NodeError> {
+    match response.status.is_success() {
+        true => Ok(response),
+        false => Err(NodeError::from(&response)),
     }
 }
 
-pub(super) fn read<T: DeserializeOwned>(answer: &Answer) -> Result<T, NodeError> {
-    let unreadable = |error| NodeError::Unknown(line(&format!("the answer cannot be read: {error}")));
-    serde_json::from_slice(&answer.body).map_err(unreadable)
+pub(super) fn read<T: DeserializeOwned>(response: &Response) -> Result<T, NodeError> {
+    let unreadable = |error| NodeError::Unknown(single_line(&format!("cannot parse the response: {error}")));
+    serde_json::from_slice(&response.body).map_err(unreadable)
 }

@@ -1,83 +1,83 @@
-//! Why a node did not do what it was asked for, and what it says about it.
+//! Errors of requests to nodes.
 
 use hyper::StatusCode;
 use serde::Deserialize;
 use thiserror::Error;
 
-use super::exchange::{Answer, Broken};
+use super::exchange::{Response, TransportError};
 
-/// The longest reason that is passed on, in characters.
-const LONGEST_REASON: usize = 1_000;
+/// The maximum length of a quoted reason, in characters.
+const MAX_REASON_LENGTH: usize = 1_000;
 
-/// Why a node did not do what it was asked for.
+/// Why a request to a node failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum NodeError {
-    /// It cannot be done as things are. To ask again changes nothing.
+    /// The node rejected the request. A retry fails too until the cluster changes.
     #[error("{0}")]
     Refused(String),
-    /// Nobody can decide it at the moment. Nothing was done.
+    /// The node is temporarily unavailable, for example without a meta leader. Nothing was changed.
     #[error("{0}")]
-    Undecided(String),
-    /// It may have been done: how the cluster is tells.
-    #[error("whether it was done is not known: {0}")]
+    Unavailable(String),
+    /// The request may have taken effect. The cluster status shows whether it did.
+    #[error("the outcome is unknown: {0}")]
     Unknown(String),
-    /// The node was not reached. Nothing was done.
+    /// The request was not sent.
     #[error("the node cannot be reached: {0}")]
-    Unreached(String),
+    Unreachable(String),
 }
 
-/// An answer that is not what was asked for, as nodes write it: RFC 9457.
+/// An RFC 9457 error response.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct Problem {
     r#type: String,
     detail: String,
-    /// Of a node that waits to be told how it becomes part of a cluster.
+    /// Set by an uninitialized node.
     pub(super) has_databases: bool,
 }
 
 impl Problem {
-    /// What an answer tells. One that was not written by a node tells nothing.
-    pub(super) fn of(answer: &Answer) -> Self {
-        serde_json::from_slice(&answer.body).unwrap_or_default()
+    /// Parses an error response. Any other body yields an empty problem.
+    pub(super) fn of(response: &Response) -> Self {
+        serde_json::from_slice(&response.body).unwrap_or_default()
     }
 
-    /// Whether it is the one of this name.
+    /// Whether the problem type ends in `name`.
     pub(super) fn is(&self, name: &str) -> bool {
         self.r#type.rsplit('/').next() == Some(name)
     }
 
-    /// What is wrong, in one line.
+    /// The error message, as one line.
     pub(super) fn reason(&self, status: StatusCode) -> String {
         match self.detail.as_str() {
-            "" => format!("it answers {status}"),
-            detail => line(detail),
+            "" => format!("the node responded with {status}"),
+            detail => single_line(detail),
         }
     }
 }
 
-/// Words of a node as they are passed on: in one line, and not without end.
-pub(super) fn line(words: &str) -> String {
+/// Collapses a node's message into one bounded line.
+pub(super) fn single_line(words: &str) -> String {
     let words: Vec<_> = words.split_whitespace().collect();
-    words.join(" ").chars().take(LONGEST_REASON).collect()
+    words.join(" ").chars().take(MAX_REASON_LENGTH).collect()
 }
 
-impl From<&Answer> for NodeError {
-    fn from(answer: &Answer) -> Self {
-        let reason = Problem::of(answer).reason(answer.status);
-        match answer.status {
-            StatusCode::SERVICE_UNAVAILABLE => Self::Undecided(reason),
+impl From<&Response> for NodeError {
+    fn from(response: &Response) -> Self {
+        let reason = Problem::of(response).reason(response.status);
+        match response.status {
+            StatusCode::SERVICE_UNAVAILABLE => Self::Unavailable(reason),
             status if status.is_client_error() => Self::Refused(reason),
             _ => Self::Unknown(reason),
         }
     }
 }
 
-impl From<Broken> for NodeError {
-    fn from(broken: Broken) -> Self {
-        match broken {
-            Broken::Unsent(reason) => Self::Unreached(reason),
-            Broken::Unanswered(reason) => Self::Unknown(reason),
+impl From<TransportError> for NodeError {
+    fn from(error: TransportError) -> Self {
+        match error {
+            TransportError::NotSent(reason) => Self::Unreachable(reason),
+            TransportError::NoResponse(reason) => Self::Unknown(reason),
         }
     }
 }

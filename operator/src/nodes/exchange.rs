@@ -1,4 +1,4 @@
-//! One request to a node, and its answer.
+//! One request to a node and its response.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,73 +14,80 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// How long a node may take until it can be asked.
-const CONNECTING: Duration = Duration::from_secs(3);
-/// The most bytes of an answer: the status of a cluster with thousands of databases.
-const MAX_ANSWER: usize = 8 << 20;
+/// Covers both the TCP and the TLS handshake.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// In bytes. Large enough for the status of a cluster with thousands of databases.
+const MAX_RESPONSE_SIZE: usize = 8 << 20;
 
-/// Where a node is.
+/// The address of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
-    /// Its name, which must be in its certificate.
+    /// The DNS name, which the node's certificate must cover.
     pub host: String,
-    /// Its admin listener.
+    /// The address of the admin listener.
     pub socket: SocketAddr,
 }
 
-/// What a node answered.
-pub(super) struct Answer {
+pub(super) struct Response {
     pub(super) status: StatusCode,
     pub(super) body: Bytes,
 }
 
-/// Why there is no answer.
-pub(super) enum Broken {
+/// Why there is no response.
+pub(super) enum TransportError {
     /// The request was not sent.
-    Unsent(String),
-    /// It may have been.
-    Unanswered(String),
+    NotSent(String),
+    /// The request may have been sent.
+    NoResponse(String),
 }
 
-/// Sends a request to a node, and waits so long for the whole answer.
+/// Sends a request on a new connection, and waits up to `response_timeout` for the whole response.
 pub(super) async fn exchange(
     tls: &TlsConnector,
     node: &Address,
     request: Request<Full<Bytes>>,
-    patience: Duration,
-) -> Result<Answer, Broken> {
-    let stream = match timeout(CONNECTING, connect(tls, node)).await {
-        Ok(connected) => connected.map_err(Broken::Unsent)?,
-        Err(_) => return Err(Broken::Unsent(format!("no connection within {CONNECTING:?}"))),
+    response_timeout: Duration,
+) -> Result<Response, TransportError> {
+    let stream = match timeout(CONNECT_TIMEOUT, connect(tls, node)).await {
+        Ok(connected) => connected.map_err(TransportError::NotSent)?,
+        Err(_) => {
+            return Err(TransportError::NotSent(format!(
+                "connection timed out after {CONNECT_TIMEOUT:?}"
+            )));
+        }
     };
-    match timeout(patience, ask(stream, request)).await {
-        Ok(answered) => answered.map_err(Broken::Unanswered),
-        Err(_) => Err(Broken::Unanswered(format!("no answer within {patience:?}"))),
+    match timeout(response_timeout, send(stream, request)).await {
+        Ok(result) => result.map_err(TransportError::NoResponse),
+        Err(_) => Err(TransportError::NoResponse(format!(
+            "no response within {response_timeout:?}"
+        ))),
     }
 }
 
 async fn connect(tls: &TlsConnector, node: &Address) -> Result<TlsStream<TcpStream>, String> {
     let name = ServerName::try_from(node.host.clone());
-    let name = name.map_err(|_| format!("{:?} is no name that a certificate can have", node.host))?;
+    let name = name.map_err(|_| format!("{:?} is not a valid TLS server name", node.host))?;
     let stream = TcpStream::connect(node.socket).await;
     let stream = stream.map_err(|error| error.to_string())?;
     tls.connect(name, stream).await.map_err(|error| error.to_string())
 }
 
-async fn ask(stream: TlsStream<TcpStream>, request: Request<Full<Bytes>>) -> Result<Answer, String> {
+async fn send(stream: TlsStream<TcpStream>, request: Request<Full<Bytes>>) -> Result<Response, String> {
     let opened = http1::handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = opened.map_err(|error| error.to_string())?;
-    let answering = async move {
-        let answer = sender.send_request(request).await;
-        let answer = answer.map_err(|error| error.to_string())?;
-        let status = answer.status();
-        let body = Limited::new(answer.into_body(), MAX_ANSWER).collect().await;
+    let receive = async move {
+        let response = sender.send_request(request).await;
+        let response = response.map_err(|error| error.to_string())?;
+        let status = response.status();
+        let body = Limited::new(response.into_body(), MAX_RESPONSE_SIZE)
+            .collect()
+            .await;
         let body = body
-            .map_err(|error| format!("the answer broke off: {error}"))?
+            .map_err(|error| format!("cannot read the response: {error}"))?
             .to_bytes();
-        Ok(Answer { status, body })
+        Ok(Response { status, body })
     };
-    // The connection does the work, and ends when the answer is there. What goes wrong with it, the answer says too.
-    let (answer, _) = tokio::join!(answering, connection);
-    answer
+    // The connection future drives the I/O and ends after the response. Its errors also surface in the response.
+    let (response, _) = tokio::join!(receive, connection);
+    response
 }

@@ -1,24 +1,24 @@
-//! Speaking with database nodes, each by itself, at its admin listener: HTTP/1.1 over TLS.
+//! The client of the database nodes' admin API: HTTP/1.1 over TLS, addressed to individual nodes.
 //!
-//! - [`NodeClient`]: what can be asked of a node
-//! - [`Standing`]: what a node says of itself and its cluster
-//! - [`NodeError`]: why a node did not do what it was asked for
-//! - `exchange`: one request and its answer, on a connection of its own
+//! - [`NodeClient`]: the requests
+//! - [`NodeReport`]: a node's view of itself and its cluster
+//! - [`NodeError`]: why a request failed
+//! - `exchange`: one request and response on a new connection
 //!
-//! A connection lives for one request: a cluster at rest is asked every ten seconds, and what stays open for hundreds of
-//! clusters is memory. What is asked and answered is in [`pliantdb_core::admin`].
+//! Connections are not pooled: an idle cluster is polled only every ten seconds, and open connections to hundreds of
+//! clusters would cost memory. The message types are in [`pliantdb_core::admin`].
 
 mod client;
 mod error;
 mod exchange;
 mod rebalance;
+mod report;
 #[cfg(test)]
 pub mod samples;
-mod standing;
 #[cfg(test)]
 mod tests;
 
-pub use client::{NodeClient, Unusable};
+pub use client::{InvalidCredentials, NodeClient};
 pub use error::NodeError;
 pub use exchange::Address;
-pub use standing::Standing;
+pub use report::NodeReport;

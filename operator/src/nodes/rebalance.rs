@@ -6,7 +6,7 @@ use pliantdb_core::admin::placement::{Explanation, Placement, Topology};
 use pliantdb_core::admin::rebalance::{Permit, RebalanceStatus, SettingsPatch};
 use serde::de::DeserializeOwned;
 
-use super::client::{CHANGING, NOTHING, NodeClient, TELLING, done, path_of, read};
+use super::client::{CHANGE_TIMEOUT, NO_BODY, NodeClient, READ_TIMEOUT, check_status, node_path, read};
 use super::error::{NodeError, Problem};
 use super::exchange::Address;
 
@@ -50,7 +50,7 @@ impl NodeClient {
     /// [`NodeError::Refused`] if the plan has ended.
     pub async fn revoke_permit(&self, node: &Address, plan: u64) -> Result<(), NodeError> {
         let path = format!("/rebalance/plans/{plan}/permit");
-        self.change(node, Method::DELETE, &path, NOTHING).await.map(drop)
+        self.change(node, Method::DELETE, &path, NO_BODY).await.map(drop)
     }
 
     /// Cancels a plan.
@@ -59,7 +59,7 @@ impl NodeClient {
     /// [`NodeError::Refused`] if the plan has ended.
     pub async fn cancel_plan(&self, node: &Address, plan: u64) -> Result<(), NodeError> {
         let path = format!("/rebalance/plans/{plan}/cancel");
-        self.change(node, Method::POST, &path, NOTHING).await.map(drop)
+        self.change(node, Method::POST, &path, NO_BODY).await.map(drop)
     }
 
     /// The placement of a database; `None` if the database does not exist.
@@ -97,10 +97,12 @@ impl NodeClient {
     /// [`NodeError`].
     pub async fn delete_database(&self, node: &Address, database: &DatabaseName) -> Result<(), NodeError> {
         let path = format!("/databases/{database}");
-        let response = self.ask(node, Method::DELETE, &path, NOTHING, CHANGING).await?;
+        let response = self
+            .request(node, Method::DELETE, &path, NO_BODY, CHANGE_TIMEOUT)
+            .await?;
         match Problem::of(&response).is("unknown-database") {
             true => Ok(()),
-            false => done(response).map(drop),
+            false => check_status(response).map(drop),
         }
     }
 
@@ -114,7 +116,7 @@ impl NodeClient {
         name: &str,
         topology: &Topology,
     ) -> Result<(), NodeError> {
-        let path = format!("{}/topology", path_of(name));
+        let path = format!("{}/topology", node_path(name));
         self.change(node, Method::PUT, &path, Some(topology))
             .await
             .map(drop)
@@ -125,10 +127,12 @@ impl NodeClient {
         node: &Address,
         path: &str,
     ) -> Result<Option<T>, NodeError> {
-        let response = self.ask(node, Method::GET, path, NOTHING, TELLING).await?;
+        let response = self
+            .request(node, Method::GET, path, NO_BODY, READ_TIMEOUT)
+            .await?;
         match response.status {
             StatusCode::NOT_FOUND => Ok(None),
-            _ => read(&done(response)?).map(Some),
+            _ => read(&check_status(response)?).map(Some),
         }
     }
 }

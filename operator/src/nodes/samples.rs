@@ -1,4 +1,4 @@
-//! The other side of a connection, for tests: one that listens, and speaks as a node does.
+//! Helpers for a fake node in tests.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio_rustls::TlsAcceptor;
 
-/// One that shows this certificate.
+/// A TLS acceptor that presents this certificate.
 pub fn acceptor(chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'static>) -> TlsAcceptor {
     let config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_safe_default_protocol_versions()
@@ -20,14 +20,14 @@ pub fn acceptor(chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'static>
     TlsAcceptor::from(Arc::new(config))
 }
 
-/// The next request, or what has come of it when there is no more.
+/// Reads one request, or as much of it as arrives before the connection closes.
 pub async fn request(stream: &mut (impl AsyncRead + Unpin)) -> String {
     let mut request = Vec::new();
-    while !is_whole(&request) && stream.read_buf(&mut request).await.is_ok_and(|read| read > 0) {}
+    while !is_complete(&request) && stream.read_buf(&mut request).await.is_ok_and(|read| read > 0) {}
     String::from_utf8_lossy(&request).into_owned()
 }
 
-fn is_whole(request: &[u8]) -> bool {
+fn is_complete(request: &[u8]) -> bool {
     let text = String::from_utf8_lossy(request);
     let Some((head, body)) = text.split_once("\r\n\r\n") else {
         return false;
@@ -38,8 +38,8 @@ fn is_whole(request: &[u8]) -> bool {
     body.len() >= length.map_or(0, |length| length.parse().expect("a length"))
 }
 
-/// An answer as it is sent.
-pub fn answer(status: u16, body: &Value) -> Vec<u8> {
+/// Encodes an HTTP response.
+pub fn response(status: u16, body: &Value) -> Vec<u8> {
     let body = body.to_string();
     let head = format!("HTTP/1.1 {status} X\r\ncontent-length: {}\r\n\r\n", body.len());
     [head, body].concat().into()

@@ -1,4 +1,4 @@
-//! A client against a listener that answers what it is told to.
+//! Tests the client against a fake node with scripted responses.
 
 use std::net::Ipv4Addr;
 
@@ -12,7 +12,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
-use super::{Address, NodeClient, NodeError, Standing, Unusable, samples};
+use super::{Address, InvalidCredentials, NodeClient, NodeError, NodeReport, samples};
 
 const NAME: &str = "shop-0.shop-nodes.store.svc";
 const TOKEN: &str = "0123456789abcdef";
@@ -29,31 +29,30 @@ fn client(authority: &Authority) -> NodeClient {
     NodeClient::new(&authority.pem(), TOKEN).expect("a client")
 }
 
-/// A node that gives each who asks the next answer, and tells what it was asked.
+/// A fake node that sends one scripted reply per connection, and records the requests.
 struct Node {
     address: Address,
-    asked: mpsc::UnboundedReceiver<String>,
+    requests: mpsc::UnboundedReceiver<String>,
 }
 
-/// What a node does that was asked.
 #[derive(Clone)]
 enum Reply {
     Bytes(Vec<u8>),
-    /// The same for ever.
+    /// Repeats these bytes forever.
     Endless(Vec<u8>),
-    /// It hangs up.
-    Nothing,
-    /// It never says anything.
-    Silence,
+    /// Closes the connection.
+    Close,
+    /// Never responds.
+    Hang,
 }
 
-fn answer(status: u16, body: &Value) -> Reply {
-    Reply::Bytes(samples::answer(status, body))
+fn response(status: u16, body: &Value) -> Reply {
+    Reply::Bytes(samples::response(status, body))
 }
 
 fn problem(status: u16, name: &str) -> Reply {
     let kind = format!("https://pliantdb.dev/problems/{name}");
-    answer(
+    response(
         status,
         &json!({"type": kind, "title": "T", "status": status, "detail": format!("it is\n{name}")}),
     )
@@ -70,25 +69,25 @@ async fn node(authority: &Authority, replies: Vec<Reply>) -> Node {
         host: NAME.to_owned(),
         socket: listener.local_addr().expect("an address"),
     };
-    let (telling, asked) = mpsc::unbounded_channel();
+    let (recorder, requests) = mpsc::unbounded_channel();
     tokio::spawn(async move {
         for reply in replies {
             let (stream, _) = listener.accept().await.expect("a connection");
-            // Whoever does not trust it hangs up.
+            // A client that does not trust the certificate aborts the handshake.
             let Ok(mut stream) = acceptor.accept(stream).await else {
                 continue;
             };
-            let _ = telling.send(samples::request(&mut stream).await);
+            let _ = recorder.send(samples::request(&mut stream).await);
             match reply {
                 Reply::Bytes(bytes) => drop(stream.write_all(&bytes).await),
                 Reply::Endless(bytes) => while stream.write_all(&bytes).await.is_ok() {},
-                Reply::Nothing => {}
-                Reply::Silence => std::future::pending().await,
+                Reply::Close => {}
+                Reply::Hang => std::future::pending().await,
             }
             let _ = stream.shutdown().await;
         }
     });
-    Node { address, asked }
+    Node { address, requests }
 }
 
 fn status() -> ClusterStatus {
@@ -100,29 +99,32 @@ fn status() -> ClusterStatus {
     .expect("a status")
 }
 
-async fn standing(reply: Reply) -> Standing {
+async fn report_for(reply: Reply) -> NodeReport {
     let authority = authority();
     let node = node(&authority, vec![reply]).await;
-    client(&authority).standing(&node.address).await
+    client(&authority).report(&node.address).await
 }
 
 #[tokio::test]
-async fn a_node_says_how_it_stands() {
-    let member = answer(200, &serde_json::to_value(status()).expect("JSON"));
-    assert_eq!(standing(member).await, Standing::Member(Box::new(status())));
+async fn status_responses_map_to_node_reports() {
+    let member = response(200, &serde_json::to_value(status()).expect("JSON"));
+    assert_eq!(report_for(member).await, NodeReport::Member(Box::new(status())));
     for has_databases in [true, false] {
         let kind = "https://pliantdb.dev/problems/awaits-formation";
-        let awaits = answer(409, &json!({"type": kind, "hasDatabases": has_databases}));
-        assert_eq!(standing(awaits).await, Standing::Awaits { has_databases });
+        let uninitialized = response(409, &json!({"type": kind, "hasDatabases": has_databases}));
+        assert_eq!(
+            report_for(uninitialized).await,
+            NodeReport::Uninitialized { has_databases }
+        );
     }
-    let starting = Standing::Starting("it is starting".to_owned());
-    assert_eq!(standing(problem(503, "starting")).await, starting);
-    let alone = Standing::Silent("it is no-cluster".to_owned());
-    assert_eq!(standing(problem(409, "no-cluster")).await, alone);
+    let starting = NodeReport::Starting("it is starting".to_owned());
+    assert_eq!(report_for(problem(503, "starting")).await, starting);
+    let standalone = NodeReport::Unreachable("it is no-cluster".to_owned());
+    assert_eq!(report_for(problem(409, "no-cluster")).await, standalone);
 }
 
 #[tokio::test]
-async fn what_is_no_node_is_silent() {
+async fn invalid_responses_count_as_unreachable() {
     let endless = b"HTTP/1.1 200 OK\r\n\r\n"
         .iter()
         .chain(&[b' '; 1 << 16])
@@ -131,7 +133,7 @@ async fn what_is_no_node_is_silent() {
     let replies = [
         (Reply::Bytes(b"SSH-2.0-OpenSSH\r\n".to_vec()), "invalid HTTP"),
         (
-            answer(200, &json!({"cluster": vec!["x"; 1000]})),
+            response(200, &json!({"cluster": vec!["x"; 1000]})),
             "cannot be read",
         ),
         (
@@ -139,51 +141,51 @@ async fn what_is_no_node_is_silent() {
             "404",
         ),
         (Reply::Endless(endless), "limit"),
-        (Reply::Silence, "no answer within 5s"),
+        (Reply::Hang, "no answer within 5s"),
     ];
     for (reply, expected) in replies {
-        let Standing::Silent(reason) = standing(reply).await else {
-            panic!("not silent: {expected}");
+        let NodeReport::Unreachable(reason) = report_for(reply).await else {
+            panic!("expected an unreachable node: {expected}");
         };
         assert!(reason.contains(expected) && reason.len() < 500, "{reason}");
     }
 }
 
 #[tokio::test]
-async fn only_nodes_of_the_cluster_are_told_the_token() {
+async fn token_is_sent_only_to_verified_nodes() {
     let authority = authority();
-    let mut stranger = node(&self::authority(), vec![Reply::Nothing]).await;
-    let Standing::Silent(reason) = client(&authority).standing(&stranger.address).await else {
-        panic!("a stranger is trusted");
+    let mut untrusted = node(&self::authority(), vec![Reply::Close]).await;
+    let NodeReport::Unreachable(reason) = client(&authority).report(&untrusted.address).await else {
+        panic!("a node with an unknown CA is trusted");
     };
     assert!(reason.contains("invalid peer certificate"), "{reason}");
 
-    let mut other = node(&authority, vec![Reply::Nothing]).await;
+    let mut other = node(&authority, vec![Reply::Close]).await;
     other.address.host = "shop-0.other-nodes.store.svc".to_owned();
-    let Standing::Silent(reason) = client(&authority).standing(&other.address).await else {
+    let NodeReport::Unreachable(reason) = client(&authority).report(&other.address).await else {
         panic!("another cluster's node is trusted");
     };
     assert!(reason.contains("not valid for name"), "{reason}");
-    assert!(stranger.asked.try_recv().is_err() && other.asked.try_recv().is_err());
+    assert!(untrusted.requests.try_recv().is_err() && other.requests.try_recv().is_err());
 }
 
 #[tokio::test]
-async fn each_change_is_asked_for_as_nodes_understand_it() {
+async fn each_change_uses_the_right_route_and_body() {
     let authority = authority();
-    let begun = answer(202, &json!({"switch": 7}));
-    let nothing = Reply::Bytes(b"HTTP/1.1 204 No Content\r\n\r\n".to_vec());
-    let replies = [vec![begun.clone(), begun], vec![nothing; 7]].concat();
+    let started = response(202, &json!({"switch": 7}));
+    let no_content = Reply::Bytes(b"HTTP/1.1 204 No Content\r\n\r\n".to_vec());
+    let replies = [vec![started.clone(), started], vec![no_content; 7]].concat();
     let Node {
         address: node,
-        mut asked,
+        mut requests,
     } = self::node(&authority, replies).await;
     let client = client(&authority);
-    let wanted = DesiredMode {
+    let desired = DesiredMode {
         mode: Mode::Quorum,
         leader: None,
     };
     assert_eq!(
-        client.set_mode(&node, &wanted).await.expect("begun").switch,
+        client.set_mode(&node, &desired).await.expect("begun").switch,
         Some(7)
     );
     let promotion = Promotion {
@@ -194,7 +196,7 @@ async fn each_change_is_asked_for_as_nodes_understand_it() {
         client.promote(&node, &promotion).await.expect("begun").switch,
         Some(7)
     );
-    let formation = Bootstrap::Join(vec!["shop-0.shop-nodes:6482".to_owned()]);
+    let join = Bootstrap::Join(vec!["shop-0.shop-nodes:6482".to_owned()]);
     let failover = Failover {
         policy: FailoverPolicy::Automatic,
         delay: Some("30s".to_owned()),
@@ -202,8 +204,8 @@ async fn each_change_is_asked_for_as_nodes_understand_it() {
     let factor = ReplicationFactor {
         replication_factor: 5,
     };
-    let done = [
-        client.form(&node, &formation).await,
+    let results = [
+        client.initialize(&node, &join).await,
         client.drain(&node, "shop-2").await,
         client.undrain(&node, "shop-2").await,
         client.remove(&node, "shop-2", false).await,
@@ -211,7 +213,7 @@ async fn each_change_is_asked_for_as_nodes_understand_it() {
         client.set_failover(&node, &failover).await,
         client.set_replication_factor(&node, factor).await,
     ];
-    assert_eq!(done, [const { Ok(()) }; 7]);
+    assert_eq!(results, [const { Ok(()) }; 7]);
     for (line, body) in [
         ("PUT /admin/v1/cluster/mode", r#"{"mode":"Quorum"}"#),
         ("POST /admin/v1/cluster/promote", r#"{"node":"shop-1","#),
@@ -232,7 +234,7 @@ async fn each_change_is_asked_for_as_nodes_understand_it() {
             r#"{"replicationFactor":5}"#,
         ),
     ] {
-        let request = asked.recv().await.expect("a request");
+        let request = requests.recv().await.expect("a request");
         assert!(request.starts_with(&format!("{line} HTTP/1.1\r\n")), "{request}");
         assert!(
             request.contains("\r\nauthorization: Bearer 0123456789abcdef\r\n"),
@@ -247,14 +249,14 @@ async fn each_change_is_asked_for_as_nodes_understand_it() {
 }
 
 #[tokio::test]
-async fn what_a_change_came_to_is_told_apart() {
+async fn error_responses_map_to_node_errors() {
     let authority = authority();
     let replies = vec![
         problem(409, "refused"),
         problem(400, "invalid-value"),
         problem(503, "undecided"),
         problem(504, "unknown-outcome"),
-        Reply::Nothing,
+        Reply::Close,
         problem(404, "unknown-node"),
     ];
     let Node { address: node, .. } = self::node(&authority, replies).await;
@@ -267,33 +269,36 @@ async fn what_a_change_came_to_is_told_apart() {
     );
     assert_eq!(
         drain().await,
-        Err(NodeError::Undecided("it is undecided".to_owned()))
+        Err(NodeError::Unavailable("it is undecided".to_owned()))
     );
     assert_eq!(
         drain().await,
         Err(NodeError::Unknown("it is unknown-outcome".to_owned()))
     );
-    assert!(matches!(drain().await, Err(NodeError::Unknown(_))), "it hung up");
+    assert!(
+        matches!(drain().await, Err(NodeError::Unknown(_))),
+        "the connection was closed"
+    );
     assert_eq!(
         client.remove(&node, "shop-1", false).await,
         Ok(()),
-        "it was out already"
+        "the node was already removed"
     );
-    // The listener has no more answers, and is gone.
-    assert!(matches!(drain().await, Err(NodeError::Unreached(_))));
+    // The listener has run out of replies and is closed.
+    assert!(matches!(drain().await, Err(NodeError::Unreachable(_))));
 }
 
 #[test]
-fn nothing_shows_the_token() {
+fn token_is_never_printed() {
     let authority = authority();
     assert!(!format!("{:?}", client(&authority)).contains(TOKEN));
-    let wrong = NodeClient::new(&authority.pem(), "zwölf\n1").expect_err("no token");
-    assert_eq!(wrong, Unusable::Token);
+    let error = NodeClient::new(&authority.pem(), "zwölf\n1").expect_err("no token");
+    assert_eq!(error, InvalidCredentials::Token);
     for authorities in [
         "",
         "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n",
     ] {
-        let wrong = NodeClient::new(authorities, TOKEN).expect_err("no authority");
-        assert!(matches!(wrong, Unusable::Authority(_)));
+        let error = NodeClient::new(authorities, TOKEN).expect_err("no authority");
+        assert!(matches!(error, InvalidCredentials::Authority(_)));
     }
 }

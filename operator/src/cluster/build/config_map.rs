@@ -1,8 +1,7 @@
-//! The nodes' configuration file, and the record of what they run.
+//! The ConfigMaps with the nodes' configuration file and the release record.
 //!
-//! A ConfigMap with a configuration never changes: its name says what is in it, so that another configuration
-//! is another ConfigMap and a node that runs keeps its own. A node refuses a key that it does not know, so a
-//! new key may be written only for versions that know it.
+//! A configuration ConfigMap is immutable and named after a hash of its contents, so a running node keeps its own.
+//! Nodes reject unknown keys, so a new key may be written only for versions that support it.
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use serde::Serialize;
@@ -22,7 +21,7 @@ pub(super) const FILE: &str = "config.yaml";
 /// The key of the record.
 pub const RECORD_KEY: &str = "release.json";
 
-/// Seconds between the end of a node's own patience and the kubelet's: time to close the store.
+/// Seconds between the node's shutdown timeout and SIGKILL, for closing the store.
 const CLOSING_SECONDS: i64 = 4;
 
 #[derive(Serialize)]
@@ -48,7 +47,7 @@ struct NodeConfig {
     shutdown_timeout: String,
 }
 
-/// The text of the configuration file.
+/// The contents of the configuration file.
 pub(super) fn text(cluster: &ValidCluster) -> String {
     let has_certificate = cluster.client_certificate != ClientCertificate::None;
     // The preStop sleep counts against the grace period.
@@ -71,11 +70,11 @@ pub(super) fn text(cluster: &ValidCluster) -> String {
         log_format: "json",
         shutdown_timeout: format!("{}s", (after_sigterm - CLOSING_SECONDS).max(1)),
     };
-    // Strings under fixed keys can always be written.
+    // Serializing a struct of strings cannot fail.
     serde_saphyr::to_string(&config).unwrap_or_default()
 }
 
-/// The name of the ConfigMap with a certain text.
+/// The name of the ConfigMap with these contents.
 pub(super) fn name(cluster: &str, text: &str) -> String {
     names::config_map(cluster, &fingerprint(&text))
 }
@@ -90,9 +89,9 @@ pub fn config_map(cluster: &ValidCluster, release: &Release) -> ConfigMap {
     }
 }
 
-/// The ConfigMap with the record of what the nodes of a StatefulSet run.
+/// The ConfigMap with the release record of a StatefulSet.
 pub fn record(cluster: &ValidCluster, set: &str, record: &Record) -> ConfigMap {
-    // A record is made of parts that came from JSON or go there.
+    // A record consists of JSON types, so serializing it cannot fail.
     let text = serde_json::to_string(record).unwrap_or_default();
     ConfigMap {
         metadata: metadata(cluster, names::release(set)),
@@ -107,7 +106,7 @@ mod tests {
     use crate::cluster::samples;
 
     #[test]
-    fn the_configuration_names_files_ports_and_patience() {
+    fn config_sets_files_ports_and_shutdown_timeout() {
         let text = text(&samples::valid_cluster());
         let config: serde_json::Value = serde_saphyr::from_str(&text).expect("YAML");
         assert_eq!(
@@ -132,9 +131,9 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_where_the_pod_has_it() {
+    fn certificate_paths_match_the_mounts() {
         let mut cluster = samples::valid_cluster();
-        cluster.client_certificate = ClientCertificate::Brought("shop-tls".into());
+        cluster.client_certificate = ClientCertificate::Provided("shop-tls".into());
         let config: serde_json::Value = serde_saphyr::from_str(&text(&cluster)).expect("YAML");
         assert_eq!(config["certificateFile"], "/etc/pliantdb/tls/tls.crt");
         assert_eq!(config["keyFile"], "/etc/pliantdb/tls/tls.key");

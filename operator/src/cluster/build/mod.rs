@@ -1,4 +1,4 @@
-//! The objects that make up a cluster, built from a [`ValidCluster`]. Nothing here can fail or does I/O.
+//! Builds a cluster's objects from a [`ValidCluster`]. Infallible and free of I/O.
 
 mod config_map;
 mod pod;
@@ -23,7 +23,7 @@ pub use config_map::{RECORD_KEY, config_map, record};
 pub use pod::{CONTAINER, RESERVED_FOLDERS, RESERVED_VOLUMES};
 pub use secret::{TOKEN_KEY, admin_secret};
 pub use services::{awaits_address, endpoint};
-pub use stateful_set::{Nodes, stateful_set};
+pub use stateful_set::{StatefulSetParams, stateful_set};
 
 use super::names;
 use super::release::Release;
@@ -33,31 +33,28 @@ use super::validate::{Group, ValidCluster};
 const HTTP_PORT: i32 = 6480;
 /// The port of QUIC.
 const QUIC_PORT: i32 = 6481;
-/// The port of nodes among each other.
+/// The port for traffic between nodes.
 const NODES_PORT: i32 = 6482;
 /// The port of administration and metrics.
 pub const ADMIN_PORT: u16 = 6483;
 
-/// The objects of a cluster that change nothing in a running node.
-pub struct Surroundings {
-    /// The identity of the pods.
+/// The objects that can change without restarting a node.
+pub struct AuxiliaryObjects {
     pub service_account: ServiceAccount,
-    /// How clients and nodes find the nodes.
     pub services: [Service; 4],
-    /// How many nodes may be down for maintenance of the Kubernetes nodes.
     pub pod_disruption_budget: PodDisruptionBudget,
 }
 
-/// Builds what surrounds the nodes. `live` are the cluster's existing Services.
-pub fn surroundings(cluster: &ValidCluster, live: &[Service]) -> Surroundings {
-    Surroundings {
+/// Builds the auxiliary objects. `live` are the cluster's existing Services.
+pub fn auxiliary_objects(cluster: &ValidCluster, live: &[Service]) -> AuxiliaryObjects {
+    AuxiliaryObjects {
         service_account: service_account::build(cluster),
         services: services::build(cluster, live),
         pod_disruption_budget: pod_disruption_budget::build(cluster),
     }
 }
 
-/// Builds what the nodes of a group run.
+/// Builds the configuration and pod template of a group.
 pub fn release(cluster: &ValidCluster, group: &Group) -> Release {
     let config = config_map::text(cluster);
     let template = pod::template(cluster, group, &config_map::name(&cluster.name, &config));
@@ -74,7 +71,7 @@ pub fn node_image(stateful_set: &StatefulSet) -> Option<&str> {
         .as_deref()
 }
 
-/// Metadata of an object of a cluster: it goes when the cluster goes.
+/// The metadata of an object that the cluster owns, so that it is garbage-collected with the cluster.
 pub fn metadata(cluster: &ValidCluster, name: String) -> ObjectMeta {
     ObjectMeta {
         name: Some(name),
@@ -85,7 +82,6 @@ pub fn metadata(cluster: &ValidCluster, name: String) -> ObjectMeta {
     }
 }
 
-/// Selects pods by their labels.
 fn selector(labels: BTreeMap<String, String>) -> LabelSelector {
     LabelSelector {
         match_labels: Some(labels),

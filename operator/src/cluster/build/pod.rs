@@ -1,4 +1,4 @@
-//! What runs in a node's pod.
+//! The nodes' pod template.
 
 use k8s_openapi::api::core::v1::{
     ConfigMapVolumeSource, Container, ContainerPort, EnvVar, EnvVarSource, HTTPGetAction, Lifecycle,
@@ -18,7 +18,7 @@ use super::{
 pub const CONTAINER: &str = "node";
 
 const VOLUME_FOLDER: &str = "/var/lib/pliantdb";
-/// A folder below the volume's root: a file system keeps things of its own in its root.
+/// A subdirectory, because the root of a file system has entries such as `lost+found`.
 pub(super) const DATA_FOLDER: &str = "/var/lib/pliantdb/data";
 const CONFIG_VOLUME: &str = "config";
 const CONFIG_FOLDER: &str = "/etc/pliantdb/config";
@@ -45,7 +45,7 @@ pub const RESERVED_VOLUMES: [&str; 5] = [
     NODES_VOLUME,
     TLS_VOLUME,
 ];
-/// Where they are mounted.
+/// The mount paths of those volumes.
 pub const RESERVED_FOLDERS: [&str; 5] = [
     VOLUME_FOLDER,
     CONFIG_FOLDER,
@@ -63,7 +63,7 @@ pub(super) fn pre_stop_seconds(cluster: &ValidCluster) -> i64 {
     (cluster.termination_grace_period_seconds / 3).min(5)
 }
 
-/// The pods of a group, with the configuration in the ConfigMap `config`.
+/// The pod template of a group. `config` is the name of its ConfigMap.
 pub(super) fn template(cluster: &ValidCluster, group: &Group, config: &str) -> PodTemplateSpec {
     let additions = &cluster.pod_template;
     let mut node_selector = additions.node_selector.clone();
@@ -138,19 +138,19 @@ fn container(cluster: &ValidCluster, group: &Group) -> Container {
             }),
             ..Lifecycle::default()
         }),
-        // Replaying a long log after a crash takes its time: up to ten minutes before the kubelet gives up.
+        // Replaying a long log after a crash is slow, so allow ten minutes.
         startup_probe: Some(probe("/healthz", 2, 300)),
         readiness_probe: Some(probe("/readyz", 2, 2)),
-        // A restart cures a process that hangs, not one that is busy: it has a minute.
+        // Allow a minute: a restart fixes a hung process, but not a busy one.
         liveness_probe: Some(probe("/healthz", 10, 6)),
-        // The last lines of the log reach the operator, and so the status, when a node fails.
+        // Lets the operator quote the end of a failed node's log in the status.
         termination_message_policy: Some("FallbackToLogsOnError".into()),
         volume_mounts: Some(mounts(cluster)),
         ..Container::default()
     }
 }
 
-/// What differs from one node to the other: its name, where others reach it, and what is said of it.
+/// The node's environment, including its name, advertised address and attributes.
 fn environment(cluster: &ValidCluster, group: &Group) -> Vec<EnvVar> {
     let (service, namespace, domain) = (
         names::nodes_service(&cluster.name),
@@ -158,24 +158,24 @@ fn environment(cluster: &ValidCluster, group: &Group) -> Vec<EnvVar> {
         &cluster.domain,
     );
     let named = group.name.iter().map(|name| format!("group={name}"));
-    let places = [
+    let topology = [
         format!("{}=$(PLIANT_MACHINE)", names::MACHINE_ATTRIBUTE),
         "zone=$(PLIANT_ZONE)".to_string(),
         "region=$(PLIANT_REGION)".to_string(),
     ];
     let given = group.labels.iter().map(|(name, value)| format!("{name}={value}"));
-    let attributes: Vec<String> = named.chain(places).chain(given).collect();
+    let attributes: Vec<String> = named.chain(topology).chain(given).collect();
     let own = [
-        of_pod("PLIANT_NODE_NAME", "metadata.name".into()),
-        of_pod("PLIANT_MACHINE", "spec.nodeName".into()),
-        of_pod("PLIANT_ZONE", format!("metadata.labels['{ZONE_LABEL}']")),
-        of_pod("PLIANT_REGION", format!("metadata.labels['{REGION_LABEL}']")),
+        from_pod_field("PLIANT_NODE_NAME", "metadata.name".into()),
+        from_pod_field("PLIANT_MACHINE", "spec.nodeName".into()),
+        from_pod_field("PLIANT_ZONE", format!("metadata.labels['{ZONE_LABEL}']")),
+        from_pod_field("PLIANT_REGION", format!("metadata.labels['{REGION_LABEL}']")),
         variable(
             "PLIANT_ADVERTISE",
             format!("$(PLIANT_NODE_NAME).{service}.{namespace}.svc.{domain}"),
         ),
         variable("PLIANT_NODE_ATTRIBUTES", attributes.join(",")),
-        // By these `pliant-node shell` and `pliant-node cluster` in the pod find its node.
+        // These let `pliant-node shell` and `pliant-node cluster` find the local node.
         variable("PLIANT_DATA", DATA_FOLDER.into()),
         variable("PLIANT_TOKEN_FILE", TOKEN_FILE.into()),
         variable("PLIANT_ADMIN", format!("https://localhost:{ADMIN_PORT}")),
@@ -202,7 +202,7 @@ fn variable(name: &str, value: String) -> EnvVar {
     }
 }
 
-fn of_pod(name: &str, field_path: String) -> EnvVar {
+fn from_pod_field(name: &str, field_path: String) -> EnvVar {
     EnvVar {
         name: name.into(),
         value: None,
@@ -234,7 +234,7 @@ fn volumes(cluster: &ValidCluster, config: &str) -> Vec<Volume> {
         name: name.into(),
         secret: Some(SecretVolumeSource {
             secret_name: Some(secret),
-            // Readable by the node's group alone.
+            // Not world-readable.
             default_mode: Some(0o440),
             ..SecretVolumeSource::default()
         }),
@@ -262,7 +262,7 @@ fn probe(path: &str, period_seconds: i32, failure_threshold: i32) -> Probe {
     Probe {
         http_get: Some(HTTPGetAction {
             path: Some(path.into()),
-            // Not the port of the clients: at their connection limit, the kubelet would have to queue.
+            // Not the client port, where probes would queue at the connection limit.
             port: IntOrString::String("admin".into()),
             scheme: Some("HTTPS".into()),
             ..HTTPGetAction::default()
@@ -292,8 +292,7 @@ fn mount(name: &str, path: &str, read_only: bool) -> VolumeMount {
     }
 }
 
-/// An absent field rather than an empty one: the API server drops empty ones, and what it drops would count
-/// as a change each time.
+/// Omits empty values. The API server drops them, so they would look like a change on every apply.
 fn some_unless_empty<T: Clone + Default + PartialEq>(value: &T) -> Option<T> {
     (*value != T::default()).then(|| value.clone())
 }

@@ -1,5 +1,5 @@
-//! How many nodes may be down for maintenance of the Kubernetes nodes: one at a time. A cluster of a single
-//! node may be moved too, else it would keep its Kubernetes node from ever being drained.
+//! The PodDisruptionBudget, which allows one eviction at a time. That includes a single-node cluster, which would
+//! otherwise block the drain of its Kubernetes node forever.
 
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -7,8 +7,8 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use super::{ValidCluster, metadata, names, selector};
 
 pub(super) fn build(cluster: &ValidCluster) -> PodDisruptionBudget {
-    // An unready node may still vote, so it stays while another is down. Kubernetes never finds the budget of a single
-    // unready pod healthy, which would block the drain for ever.
+    // An unready node may still vote, so it is not evicted while another is down. The budget of a single unready pod is
+    // never healthy, which would block the drain forever.
     let policy = match cluster.groups.iter().map(|group| group.nodes).sum() {
         1 => "AlwaysAllow",
         _ => "IfHealthyBudget",

@@ -1,4 +1,4 @@
-//! The administrator's token.
+//! The Secret with the admin token.
 
 use k8s_openapi::api::core::v1::Secret;
 
@@ -7,7 +7,6 @@ use super::{ValidCluster, metadata, names};
 /// The key of the token.
 pub const TOKEN_KEY: &str = "token";
 
-/// The Secret with a token that was made once and stays.
 pub fn admin_secret(cluster: &ValidCluster, token: String) -> Secret {
     Secret {
         metadata: metadata(cluster, names::admin_secret(&cluster.name)),

@@ -1,4 +1,4 @@
-//! The identity of the pods. A node never talks to the API server, so it gets no token.
+//! The pods' ServiceAccount. Nodes never call the API server, so no token is mounted.
 
 use k8s_openapi::api::core::v1::ServiceAccount;
 

@@ -1,4 +1,4 @@
-//! How clients and nodes find the nodes.
+//! The three client Services and the headless Service.
 
 use std::collections::BTreeMap;
 
@@ -18,32 +18,32 @@ pub(super) fn build(cluster: &ValidCluster, live: &[Service]) -> [Service; 4] {
         labels
     };
     [
-        for_clients(
+        client_service(
             cluster,
             live,
             names::main(name),
             names::labels(name),
             services.any.as_ref(),
         ),
-        for_clients(
+        client_service(
             cluster,
             live,
             names::leader_service(name),
             labelled(names::LEADS_LABEL),
             services.leader.as_ref(),
         ),
-        for_clients(
+        client_service(
             cluster,
             live,
             names::replicas_service(name),
             labelled(names::FOLLOWS_LABEL),
             services.replicas.as_ref(),
         ),
-        each_node(cluster),
+        headless_service(cluster),
     ]
 }
 
-/// Where applications inside the Kubernetes cluster reach any node.
+/// The in-cluster URL of the main Service.
 pub fn endpoint(cluster: &PliantCluster, domain: &str) -> String {
     let (service, namespace) = (
         names::main(&cluster.name_any()),
@@ -56,8 +56,8 @@ pub fn endpoint(cluster: &PliantCluster, domain: &str) -> String {
     format!("{scheme}://{service}.{namespace}.svc.{domain}:{HTTP_PORT}")
 }
 
-/// Leads to those of the nodes that are ready and have these labels.
-fn for_clients(
+/// A Service that routes to the ready pods matching `selector`.
+fn client_service(
     cluster: &ValidCluster,
     live: &[Service],
     name: String,
@@ -144,8 +144,8 @@ fn http_port(cluster: &ValidCluster) -> ServicePort {
     }
 }
 
-/// Gives each node a name of its own, ready or not.
-fn each_node(cluster: &ValidCluster) -> Service {
+/// The headless Service, which gives each node a DNS name even when it is not ready.
+fn headless_service(cluster: &ValidCluster) -> Service {
     Service {
         metadata: metadata(cluster, names::nodes_service(&cluster.name)),
         spec: Some(ServiceSpec {

@@ -1,4 +1,4 @@
-//! The nodes, each with a volume of its own.
+//! The StatefulSet of a node group.
 
 use k8s_openapi::api::apps::v1::{
     StatefulSet, StatefulSetPersistentVolumeClaimRetentionPolicy, StatefulSetSpec, StatefulSetUpdateStrategy,
@@ -11,47 +11,45 @@ use pliant_crds::{Quantity, Retention};
 
 use super::{ValidCluster, metadata, names, selector};
 
-/// What differs from one StatefulSet of a cluster to the other.
+/// The parameters that differ between a cluster's StatefulSets.
 #[derive(Clone, Debug)]
-pub struct Nodes<'a> {
+pub struct StatefulSetParams<'a> {
     /// The name of the StatefulSet.
     pub set: &'a str,
-    /// What the owner calls the group, if there are several.
+    /// The group's name, if the spec has node groups.
     pub group: Option<&'a str>,
-    /// How many nodes there are to be now.
+    /// The current replica count, including nodes that are still draining.
     pub replicas: i32,
-    /// The size in the claim template, which is the group's unless the storage class refuses to grow to it.
+    /// The size in the claim template. It is the group's size unless the expansion was refused.
     pub claim_size: &'a Quantity,
     /// The storage class in the claim template.
     pub storage_class_name: Option<&'a str>,
-    /// What they run.
     pub template: PodTemplateSpec,
 }
 
-/// Builds the nodes of a group.
-pub fn stateful_set(cluster: &ValidCluster, nodes: Nodes<'_>) -> StatefulSet {
-    let labels = names::group_labels(&cluster.name, nodes.group);
+pub fn stateful_set(cluster: &ValidCluster, params: StatefulSetParams<'_>) -> StatefulSet {
+    let labels = names::group_labels(&cluster.name, params.group);
     StatefulSet {
         metadata: ObjectMeta {
             labels: Some(labels.clone()),
-            ..metadata(cluster, nodes.set.to_string())
+            ..metadata(cluster, params.set.to_string())
         },
         spec: Some(StatefulSetSpec {
-            replicas: Some(nodes.replicas),
+            replicas: Some(params.replicas),
             service_name: Some(names::nodes_service(&cluster.name)),
             selector: selector(labels),
-            // A node does not need the one before it in order to start.
+            // Nodes can start in any order.
             pod_management_policy: Some("Parallel".into()),
             // The operator alone decides when a node restarts.
             update_strategy: Some(StatefulSetUpdateStrategy {
                 type_: Some("OnDelete".into()),
                 rolling_update: None,
             }),
-            template: nodes.template,
+            template: params.template,
             volume_claim_templates: Some(vec![claim_template(
                 cluster,
-                nodes.claim_size,
-                nodes.storage_class_name,
+                params.claim_size,
+                params.storage_class_name,
             )]),
             persistent_volume_claim_retention_policy: Some(StatefulSetPersistentVolumeClaimRetentionPolicy {
                 when_deleted: Some(

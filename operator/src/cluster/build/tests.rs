@@ -48,7 +48,7 @@ fn each(list: &Value, field: &str) -> Vec<Value> {
 
 #[test]
 fn fields_that_are_unset_do_not_change_the_request_of_a_released_operator() {
-    let request = |spec| valid(spec).groups.remove(0).request;
+    let request = |spec| valid(spec).groups.remove(0).spec_fingerprint;
     // The fingerprint of `["u-1",null,null,null,{"labels":{"team":"a"}}]`. Another one would restart every database.
     let released = "1f4a564ee872d750";
     let template = json!({"labels": {"team": "a"}, "sidecars": []});
@@ -144,7 +144,7 @@ fn additions_reach_the_pod() {
 #[test]
 fn load_balancer_mixes_tcp_and_udp_only_on_request_or_if_it_already_does() {
     let build = |template: Value, live: &[Service]| {
-        let [any, ..] = surroundings(&valid(json!({"services": {"any": template}})), live).services;
+        let [any, ..] = auxiliary_objects(&valid(json!({"services": {"any": template}})), live).services;
         any
     };
     let protocols =
@@ -171,7 +171,7 @@ fn service_and_service_account_settings_are_passed_on() {
         "services": {"leader": leader}, "tls": {"issuer": "SelfManaged"},
         "serviceAccount": {"annotations": {"example.test/role": "backups"}}
     });
-    let built = surroundings(&valid(spec), &[]);
+    let built = auxiliary_objects(&valid(spec), &[]);
     assert_eq!(
         json!(built.service_account)["metadata"]["annotations"]["example.test/role"],
         "backups"
@@ -184,14 +184,14 @@ fn service_and_service_account_settings_are_passed_on() {
             .iter()
             .all(|service| service["ports"][0]["appProtocol"] == "https")
     );
-    let plain = surroundings(&valid(json!({})), &[]).services;
+    let plain = auxiliary_objects(&valid(json!({})), &[]).services;
     assert_eq!(json!(plain[0].spec)["ports"][0]["appProtocol"], Value::Null);
 }
 
 #[test]
 fn unready_pod_is_evicted_only_within_the_budget_unless_it_is_the_only_one() {
     let policy = |nodes: i32| {
-        let budget = surroundings(&valid(json!({"nodes": nodes})), &[]).pod_disruption_budget;
+        let budget = auxiliary_objects(&valid(json!({"nodes": nodes})), &[]).pod_disruption_budget;
         json!(budget.spec)["unhealthyPodEvictionPolicy"].clone()
     };
     assert_eq!([policy(1), policy(3)], ["AlwaysAllow", "IfHealthyBudget"]);

@@ -1,12 +1,11 @@
-//! The authority of a cluster, and the one that is to take its place. Pure, but for the chance in new keys.
+//! Rotation of a cluster's CA. Pure, except for key generation.
 //!
-//! 1. When two thirds of an authority's time are over, the next one is made. It is trusted from then on.
-//! 2. When it has been for [`NOTICE`], certificates are issued by it, and those that are there are replaced.
-//! 3. When nobody shows a certificate of the old one any more, the next one takes its place, and the old one is no longer
-//!    trusted.
+//! 1. After two thirds of the CA's lifetime, the next CA is generated and added to the trust bundle.
+//! 2. After [`TRUST_LEAD_TIME`], the next CA starts issuing, and existing certificates are replaced.
+//! 3. Once no certificate of the old CA is in use, the next CA becomes current and the old one is no longer trusted.
 //!
-//! An authority that is lost, or that its owner has removed since its key had leaked, leaves no key to go on with. Then
-//! the new one issues as soon as everybody trusts it ([`super::renewal`]).
+//! If the CA is lost, or deleted because its key leaked, the new CA issues as soon as all peers trust it
+//! ([`super::renewal`]).
 
 use jiff::{SignedDuration, Timestamp};
 use rcgen::Error;
@@ -17,44 +16,41 @@ use super::identity::Identity;
 use super::renewal::{Credentials, Source};
 use super::subject::Subject;
 
-/// How long an authority is trusted before it issues. Nodes need minutes; clients may read what they trust only when they
-/// start.
-const NOTICE: SignedDuration = SignedDuration::from_hours(30 * 24);
+/// How long a CA is trusted before it issues. Nodes need only minutes, but clients may load the trust bundle only at
+/// startup.
+const TRUST_LEAD_TIME: SignedDuration = SignedDuration::from_hours(30 * 24);
 
-/// The authority of a cluster, and the one that is to take its place.
+/// A cluster's current CA and its successor.
 pub struct Authorities {
-    /// It issues.
     pub current: Authority,
-    /// It is trusted, and will issue.
+    /// Already trusted, and will replace `current`.
     pub next: Option<Authority>,
 }
 
 impl Authorities {
-    /// What there is to be for the cluster of this name, from what there is: the older one first. `users` is what all
-    /// Secrets hold with certificates of theirs.
-    ///
-    /// # Errors
-    /// When a new one is due and cannot be made.
+    /// Advances the rotation. `found` are the stored CAs, oldest first. `users` are the contents of all Secrets with
+    /// certificates from these CAs.
     pub fn renew(
         found: impl IntoIterator<Item = Authority>,
         cluster: &str,
         users: &[Credentials],
         now: Timestamp,
     ) -> Result<Self, Error> {
-        let mut good = found
+        let mut unexpired = found
             .into_iter()
-            .filter(|authority| now < authority.validity.expires);
-        let (Some(old), next) = (good.next(), good.next()) else {
-            let current = Authority::make(cluster, now)?;
+            .filter(|authority| now < authority.validity.not_after);
+        let (Some(old), next) = (unexpired.next(), unexpired.next()) else {
+            let current = Authority::generate(cluster, now)?;
             return Ok(Self { current, next: None });
         };
-        let has_left = |user: &Credentials| user.have_spread(now) && !user.rest_on(&old.certificate, now);
+        let has_migrated =
+            |user: &Credentials| user.has_propagated(now) && !user.chains_to(&old.certificate, now);
         Ok(match next {
-            None if old.validity.is_old(now) => Self {
+            None if old.validity.needs_renewal(now) => Self {
                 current: old,
-                next: Some(Authority::make(cluster, now)?),
+                next: Some(Authority::generate(cluster, now)?),
             },
-            Some(next) if takes_over(&old, &next, now) && users.iter().all(has_left) => Self {
+            Some(next) if takes_over(&old, &next, now) && users.iter().all(has_migrated) => Self {
                 current: next,
                 next: None,
             },
@@ -62,7 +58,7 @@ impl Authorities {
         })
     }
 
-    /// The one that issues now.
+    /// The CA that issues at `now`.
     fn issuing(&self, now: Timestamp) -> &Authority {
         let next = self.next.as_ref();
         next.filter(|next| takes_over(&self.current, next, now))
@@ -70,9 +66,11 @@ impl Authorities {
     }
 }
 
-/// Whether the next authority issues: it was announced for long enough, or what the old one issues would end too soon.
+/// Whether the next CA issues: it has been trusted for long enough, or the old CA would expire before a new
+/// certificate.
 fn takes_over(old: &Authority, next: &Authority, now: Timestamp) -> bool {
-    now.duration_since(next.validity.begins) >= NOTICE || old.validity.expires.duration_since(now) < LIFETIME
+    now.duration_since(next.validity.not_before) >= TRUST_LEAD_TIME
+        || old.validity.not_after.duration_since(now) < LIFETIME
 }
 
 impl Source for Authorities {
@@ -81,10 +79,10 @@ impl Source for Authorities {
         all.map(|authority| authority.certificate.clone()).collect()
     }
 
-    fn replaces(&self, shown: &Identity, subject: &Subject, now: Timestamp) -> bool {
-        shown.validity.is_old(now)
-            || !shown.is_for(subject)
-            || !shown.rests_on(&self.issuing(now).certificate, now)
+    fn should_replace(&self, current: &Identity, subject: &Subject, now: Timestamp) -> bool {
+        current.validity.needs_renewal(now)
+            || !current.is_for(subject)
+            || !current.chains_to(&self.issuing(now).certificate, now)
     }
 
     fn certificate(&self, subject: &Subject, now: Timestamp) -> Result<Identity, Error> {

@@ -1,4 +1,4 @@
-//! An authority of a cluster's own.
+//! A cluster's own certificate authority (CA).
 
 use std::time::SystemTime;
 
@@ -15,31 +15,26 @@ use super::identity::Identity;
 use super::subject::{Names, Subject};
 use super::validity::Validity;
 
-/// How long an authority is good: ten years.
+/// Ten years.
 const AUTHORITY_LIFETIME: SignedDuration = SignedDuration::from_hours(3652 * 24);
-/// How long a certificate is good that it issues.
+/// The lifetime of an issued certificate.
 pub const LIFETIME: SignedDuration = SignedDuration::from_hours(90 * 24);
 
-/// An authority of a cluster's own, with its private key: ECDSA over P-256. Whoever has the key says who is a node.
+/// A CA with its ECDSA P-256 private key. Anyone with the key can impersonate a node.
 pub struct Authority {
-    /// Its certificate.
     pub certificate: CertificateDer<'static>,
-    /// From when to when it is good.
     pub validity: Validity,
     issuer: Issuer<'static, KeyPair>,
 }
 
 impl Authority {
-    /// Makes an authority for the cluster of this name, with a new key.
-    ///
-    /// # Errors
-    /// When there is no randomness.
-    pub fn make(cluster: &str, now: Timestamp) -> Result<Self, Error> {
-        // Two authorities of a cluster are told apart by their names too.
+    /// Generates a CA with a new key for the named cluster.
+    pub fn generate(cluster: &str, now: Timestamp) -> Result<Self, Error> {
+        // The timestamp gives successive CAs distinct subject names.
         let name = format!("{cluster} {}", now.strftime("%Y-%m-%dT%H:%M:%SZ"));
         let validity = Validity::from_now(now, AUTHORITY_LIFETIME);
         let mut parameters = parameters(&name, validity);
-        // It issues certificates of servers, and of no other authority.
+        // Path length 0: the CA cannot issue intermediates.
         parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate()?;
@@ -50,16 +45,16 @@ impl Authority {
         })
     }
 
-    /// Reads an authority's certificate and key, both in PEM; none when one is damaged, or they do not belong together.
+    /// Parses a PEM certificate and key. `None` if either is invalid or they do not match.
     pub fn read(certificate: &[u8], key: &[u8]) -> Option<Self> {
         let certificate = CertificateDer::from_pem_slice(certificate).ok()?;
         let key = KeyPair::from_pem(std::str::from_utf8(key).ok()?).ok()?;
         let (_, parsed) = X509Certificate::from_der(&certificate).ok()?;
-        let is_whole = parsed.is_ca() && *parsed.public_key().subject_public_key.data == *key.der_bytes();
+        let is_valid = parsed.is_ca() && *parsed.public_key().subject_public_key.data == *key.der_bytes();
         let validity = Validity::of(&parsed);
         let issuer = Issuer::from_ca_cert_der(&certificate, key)
             .ok()
-            .filter(|_| is_whole)?;
+            .filter(|_| is_valid)?;
         Some(Self {
             certificate,
             validity,
@@ -67,24 +62,21 @@ impl Authority {
         })
     }
 
-    /// Its private key, in PEM.
+    /// The private key in PEM.
     pub fn key(&self) -> Vec<u8> {
         self.issuer.key().serialize_pem().into()
     }
 
-    /// Issues a certificate with a new key.
-    ///
-    /// # Errors
-    /// When there is no randomness, or the names are not ASCII.
+    /// Issues a certificate with a new key. Fails if a name is not ASCII or key generation fails.
     pub fn issue(&self, subject: &Subject, now: Timestamp) -> Result<Identity, Error> {
         let mut validity = Validity::from_now(now, LIFETIME);
-        validity.expires = validity.expires.min(self.validity.expires);
+        validity.not_after = validity.not_after.min(self.validity.not_after);
         let mut parameters = parameters(&subject.secret, validity);
         parameters.subject_alt_names = alternative_names(&subject.names)?;
         parameters.is_ca = IsCa::ExplicitNoCa;
         parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-        if subject.connects {
+        if subject.client_auth {
             parameters
                 .extended_key_usages
                 .push(ExtendedKeyUsagePurpose::ClientAuth);
@@ -104,8 +96,8 @@ fn parameters(name: &str, validity: Validity) -> CertificateParams {
         .distinguished_name
         .push(DnType::OrganizationName, "PliantDB");
     parameters.distinguished_name.push(DnType::CommonName, name);
-    parameters.not_before = SystemTime::from(validity.begins).into();
-    parameters.not_after = SystemTime::from(validity.expires).into();
+    parameters.not_before = SystemTime::from(validity.not_before).into();
+    parameters.not_after = SystemTime::from(validity.not_after).into();
     parameters
 }
 

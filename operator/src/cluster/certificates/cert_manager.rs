@@ -1,8 +1,8 @@
 //! Certificates that cert-manager issues.
 //!
-//! cert-manager replaces a certificate and what it rests on at once, whenever it likes. So it issues into a Secret of its
-//! own, from which the operator takes what is there as [any other source's](super::renewal): when a maintenance window
-//! allows it, and an authority first, so that a change of the issuer interrupts nothing.
+//! cert-manager replaces a certificate and its CA together, at any time. It therefore writes to a separate Secret,
+//! which the operator treats [like any other source](super::renewal): it waits for a maintenance window and distributes
+//! the CA first, so that changing the issuer causes no downtime.
 
 use std::collections::BTreeMap;
 
@@ -18,15 +18,15 @@ use super::content;
 use super::identity::Identity;
 use super::renewal::{Credentials, Source};
 use super::subject::Subject;
-use crate::cluster::access::secret;
 use crate::cluster::apply::apply;
 use crate::cluster::build::metadata;
 use crate::cluster::context::Context;
+use crate::cluster::credentials::secret;
 use crate::cluster::error::{Error, is_not_found};
 use crate::cluster::names;
 use crate::cluster::validate::ValidCluster;
 
-/// What cert-manager is to issue, as far as the operator says it.
+/// The fields of a cert-manager `Certificate` that the operator sets.
 #[derive(Clone, Debug, Serialize, Deserialize, CustomResource)]
 #[kube(
     group = "cert-manager.io",
@@ -51,7 +51,7 @@ pub struct CertificateSpec {
     private_key: PrivateKey,
 }
 
-/// What cert-manager says of it.
+/// The fields of a `Certificate`'s status that the operator reads.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct CertificateStatus {
     #[serde(default)]
@@ -67,13 +67,11 @@ struct Condition {
     observed_generation: Option<i64>,
 }
 
-/// What the Secret is to have besides.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct SecretTemplate {
     labels: BTreeMap<String, String>,
 }
 
-/// How the private key is to be made.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct PrivateKey {
@@ -82,23 +80,20 @@ struct PrivateKey {
     rotation_policy: String,
 }
 
-/// A certificate that was issued.
-pub struct Offer {
+/// A certificate that cert-manager has issued, with its CAs.
+pub struct IssuedCertificate {
     identity: Identity,
     authorities: Vec<CertificateDer<'static>>,
 }
 
-/// What cert-manager has issued for a cluster, or what stands in the way. Asks for it where that was not done yet.
-///
-/// # Errors
-/// When the API server does not answer, or refuses.
-pub async fn offer(
+/// Applies the `Certificate`, and returns what cert-manager has issued or why nothing usable exists.
+pub async fn issued_certificate(
     context: &Context,
     cluster: &ValidCluster,
     issuer: &IssuerRef,
     subject: &Subject,
     now: Timestamp,
-) -> Result<Result<Offer, Obstacle>, Error> {
+) -> Result<Result<IssuedCertificate, Obstacle>, Error> {
     let api = context.api::<Certificate>(&cluster.namespace);
     let live = match api.get(&subject.secret).await {
         Err(error) if is_not_found(&error) => None,
@@ -108,8 +103,8 @@ pub async fn offer(
     let applied = match apply(context, cluster, found, &certificate(cluster, issuer, subject)).await {
         Err(Error::Api { source, .. }) if is_not_found(&source) => {
             return Ok(Err(Obstacle::Problem(
-                "spec.tls.issuer is CertManager, and cert-manager is not installed in this Kubernetes cluster: install it, or \
-                 set SelfManaged"
+                "spec.tls.issuer is CertManager, but cert-manager is not installed in this Kubernetes \
+                 cluster; install it, or use SelfManaged"
                     .into(),
             )));
         }
@@ -120,11 +115,17 @@ pub async fn offer(
         .is_some_and(|certificate| certificate.is_issued());
     let name = names::issued(&subject.secret);
     let secret = secret(context, &cluster.namespace, &name).await?;
-    Ok(Offer::read(secret.as_ref(), issuer, subject, is_issued, now))
+    Ok(IssuedCertificate::read(
+        secret.as_ref(),
+        issuer,
+        subject,
+        is_issued,
+        now,
+    ))
 }
 
 impl Certificate {
-    /// Whether the Secret has what is asked for now, as far as cert-manager goes by it.
+    /// Whether cert-manager reports the current generation as `Ready`.
     fn is_issued(&self) -> bool {
         let mut conditions = self.status.iter().flat_map(|status| &status.conditions);
         conditions.any(|condition| {
@@ -135,8 +136,8 @@ impl Certificate {
     }
 }
 
-impl Offer {
-    /// What a Secret of cert-manager has, if it is of use. `is_issued`: whether that is what was asked for last.
+impl IssuedCertificate {
+    /// Validates cert-manager's Secret. `is_issued` tells whether it reflects the latest `Certificate` spec.
     fn read(
         secret: Option<&Secret>,
         issuer: &IssuerRef,
@@ -150,37 +151,38 @@ impl Offer {
         let name = &subject.secret;
         let Some(identity) = identity else {
             return Err(Obstacle::Wait(format!(
-                "cert-manager has not issued the certificate {name} yet; kubectl describe certificate {name} says more"
+                "waiting for cert-manager to issue the certificate {name}; see kubectl describe certificate {name}"
             )));
         };
         let issuer = format!("{:?} {}", issuer.kind, issuer.name);
-        let problem = |what: String| {
+        let problem = |cause: String| {
             Err(Obstacle::Problem(format!(
-                "the certificate {name} that the {issuer} has issued cannot be used: {what}"
+                "the certificate {name} from {issuer} is unusable: {cause}"
             )))
         };
-        // It was asked for those that are wanted now, and issues in its own time.
-        let unnamed = identity.lacks_names(subject);
-        if !unnamed.is_empty() && !is_issued {
+        // The new names were requested, and cert-manager has not reissued yet.
+        let missing_names = identity.missing_names(subject);
+        if !missing_names.is_empty() && !is_issued {
             return Err(Obstacle::Wait(format!(
-                "cert-manager has not issued the certificate {name} for {} yet; kubectl describe certificate {name} says more",
-                unnamed.join(", ")
+                "cert-manager has not issued the certificate {name} for {} yet; see kubectl describe \
+                 certificate {name}",
+                missing_names.join(", ")
             )));
         }
-        let lacks = identity.lacks(subject);
+        let missing = identity.missing(subject);
         if trusted.is_empty() {
-            return problem("there is no authority with it (ca.crt), as CA issuers give".into());
+            return problem(
+                "its Secret has no ca.crt; use an issuer that provides one, such as a CA issuer".into(),
+            );
         }
-        if !lacks.is_empty() {
+        if !missing.is_empty() {
             return problem(format!(
                 "it lacks {}, which the issuer must allow",
-                lacks.join(", ")
+                missing.join(", ")
             ));
         }
-        if !trusted.iter().any(|authority| identity.rests_on(authority, now)) {
-            return problem(
-                "it has expired, or does not rest on the authority that came with it (ca.crt)".into(),
-            );
+        if !trusted.iter().any(|authority| identity.chains_to(authority, now)) {
+            return problem("it has expired, or is not signed by the CA in its ca.crt".into());
         }
         Ok(Self {
             identity,
@@ -189,13 +191,13 @@ impl Offer {
     }
 }
 
-impl Source for Offer {
+impl Source for IssuedCertificate {
     fn authorities(&self) -> Vec<CertificateDer<'static>> {
         self.authorities.clone()
     }
 
-    fn replaces(&self, shown: &Identity, _: &Subject, _: Timestamp) -> bool {
-        *shown != self.identity
+    fn should_replace(&self, current: &Identity, _: &Subject, _: Timestamp) -> bool {
+        *current != self.identity
     }
 
     fn certificate(&self, _: &Subject, _: Timestamp) -> Result<Identity, rcgen::Error> {
@@ -205,7 +207,7 @@ impl Source for Offer {
 
 fn certificate(cluster: &ValidCluster, issuer: &IssuerRef, subject: &Subject) -> Certificate {
     let mut usages = vec!["digital signature", "server auth"];
-    if subject.connects {
+    if subject.client_auth {
         usages.push("client auth");
     }
     let spec = CertificateSpec {

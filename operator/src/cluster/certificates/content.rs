@@ -1,4 +1,4 @@
-//! How certificates lie in Secrets. Pure.
+//! The layout of certificates in Secrets. Pure.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use super::renewal::{Credentials, Renewal};
 
 /// The type of a Secret with a certificate and its key.
 pub const TYPE: &str = "kubernetes.io/tls";
-/// The annotation that says since when the Secret has been as it is.
+/// The annotation with the time of the Secret's last change.
 const SINCE: &str = "pliantdb.dev/unchanged-since";
 
 const CERTIFICATE: &str = "tls.crt";
@@ -25,15 +25,15 @@ const TRUSTED: &str = "ca.crt";
 const NEXT_CERTIFICATE: &str = "next.crt";
 const NEXT_KEY: &str = "next.key";
 
-/// What of a Secret is the operator's.
+/// The parts of a Secret that the operator manages.
 pub struct Content {
-    /// The values; none where there is to be none.
+    /// `None` removes the key.
     pub data: BTreeMap<&'static str, Option<ByteString>>,
     since: Option<String>,
 }
 
 impl Content {
-    /// The values that there are to be.
+    /// The keys that should be present, with their values.
     pub fn values(&self) -> BTreeMap<String, ByteString> {
         let values = self.data.iter();
         values
@@ -41,21 +41,20 @@ impl Content {
             .collect()
     }
 
-    /// The annotations that there are to be.
     pub fn annotations(&self) -> Option<BTreeMap<String, String>> {
         let since = self.since.clone()?;
         Some([(SINCE.to_owned(), since)].into())
     }
 
-    /// Whether a Secret holds it.
+    /// Whether a Secret already has this content.
     pub fn is_in(&self, secret: &Secret) -> bool {
         let since = secret
             .metadata
             .annotations
             .as_ref()
             .and_then(|found| found.get(SINCE));
-        let holds = |(key, value): (&&str, &Option<ByteString>)| value.as_ref() == read(secret, key);
-        self.data.iter().all(holds) && self.since.as_ref() == since
+        let matches = |(key, value): (&&str, &Option<ByteString>)| value.as_ref() == read(secret, key);
+        self.data.iter().all(matches) && self.since.as_ref() == since
     }
 }
 
@@ -88,7 +87,7 @@ impl From<&Authorities> for Content {
     }
 }
 
-/// What a Secret holds for those who show certificates and check those of others. What is damaged is left out.
+/// Parses the certificate and trust bundle of a Secret, ignoring invalid parts.
 pub fn credentials(secret: &Secret) -> Credentials {
     let annotations = secret.metadata.annotations.as_ref();
     let trusted = read(secret, TRUSTED).map_or(&[][..], |value| &value.0);
@@ -100,7 +99,7 @@ pub fn credentials(secret: &Secret) -> Credentials {
     }
 }
 
-/// The authorities in a Secret, the older one first. What is damaged is left out.
+/// Parses the CAs in a Secret, oldest first, ignoring invalid ones.
 pub fn authorities(secret: &Secret) -> impl Iterator<Item = Authority> {
     let pairs = [(CERTIFICATE, KEY), (NEXT_CERTIFICATE, NEXT_KEY)];
     let pairs = pairs
@@ -123,7 +122,7 @@ fn values<const N: usize>(
     values.map(|(key, value)| (key, value.map(ByteString))).into()
 }
 
-/// Certificates in PEM, one after the other.
+/// Encodes certificates as concatenated PEM blocks.
 pub fn pem(certificates: &[CertificateDer<'_>]) -> String {
     let config = EncodeConfig::new().set_line_ending(LineEnding::LF);
     let blocks = certificates

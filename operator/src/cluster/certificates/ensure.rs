@@ -1,14 +1,14 @@
-//! Looks after the certificates of one cluster.
+//! Reconciles the certificates of one cluster.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Secret;
 use rustls::pki_types::CertificateDer;
 
 use super::authorities::Authorities;
-use super::cert_manager::offer;
+use super::cert_manager::issued_certificate;
 use super::content::{Content, pem};
 use super::renewal::{Source, renew};
-use super::secrets::Found;
+use super::secrets::ManagedSecret;
 use super::subject::Subject;
 use crate::cluster::context::Context;
 use crate::cluster::error::Error;
@@ -16,31 +16,30 @@ use crate::cluster::names;
 use crate::cluster::schedule::{Operation, Permit};
 use crate::cluster::validate::{IssuedBy, ValidCluster};
 
-/// How the certificates of a cluster are.
+/// The state of a cluster's certificates after a reconciliation.
 #[derive(Default)]
-pub struct Ensured {
-    /// The authorities on which the nodes' certificates rest, in PEM; none while there is no certificate for them.
+pub struct CertificateState {
+    /// The PEM trust bundle for node certificates; `None` until a node certificate exists.
     pub authorities: Option<String>,
-    /// Replacements that wait for a maintenance window.
+    /// Rotations that are waiting for a maintenance window.
     pub pending: Vec<(Operation, Permit)>,
-    /// What keeps a certificate from being issued.
     pub obstacle: Option<Obstacle>,
-    /// When to look again, if not only in its time: a change has reached everybody then, or an obstacle may be gone.
-    pub again: Option<Timestamp>,
+    /// When to check again before the regular requeue, because a change has propagated or an obstacle may have cleared.
+    pub recheck_at: Option<Timestamp>,
 }
 
-/// What keeps a certificate from being issued.
+/// Why a certificate cannot be issued.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    /// It goes away by itself; here is what is waited for.
+    /// A temporary cause.
     Wait(String),
-    /// Somebody has to do something; here is what.
+    /// A cause that needs human intervention.
     Problem(String),
 }
 
 impl Obstacle {
-    /// How soon to see whether it is gone: no watch tells.
-    fn patience(&self) -> SignedDuration {
+    /// No watch reports when an obstacle clears, so it is polled.
+    fn retry_interval(&self) -> SignedDuration {
         match self {
             Self::Wait(_) => SignedDuration::from_secs(5),
             Self::Problem(_) => SignedDuration::from_mins(1),
@@ -48,93 +47,92 @@ impl Obstacle {
     }
 }
 
-/// Makes sure that the cluster has its certificates, and takes the next step where one is due. `nodes` is the Secret with the
-/// one that the nodes show each other, as it was found.
+/// Ensures that the cluster has its certificates, and advances any rotation. `nodes` is the node certificate's Secret
+/// as last read.
 ///
 /// # Errors
-/// When the API server does not answer, a Secret belongs to somebody else or was changed in the meantime, or a certificate
-/// cannot be made.
+/// If a request fails or conflicts, a Secret has another owner, or a certificate cannot be issued.
 pub async fn ensure(
     context: &Context,
     cluster: &ValidCluster,
     nodes: Option<&Secret>,
     now: Timestamp,
-) -> Result<Ensured, Error> {
+) -> Result<CertificateState, Error> {
     let subject = Subject::nodes(cluster);
-    let found = Found::new(cluster, &subject.secret, nodes.cloned())?;
-    let mut wanted = vec![(subject, found)];
+    let found = ManagedSecret::new(cluster, &subject.secret, nodes.cloned())?;
+    let mut targets = vec![(subject, found)];
     if let Some(subject) = Subject::clients(cluster) {
-        let found = Found::read(context, cluster, &subject.secret).await?;
-        wanted.push((subject, found));
+        let found = ManagedSecret::read(context, cluster, &subject.secret).await?;
+        targets.push((subject, found));
     }
-    let mut ensured = Ensured::default();
+    let mut state = CertificateState::default();
     match &cluster.issuer {
         IssuedBy::Operator => {
-            let found = Found::read(context, cluster, &names::authority(&cluster.name)).await?;
-            let users: Vec<_> = wanted.iter().map(|(_, found)| found.credentials()).collect();
+            let found = ManagedSecret::read(context, cluster, &names::authority(&cluster.name)).await?;
+            let users: Vec<_> = targets.iter().map(|(_, found)| found.credentials()).collect();
             let authorities = Authorities::renew(found.authorities(), &cluster.name, &users, now);
-            let authorities = authorities.map_err(|source| found.not_made(source))?;
-            // It comes first: what it has issued is worth nothing without it.
+            let authorities = authorities.map_err(|source| found.issue_error(source))?;
+            // Store the CA first, because certificates are useless without it.
             let content = Content::from(&authorities);
             found.write(context, cluster, &content).await?;
-            for (subject, found) in &wanted {
-                let renewing = ensured.renew(context, cluster, subject, found, &authorities, now);
+            for (subject, found) in &targets {
+                let renewing = state.renew(context, cluster, subject, found, &authorities, now);
                 renewing.await?;
             }
         }
         IssuedBy::CertManager(issuer) => {
-            for (subject, found) in &wanted {
-                match offer(context, cluster, issuer, subject, now).await? {
+            for (subject, found) in &targets {
+                match issued_certificate(context, cluster, issuer, subject, now).await? {
                     Ok(offer) => {
-                        let renewing = ensured.renew(context, cluster, subject, found, &offer, now);
+                        let renewing = state.renew(context, cluster, subject, found, &offer, now);
                         renewing.await?;
                     }
                     Err(obstacle) => {
-                        // What is there stays in use.
-                        ensured.trust(subject, &found.credentials().trusted);
-                        ensured.look_again(now.checked_add(obstacle.patience()).ok());
-                        ensured.obstacle.get_or_insert(obstacle);
+                        // The existing certificate stays in use.
+                        state.trust(subject, &found.credentials().trusted);
+                        state.recheck_by(now.checked_add(obstacle.retry_interval()).ok());
+                        state.obstacle.get_or_insert(obstacle);
                     }
                 }
             }
         }
     }
-    Ok(ensured)
+    Ok(state)
 }
 
-impl Ensured {
-    /// Brings one Secret to what it is to hold, and notes what came of it.
+impl CertificateState {
+    /// Updates one Secret and records the result.
     async fn renew(
         &mut self,
         context: &Context,
         cluster: &ValidCluster,
         subject: &Subject,
-        found: &Found,
+        found: &ManagedSecret,
         source: &impl Source,
         now: Timestamp,
     ) -> Result<(), Error> {
-        let held = found.credentials();
-        let renewal = renew(&held, subject, source, &cluster.schedule, now);
-        let renewal = renewal.map_err(|source| found.not_made(source))?;
+        let stored = found.credentials();
+        let renewal = renew(&stored, subject, source, &cluster.schedule, now);
+        let renewal = renewal.map_err(|source| found.issue_error(source))?;
         found.write(context, cluster, &Content::from(&renewal)).await?;
-        if held.identity.as_ref() != Some(&renewal.identity) {
+        if stored.identity.as_ref() != Some(&renewal.identity) {
             let name = format!("{}/{}", cluster.namespace, cluster.name);
-            let (secret, until) = (&found.name, renewal.identity.validity.expires);
-            tracing::info!(cluster = name, secret, %until, "a certificate was issued");
+            let (secret, until) = (&found.name, renewal.identity.validity.not_after);
+            tracing::info!(cluster = name, secret, %until, "Issued a certificate");
         }
         self.trust(subject, &renewal.trusted);
-        self.look_again(Some(renewal.spreads()).filter(|spreads| now < *spreads));
-        self.pending.extend(renewal.waits);
+        self.recheck_by(Some(renewal.propagated_at()).filter(|propagated_at| now < *propagated_at));
+        self.pending.extend(renewal.pending);
         Ok(())
     }
 
-    fn look_again(&mut self, at: Option<Timestamp>) {
-        self.again = self.again.into_iter().chain(at).min();
+    fn recheck_by(&mut self, at: Option<Timestamp>) {
+        self.recheck_at = self.recheck_at.into_iter().chain(at).min();
     }
 
-    /// The operator trusts for nodes what they trust among each other.
+    /// The operator trusts the same CAs as the nodes do for each other.
     fn trust(&mut self, subject: &Subject, authorities: &[CertificateDer<'_>]) {
-        if subject.connects && !authorities.is_empty() {
+        if subject.client_auth && !authorities.is_empty() {
             self.authorities = Some(pem(authorities));
         }
     }

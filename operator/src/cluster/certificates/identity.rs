@@ -1,4 +1,4 @@
-//! A certificate with its private key, as a server shows it.
+//! A server certificate with its private key.
 
 use std::net::IpAddr;
 
@@ -16,22 +16,21 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use super::subject::{Names, Subject};
 use super::validity::Validity;
 
-/// A certificate with its private key, as a server shows it.
+/// A server certificate with its private key.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Identity {
-    /// The certificate in PEM, and those between it and the authority if there are any.
+    /// The certificate and any intermediates, in PEM.
     pub certificate: Vec<u8>,
     /// The private key in PEM.
     pub key: Vec<u8>,
-    /// From when to when it is good.
     pub validity: Validity,
     chain: Vec<CertificateDer<'static>>,
     names: Names,
-    connects: bool,
+    client_auth: bool,
 }
 
 impl Identity {
-    /// Reads both; none when one is damaged, or they do not belong together.
+    /// Parses a PEM chain and key. `None` if either is invalid or they do not match.
     pub fn read(certificate: &[u8], key: &[u8]) -> Option<Self> {
         let chain: Vec<_> = CertificateDer::pem_slice_iter(certificate)
             .collect::<Result<_, _>>()
@@ -39,7 +38,7 @@ impl Identity {
         let first = chain.first()?.clone();
         let (_, parsed) = X509Certificate::from_der(&first).ok()?;
         let private = PrivateKeyDer::from_pem_slice(key).ok()?;
-        // It looks whether the two belong together.
+        // This checks that the key matches the certificate.
         CertifiedKey::from_der(chain.clone(), private, &aws_lc_rs::default_provider()).ok()?;
         let usage = parsed.extended_key_usage().ok()?;
         Some(Self {
@@ -48,51 +47,52 @@ impl Identity {
             validity: Validity::of(&parsed),
             chain,
             names: names(&parsed),
-            connects: usage.is_none_or(|usage| usage.value.any || usage.value.client_auth),
+            client_auth: usage.is_none_or(|usage| usage.value.any || usage.value.client_auth),
         })
     }
 
-    /// Whether it speaks for just those for whom one for this subject does.
+    /// Whether the certificate has exactly the subject's names.
     pub fn is_for(&self, subject: &Subject) -> bool {
         self.names == subject.names
     }
 
-    /// The names and addresses of this subject that it has not.
-    pub fn lacks_names(&self, subject: &Subject) -> Vec<String> {
-        let (wanted, names) = (&subject.names, &self.names);
-        let dns = wanted
+    /// The subject's DNS names and IP addresses that the certificate lacks.
+    pub fn missing_names(&self, subject: &Subject) -> Vec<String> {
+        let (required, names) = (&subject.names, &self.names);
+        let dns = required
             .dns
             .iter()
             .filter(|name| !names.dns.contains(name))
             .cloned();
-        let addresses = wanted
+        let addresses = required
             .addresses
             .iter()
             .filter(|address| !names.addresses.contains(address));
         dns.chain(addresses.map(IpAddr::to_string)).collect()
     }
 
-    /// What a certificate for this subject has and this one has not, in words.
-    pub fn lacks(&self, subject: &Subject) -> Vec<String> {
+    /// Describes all names and key usages of the subject that the certificate lacks.
+    pub fn missing(&self, subject: &Subject) -> Vec<String> {
         let uris = subject.names.uris.iter();
         let uris = uris.filter(|uri| !self.names.uris.contains(uri)).cloned();
-        let usage = (subject.connects && !self.connects).then(|| "the usage client auth".to_owned());
-        let names = self.lacks_names(subject).into_iter();
+        let usage =
+            (subject.client_auth && !self.client_auth).then(|| "the client auth key usage".to_owned());
+        let names = self.missing_names(subject).into_iter();
         names.chain(uris).chain(usage).collect()
     }
 
-    /// Whether who trusts this authority, and no other, takes the certificate now.
-    pub fn rests_on(&self, authority: &CertificateDer<'_>, now: Timestamp) -> bool {
+    /// Whether the certificate verifies against this CA alone at `now`.
+    pub fn chains_to(&self, authority: &CertificateDer<'_>, now: Timestamp) -> bool {
         let mut roots = RootCertStore::empty();
         let seconds = u64::try_from(now.as_second()).unwrap_or_default();
         let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(seconds));
         let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
-        let Some((first, between)) = self.chain.split_first() else {
+        let Some((first, intermediates)) = self.chain.split_first() else {
             return false;
         };
         roots.add(authority.clone().into_owned()).is_ok()
             && ParsedCertificate::try_from(first).is_ok_and(|parsed| {
-                verify_server_cert_signed_by_trust_anchor(&parsed, &roots, between, now, algorithms.all)
+                verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, algorithms.all)
                     .is_ok()
             })
     }
@@ -113,7 +113,7 @@ fn names(certificate: &X509Certificate<'_>) -> Names {
 }
 
 fn address(bytes: &[u8]) -> Option<IpAddr> {
-    let four = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-    four.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
+    let ipv4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    ipv4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
         .ok()
 }

@@ -1,11 +1,9 @@
 //! The certificates of a cluster.
 //!
-//! Nodes show each other and the operator a certificate, and clients too where the spec says so. Who issues them, the
-//! operator or cert-manager, is a [`Source`](renewal::Source). [`renewal`] says what a Secret is to hold from what it
-//! holds, and [`authorities`] the same for an authority of the cluster's own. Both are pure and remember nothing: whenever
-//! the operator comes back, it goes on from what the Secrets hold. [`ensure`] reads and writes them.
-//!
-//! docs/certificates.md has the whole for people.
+//! Nodes present a certificate to each other and to the operator, and optionally one to clients. The issuer, either the
+//! operator or cert-manager, is a [`Source`](renewal::Source). [`renewal`] computes the next contents of a
+//! certificate's Secret, and [`authorities`] those of the cluster's CA. Both are pure and stateless, so a restarted
+//! operator resumes from the Secrets alone. [`ensure`] reads and writes the Secrets. See docs/certificates.md.
 
 mod authorities;
 mod authority;

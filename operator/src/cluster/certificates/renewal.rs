@@ -1,9 +1,8 @@
-//! What a Secret is to hold that has a certificate, from what it holds. Pure.
+//! Computes the next contents of a certificate's Secret. Pure.
 //!
-//! Whoever uses the Secret takes up a change a while later, each at another time, and meanwhile has to get on with those
-//! who have. So a certificate is replaced only when everybody trusts the authority behind the next one, and an authority
-//! is trusted until nobody shows a certificate any more that rests on it. That a change has reached everybody is told by
-//! how long the Secret has been as it is.
+//! Peers reload the Secret at different times, so old and new contents must interoperate. A certificate is replaced
+//! only once all peers trust its successor's CA, and a CA stays trusted until no certificate from it is in use. A
+//! change counts as propagated once the Secret has been unchanged for long enough.
 
 use jiff::{SignedDuration, Timestamp};
 use pliant_crds::OperationKind;
@@ -14,161 +13,162 @@ use super::identity::Identity;
 use super::subject::Subject;
 use crate::cluster::schedule::{Operation, Permit, Schedule};
 
-/// How long a Secret must have been as it is, for everybody to go by it: the kubelet brings it to the pods within two
-/// minutes, and nodes look at their files every few seconds.
-const SPREADING: SignedDuration = SignedDuration::from_mins(10);
-/// How long the replacement of a certificate is expected to take.
-const REPLACING: SignedDuration = SignedDuration::from_mins(5);
+/// How long a change takes to reach all peers, with a margin. The kubelet updates mounted Secrets within two minutes,
+/// and nodes poll their files every few seconds.
+const PROPAGATION_DELAY: SignedDuration = SignedDuration::from_mins(10);
+/// The expected duration of a rotation.
+const ROTATION_DURATION: SignedDuration = SignedDuration::from_mins(5);
 
-/// Where certificates come from.
+/// An issuer of certificates.
 pub trait Source {
-    /// The authorities that everybody is to trust for it.
+    /// The CAs that peers must trust.
     fn authorities(&self) -> Vec<CertificateDer<'static>>;
 
-    /// Whether another certificate is to take the place of the one that is shown.
-    fn replaces(&self, shown: &Identity, subject: &Subject, now: Timestamp) -> bool;
+    /// Whether the current certificate is due for replacement.
+    fn should_replace(&self, current: &Identity, subject: &Subject, now: Timestamp) -> bool;
 
-    /// The certificate to show from now on.
-    ///
-    /// # Errors
-    /// When none can be made.
+    /// Returns or issues the new certificate.
     fn certificate(&self, subject: &Subject, now: Timestamp) -> Result<Identity, Error>;
 }
 
-/// What a Secret holds, as far as it can be used.
+/// The valid parts of a Secret.
 #[derive(Clone, Default)]
 pub struct Credentials {
-    /// The certificate that is shown.
     pub identity: Option<Identity>,
-    /// The authorities that are trusted.
+    /// The trust bundle.
     pub trusted: Vec<CertificateDer<'static>>,
-    /// Since when the Secret has been so, if that is known.
+    /// The time of the last change, if known.
     pub since: Option<Timestamp>,
 }
 
-/// What a Secret is to hold.
+/// The next contents of a Secret.
 pub struct Renewal {
-    /// The certificate to show.
     pub identity: Identity,
-    /// The authorities to trust.
+    /// The trust bundle.
     pub trusted: Vec<CertificateDer<'static>>,
-    /// Since when the Secret has been so.
+    /// The time of the last change.
     pub since: Timestamp,
-    /// The replacement of the certificate, when it waits for a maintenance window.
-    pub waits: Option<(Operation, Permit)>,
+    /// The rotation, if it is waiting for a maintenance window.
+    pub pending: Option<(Operation, Permit)>,
 }
 
 impl Credentials {
-    /// Whether everybody goes by what the Secret holds.
-    pub fn have_spread(&self, now: Timestamp) -> bool {
+    /// Whether all peers have loaded these contents.
+    pub fn has_propagated(&self, now: Timestamp) -> bool {
         self.since
-            .is_some_and(|since| now.duration_since(since) >= SPREADING)
+            .is_some_and(|since| now.duration_since(since) >= PROPAGATION_DELAY)
     }
 
-    /// Whether the certificate that is shown rests on this authority.
-    pub fn rest_on(&self, authority: &CertificateDer<'_>, now: Timestamp) -> bool {
+    /// Whether the certificate verifies against this CA.
+    pub fn chains_to(&self, authority: &CertificateDer<'_>, now: Timestamp) -> bool {
         self.identity
             .as_ref()
-            .is_some_and(|identity| identity.rests_on(authority, now))
+            .is_some_and(|identity| identity.chains_to(authority, now))
     }
 
-    /// The certificate, if those who go by this Secret take it for what it is to be.
-    fn shown(&self, subject: &Subject, now: Timestamp) -> Option<&Identity> {
+    /// The certificate, if peers that use this Secret accept it for `subject`.
+    fn usable_identity(&self, subject: &Subject, now: Timestamp) -> Option<&Identity> {
         let identity = self.identity.as_ref()?;
         let is_trusted = self
             .trusted
             .iter()
-            .any(|authority| identity.rests_on(authority, now));
-        // Clients get on with the names that it has until there is one for all. Nodes take none that lacks anything.
-        let is_taken = !subject.connects || identity.lacks(subject).is_empty();
-        (is_trusted && is_taken).then_some(identity)
+            .any(|authority| identity.chains_to(authority, now));
+        // Clients can keep using the existing names until it is reissued. Nodes reject a certificate that lacks
+        // anything.
+        let is_accepted = !subject.client_auth || identity.missing(subject).is_empty();
+        (is_trusted && is_accepted).then_some(identity)
     }
 }
 
 impl Renewal {
-    /// When everybody goes by it.
-    pub fn spreads(&self) -> Timestamp {
-        self.since.checked_add(SPREADING).unwrap_or(Timestamp::MAX)
+    /// When all peers will have loaded these contents.
+    pub fn propagated_at(&self) -> Timestamp {
+        self.since
+            .checked_add(PROPAGATION_DELAY)
+            .unwrap_or(Timestamp::MAX)
     }
 }
 
-/// What a Secret is to hold that holds these credentials.
-///
-/// # Errors
-/// When no certificate can be made.
+/// Computes the next contents of a Secret from the `stored` ones.
 pub fn renew(
-    held: &Credentials,
+    stored: &Credentials,
     subject: &Subject,
     source: &impl Source,
     schedule: &Schedule,
     now: Timestamp,
 ) -> Result<Renewal, Error> {
-    let (identity, waits) = match held.shown(subject, now) {
+    let (identity, pending) = match stored.usable_identity(subject, now) {
         None => (source.certificate(subject, now)?, None),
-        Some(shown) if !source.replaces(shown, subject, now) => (shown.clone(), None),
-        Some(shown) => match waits(shown, subject, source, schedule, now) {
-            Some(waits) => (shown.clone(), Some(waits)),
-            None => (replace(held, shown, subject, source, now)?, None),
+        Some(current) if !source.should_replace(current, subject, now) => (current.clone(), None),
+        Some(current) => match pending_rotation(current, subject, source, schedule, now) {
+            Some(pending) => (current.clone(), Some(pending)),
+            None => (replace(stored, current, subject, source, now)?, None),
         },
     };
-    let is_same = held.identity.as_ref() == Some(&identity);
-    let is_alone = is_same && held.have_spread(now);
+    let is_same = stored.identity.as_ref() == Some(&identity);
+    let is_only_one_in_use = is_same && stored.has_propagated(now);
     let known = source.authorities();
-    let needs = |authority: &&CertificateDer<'_>| {
-        !known.contains(authority) && (!is_alone || identity.rests_on(authority, now))
+    let is_still_needed = |authority: &&CertificateDer<'_>| {
+        !known.contains(authority) && (!is_only_one_in_use || identity.chains_to(authority, now))
     };
-    // Those that were trusted before come first: there are readers who take one only.
-    let trusted: Vec<_> = held.trusted.iter().filter(needs).chain(&known).cloned().collect();
-    let since = held.since.filter(|_| is_same && held.trusted == trusted);
+    // Previously trusted CAs come first, because some clients read only the first.
+    let trusted: Vec<_> = stored
+        .trusted
+        .iter()
+        .filter(is_still_needed)
+        .chain(&known)
+        .cloned()
+        .collect();
+    let since = stored.since.filter(|_| is_same && stored.trusted == trusted);
     Ok(Renewal {
         identity,
         trusted,
         since: since.unwrap_or(now),
-        waits,
+        pending,
     })
 }
 
-/// The certificate that takes the place of the one that is shown, if everybody takes it: whoever trusts an authority behind
-/// both does, and all do when they have trusted its authority for long enough. Else the one that is shown.
+/// Returns the new certificate if all peers accept it, and otherwise the current one. They do if both share a trusted
+/// CA, or if the trust bundle with the new CA has propagated.
 fn replace(
-    held: &Credentials,
-    shown: &Identity,
+    stored: &Credentials,
+    current: &Identity,
     subject: &Subject,
     source: &impl Source,
     now: Timestamp,
 ) -> Result<Identity, Error> {
     let next = source.certificate(subject, now)?;
-    let have_spread = held.have_spread(now);
-    let mut behind = held
+    let has_propagated = stored.has_propagated(now);
+    let mut issuers = stored
         .trusted
         .iter()
-        .filter(|authority| next.rests_on(authority, now));
-    let is_taken = behind.any(|authority| have_spread || shown.rests_on(authority, now));
-    Ok(if is_taken { next } else { shown.clone() })
+        .filter(|authority| next.chains_to(authority, now));
+    let is_accepted = issuers.any(|authority| has_propagated || current.chains_to(authority, now));
+    Ok(if is_accepted { next } else { current.clone() })
 }
 
-/// The replacement of a certificate, if it is to wait. One that is about to end does not, nor one behind which no
-/// authority stands any more, nor one that lacks a name by which clients want to know the database.
-fn waits(
-    shown: &Identity,
+/// The pending rotation, if it must wait. It never waits if the certificate is about to expire, its CA is gone, or it
+/// lacks a required name.
+fn pending_rotation(
+    current: &Identity,
     subject: &Subject,
     source: &impl Source,
     schedule: &Schedule,
     now: Timestamp,
 ) -> Option<(Operation, Permit)> {
     let authorities = source.authorities();
-    let is_backed = authorities.iter().any(|authority| shown.rests_on(authority, now));
-    if shown.validity.is_ending(now) || !is_backed || !shown.lacks(subject).is_empty() {
+    let has_issuer = authorities
+        .iter()
+        .any(|authority| current.chains_to(authority, now));
+    if current.validity.expires_soon(now) || !has_issuer || !current.missing(subject).is_empty() {
         return None;
     }
-    let (secret, until) = (&subject.secret, shown.validity.expires.strftime("%Y-%m-%d"));
+    let (secret, until) = (&subject.secret, current.validity.not_after.strftime("%Y-%m-%d"));
     let operation = Operation {
         name: format!("{secret}-{until}"),
-        work: OperationKind::CertificateRotation,
-        reason: format!(
-            "the certificate in the Secret {secret}, which is good until {until}, is to be replaced"
-        ),
-        expected: REPLACING,
+        kind: OperationKind::CertificateRotation,
+        reason: format!("the certificate in the Secret {secret} expires on {until} and is due for rotation"),
+        expected: ROTATION_DURATION,
     };
     let permit = schedule.permit(&operation, now);
     (permit != Permit::Now).then_some((operation, permit))

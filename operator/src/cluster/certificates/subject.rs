@@ -1,40 +1,33 @@
-//! The certificates that a cluster has, and whom they speak for.
+//! The certificates that a cluster needs, and their subject alternative names.
 
 use std::net::{IpAddr, Ipv4Addr};
 
 use crate::cluster::names;
 use crate::cluster::validate::{ClientCertificate, FieldError, ValidCluster};
 
-/// The URI by which nodes know each other's certificates from those of clients.
+/// The URI SAN that distinguishes node certificates from client certificates.
 const NODE_URI: &str = "pliantdb://node";
 
-/// A certificate that a cluster is to have.
+/// The specification of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subject {
-    /// The name of the Secret that has it, and its own.
+    /// The name of its Secret, which is also its common name.
     pub secret: String,
-    /// Whom it speaks for.
     pub names: Names,
-    /// Whether it is also shown by whoever connects, as nodes do among each other.
-    pub connects: bool,
+    /// Whether it is also used for client authentication, as between nodes.
+    pub client_auth: bool,
 }
 
-/// Whom a certificate speaks for.
+/// Subject alternative names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Names {
-    /// Names of the DNS.
     pub dns: Vec<String>,
-    /// Addresses.
     pub addresses: Vec<IpAddr>,
-    /// What else it is.
     pub uris: Vec<String>,
 }
 
 impl Names {
-    /// Reads the names of the DNS and the addresses that an owner has given in `spec.tls.names`.
-    ///
-    /// # Errors
-    /// All that are neither.
+    /// Parses `spec.tls.names` into DNS names and IP addresses, and returns every invalid entry on failure.
     pub fn read(given: &[String]) -> Result<Self, Vec<FieldError>> {
         let (mut names, mut errors) = (Self::default(), Vec::new());
         for (index, name) in given.iter().enumerate() {
@@ -56,14 +49,14 @@ impl Names {
     }
 }
 
-/// RFC 1123, with a first label that may stand for any.
+/// RFC 1123, with an optional leading wildcard label.
 fn is_dns_name(name: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     let is_label = |label: &str| {
         let inner = label.bytes().all(|byte| is_plain(byte) || byte == b'-');
         (1..=63).contains(&label.len()) && inner && !label.starts_with('-') && !label.ends_with('-')
     };
-    // What ends in a number is meant as an address.
+    // A name that ends in a numeric label is a malformed IP address.
     let last = name.rsplit('.').next().unwrap_or_default();
     let is_address = last.bytes().all(|byte| byte.is_ascii_digit());
     let mut labels = name.strip_prefix("*.").unwrap_or(name).split('.');
@@ -71,20 +64,20 @@ fn is_dns_name(name: &str) -> bool {
 }
 
 impl Subject {
-    /// The certificate that the nodes show each other and the operator.
+    /// The certificate that nodes present to each other and to the operator.
     pub fn nodes(cluster: &ValidCluster) -> Self {
         Self {
             secret: names::node_certificate(&cluster.name),
             names: Names {
-                dns: [each_node(cluster).into(), vec![LOCALHOST.to_owned()]].concat(),
+                dns: [node_wildcards(cluster).into(), vec![LOCALHOST.to_owned()]].concat(),
                 addresses: vec![Ipv4Addr::LOCALHOST.into()],
                 uris: vec![NODE_URI.to_owned()],
             },
-            connects: true,
+            client_auth: true,
         }
     }
 
-    /// The certificate that clients are shown, if it is to be issued.
+    /// The certificate that nodes present to clients, if it is issued rather than provided.
     pub fn clients(cluster: &ValidCluster) -> Option<Self> {
         if cluster.client_certificate != ClientCertificate::Issued {
             return None;
@@ -102,7 +95,7 @@ impl Subject {
         });
         let mut names = Names {
             dns: services
-                .chain(each_node(cluster))
+                .chain(node_wildcards(cluster))
                 .chain([LOCALHOST.to_owned()])
                 .collect(),
             addresses: vec![Ipv4Addr::LOCALHOST.into()],
@@ -121,15 +114,15 @@ impl Subject {
         Some(Self {
             secret: names::client_certificate(&cluster.name),
             names,
-            connects: false,
+            client_auth: false,
         })
     }
 }
 
 const LOCALHOST: &str = "localhost";
 
-/// Every node by its own name, those to come too.
-fn each_node(cluster: &ValidCluster) -> [String; 2] {
+/// Wildcards that cover the DNS name of every current and future node.
+fn node_wildcards(cluster: &ValidCluster) -> [String; 2] {
     let (service, namespace) = (names::nodes_service(&cluster.name), &cluster.namespace);
     [
         format!("*.{service}.{namespace}.svc.{}", cluster.domain),
@@ -142,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_name_is_refused_with_its_place() {
+    fn invalid_names_are_rejected_with_their_index() {
         let read = |names: &[&str]| Names::read(&names.iter().map(ToString::to_string).collect::<Vec<_>>());
         let names = read(&[
             "db.example.com",
@@ -154,7 +147,7 @@ mod tests {
         let names = names.expect("names");
         assert_eq!((names.dns.len(), names.addresses.len()), (3, 2));
         let long = "a".repeat(64);
-        let wrong = [
+        let invalid = [
             "",
             "*",
             "a.*.com",
@@ -167,8 +160,8 @@ mod tests {
             "a b",
             &long,
         ];
-        let errors = read(&wrong).expect_err("wrong");
-        assert_eq!(errors.len(), wrong.len(), "{errors:?}");
+        let errors = read(&invalid).expect_err("invalid");
+        assert_eq!(errors.len(), invalid.len(), "{errors:?}");
         assert_eq!(errors[1].field, "spec.tls.names[1]");
     }
 }

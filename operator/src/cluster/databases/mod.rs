@@ -20,8 +20,8 @@ use pliant_crds::PliantDatabase;
 use tokio_util::sync::CancellationToken;
 
 use super::context::Context;
-use super::error::answer;
-use super::pause::Pause;
+use super::error::api_message;
+use super::watch_backoff::WatchBackoff;
 
 /// How often the operator checks whether the CRD has been installed.
 const CRD_POLL_INTERVAL: Duration = Duration::from_secs(30);
@@ -57,7 +57,7 @@ pub async fn run(shared: Arc<Context>, stop: CancellationToken) {
         .predicate_filter(predicates::generation, PredicateConfig::default());
     Controller::for_stream(specs, cached.clone())
         .with_config(controller::Config::default().concurrency(CONCURRENCY))
-        .trigger_backoff(Pause::default())
+        .trigger_backoff(WatchBackoff::default())
         .graceful_shutdown_on(stop.cancelled_owned())
         .run(
             reconcile::reconcile,
@@ -83,7 +83,7 @@ async fn await_crd(context: &Context) {
     while let Err(error) = api.list_metadata(&ListParams::default().limit(1)).await {
         if !std::mem::replace(&mut is_logged, true) {
             tracing::warn!(
-                error = answer(&error),
+                error = api_message(&error),
                 "Cannot list PliantDatabases; waiting for their CRD and RBAC rules"
             );
         }

@@ -14,13 +14,13 @@ use serde_json::json;
 
 use super::status::{Outcome, status};
 use super::{DatabaseContext, ownership};
-use crate::cluster::access::Access;
 use crate::cluster::context::Context;
+use crate::cluster::credentials::AdminCredentials;
 use crate::cluster::error::{Error, is_not_found};
 use crate::cluster::steps::Nodes;
 use crate::cluster::{names, pods, rebalance};
 use crate::metrics::Verb;
-use crate::nodes::{Address, NodeClient, NodeError, Standing};
+use crate::nodes::{Address, NodeClient, NodeError, NodeReport};
 
 const KIND: &str = "PliantDatabase";
 /// Only the resource that manages a database has this finalizer, and only with the deletion policy `Delete`.
@@ -58,7 +58,7 @@ pub(super) async fn reconcile(
     if database.status.as_ref() != Some(&status) {
         let patch = json!({"apiVersion": PliantDatabase::api_version(&()), "kind": KIND, "status": status});
         let params = PatchParams::apply(names::FIELD_MANAGER).force();
-        shared.metrics.wrote(Verb::Patch, KIND);
+        shared.metrics.record_write(Verb::Patch, KIND);
         let written = api.patch_status(&name, &params, &Patch::Apply(patch)).await;
         written.map_err(Error::api(format!("write the status of the {KIND} {name}")))?;
     }
@@ -221,18 +221,18 @@ async fn connect(
     else {
         return Ok(Err(unavailable));
     };
-    let access = Access::read(context, cluster).await?;
+    let credentials = AdminCredentials::read(context, cluster).await?;
     let api = context.api::<Pod>(&cluster.namespace().unwrap_or_default());
     let listed = api
         .list(&ListParams::default().labels(&names::cluster_selector(&name)))
         .await;
     let listed = listed.map_err(Error::api("list the Pods"))?;
     let ready = listed.iter().filter(|pod| pods::is_ready(pod));
-    let Some(Nodes { client, addresses }) = Nodes::find(context, cluster, ready, &access) else {
+    let Some(Nodes { client, addresses }) = Nodes::find(context, cluster, ready, &credentials) else {
         return Ok(Err(unavailable));
     };
     for node in addresses.into_values() {
-        if let Standing::Member(status) = client.standing(&node).await.beside(Some(id))
+        if let NodeReport::Member(status) = client.report(&node).await.check_cluster_id(Some(id))
             && status.supervised
         {
             return Ok(match rebalance::is_supported(&status) {
@@ -269,7 +269,7 @@ async fn set_finalizer(context: &Context, database: &PliantDatabase, is_present:
         json!({"metadata": {"resourceVersion": database.resource_version(), "finalizers": finalizers}});
     let name = database.name_any();
     let api = context.api::<PliantDatabase>(&database.namespace().unwrap_or_default());
-    context.metrics.wrote(Verb::Patch, KIND);
+    context.metrics.record_write(Verb::Patch, KIND);
     match api
         .patch(&name, &PatchParams::default(), &Patch::Merge(patch))
         .await

@@ -8,7 +8,7 @@ use pliant_crds::{NodePlacement, PliantDatabase, PliantDatabaseStatus};
 use pliantdb_core::admin::placement::Explanation;
 
 /// No watch reports changes inside the cluster, so resources are polled.
-const POLL_AT_REST: Duration = Duration::from_secs(60);
+const POLL_IDLE: Duration = Duration::from_secs(60);
 const POLL_PENDING: Duration = Duration::from_secs(5);
 
 /// The result of a reconciliation.
@@ -25,7 +25,7 @@ pub(super) enum Outcome {
 impl Outcome {
     pub(super) fn requeue(&self) -> Duration {
         match self {
-            Self::Applied(explanation) if explanation.satisfied => POLL_AT_REST,
+            Self::Applied(explanation) if explanation.satisfied => POLL_IDLE,
             _ => POLL_PENDING,
         }
     }
@@ -35,7 +35,7 @@ pub(super) fn status(database: &PliantDatabase, outcome: &Outcome, now: Timestam
     let unknown = (
         "Unknown",
         "NotApplied",
-        "the rule is not applied; see the condition Ready",
+        "the rule is not applied; see the Ready condition",
     );
     let (ready, placed, explanation) = match outcome {
         Outcome::Applied(explanation) => {

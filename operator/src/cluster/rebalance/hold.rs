@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use pliant_crds::{Mode, OperationKind, PendingOperation, PliantCluster};
 use pliantdb_core::admin::{self, ClusterStatus, NodeState};
 
-use crate::cluster::fetch::{Observed, wanted};
-use crate::cluster::verdict::{Problem, Verdict};
+use crate::cluster::fetch::{Observed, desired_sets};
+use crate::cluster::reconcile_result::{Problem, ReconcileResult};
 use crate::cluster::{names, release, rollout};
 
 /// Why no plan may run now, if there is a reason.
@@ -17,10 +17,10 @@ pub(super) fn reason(
     cluster: &PliantCluster,
     observed: &Observed,
     members: &ClusterStatus,
-    verdict: &Verdict,
+    result: &ReconcileResult,
 ) -> Option<&'static str> {
     // An operation that waits for its own window is not due yet.
-    let waiting: &[PendingOperation] = match (&verdict.cluster, &cluster.status) {
+    let waiting: &[PendingOperation] = match (&result.cluster, &cluster.status) {
         (Some(found), _) => &found.windows.pending,
         (None, Some(status)) => &status.pending_operations,
         (None, None) => &[],
@@ -35,8 +35,8 @@ pub(super) fn reason(
     });
     if cluster.spec.paused {
         Some("waiting: spec.paused is true")
-    } else if verdict.cluster.is_none() && matches!(verdict.problem, Some(Problem::InvalidSpec(_))) {
-        Some("waiting for a valid spec; see the condition Degraded")
+    } else if result.cluster.is_none() && matches!(result.problem, Some(Problem::InvalidSpec(_))) {
+        Some("waiting for a valid spec; see the Degraded condition")
     } else if is_scaling(cluster, members) {
         Some("waiting for scaling to finish")
     } else if members.switch.is_some() || (mode_differs && !switch_waits) {
@@ -49,7 +49,7 @@ pub(super) fn reason(
 }
 
 fn is_scaling(cluster: &PliantCluster, members: &ClusterStatus) -> bool {
-    let sets = wanted(cluster);
+    let sets = desired_sets(cluster);
     let desired = sets
         .iter()
         .flat_map(|(set, nodes)| (0..*nodes).map(|ordinal| names::pod(set, ordinal)));
@@ -61,9 +61,9 @@ fn is_scaling(cluster: &PliantCluster, members: &ClusterStatus) -> bool {
 mod tests {
     use super::*;
     use crate::cluster::fetch::NodeSet;
+    use crate::cluster::planner::samples::quorum;
     use crate::cluster::rebalance::samples;
-    use crate::cluster::steering::samples::quorum;
-    use crate::cluster::verdict::Doing;
+    use crate::cluster::reconcile_result::Activity;
     use serde_json::{Value, json};
 
     /// For three nodes in the middle of a move.
@@ -73,7 +73,12 @@ mod tests {
         let mut members = quorum(&["shop-0", "shop-1", "shop-2"]);
         members.settled -= 1;
         members.nodes[2].lag = Some(1_000_000);
-        reason(&cluster, observed, &members, &Verdict::doing(Doing::Nothing))
+        reason(
+            &cluster,
+            observed,
+            &members,
+            &ReconcileResult::new(Activity::Idle),
+        )
     }
 
     fn waiting(name: &str, kind: &str) -> Value {

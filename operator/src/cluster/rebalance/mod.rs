@@ -24,9 +24,9 @@ use pliantdb_core::admin::{ClusterStatus, Mode};
 
 use super::context::Context;
 use super::fetch::Observed;
-use super::steering;
+use super::planner;
+use super::reconcile_result::ReconcileResult;
 use super::steps::Nodes;
-use super::verdict::Verdict;
 use crate::nodes::{Address, NodeClient, NodeError};
 use permit::Action;
 
@@ -123,9 +123,9 @@ pub async fn reconcile(
     cluster: &PliantCluster,
     observed: &Observed,
     nodes: &Nodes,
-    verdict: &Verdict,
+    result: &ReconcileResult,
 ) -> Option<Report> {
-    let members = steering::account(&observed.nodes).filter(|status| status.supervised)?;
+    let members = planner::cluster_status(&observed.nodes).filter(|status| status.supervised)?;
     let (client, node) = (&nodes.client, nodes.coordinator(&observed.nodes).ok()?);
     let name = format!(
         "{}/{}",
@@ -151,7 +151,7 @@ pub async fn reconcile(
         .as_ref()
         .filter(|plan| !report::phase(plan).is_final());
     let scheduled = plan.map(|plan| {
-        let hold = hold::reason(cluster, observed, members, verdict);
+        let hold = hold::reason(cluster, observed, members, result);
         (plan, permit::schedule(cluster, plan, hold, now))
     });
     let scheduling = scheduled.as_ref().map(|(_, scheduling)| scheduling);

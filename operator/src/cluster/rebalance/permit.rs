@@ -1,4 +1,4 @@
-//! The period in which a plan may run, from the windows and the owner's decisions. Pure.
+//! The period in which a plan may run, from the windows and the user's decisions. Pure.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use pliantdb_core::admin::rebalance::{Move, MoveState, Permit, Phase, Plan};
 use super::{PROGRESS_INTERVAL, is_active, report};
 
 /// How many openings are searched for one that is long enough.
-const OPENINGS: usize = 400;
+const MAX_OPENINGS: usize = 400;
 /// How many databases a message names.
 const NAMED_DATABASES: usize = 5;
 /// For how long after a period opens the plan is polled for its start.
@@ -167,7 +167,7 @@ fn in_windows(
     let openings = |from| {
         maintenance
             .openings(Some(OperationKind::Rebalance), from)
-            .take(OPENINGS)
+            .take(MAX_OPENINGS)
     };
     let shortest = pending(plan).map(duration).min().unwrap_or_default();
     let sent_close = plan

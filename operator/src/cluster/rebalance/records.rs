@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::permit::Scheduling;
 use super::report;
-use crate::cluster::apply::only_this;
+use crate::cluster::apply::with_preconditions;
 use crate::cluster::context::Context;
 use crate::cluster::error::{Error, is_not_found, is_refusal};
 use crate::cluster::{events, names};
@@ -85,9 +85,9 @@ pub(super) async fn sync(
         }
     }
     for record in records.values().rev().skip(HISTORY) {
-        context.metrics.wrote(Verb::Delete, KIND);
+        context.metrics.record_write(Verb::Delete, KIND);
         let deleted = api
-            .delete(&record.name_any(), &only_this(record.uid(), None))
+            .delete(&record.name_any(), &with_preconditions(record.uid(), None))
             .await;
         deleted.map_err(Error::api(format!("delete the {KIND} {}", record.name_any())))?;
     }
@@ -104,7 +104,7 @@ async fn create(
     record.metadata.labels = Some(names::labels(&cluster.name_any()));
     record.metadata.owner_references = Some(cluster.controller_owner_ref(&()).into_iter().collect());
     let api = context.api::<PliantRebalance>(&cluster.namespace().unwrap_or_default());
-    context.metrics.wrote(Verb::Patch, KIND);
+    context.metrics.record_write(Verb::Patch, KIND);
     let params = PatchParams::apply(names::FIELD_MANAGER).force();
     let created = api.patch(&name, &params, &Patch::Apply(&record)).await;
     created.map_err(Error::api(format!("create the {KIND} {name}")))
@@ -119,7 +119,7 @@ async fn update(
     let name = record.name_any();
     let patch = json!({"apiVersion": PliantRebalance::api_version(&()), "kind": KIND, "status": status});
     let api = context.api::<PliantRebalance>(&cluster.namespace().unwrap_or_default());
-    context.metrics.wrote(Verb::Patch, KIND);
+    context.metrics.record_write(Verb::Patch, KIND);
     let params = PatchParams::apply(names::FIELD_MANAGER).force();
     let written = api.patch_status(&name, &params, &Patch::Apply(patch)).await;
     written.map_err(Error::api(format!("write the status of the {KIND} {name}")))?;

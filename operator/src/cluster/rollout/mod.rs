@@ -1,4 +1,4 @@
-//! Which node restarts next, so that all come to run what their StatefulSet says. Pure.
+//! Chooses the next pod of a rolling restart. Pure.
 
 #[cfg(test)]
 mod tests;
@@ -13,43 +13,42 @@ use kube::ResourceExt;
 use pliantdb_core::admin::{ClusterStatus, Mode, NodeStatus};
 
 use super::fetch::NodeSet;
-use super::schedule::{Agenda, Permit, Schedule};
-use super::steering::{has_caught_up, is_heard, is_settled, successor};
+use super::planner::{has_caught_up, is_reachable, is_settled, successor};
+use super::schedule::{Operations, Permit, Schedule};
 use super::{pods, release};
 
-/// For how long the readiness probe of a node may fail that is about to serve again.
-const STUMBLE: SignedDuration = SignedDuration::from_mins(1);
-/// The label in which the StatefulSet controller notes the revision that a pod was made from.
+/// How long a readiness probe may fail before the node counts as broken.
+const UNREADY_GRACE_PERIOD: SignedDuration = SignedDuration::from_mins(1);
+/// The label in which the StatefulSet controller records a pod's revision.
 const REVISION_LABEL: &str = "controller-revision-hash";
 
-/// What is next.
+/// The next step of a rolling restart.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Next<'a> {
-    /// Nothing restarts now.
     Nothing,
-    /// This pod is to be deleted.
+    /// Delete this pod.
     Restart(&'a Pod),
-    /// The leader is to restart, and this node leads in its place before.
-    HandOver(String),
-    /// Another node restarts when these have caught up, or one of them does if it has not.
+    /// Transfer leadership to this node before the leader restarts.
+    TransferLeadership(String),
+    /// Wait for these nodes to catch up, or to become ready or count as broken.
     Wait(Vec<String>),
 }
 
-/// What is next, one node at a time: a broken one goes first, so that a fix reaches the node that needs it; one that serves
-/// goes only when all others do and have caught up, and the leader goes last. Where upgrades wait for maintenance windows,
-/// that is asked for each that serves, and the agenda has what waits.
+/// Chooses the next step, one node at a time. A broken node goes first, so that a fix reaches it. A ready node restarts
+/// only when all others are ready and have caught up, and the leader goes last. If upgrades need a window, each restart
+/// of a ready node checks for one, and `operations` records what is pending.
 pub fn next<'a>(
     sets: &'a BTreeMap<String, NodeSet>,
     status: Option<&ClusterStatus>,
     schedule: &Schedule,
-    agenda: &mut Agenda,
+    operations: &mut Operations,
     now: Timestamp,
 ) -> Next<'a> {
     let (mut broken, mut outdated): (Vec<&Pod>, Vec<&Pod>) = (Vec::new(), Vec::new());
     for (name, set) in sets {
-        let (cured, others) = old_pods(set).partition::<Vec<_>, _>(|pod| is_broken(pod, status, now));
-        broken.extend(cured);
-        if may_go_on(name, set, others.len(), schedule, agenda, now) {
+        let (failing, others) = old_pods(set).partition::<Vec<_>, _>(|pod| is_broken(pod, status, now));
+        broken.extend(failing);
+        if may_continue(name, set, others.len(), schedule, operations, now) {
             outdated.extend(others);
         }
     }
@@ -61,17 +60,20 @@ pub fn next<'a>(
     if let Some(pod) = broken.into_iter().min_by_key(|pod| order(pod, status)) {
         return Next::Restart(pod);
     }
-    let stumbling = sets.values().flat_map(old_pods).filter(|pod| stumbles(pod, now));
-    let stumbling: Vec<String> = stumbling.map(ResourceExt::name_any).collect();
-    if !stumbling.is_empty() {
-        return Next::Wait(stumbling);
+    let recently_unready = sets
+        .values()
+        .flat_map(old_pods)
+        .filter(|pod| is_recently_unready(pod, now));
+    let recently_unready: Vec<String> = recently_unready.map(ResourceExt::name_any).collect();
+    if !recently_unready.is_empty() {
+        return Next::Wait(recently_unready);
     }
     let ready: Vec<String> = all()
         .filter(|pod| pods::is_ready(pod))
         .map(ResourceExt::name_any)
         .collect();
-    // One that was never part of the cluster is not missed: it may be what finds no machine.
-    let all_serve = match status {
+    // Pods that never joined are ignored, because they may be unschedulable.
+    let all_ready = match status {
         Some(status) => status.nodes.iter().all(|node| ready.contains(&node.name)),
         None => {
             let replicas = sets
@@ -81,7 +83,7 @@ pub fn next<'a>(
         }
     };
     let serving = outdated.into_iter().filter(|pod| pods::is_ready(pod));
-    let Some(pod) = serving.min_by_key(|pod| order(pod, status)).filter(|_| all_serve) else {
+    let Some(pod) = serving.min_by_key(|pod| order(pod, status)).filter(|_| all_ready) else {
         return Next::Nothing;
     };
     let Some(status) = status.filter(|status| status.nodes.len() > 1) else {
@@ -93,12 +95,12 @@ pub fn next<'a>(
         return Next::Wait(behind);
     }
     match successor(status, |_| true).filter(|_| leads(pod, status)) {
-        Some(successor) => Next::HandOver(successor.name.clone()),
+        Some(successor) => Next::TransferLeadership(successor.name.clone()),
         None => Next::Restart(pod),
     }
 }
 
-/// The leader goes last, and of the others the one with the highest number first.
+/// Highest name first, and the leader last.
 fn order<'a>(pod: &'a Pod, status: Option<&ClusterStatus>) -> (bool, Reverse<Option<&'a str>>) {
     let leads = status.is_some_and(|status| leads(pod, status));
     (leads, Reverse(pod.metadata.name.as_deref()))
@@ -108,30 +110,30 @@ fn leads(pod: &Pod, status: &ClusterStatus) -> bool {
     status.mode == Mode::OneLeader && status.leader == pod.metadata.name
 }
 
-/// Whether the nodes of a StatefulSet may restart that serve, of which so many have yet to. What waits goes into the agenda.
-fn may_go_on(
+/// Whether a StatefulSet's `remaining` outdated nodes may restart now. Records the upgrade as pending or started.
+fn may_continue(
     name: &str,
     set: &NodeSet,
-    left: usize,
+    remaining: usize,
     schedule: &Schedule,
-    agenda: &mut Agenda,
+    operations: &mut Operations,
     now: Timestamp,
 ) -> bool {
-    let Some(record) = set.record.as_ref().filter(|_| left > 0) else {
+    let Some(record) = set.record.as_ref().filter(|_| remaining > 0) else {
         return true;
     };
-    let left = i32::try_from(left).unwrap_or(i32::MAX);
-    let (rest, permit) = release::rest(name, record, left, schedule, now);
+    let remaining = i32::try_from(remaining).unwrap_or(i32::MAX);
+    let (operation, permit) = release::remaining_upgrade(name, record, remaining, schedule, now);
     if permit != Permit::Now {
-        agenda.waiting.push((rest, permit));
+        operations.pending.push((operation, permit));
         return false;
     }
-    agenda.begun.push(rest.name);
+    operations.started.push(operation.name);
     true
 }
 
-/// Whether a node serves nobody, so that it can restart at once. That its readiness probe fails is not enough: it may for a
-/// moment, and the node votes all the same, which the others need while one of them is away.
+/// Whether a node is out of service and can restart immediately. A failing readiness probe is not enough: the failure
+/// may be brief, and the node may still cast a vote that the others need while another node is down.
 fn is_broken(pod: &Pod, status: Option<&ClusterStatus>, now: Timestamp) -> bool {
     if pods::is_ready(pod) {
         return false;
@@ -139,26 +141,26 @@ fn is_broken(pod: &Pod, status: Option<&ClusterStatus>, now: Timestamp) -> bool 
     if !pods::is_running(pod) {
         return true;
     }
-    let lasts = !stumbles(pod, now);
-    // Without anybody who decides, nobody can tell whom the others hear.
+    let is_persistent = !is_recently_unready(pod, now);
+    // Without a meta leader, reachability is unknown.
     let Some(status) = status.filter(|status| status.supervised) else {
-        return lasts;
+        return is_persistent;
     };
     let is_own = |node: &NodeStatus| Some(&node.name) == pod.metadata.name.as_ref();
-    let is_heard_itself = status.nodes.iter().any(|node| is_own(node) && is_heard(node));
-    let all_are_heard = status.nodes.iter().all(is_heard);
-    !is_heard_itself || (lasts && all_are_heard)
+    let is_itself_reachable = status.nodes.iter().any(|node| is_own(node) && is_reachable(node));
+    let all_reachable = status.nodes.iter().all(is_reachable);
+    !is_itself_reachable || (is_persistent && all_reachable)
 }
 
-/// Whether the readiness probe of a node has begun to fail just now: in a moment it serves again, or is broken.
-fn stumbles(pod: &Pod, now: Timestamp) -> bool {
-    let since = pods::unchanged_since(pod).filter(|_| !pods::is_ready(pod));
-    since.is_some_and(|since| now.duration_since(since) < STUMBLE)
+/// Whether a pod became unready too recently to tell if it will recover.
+fn is_recently_unready(pod: &Pod, now: Timestamp) -> bool {
+    let since = pods::ready_transition_time(pod).filter(|_| !pods::is_ready(pod));
+    since.is_some_and(|since| now.duration_since(since) < UNREADY_GRACE_PERIOD)
 }
 
-/// Whether Kubernetes has not yet seen the newest StatefulSet, or a node still runs something else than it says.
+/// Whether the StatefulSet controller has not observed the latest generation, or a pod is outdated.
 pub fn is_unfinished(stateful_set: &StatefulSet, pods: &[Pod]) -> bool {
-    if !is_seen(stateful_set) {
+    if !is_observed(stateful_set) {
         return true;
     }
     let status = stateful_set.status.as_ref();
@@ -166,28 +168,29 @@ pub fn is_unfinished(stateful_set: &StatefulSet, pods: &[Pod]) -> bool {
     revision.is_some_and(|revision| pods.iter().any(|pod| !is_of_revision(pod, revision)))
 }
 
-/// The pods of a StatefulSet that run something else than it says, as far as Kubernetes has seen it.
+/// The pods that are not at the StatefulSet's update revision, if that is known.
 pub fn old_pods(set: &NodeSet) -> impl Iterator<Item = &Pod> {
     let revision = set.stateful_set.as_ref().and_then(current_revision);
     let pods = set.pods.iter();
     pods.filter(move |pod| revision.is_some_and(|revision| !is_of_revision(pod, revision)))
 }
 
-/// The revision that pods are to be made from; none while Kubernetes has not yet seen the newest StatefulSet.
+/// The update revision, or `None` until the StatefulSet controller has observed the latest generation.
 fn current_revision(stateful_set: &StatefulSet) -> Option<&str> {
     let revision = stateful_set.status.as_ref()?.update_revision.as_deref();
-    revision.filter(|_| is_seen(stateful_set))
+    revision.filter(|_| is_observed(stateful_set))
 }
 
-/// Whether Kubernetes has seen the newest StatefulSet.
-fn is_seen(stateful_set: &StatefulSet) -> bool {
-    let seen = stateful_set
+fn is_observed(stateful_set: &StatefulSet) -> bool {
+    let observed = stateful_set
         .status
         .as_ref()
         .and_then(|status| status.observed_generation);
-    seen == stateful_set.metadata.generation
+    observed == stateful_set.metadata.generation
 }
 
 fn is_of_revision(pod: &Pod, revision: &str) -> bool {
-    pod.labels().get(REVISION_LABEL).is_some_and(|of| of == revision)
+    pod.labels()
+        .get(REVISION_LABEL)
+        .is_some_and(|label| label == revision)
 }

@@ -1,8 +1,8 @@
-//! Which node restarts next, in clusters that are not as they should be.
+//! Rolling restarts of healthy and unhealthy clusters.
 
 use super::*;
+use crate::cluster::planner::samples;
 use crate::cluster::release::{Record, Release};
-use crate::cluster::steering::samples;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use serde_json::json;
 
@@ -35,7 +35,7 @@ fn pod(name: &str, revision: &str, ready: bool) -> Pod {
     .expect("a Pod")
 }
 
-/// Its process runs, and its readiness probe fails since then.
+/// A running pod whose readiness probe has failed since `since`.
 fn unready(name: &str, since: &str) -> Pod {
     let container = json!({
         "name": "node", "image": "i:1", "imageID": "", "ready": false, "restartCount": 5, "state": {"running": {}},
@@ -56,7 +56,7 @@ fn next_of<'a>(sets: &'a BTreeMap<String, NodeSet>, status: Option<&ClusterStatu
         sets,
         status,
         &Schedule::default(),
-        &mut Agenda::default(),
+        &mut Operations::default(),
         at(NOW),
     )
 }
@@ -69,7 +69,7 @@ fn restarts(pods: &[Pod], status: Option<&ClusterStatus>) -> Option<String> {
 }
 
 #[test]
-fn one_node_at_a_time_and_only_while_the_others_serve() {
+fn restarts_one_node_at_a_time_while_the_others_are_ready() {
     let next = |pods: &[Pod]| restarts(pods, None);
     assert_eq!(
         next(&[pod("a", "old", true), pod("b", "old", true)]).as_deref(),
@@ -84,7 +84,7 @@ fn one_node_at_a_time_and_only_while_the_others_serve() {
 }
 
 #[test]
-fn a_fix_reaches_the_node_that_does_not_serve() {
+fn broken_node_restarts_first() {
     let next = |pods: &[Pod]| restarts(pods, None);
     assert_eq!(
         next(&[pod("a", "old", false), pod("b", "old", true)]).as_deref(),
@@ -97,8 +97,8 @@ fn a_fix_reaches_the_node_that_does_not_serve() {
 }
 
 #[test]
-fn a_node_that_stumbles_is_left_alone_while_another_is_away() {
-    let (a_moment, long) = ("2026-12-18T11:59:50Z", "2026-12-18T11:50:00Z");
+fn unready_voter_is_kept_while_another_node_is_down() {
+    let (recently, long_ago) = ("2026-12-18T11:59:50Z", "2026-12-18T11:50:00Z");
     let next = |since: &str, status: &ClusterStatus| {
         let pods = [
             pod("shop-0", "new", true),
@@ -108,41 +108,45 @@ fn a_node_that_stumbles_is_left_alone_while_another_is_away() {
         restarts(&pods, Some(status))
     };
     let mut status = samples::quorum(&["shop-0", "shop-1", "shop-2"]);
-    assert_eq!(next(a_moment, &status), None);
+    assert_eq!(next(recently, &status), None);
     assert_eq!(
-        next(long, &status).as_deref(),
+        next(long_ago, &status).as_deref(),
         Some("shop-1"),
-        "the others vote without it"
+        "the others have a quorum without it"
     );
     status.nodes[2].silent_seconds = Some(60.0);
-    assert_eq!(next(long, &status), None, "without it they could not");
+    assert_eq!(next(long_ago, &status), None, "the others need its vote");
     status.nodes[1].silent_seconds = Some(60.0);
     assert_eq!(
-        next(a_moment, &status).as_deref(),
+        next(recently, &status).as_deref(),
         Some("shop-1"),
         "it does not vote"
     );
 }
 
 #[test]
-fn a_fix_reaches_a_cluster_in_which_nobody_serves() {
+fn restarts_proceed_when_no_node_is_ready() {
     let names = ["shop-0", "shop-1", "shop-2"];
-    let mut undecided = samples::quorum(&names);
-    undecided.supervised = false;
-    for status in [None, Some(&undecided)] {
+    let mut leaderless = samples::quorum(&names);
+    leaderless.supervised = false;
+    for status in [None, Some(&leaderless)] {
         let next = |since| restarts(&names.map(|name| unready(name, since)), status);
-        assert_eq!(next("2026-12-18T11:59:50Z"), None, "they may be about to agree");
+        assert_eq!(
+            next("2026-12-18T11:59:50Z"),
+            None,
+            "they may be about to elect a leader"
+        );
         assert_eq!(next("2026-12-18T11:50:00Z").as_deref(), Some("shop-2"));
     }
 }
 
 #[test]
-fn nodes_that_serve_wait_for_the_next_window_when_one_has_closed() {
+fn ready_nodes_wait_for_the_next_window() {
     let maintenance = json!({
         "windows": [{"name": "nights", "start": "0 2 * * SAT", "duration": "3h"}], "apply": {"upgrade": "InWindow"}
     });
     let maintenance = serde_json::from_value(maintenance).expect("maintenance");
-    let schedule = Schedule::read(Some(&maintenance)).expect("right");
+    let schedule = Schedule::read(Some(&maintenance)).expect("valid");
     let record = Record {
         request: String::new(),
         release: Release {
@@ -152,15 +156,15 @@ fn nodes_that_serve_wait_for_the_next_window_when_one_has_closed() {
         upgrades: 1,
     };
     let next = |pods: &[Pod], now: &str| {
-        let (mut sets, mut agenda) = (sets(2, 2, pods), Agenda::default());
+        let (mut sets, mut operations) = (sets(2, 2, pods), Operations::default());
         for set in sets.values_mut() {
             set.record = Some(record.clone());
         }
-        let restarts = match next(&sets, None, &schedule, &mut agenda, at(now)) {
+        let restarts = match next(&sets, None, &schedule, &mut operations, at(now)) {
             Next::Restart(pod) => Some(pod.name_any()),
             _ => None,
         };
-        (restarts, agenda.waiting.pop().map(|(_, permit)| permit))
+        (restarts, operations.pending.pop().map(|(_, permit)| permit))
     };
     let serving = [pod("a", "old", true), pod("b", "new", true)];
     let opens = at("2026-12-19T02:00:00Z");
@@ -170,21 +174,25 @@ fn nodes_that_serve_wait_for_the_next_window_when_one_has_closed() {
         (Some("a".to_string()), None)
     );
     let broken = [pod("a", "old", false), pod("b", "new", true)];
-    assert_eq!(next(&broken, NOW), (Some("a".to_string()), None), "a cure");
+    assert_eq!(
+        next(&broken, NOW),
+        (Some("a".to_string()), None),
+        "a fix does not wait"
+    );
 }
 
 #[test]
-fn nothing_restarts_on_an_old_view_or_while_a_pod_is_going() {
+fn no_restart_with_stale_status_or_terminating_pod() {
     let pods = [pod("a", "old", true)];
     assert_eq!(next_of(&sets(3, 2, &pods), None), Next::Nothing);
-    let mut going = pod("a", "old", true);
-    going.metadata.deletion_timestamp =
+    let mut terminating = pod("a", "old", true);
+    terminating.metadata.deletion_timestamp =
         Some(serde_json::from_value(json!("2026-01-01T00:00:00Z")).expect("a time"));
-    assert_eq!(restarts(&[going, pod("b", "old", true)], None), None);
+    assert_eq!(restarts(&[terminating, pod("b", "old", true)], None), None);
 }
 
 #[test]
-fn the_leader_goes_last_and_hands_over_before() {
+fn leader_restarts_last_after_transferring_leadership() {
     let (old, new) = (|name| pod(name, "old", true), |name| pod(name, "new", true));
     let status = samples::status("shop-2", &["shop-0", "shop-1", "shop-2"]);
     let all_old = [old("shop-0"), old("shop-1"), old("shop-2")];
@@ -192,12 +200,12 @@ fn the_leader_goes_last_and_hands_over_before() {
     let last = [new("shop-0"), new("shop-1"), old("shop-2")];
     assert_eq!(
         next_of(&sets(2, 2, &last), Some(&status)),
-        Next::HandOver("shop-0".into())
+        Next::TransferLeadership("shop-0".into())
     );
 }
 
 #[test]
-fn each_has_caught_up_before_the_next_goes() {
+fn restart_waits_for_lagging_nodes() {
     let pods = [pod("shop-0", "old", true), pod("shop-1", "new", true)];
     let mut status = samples::status("shop-0", &["shop-0", "shop-1"]);
     status.nodes[1].lag = Some(1_000_000);
@@ -208,6 +216,6 @@ fn each_has_caught_up_before_the_next_goes() {
     status.nodes[1].lag = Some(3);
     assert_eq!(
         next_of(&sets(2, 2, &pods), Some(&status)),
-        Next::HandOver("shop-1".into())
+        Next::TransferLeadership("shop-1".into())
     );
 }

@@ -1,4 +1,4 @@
-//! An API server that keeps objects, and knows no kind but those that it is asked to.
+//! A fake API server that stores objects of any kind.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -16,17 +16,16 @@ pub struct Api(Arc<Mutex<Objects>>);
 
 #[derive(Default)]
 pub struct Objects {
-    /// The objects, by their paths.
+    /// The objects by URL path.
     pub by_path: BTreeMap<String, Value>,
-    /// What was read: the paths of objects, and those of collections with the labels that were asked for.
+    /// The paths that were read, with the label selector for lists.
     pub reads: Vec<String>,
-    /// How many changes there were.
+    /// The number of writes.
     pub writes: u64,
-    /// The last of them.
     pub last_write: String,
-    /// After so many changes each further one fails.
+    /// The number of writes that succeed before all further ones fail.
     pub writes_left: Option<u64>,
-    /// The beginnings of the paths of what is not installed.
+    /// The path prefix of an API that is not installed.
     pub unknown: Option<&'static str>,
     /// The message with which admission refuses dry runs.
     pub refusal: Option<String>,
@@ -39,15 +38,15 @@ impl Api {
             let api = api.clone();
             async move {
                 let (head, body) = request.into_parts();
-                // Others change only what is there.
-                let makes = head
+                // Other patch types cannot create objects.
+                let is_apply = head
                     .headers
                     .get("content-type")
                     .is_some_and(|kind| kind == "application/apply-patch+yaml");
                 let body = body.collect_bytes().await.unwrap_or_default();
                 let body = serde_json::from_slice(&body).unwrap_or_default();
-                let (status, answer) = api.objects().answer(&head.method, &head.uri, body, makes);
-                let mut response = Response::new(Body::from(answer.to_string().into_bytes()));
+                let (status, reply) = api.objects().handle(&head.method, &head.uri, body, is_apply);
+                let mut response = Response::new(Body::from(reply.to_string().into_bytes()));
                 *response.status_mut() = status.try_into().expect("a status");
                 Ok::<_, Infallible>(response)
             }
@@ -61,7 +60,7 @@ impl Api {
 }
 
 impl Objects {
-    fn answer(&mut self, method: &Method, uri: &Uri, body: Value, makes: bool) -> (u16, Value) {
+    fn handle(&mut self, method: &Method, uri: &Uri, body: Value, is_apply: bool) -> (u16, Value) {
         let path = uri.path();
         if self.unknown.is_some_and(|unknown| path.starts_with(unknown)) {
             return (404, json!("404 page not found"));
@@ -84,8 +83,8 @@ impl Objects {
         }
         if *method == Method::DELETE {
             self.writes += 1;
-            let gone = self.by_path.remove(path);
-            return gone.map_or_else(|| failure(404, "NotFound"), |object| (200, object));
+            let removed = self.by_path.remove(path);
+            return removed.map_or_else(|| failure(404, "NotFound"), |object| (200, object));
         }
         self.last_write = format!("{method} {path} {body}");
         let path = match (method, body["metadata"]["name"].as_str()) {
@@ -95,7 +94,7 @@ impl Objects {
             (&Method::POST, _) => return failure(409, "AlreadyExists"),
             _ => path.strip_suffix("/status").unwrap_or(path).to_owned(),
         };
-        if *method == Method::PATCH && !makes && !self.by_path.contains_key(&path) {
+        if *method == Method::PATCH && !is_apply && !self.by_path.contains_key(&path) {
             return failure(404, "NotFound");
         }
         let object = self.by_path.entry(path).or_default();
@@ -104,8 +103,8 @@ impl Objects {
         if !expected.is_null() && *expected != object["metadata"]["resourceVersion"] {
             return failure(409, "Conflict");
         }
-        if let (true, Value::Object(applied)) = (makes, &body) {
-            // What nobody applies any more goes; only metadata has several owners.
+        if let (true, Value::Object(applied)) = (is_apply, &body) {
+            // Fields that are no longer applied are removed. Only metadata has several field managers.
             let all = applied.keys().filter(|key| *key != "metadata");
             all.for_each(|key| object[key] = Value::Null);
         }
@@ -137,7 +136,7 @@ impl Objects {
         }
     }
 
-    /// The objects of a collection that carry the labels that are asked for.
+    /// The objects of a collection that match the label selector.
     fn list(&mut self, path: &str, query: &str) -> Value {
         let selector = query
             .split('&')
@@ -147,20 +146,21 @@ impl Objects {
             .split(',')
             .filter_map(|label| label.split_once('='))
             .collect();
-        let is_asked = |object: &Value| {
+        let is_selected = |object: &Value| {
             let found = &object["metadata"]["labels"];
             labels.iter().all(|(key, value)| found[key] == *value)
         };
-        let is_of = |found: &str| found.strip_prefix(path).is_some_and(|name| name.starts_with('/'));
+        let is_in_collection =
+            |found: &str| found.strip_prefix(path).is_some_and(|name| name.starts_with('/'));
         let objects = self.by_path.iter();
-        let items = objects.filter(|(path, object)| is_of(path) && is_asked(object));
+        let items = objects.filter(|(path, object)| is_in_collection(path) && is_selected(object));
         let items: Vec<_> = items.map(|(_, object)| object.clone()).collect();
         self.reads.push(format!("{path}?{selector}"));
         json!({"kind": "List", "apiVersion": "v1", "metadata": {}, "items": items})
     }
 }
 
-/// Whether a path is that of all objects of a kind in a namespace.
+/// Whether a path names a namespaced collection.
 fn is_collection(path: &str) -> bool {
     let namespaced = path.split_once("/namespaces/");
     namespaced.is_some_and(|(_, rest)| rest.split('/').count() == 2)

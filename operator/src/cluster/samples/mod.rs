@@ -1,8 +1,8 @@
-//! Resources for the unit tests of the controller, and an API server that keeps them.
+//! Fixtures and fakes for the controller's unit tests.
 
 pub mod api;
-pub mod wishes;
-pub mod world;
+pub mod desired_state;
+pub mod model;
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use pliant_crds::PliantCluster;
 use serde_json::json;
 
 use super::context::Context;
-use super::lookout::Lookout;
+use super::poller::StatusPoller;
 use super::validate::{ValidCluster, validate};
 use crate::metrics::Metrics;
 use crate::settings::Settings;
@@ -19,7 +19,7 @@ use api::Api;
 
 pub fn context(api: &Api) -> Arc<Context> {
     let metrics = Arc::new(Metrics::new());
-    Context::new(api.client(), settings(), metrics, Lookout::new().0)
+    Context::new(api.client(), settings(), metrics, StatusPoller::new().0)
 }
 
 pub fn settings() -> Settings {

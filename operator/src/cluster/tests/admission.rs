@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use super::*;
 use crate::cluster::reconcile::next_restart;
 use crate::cluster::rollout;
-use crate::cluster::schedule::Agenda;
+use crate::cluster::schedule::Operations;
 
 const NO_CLASS: &str = "pods \"shop-0\" is forbidden: no PriorityClass with name nope was found";
 
@@ -29,8 +29,8 @@ fn put_outdated_pod(api: &Api) {
 async fn is_kept(api: &Api, context: &Context) -> bool {
     let observed = fetch(context, &cluster(true)).await.expect("fetched");
     let valid = samples::valid_cluster();
-    let (mut agenda, now) = (Agenda::default(), Timestamp::now());
-    let (next, problem) = next_restart(context, &valid, &observed, &mut agenda, now)
+    let (mut operations, now) = (Operations::default(), Timestamp::now());
+    let (next, problem) = next_restart(context, &valid, &observed, &mut operations, now)
         .await
         .expect("chosen");
     let is_kept = !matches!(next, rollout::Next::Restart(_));
@@ -44,7 +44,7 @@ async fn refused_template_does_not_reach_the_stateful_set_until_it_is_admitted()
     let before = pod_spec(&api);
     api.objects().refusal = Some(NO_CLASS.into());
     set_spec(&api, "podTemplate", json!({"priorityClassName": "nope"}));
-    turn(&context, &cluster(true)).await;
+    run_reconcile(&context, &cluster(true)).await;
     assert_eq!(pod_spec(&api), before);
     let (reason, message) = condition(&api, "Degraded");
     assert!(
@@ -53,7 +53,7 @@ async fn refused_template_does_not_reach_the_stateful_set_until_it_is_admitted()
     );
 
     api.objects().refusal = None;
-    turn(&context, &cluster(true)).await;
+    run_reconcile(&context, &cluster(true)).await;
     assert_eq!(pod_spec(&api)["priorityClassName"], "nope");
     assert_eq!(condition(&api, "Degraded").0, "AsExpected");
 }
@@ -66,7 +66,7 @@ async fn annotation_skips_the_dry_run() {
     edit(&api, &format!("{CLUSTERS}/shop"), |cluster| {
         cluster["metadata"]["annotations"] = json!({names::SKIP_DRY_RUN_ANNOTATION: "true"});
     });
-    turn(&context, &cluster(true)).await;
+    run_reconcile(&context, &cluster(true)).await;
     assert_eq!(pod_spec(&api)["priorityClassName"], "high");
 }
 
@@ -90,7 +90,7 @@ async fn openshift_assigns_the_user_and_groups() {
     let api = api(&cluster(true));
     let discovery = json!({"groupVersion": "security.openshift.io/v1", "resources": []});
     put(&api, "/apis/security.openshift.io/v1", discovery);
-    turn(&samples::context(&api), &cluster(true)).await;
+    run_reconcile(&samples::context(&api), &cluster(true)).await;
     let security = &pod_spec(&api)["securityContext"];
     assert_eq!(security["runAsNonRoot"], true);
     for id in ["runAsUser", "runAsGroup", "fsGroup"] {

@@ -19,7 +19,7 @@ async fn missing_pod_degrades_the_cluster_and_its_correction_needs_no_window() {
     let (api, context) = reconciled().await;
     let refusal = "create Pod shop-0 in StatefulSet shop failed error: must specify limits.cpu";
     warn(&api, &format!("{SETS}/shop"), refusal);
-    turn(&context, &cluster(true)).await;
+    run_reconcile(&context, &cluster(true)).await;
     let expected = (
         "NodesFailing".into(),
         format!("shop-0 cannot be created: {refusal}"),
@@ -27,7 +27,7 @@ async fn missing_pod_degrades_the_cluster_and_its_correction_needs_no_window() {
     assert_eq!(condition(&api, "Degraded"), expected);
     assert_eq!(condition(&api, "Ready"), expected);
 
-    // No window can hold a restart, whatever the time.
+    // The window is too short for any restart.
     let window = json!({"name": "short", "start": "@yearly", "duration": "1m"});
     set_spec(
         &api,
@@ -35,7 +35,7 @@ async fn missing_pod_degrades_the_cluster_and_its_correction_needs_no_window() {
         json!({"windows": [window], "apply": {"upgrade": "InWindow"}}),
     );
     set_spec(&api, "resources", json!({"limits": {"cpu": 1}}));
-    turn(&context, &cluster(true)).await;
+    run_reconcile(&context, &cluster(true)).await;
     let set = get(&api, &format!("{SETS}/shop"));
     assert_eq!(
         set["spec"]["template"]["spec"]["containers"][0]["resources"]["limits"]["cpu"],
@@ -47,10 +47,10 @@ async fn missing_pod_degrades_the_cluster_and_its_correction_needs_no_window() {
 async fn load_balancer_failure_is_reported_until_there_is_an_address() {
     let (api, context) = reconciled().await;
     set_spec(&api, "services", json!({"any": {"type": "LoadBalancer"}}));
-    turn(&context, &cluster(true)).await;
+    run_reconcile(&context, &cluster(true)).await;
     let service = format!("{CORE}/services/shop");
     warn(&api, &service, "no subnet");
-    turn(&context, &cluster(true)).await;
+    run_reconcile(&context, &cluster(true)).await;
     let message = "the Service shop gets no load balancer: no subnet";
     assert_eq!(
         condition(&api, "Degraded"),
@@ -60,6 +60,6 @@ async fn load_balancer_failure_is_reported_until_there_is_an_address() {
     edit(&api, &service, |service| {
         service["status"] = json!({"loadBalancer": {"ingress": [{"hostname": "lb.example.test"}]}});
     });
-    turn(&context, &cluster(true)).await;
+    run_reconcile(&context, &cluster(true)).await;
     assert_eq!(condition(&api, "Degraded").0, "AsExpected");
 }

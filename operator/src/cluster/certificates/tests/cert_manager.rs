@@ -1,4 +1,4 @@
-//! cert-manager issues.
+//! Certificates issued by cert-manager.
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair, SanType,
@@ -23,15 +23,15 @@ fn issuer() -> Issuer {
     CertifiedIssuer::self_signed(parameters, KeyPair::generate().expect("a key")).expect("an authority")
 }
 
-/// Does what cert-manager does with the certificates that it was asked for. `uris`: whether the issuer allows them.
-fn issue(world: &World, issuer: &Issuer, uris: bool) {
-    let mut objects = world.api.objects();
-    let asked = objects
+/// Issues all requested certificates, as cert-manager would. `uris` is whether the issuer allows URI SANs.
+fn issue(fixture: &Fixture, issuer: &Issuer, uris: bool) {
+    let mut objects = fixture.api.objects();
+    let requested = objects
         .by_path
         .iter()
         .filter(|(path, _)| path.starts_with(CERTIFICATES));
-    let asked: Vec<Value> = asked.map(|(_, object)| object["spec"].clone()).collect();
-    for spec in asked {
+    let requested: Vec<Value> = requested.map(|(_, object)| object["spec"].clone()).collect();
+    for spec in requested {
         let list =
             |field: &str| -> Vec<String> { serde_json::from_value(spec[field].clone()).unwrap_or_default() };
         let names = [list("dnsNames"), list("ipAddresses")].concat();
@@ -64,41 +64,49 @@ fn issue(world: &World, issuer: &Issuer, uris: bool) {
 }
 
 #[tokio::test]
-async fn a_cluster_waits_for_its_certificates() {
-    let mut world = World::new(by_cert_manager(), Value::Null);
-    let ensured = world.ensure().await.expect("ensured");
-    assert!(matches!(ensured.obstacle, Some(Obstacle::Wait(text)) if text.contains(NODES)));
-    assert!(ensured.authorities.is_none() && world.secret(NODES).is_none());
-    let asked = world.api.objects().by_path[&format!("{CERTIFICATES}/{NODES}")].clone();
+async fn cluster_waits_for_cert_manager() {
+    let mut fixture = Fixture::new(by_cert_manager(), Value::Null);
+    let state = fixture.ensure().await.expect("ensured");
+    assert!(matches!(state.obstacle, Some(Obstacle::Wait(text)) if text.contains(NODES)));
+    assert!(state.authorities.is_none() && fixture.secret(NODES).is_none());
+    let requested = fixture.api.objects().by_path[&format!("{CERTIFICATES}/{NODES}")].clone();
     assert_eq!(
-        asked["spec"]["issuerRef"],
+        requested["spec"]["issuerRef"],
         json!({"name": "internal", "kind": "Issuer"})
     );
-    assert_eq!(asked["metadata"]["ownerReferences"][0]["uid"], "u-1");
+    assert_eq!(requested["metadata"]["ownerReferences"][0]["uid"], "u-1");
 
     let issuer = issuer();
-    issue(&world, &issuer, true);
-    let ensured = world.ensure().await.expect("ensured");
-    assert!(ensured.obstacle.is_none() && ensured.authorities == Some(issuer.pem()));
-    let (shown, clients) = (world.value(NODES, "tls.crt"), world.value("shop-tls", "tls.crt"));
-    assert!(takes_client(&issuer.pem(), &shown, world.now));
-    assert!(takes_server(&issuer.pem(), &clients, "shop.store", world.now));
-    let writes = world.writes();
-    world.settle().await;
-    assert_eq!(world.writes(), writes, "at rest nothing is written");
+    issue(&fixture, &issuer, true);
+    let state = fixture.ensure().await.expect("ensured");
+    assert!(state.obstacle.is_none() && state.authorities == Some(issuer.pem()));
+    let (presented, clients) = (
+        fixture.value(NODES, "tls.crt"),
+        fixture.value("shop-tls", "tls.crt"),
+    );
+    assert!(verifies_as_client(&issuer.pem(), &presented, fixture.now));
+    assert!(verifies_as_server(
+        &issuer.pem(),
+        &clients,
+        "shop.store",
+        fixture.now
+    ));
+    let writes = fixture.writes();
+    fixture.settle().await;
+    assert_eq!(fixture.writes(), writes, "an idle cluster causes no writes");
 }
 
 #[tokio::test]
-async fn what_cannot_work_is_said() {
-    let world = World::new(by_cert_manager(), Value::Null);
-    world.api.objects().unknown = Some("/apis/cert-manager.io");
-    let obstacle = world.ensure().await.expect("ensured").obstacle;
+async fn missing_cert_manager_and_unusable_certificate_are_reported() {
+    let fixture = Fixture::new(by_cert_manager(), Value::Null);
+    fixture.api.objects().unknown = Some("/apis/cert-manager.io");
+    let obstacle = fixture.ensure().await.expect("ensured").obstacle;
     assert!(matches!(obstacle, Some(Obstacle::Problem(text)) if text.contains("not installed")));
 
-    world.api.objects().unknown = None;
-    world.ensure().await.expect("ensured");
-    issue(&world, &issuer(), false);
-    let obstacle = world.ensure().await.expect("ensured").obstacle;
+    fixture.api.objects().unknown = None;
+    fixture.ensure().await.expect("ensured");
+    issue(&fixture, &issuer(), false);
+    let obstacle = fixture.ensure().await.expect("ensured").obstacle;
     let Some(Obstacle::Problem(text)) = obstacle else {
         panic!("{obstacle:?}");
     };
@@ -106,80 +114,91 @@ async fn what_cannot_work_is_said() {
         text.contains("Issuer internal") && text.contains("lacks pliantdb://node"),
         "{text}"
     );
-    assert!(world.secret(NODES).is_none());
+    assert!(fixture.secret(NODES).is_none());
 }
 
 #[tokio::test]
-async fn another_issuer_is_trusted_before_its_certificates_are_shown() {
-    let mut world = World::new(self_managed(), Value::Null);
-    world.settle().await;
-    let (own, shown) = (world.value(NODES, "ca.crt"), world.value(NODES, "tls.crt"));
-    // With a name that the certificate for clients has not.
+async fn new_issuer_is_trusted_before_its_certificates_are_used() {
+    let mut fixture = Fixture::new(self_managed(), Value::Null);
+    fixture.settle().await;
+    let (own, presented) = (fixture.value(NODES, "ca.crt"), fixture.value(NODES, "tls.crt"));
+    // Add a name that the current certificate lacks.
     let mut tls = by_cert_manager();
     tls["names"] = json!(["db.example.test"]);
-    world.cluster = cluster(tls, Value::Null);
-    let ensured = world.ensure().await.expect("ensured");
+    fixture.cluster = cluster(tls, Value::Null);
+    let state = fixture.ensure().await.expect("ensured");
     assert_eq!(
-        ensured.authorities.as_ref(),
+        state.authorities.as_ref(),
         Some(&own),
-        "meanwhile the nodes go on"
+        "the nodes keep their current CA meanwhile"
     );
     let mut trusted = own;
     for issuer in [issuer(), issuer()] {
-        issue(&world, &issuer, true);
-        world.ensure().await.expect("ensured");
+        issue(&fixture, &issuer, true);
+        fixture.ensure().await.expect("ensured");
         let both = [trusted, issuer.pem()].concat();
         for name in [NODES, "shop-tls"] {
-            assert_eq!(world.value(name, "ca.crt"), both);
-            let shown = world.value(name, "tls.crt");
-            assert!(!takes_server(&issuer.pem(), &shown, NODE, world.now), "{name}");
+            assert_eq!(fixture.value(name, "ca.crt"), both);
+            let presented = fixture.value(name, "tls.crt");
+            assert!(
+                !verifies_as_server(&issuer.pem(), &presented, NODE, fixture.now),
+                "{name}"
+            );
         }
-        world.settle().await;
+        fixture.settle().await;
         trusted = issuer.pem();
-        assert_eq!(world.value(NODES, "ca.crt"), trusted);
-        assert!(takes_server(
+        assert_eq!(fixture.value(NODES, "ca.crt"), trusted);
+        assert!(verifies_as_server(
             &trusted,
-            &world.value(NODES, "tls.crt"),
+            &fixture.value(NODES, "tls.crt"),
             NODE,
-            world.now
+            fixture.now
         ));
     }
-    assert_ne!(world.value(NODES, "tls.crt"), shown);
+    assert_ne!(fixture.value(NODES, "tls.crt"), presented);
 }
 
 #[tokio::test]
-async fn names_that_are_added_are_waited_for() {
-    let mut world = World::new(by_cert_manager(), Value::Null);
-    world.ensure().await.expect("ensured");
+async fn added_names_wait_for_reissue() {
+    let mut fixture = Fixture::new(by_cert_manager(), Value::Null);
+    fixture.ensure().await.expect("ensured");
     let issuer = issuer();
-    issue(&world, &issuer, true);
-    world.settle().await;
+    issue(&fixture, &issuer, true);
+    fixture.settle().await;
     let mut tls = by_cert_manager();
     tls["names"] = json!(["db.example.test", "192.0.2.10"]);
-    world.cluster = cluster(tls, Value::Null);
-    let obstacle = world.ensure().await.expect("ensured").obstacle;
+    fixture.cluster = cluster(tls, Value::Null);
+    let obstacle = fixture.ensure().await.expect("ensured").obstacle;
     assert!(
         matches!(&obstacle, Some(Obstacle::Wait(text)) if text.contains("for db.example.test, 192.0.2.10 yet")),
         "{obstacle:?}"
     );
     let set_status = |status: Value| {
         let path = format!("{CERTIFICATES}/shop-tls");
-        world.api.objects().by_path.get_mut(&path).expect("asked for")["status"] = status;
+        fixture
+            .api
+            .objects()
+            .by_path
+            .get_mut(&path)
+            .expect("a Certificate")["status"] = status;
     };
     let generation =
-        world.api.objects().by_path[&format!("{CERTIFICATES}/shop-tls")]["metadata"]["generation"].clone();
+        fixture.api.objects().by_path[&format!("{CERTIFICATES}/shop-tls")]["metadata"]["generation"].clone();
     set_status(
         json!({"conditions": [{"type": "Ready", "status": "True", "observedGeneration": generation}]}),
     );
-    let obstacle = world.ensure().await.expect("ensured").obstacle;
+    let obstacle = fixture.ensure().await.expect("ensured").obstacle;
     assert!(
         matches!(&obstacle, Some(Obstacle::Problem(text)) if text.contains("lacks db.example.test, 192.0.2.10, which the issuer")),
-        "the issuer has left them out: {obstacle:?}"
+        "the issuer omitted the names: {obstacle:?}"
     );
-    issue(&world, &issuer, true);
-    world.settle().await;
-    let shown = world.value("shop-tls", "tls.crt");
+    issue(&fixture, &issuer, true);
+    fixture.settle().await;
+    let presented = fixture.value("shop-tls", "tls.crt");
     for name in ["db.example.test", "192.0.2.10", "shop"] {
-        assert!(takes_server(&issuer.pem(), &shown, name, world.now), "{name}");
+        assert!(
+            verifies_as_server(&issuer.pem(), &presented, name, fixture.now),
+            "{name}"
+        );
     }
 }

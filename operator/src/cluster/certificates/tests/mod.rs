@@ -1,8 +1,8 @@
-//! A cluster's certificates over time, on an API server in memory.
+//! Certificate rotation over time, against an in-memory API server.
 
 mod cert_manager;
-mod decades;
-mod steps;
+mod rotation;
+mod simulation;
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use serde_json::{Value, json};
 
-use super::ensure::{Ensured, ensure};
+use super::ensure::{CertificateState, ensure};
 use crate::cluster::context::Context;
 use crate::cluster::error::Error;
 use crate::cluster::samples::{self, api::Api};
@@ -25,15 +25,15 @@ use crate::cluster::validate::{ValidCluster, validate};
 const SECRETS: &str = "/api/v1/namespaces/store/secrets";
 const NODE: &str = "shop-0.shop-nodes.store.svc.cluster.local";
 
-/// A cluster whose certificates are looked after.
-struct World {
+/// A cluster with a fake clock.
+struct Fixture {
     api: Api,
     context: Arc<Context>,
     cluster: ValidCluster,
     now: Timestamp,
 }
 
-impl World {
+impl Fixture {
     fn new(tls: Value, maintenance: Value) -> Self {
         let api = Api::default();
         Self {
@@ -44,19 +44,19 @@ impl World {
         }
     }
 
-    fn pass(&mut self, time: SignedDuration) {
+    fn advance(&mut self, time: SignedDuration) {
         self.now += time;
     }
 
-    async fn ensure(&self) -> Result<Ensured, Error> {
+    async fn ensure(&self) -> Result<CertificateState, Error> {
         let nodes = self.secret("shop-nodes-tls");
         ensure(&self.context, &self.cluster, nodes.as_ref(), self.now).await
     }
 
-    /// Takes all steps that are due until nothing is.
+    /// Advances the clock and reconciles until no step is pending.
     async fn settle(&mut self) {
-        while let Some(again) = self.ensure().await.expect("ensured").again {
-            self.now = again;
+        while let Some(recheck_at) = self.ensure().await.expect("ensured").recheck_at {
+            self.now = recheck_at;
         }
     }
 
@@ -66,7 +66,7 @@ impl World {
         found.map(|found| serde_json::from_value(found.clone()).expect("a Secret"))
     }
 
-    /// A value in a Secret; empty when there is none.
+    /// A value of a Secret, or an empty string.
     fn value(&self, name: &str, key: &str) -> String {
         self.secret(name)
             .map(|secret| value(&secret, key))
@@ -93,7 +93,7 @@ fn self_managed() -> Value {
     json!({"issuer": "SelfManaged"})
 }
 
-/// Certificates are replaced in the first night of each quarter.
+/// Certificates are rotated on the first night of each quarter.
 fn quarterly() -> Value {
     json!({
         "windows": [{"name": "quarterly", "start": "0 2 1 */3 *", "duration": "3h"}],
@@ -117,26 +117,32 @@ fn certificates(pem: &str) -> Vec<CertificateDer<'static>> {
         .expect("certificates")
 }
 
-/// Whether who trusts these authorities takes this certificate for that of a server of that name.
-fn takes_server(authorities: &str, shown: &str, name: &str, now: Timestamp) -> bool {
-    let (chain, name) = (certificates(shown), ServerName::try_from(name).expect("a name"));
-    let (shown, between) = chain.split_first().expect("a certificate");
-    let parsed = ParsedCertificate::try_from(shown).expect("a certificate");
+/// Whether a client that trusts `authorities` accepts the certificate for the server `name`.
+fn verifies_as_server(authorities: &str, presented: &str, name: &str, now: Timestamp) -> bool {
+    let (chain, name) = (
+        certificates(presented),
+        ServerName::try_from(name).expect("a name"),
+    );
+    let (presented, intermediates) = chain.split_first().expect("a certificate");
+    let parsed = ParsedCertificate::try_from(presented).expect("a certificate");
     let algorithms = aws_lc_rs::default_provider()
         .signature_verification_algorithms
         .all;
     let roots = roots(authorities);
-    verify_server_cert_signed_by_trust_anchor(&parsed, &roots, between, moment(now), algorithms).is_ok()
+    verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, unix_time(now), algorithms)
+        .is_ok()
         && verify_server_name(&parsed, &name).is_ok()
 }
 
-/// The same for whoever connects.
-fn takes_client(authorities: &str, shown: &str, now: Timestamp) -> bool {
+/// Whether a server that trusts `authorities` accepts the certificate from a client.
+fn verifies_as_client(authorities: &str, presented: &str, now: Timestamp) -> bool {
     let provider = Arc::new(aws_lc_rs::default_provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(roots(authorities), provider);
-    let (verifier, chain) = (verifier.build().expect("a verifier"), certificates(shown));
-    let (shown, between) = chain.split_first().expect("a certificate");
-    verifier.verify_client_cert(shown, between, moment(now)).is_ok()
+    let (verifier, chain) = (verifier.build().expect("a verifier"), certificates(presented));
+    let (presented, intermediates) = chain.split_first().expect("a certificate");
+    verifier
+        .verify_client_cert(presented, intermediates, unix_time(now))
+        .is_ok()
 }
 
 fn roots(authorities: &str) -> Arc<RootCertStore> {
@@ -146,6 +152,6 @@ fn roots(authorities: &str) -> Arc<RootCertStore> {
     Arc::new(roots)
 }
 
-fn moment(now: Timestamp) -> UnixTime {
+fn unix_time(now: Timestamp) -> UnixTime {
     UnixTime::since_unix_epoch(std::time::Duration::from_secs(now.as_second().unsigned_abs()))
 }

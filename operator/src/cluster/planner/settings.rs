@@ -1,30 +1,30 @@
-//! How many replicas there are to be, and what happens when the leader is gone.
+//! The replication factor and the failover policy.
 
 use jiff::SignedDuration;
 use pliant_crds::FailoverPolicy;
 use pliantdb_core::admin::{self, ClusterStatus, NodeState};
 
-use super::{Next, Situation, Step};
+use super::{Next, PlannerInput, Step};
 
-/// The first setting that is not as wanted, if there are enough nodes for it.
-pub(super) fn next(situation: &Situation<'_>, status: &ClusterStatus) -> Option<Next> {
+/// Updates the first setting that differs from the spec, if there are enough nodes for it.
+pub(super) fn next(input: &PlannerInput<'_>, status: &ClusterStatus) -> Option<Next> {
     let active = status.nodes.iter().filter(|node| node.state == NodeState::Active);
     let active = active.count();
-    let factor = situation.wanted.replication_factor;
-    let needs_all = status.mode == admin::Mode::Quorum;
-    if status.replication_factor != factor && (!needs_all || active >= usize::from(factor)) {
+    let factor = input.desired.replication_factor;
+    let is_quorum = status.mode == admin::Mode::Quorum;
+    if status.replication_factor != factor && (!is_quorum || active >= usize::from(factor)) {
         return Some(Next::Do(Step::ReplicationFactor(factor)));
     }
-    let wanted = &situation.wanted.failover;
-    let is_automatic = wanted.policy == FailoverPolicy::Automatic;
-    let seconds = wanted.delay.seconds().unwrap_or_default();
+    let desired = &input.desired.failover;
+    let is_automatic = desired.policy == FailoverPolicy::Automatic;
+    let seconds = desired.delay.seconds().unwrap_or_default();
     let is_set = match (status.failover.policy, &status.failover.delay) {
         (admin::FailoverPolicy::Manual, _) => !is_automatic,
         (admin::FailoverPolicy::Automatic, delay) => {
             is_automatic && delay.as_deref().and_then(parse) == Some(seconds)
         }
     };
-    // Of two nodes, neither can tell that the other is gone.
+    // Two nodes cannot tell a failed peer from a network partition.
     if is_set || (is_automatic && active < 3) {
         return None;
     }

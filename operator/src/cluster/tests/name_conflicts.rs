@@ -1,8 +1,8 @@
-//! Other programs and other clusters in the namespace, with names like those that a cluster needs.
+//! Other applications and clusters in the namespace whose object names collide with a cluster's.
 
 use super::*;
 
-/// A founded cluster with one node in each of these groups.
+/// A bootstrapped cluster with one node in each of these groups.
 fn with_groups(groups: &[&str]) -> PliantCluster {
     let mut cluster = cluster(true);
     let groups = groups.iter().map(|name| json!({"name": name, "nodes": 1}));
@@ -10,9 +10,9 @@ fn with_groups(groups: &[&str]) -> PliantCluster {
     cluster
 }
 
-fn put_claim(api: &Api, name: &str, labels: &Value) {
-    let claim = json!({"metadata": {"name": name, "labels": labels}, "status": {"phase": "Bound"}});
-    put(api, &format!("{CORE}/persistentvolumeclaims/{name}"), claim);
+fn put_pvc(api: &Api, name: &str, labels: &Value) {
+    let pvc = json!({"metadata": {"name": name, "labels": labels}, "status": {"phase": "Bound"}});
+    put(api, &format!("{CORE}/persistentvolumeclaims/{name}"), pvc);
 }
 
 fn has(api: &Api, path: &str) -> bool {
@@ -20,53 +20,53 @@ fn has(api: &Api, path: &str) -> bool {
 }
 
 #[track_caller]
-fn assert_is_taken(api: &Api, what: &str) {
+fn assert_is_taken(api: &Api, name: &str) {
     let conditions = api.objects().by_path[&format!("{CLUSTERS}/shop")]["status"]["conditions"].clone();
-    let tells = |condition: &Value| {
-        condition["reason"] == "NameTaken" && condition["message"].to_string().contains(what)
+    let is_match = |condition: &Value| {
+        condition["reason"] == "NameTaken" && condition["message"].to_string().contains(name)
     };
     assert!(
-        conditions.as_array().expect("conditions").iter().any(tells),
+        conditions.as_array().expect("conditions").iter().any(is_match),
         "{conditions:#}"
     );
 }
 
 #[tokio::test]
-async fn volumes_of_others_are_not_taken_for_those_of_an_earlier_time() {
+async fn foreign_pvcs_are_not_mistaken_for_leftovers() {
     let api = Api::default();
-    // Restored by hand, and left by a group that is asked for no more.
-    put_claim(&api, "data-shop-0", &json!({names::INSTANCE_LABEL: "restoring"}));
-    put_claim(&api, "data-shop-east-0", &json!(names::labels("shop")));
-    // Of a Helm release that is called as the cluster is, and of another cluster.
-    put_claim(
+    // A manually restored PVC, and one left by a removed group.
+    put_pvc(&api, "data-shop-0", &json!({names::INSTANCE_LABEL: "restoring"}));
+    put_pvc(&api, "data-shop-east-0", &json!(names::labels("shop")));
+    // A PVC of a Helm release with the cluster's name, and one of another cluster.
+    put_pvc(
         &api,
         "data-shop-postgresql-0",
         &json!({names::INSTANCE_LABEL: "shop"}),
     );
-    put_claim(&api, "data-shop-west-0", &json!(names::labels("shop-west")));
+    put_pvc(&api, "data-shop-west-0", &json!(names::labels("shop-west")));
     let observed = fetch(&samples::context(&api), &cluster(false)).await;
     let volumes = Vec::from_iter(observed.expect("fetched").volumes);
     assert_eq!(volumes, ["shop-0", "shop-east-0"]);
 }
 
 #[tokio::test]
-async fn no_node_is_made_that_would_mount_the_volume_of_another_program() {
+async fn no_node_is_created_that_would_mount_a_foreign_pvc() {
     let cluster = cluster(false);
     let api = api(&cluster);
-    put_claim(
+    put_pvc(
         &api,
         "data-shop-0",
         &json!({"app.kubernetes.io/name": "postgresql"}),
     );
-    turn(&samples::context(&api), &cluster).await;
+    run_reconcile(&samples::context(&api), &cluster).await;
     assert!(!has(&api, &format!("{SETS}/shop")));
     assert_is_taken(&api, "data-shop-0");
 }
 
 #[tokio::test]
-async fn a_group_with_the_name_of_another_cluster_is_left_out_and_the_others_go_on() {
+async fn group_with_a_name_conflict_does_not_block_other_groups() {
     let cluster = with_groups(&["east", "west"]);
-    // That one is still there, or has left its volume.
+    // The other cluster still exists, or has left its PVC behind.
     for (kind, name) in [
         ("configmaps", "shop-east-release"),
         ("persistentvolumeclaims", "data-shop-east-0"),
@@ -74,7 +74,7 @@ async fn a_group_with_the_name_of_another_cluster_is_left_out_and_the_others_go_
         let api = api(&cluster);
         let theirs = json!({"metadata": {"name": name, "labels": names::labels("shop-east")}});
         put(&api, &format!("{CORE}/{kind}/{name}"), theirs);
-        turn(&samples::context(&api), &cluster).await;
+        run_reconcile(&samples::context(&api), &cluster).await;
         assert!(!has(&api, &format!("{SETS}/shop-east")), "{name}");
         assert!(has(&api, &format!("{SETS}/shop-west")), "{name}");
         assert_is_taken(&api, name);
@@ -82,13 +82,13 @@ async fn a_group_with_the_name_of_another_cluster_is_left_out_and_the_others_go_
 }
 
 #[tokio::test]
-async fn the_token_of_a_service_account_does_not_become_the_administrators() {
+async fn service_account_token_is_not_used_as_the_admin_token() {
     let cluster = cluster(false);
     let api = api(&cluster);
     let secret = json!({
         "metadata": {"name": "shop-admin"}, "type": "kubernetes.io/service-account-token", "data": {"token": "MDEy"}
     });
     put(&api, &format!("{CORE}/secrets/shop-admin"), secret);
-    turn(&samples::context(&api), &cluster).await;
+    run_reconcile(&samples::context(&api), &cluster).await;
     assert_is_taken(&api, "shop-admin");
 }

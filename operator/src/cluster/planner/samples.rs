@@ -1,8 +1,8 @@
-//! Clusters for the unit tests.
+//! Cluster status fixtures.
 
 use pliantdb_core::admin::{ClusterStatus, Failover, FailoverPolicy, Mode, NodeState, NodeStatus, Role};
 
-/// A cluster in which everything is well, led by one of its nodes.
+/// A healthy cluster in one-leader mode.
 pub fn status(leader: &str, nodes: &[&str]) -> ClusterStatus {
     ClusterStatus {
         cluster: "c1".into(),
@@ -26,7 +26,7 @@ pub fn status(leader: &str, nodes: &[&str]) -> ClusterStatus {
     }
 }
 
-/// The same as a quorum.
+/// A healthy cluster in quorum mode.
 pub fn quorum(nodes: &[&str]) -> ClusterStatus {
     ClusterStatus {
         mode: Mode::Quorum,

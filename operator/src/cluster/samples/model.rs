@@ -1,4 +1,4 @@
-//! A database cluster that does as it is told, and a Kubernetes for it.
+//! An in-memory model of a database cluster and of Kubernetes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,24 +9,23 @@ use pliant_crds::{Mode, PliantCluster, PromotionStatus};
 use pliantdb_core::admin::{self, ClusterStatus, NodeState, NodeStatus, Switch, SwitchPhase};
 use serde_json::json;
 
+use crate::cluster::executor::{Action, choose};
 use crate::cluster::fetch::NodeSet;
-use crate::cluster::members::Reported;
+use crate::cluster::members::MembershipStatus;
 use crate::cluster::names;
-use crate::cluster::proceed::{Action, choose};
+use crate::cluster::planner::{Plan, PlannerInput, Step, cluster_status, plan, replicas, samples};
 use crate::cluster::rollout;
 use crate::cluster::samples as clusters;
-use crate::cluster::schedule::Agenda;
-use crate::cluster::steering::{Plan, Situation, Step, account, plan, replicas, samples};
+use crate::cluster::schedule::Operations;
 use crate::cluster::validate::{ValidCluster, validate};
-use crate::nodes::Standing;
+use crate::nodes::NodeReport;
 
-/// More steps than any change may take: joining, settings, a switch, three steps for each node that leaves, and as many for
-/// each that restarts.
-pub const STEPS: usize = 100;
-/// What a node runs that never starts.
+/// An upper bound on the steps of any change: joins, settings, a switch, and three steps per removed or restarted node.
+pub const MAX_STEPS: usize = 100;
+/// An image that never starts.
 pub const BROKEN: &str = "broken";
 
-pub fn wanted(nodes: i32, mode: Mode) -> ValidCluster {
+pub fn desired_cluster(nodes: i32, mode: Mode) -> ValidCluster {
     valid(|cluster| {
         cluster.spec.nodes = Some(nodes);
         cluster.spec.mode = mode;
@@ -39,120 +38,120 @@ pub fn valid(edit: impl Fn(&mut PliantCluster)) -> ValidCluster {
     validate(&cluster, &clusters::settings()).expect("valid")
 }
 
-/// A cluster of nodes that do what they are told, as the real ones do.
-pub struct World {
-    /// The pods that there are, and whether each has a volume that is part of the cluster.
+/// Nodes that execute the planner's steps like real ones, and assert that each step is safe.
+pub struct Model {
+    /// The pods, and whether each one's volume holds a member's data.
     pub pods: BTreeMap<String, bool>,
     pub status: Option<ClusterStatus>,
-    pub founded: Option<String>,
-    pub foundings: usize,
+    pub cluster_id: Option<String>,
+    pub bootstraps: usize,
     pub promoted: Option<PromotionStatus>,
-    reported: Reported,
+    reported: MembershipStatus,
     last_node: usize,
-    /// Nodes of which there are only volumes.
+    /// Nodes that have a PVC but no pod.
     pub strays: BTreeSet<String>,
-    /// Nodes whose volumes have the databases of a node that was alone, as after a restore.
+    /// Nodes whose volumes hold standalone databases, as after a restore.
     pub restored: BTreeSet<String>,
-    /// Nodes that are not reached.
-    pub silent: BTreeSet<String>,
-    /// The image that each StatefulSet says.
+    /// Nodes that the operator cannot reach.
+    pub unreachable: BTreeSet<String>,
+    /// The image in each StatefulSet's template.
     images: BTreeMap<String, String>,
     /// The image that each pod runs.
-    pub runs: BTreeMap<String, String>,
-    /// Pods that have just been made.
+    pub running_images: BTreeMap<String, String>,
+    /// Pods that were just created.
     pub starting: BTreeSet<String>,
 }
 
-impl World {
+impl Model {
     pub fn new() -> Self {
         Self {
             pods: BTreeMap::new(),
             status: None,
-            founded: None,
-            foundings: 0,
+            cluster_id: None,
+            bootstraps: 0,
             promoted: None,
-            reported: Reported::default(),
+            reported: MembershipStatus::default(),
             last_node: 0,
             strays: BTreeSet::new(),
             restored: BTreeSet::new(),
-            silent: BTreeSet::new(),
+            unreachable: BTreeSet::new(),
             images: BTreeMap::new(),
-            runs: BTreeMap::new(),
+            running_images: BTreeMap::new(),
             starting: BTreeSet::new(),
         }
     }
 
     pub fn is_up(&self, pod: &str) -> bool {
-        let runs = self.runs.get(pod).map(String::as_str);
-        runs != Some(BROKEN) && !self.starting.contains(pod)
+        let image = self.running_images.get(pod).map(String::as_str);
+        image != Some(BROKEN) && !self.starting.contains(pod)
     }
 
-    /// The cluster as its nodes see it.
-    pub fn seen(&self) -> Option<ClusterStatus> {
+    /// The cluster status as the nodes report it.
+    pub fn reported_status(&self) -> Option<ClusterStatus> {
         let mut status = self.status.clone()?;
         for node in &mut status.nodes {
             if !self.is_up(&node.name) {
                 node.silent_seconds = Some(60.0);
             }
         }
-        let heard = status.nodes.iter().filter(|node| self.is_up(&node.name)).count();
-        // Of two the leader decides alone.
+        let reachable = status.nodes.iter().filter(|node| self.is_up(&node.name)).count();
+        // With two nodes, the leader is the only voter of the meta group.
         let leads = status.leader.as_ref().filter(|_| status.nodes.len() == 2);
         status.supervised &= match leads {
             Some(leader) => self.is_up(leader),
-            None => heard > status.nodes.len() / 2,
+            None => reachable > status.nodes.len() / 2,
         };
         Some(status)
     }
 
-    pub fn standings(&self) -> BTreeMap<String, Standing> {
-        let seen = self.seen();
-        let standing = |name: &str, has_volume: bool| match (&seen, has_volume) {
-            (Some(status), true) => Standing::Member(Box::new(status.clone())),
-            _ => Standing::Awaits {
+    pub fn reports(&self) -> BTreeMap<String, NodeReport> {
+        let reported = self.reported_status();
+        let report = |name: &str, has_volume: bool| match (&reported, has_volume) {
+            (Some(status), true) => NodeReport::Member(Box::new(status.clone())),
+            _ => NodeReport::Uninitialized {
                 has_databases: self.restored.contains(name),
             },
         };
         self.pods
             .iter()
             .map(
-                |(name, has_volume)| match self.silent.contains(name) || !self.is_up(name) {
-                    true => (name.clone(), Standing::Silent("no answer".into())),
-                    false => (name.clone(), standing(name, *has_volume)),
+                |(name, has_volume)| match self.unreachable.contains(name) || !self.is_up(name) {
+                    true => (name.clone(), NodeReport::Unreachable("no answer".into())),
+                    false => (name.clone(), report(name, *has_volume)),
                 },
             )
             .collect()
     }
 
-    pub fn plan(&mut self, wanted: &ValidCluster) -> Plan {
-        let nodes = self.standings();
-        if let Some(status) = account(&nodes) {
-            self.reported = Reported::of(status, wanted.mode, &self.reported);
+    pub fn plan(&mut self, desired: &ValidCluster) -> Plan {
+        let nodes = self.reports();
+        if let Some(status) = cluster_status(&nodes) {
+            self.reported = MembershipStatus::of(status, desired.mode, &self.reported);
         }
-        let plan = plan(&Situation {
-            wanted,
-            founded: self.founded.as_deref(),
+        let plan = plan(&PlannerInput {
+            desired,
+            cluster_id: self.cluster_id.as_deref(),
             nodes: &nodes,
             volumes: &self.pods.keys().chain(&self.strays).cloned().collect(),
-            // With a new volume it is another.
+            // A pod with a new volume is a different member.
             running: &self
                 .pods
                 .iter()
                 .filter(|(_, has_volume)| **has_volume)
                 .map(|(name, _)| name.clone())
                 .collect(),
-            promoted: self.promoted.as_ref(),
+            last_promotion: self.promoted.as_ref(),
             mode_changes: self.reported.mode.as_ref().map_or(0, |mode| mode.changes),
             now: Timestamp::UNIX_EPOCH,
         });
-        self.founded = account(&nodes)
+        self.cluster_id = cluster_status(&nodes)
             .map(|status| status.cluster.clone())
-            .or(self.founded.take());
+            .or(self.cluster_id.take());
         self.promoted.clone_from(&plan.promotion);
         plan
     }
 
-    /// The StatefulSets with their pods, as Kubernetes has them.
+    /// The StatefulSets and their pods, as Kubernetes reports them.
     fn sets(&self) -> BTreeMap<String, NodeSet> {
         let set = |(name, image): (&String, &String)| {
             let pods = self.pods.keys().filter(|pod| names::ordinal(pod, name).is_some());
@@ -182,82 +181,89 @@ impl World {
             "name": "node", "image": "", "imageID": "", "ready": self.is_up(name), "restartCount": 0, "state": state
         });
         serde_json::from_value(json!({
-            "metadata": {"name": name, "labels": {"controller-revision-hash": self.runs[name]}},
+            "metadata": {"name": name, "labels": {"controller-revision-hash": self.running_images[name]}},
             "status": {"conditions": [{"type": "Ready", "status": ready}], "containerStatuses": [container]}
         }))
         .expect("a Pod")
     }
 
-    /// A pod is deleted, and made again as its StatefulSet says.
+    /// Deletes a pod and recreates it from its StatefulSet.
     pub fn restart(&mut self, pod: &str) {
         let status = self.status.as_ref();
         let nodes = status.map(|status| status.nodes.as_slice()).unwrap_or_default();
         if self.is_up(pod) && nodes.len() > 1 {
             let leader = status.and_then(|status| status.leader.as_deref());
-            assert_ne!(leader, Some(pod), "the leader goes before another leads");
-            assert!(nodes.iter().all(|node| self.is_up(&node.name)), "two are away");
+            assert_ne!(
+                leader,
+                Some(pod),
+                "the leader restarts before transferring leadership"
+            );
+            assert!(
+                nodes.iter().all(|node| self.is_up(&node.name)),
+                "two nodes are down at once"
+            );
         }
         let mut sets = self.images.iter();
         let (_, image) = sets
             .find(|(set, _)| names::ordinal(pod, set).is_some())
             .expect("a set");
-        self.runs.insert(pod.to_owned(), image.clone());
+        self.running_images.insert(pod.to_owned(), image.clone());
         self.starting.insert(pod.to_owned());
     }
 
-    /// Does one thing, as a reconciliation does; tells whether there is more to come.
-    pub fn goes_on(&mut self, wanted: &ValidCluster) -> bool {
-        self.time_passes(wanted);
-        let (plan, sets, nodes) = (self.plan(wanted), self.sets(), self.standings());
-        let (schedule, mut agenda) = (&wanted.schedule, Agenda::default());
+    /// Executes one action, like a reconciliation. Returns `false` once the cluster is idle.
+    pub fn reconcile_once(&mut self, desired: &ValidCluster) -> bool {
+        self.advance_kubernetes(desired);
+        let (plan, sets, nodes) = (self.plan(desired), self.sets(), self.reports());
+        let (schedule, mut operations) = (&desired.schedule, Operations::default());
         let restart = rollout::next(
             &sets,
-            account(&nodes),
+            cluster_status(&nodes),
             schedule,
-            &mut agenda,
+            &mut operations,
             Timestamp::UNIX_EPOCH,
         );
         match choose(&plan.next, restart) {
             Action::Restart(pod) => self.restart(&pod.name_any()),
-            Action::Tell(step) => self.carry_out(step),
+            Action::Send(step) => self.execute(step),
             Action::Wait(_) => {}
             Action::Blocked(problem) => panic!("{problem:?}"),
-            Action::Rest => return false,
+            Action::Idle => return false,
         }
         true
     }
 
-    /// Kubernetes makes and removes pods, and the database cluster gets on.
-    pub fn time_passes(&mut self, wanted: &ValidCluster) {
+    /// Lets Kubernetes create and delete pods, then advances the database cluster.
+    pub fn advance_kubernetes(&mut self, desired: &ValidCluster) {
         self.starting.clear();
-        let standings = self.standings();
-        let status = account(&standings);
-        for group in &wanted.groups {
+        let reports = self.reports();
+        let status = cluster_status(&reports);
+        for group in &desired.groups {
             let is_of_group = |name: &String| names::ordinal(name, &group.set).is_some();
             let present =
                 i32::try_from(self.pods.keys().filter(|name| is_of_group(name)).count()).expect("few");
             let replicas = replicas(&group.set, group.nodes, present, status);
             self.pods
                 .retain(|name, _| names::ordinal(name, &group.set).is_none_or(|ordinal| ordinal < replicas));
-            self.images.insert(group.set.clone(), wanted.image.clone());
+            self.images.insert(group.set.clone(), desired.image.clone());
             for ordinal in 0..replicas {
                 let pod = names::pod(&group.set, ordinal);
-                self.runs
+                self.running_images
                     .entry(pod.clone())
-                    .or_insert_with(|| wanted.image.clone());
+                    .or_insert_with(|| desired.image.clone());
                 self.pods.entry(pod).or_insert(false);
             }
         }
-        // Those of groups that are no longer wanted go too, and get another image only where they fail.
-        let is_left = |set: &&String| wanted.groups.iter().all(|group| group.set != **set);
-        let left: Vec<String> = self.images.keys().filter(is_left).cloned().collect();
-        for set in left {
-            let mut runs = self.runs.iter();
-            if runs.any(|(pod, image)| image == BROKEN && names::ordinal(pod, &set).is_some()) {
-                self.images.insert(set, wanted.image.clone());
+        // Pods of removed groups are deleted too, and get the new image only if they are failing.
+        let is_removed = |set: &&String| desired.groups.iter().all(|group| group.set != **set);
+        let removed: Vec<String> = self.images.keys().filter(is_removed).cloned().collect();
+        for set in removed {
+            let mut running_images = self.running_images.iter();
+            if running_images.any(|(pod, image)| image == BROKEN && names::ordinal(pod, &set).is_some()) {
+                self.images.insert(set, desired.image.clone());
             }
         }
-        for set in self.images.keys().filter(is_left) {
+        for set in self.images.keys().filter(is_removed) {
             let is_of_set = |name: &String| names::ordinal(name, set).is_some();
             let present =
                 i32::try_from(self.pods.keys().filter(|name| is_of_set(name)).count()).expect("few");
@@ -265,21 +271,22 @@ impl World {
             self.pods
                 .retain(|name, _| names::ordinal(name, set).is_none_or(|ordinal| ordinal < replicas));
         }
-        self.runs.retain(|pod, _| self.pods.contains_key(pod));
-        self.gets_on();
+        self.running_images.retain(|pod, _| self.pods.contains_key(pod));
+        self.advance_nodes();
     }
 
-    /// The database cluster gets on with what it was told.
-    pub fn gets_on(&mut self) {
-        let is_up = |pod: &String| self.runs.get(pod).is_none_or(|image| image != BROKEN);
+    /// Lets the nodes finish the requested switch and drains.
+    pub fn advance_nodes(&mut self) {
+        let is_up = |pod: &String| self.running_images.get(pod).is_none_or(|image| image != BROKEN);
         let Some(status) = &mut self.status else { return };
-        // It ends when the next leader has everything, and not while one has lost its volume.
-        let is_whole = status
+        // A switch finishes once the new leader is up, but not while a member has lost its volume.
+        let has_all_volumes = status
             .nodes
             .iter()
             .all(|node| self.pods.get(&node.name) == Some(&true));
         let may_end = |switch: &mut Switch| {
-            is_whole && (switch.phase == SwitchPhase::Aborting || switch.leader.as_ref().is_none_or(is_up))
+            has_all_volumes
+                && (switch.phase == SwitchPhase::Aborting || switch.leader.as_ref().is_none_or(is_up))
         };
         if let Some(switch) = status.switch.take_if(may_end)
             && switch.phase == SwitchPhase::Running
@@ -292,19 +299,19 @@ impl World {
         }
     }
 
-    pub fn carry_out(&mut self, step: Step) {
-        if let Step::Found { node } = &step {
+    pub fn execute(&mut self, step: Step) {
+        if let Step::Bootstrap { node } = &step {
             assert!(
-                self.status.is_none() && self.founded.is_none(),
+                self.status.is_none() && self.cluster_id.is_none(),
                 "there is a cluster already"
             );
-            self.foundings += 1;
+            self.bootstraps += 1;
             self.pods.insert(node.clone(), true);
             self.status = Some(samples::status(node, &[node]));
             return;
         }
         let status = self.status.as_mut().expect("a cluster");
-        let alone =
+        let is_sole_leader =
             |node: &String| status.mode == admin::Mode::OneLeader && status.leader.as_ref() == Some(node);
         let active = status
             .nodes
@@ -313,12 +320,12 @@ impl World {
             .count();
         let quorum = status.mode == admin::Mode::Quorum;
         match step {
-            Step::Found { .. } => {}
+            Step::Bootstrap { .. } => {}
             Step::Join { node, seeds } => {
-                assert!(!seeds.is_empty(), "nowhere to join");
+                assert!(!seeds.is_empty(), "no seed to join through");
                 assert!(
-                    status.nodes.iter().all(|known| known.name != node),
-                    "{node} is known"
+                    status.nodes.iter().all(|member| member.name != node),
+                    "{node} is already a member"
                 );
                 self.last_node += 1;
                 let mut new = samples::status("", &[&node]).nodes.remove(0);
@@ -326,47 +333,47 @@ impl World {
                 status.nodes.push(new);
                 self.pods.insert(node, true);
             }
-            Step::Forget { node } => {
-                assert!(!alone(&node), "the leader's data is forgotten");
+            Step::RemoveLost { node } => {
+                assert!(!is_sole_leader(&node), "the leader is removed as lost");
                 assert!(!self.pods[&node], "{node} still has its volume");
-                status.nodes.retain(|known| known.name != node);
+                status.nodes.retain(|member| member.name != node);
             }
             Step::Drain { node } => {
-                assert!(!alone(&node), "{node} leads");
+                assert!(!is_sole_leader(&node), "the leader {node} is drained");
                 assert!(
                     !quorum || active > usize::from(status.replication_factor),
-                    "too few are left"
+                    "too few nodes would remain"
                 );
                 state(status, &node, NodeState::Draining);
             }
-            Step::Keep { node } => state(status, &node, NodeState::Active),
+            Step::Undrain { node } => state(status, &node, NodeState::Active),
             Step::Remove { node } => {
                 let leaving = status
                     .nodes
                     .iter()
-                    .find(|known| known.name == node)
+                    .find(|member| member.name == node)
                     .expect("known");
                 assert_eq!((leaving.state, leaving.holds), (NodeState::Draining, 0), "{node}");
-                status.nodes.retain(|known| known.name != node);
+                status.nodes.retain(|member| member.name != node);
                 self.pods.insert(node, false);
             }
-            Step::Mode(wanted) => match &mut status.switch {
+            Step::Mode(desired) => match &mut status.switch {
                 Some(switch) => switch.phase = SwitchPhase::Aborting,
                 None => {
                     assert!(
-                        wanted.mode != admin::Mode::Quorum
+                        desired.mode != admin::Mode::Quorum
                             || active >= usize::from(status.replication_factor)
                     );
                     let first = status.nodes.iter().find(|node| node.state == NodeState::Active);
-                    let leader = wanted.leader.or_else(|| first.map(|node| node.name.clone()));
-                    begin(
+                    let leader = desired.leader.or_else(|| first.map(|node| node.name.clone()));
+                    start_switch(
                         status,
-                        wanted.mode,
-                        leader.filter(|_| wanted.mode == admin::Mode::OneLeader),
+                        desired.mode,
+                        leader.filter(|_| desired.mode == admin::Mode::OneLeader),
                     );
                 }
             },
-            Step::Promote { node, .. } => begin(status, admin::Mode::OneLeader, Some(node)),
+            Step::Promote { node, .. } => start_switch(status, admin::Mode::OneLeader, Some(node)),
             Step::Force { node, .. } => status.leader = node,
             Step::ReplicationFactor(factor) => {
                 assert!(!quorum || active >= usize::from(factor));
@@ -379,24 +386,29 @@ impl World {
         }
     }
 
-    /// Lets it go on until nothing is to be done, and tells after how many steps that was.
-    pub fn settle(&mut self, wanted: &ValidCluster) -> usize {
-        let steps = (0..STEPS).find(|_| !self.goes_on(wanted));
-        steps.unwrap_or_else(|| panic!("not there after {STEPS} steps: {:?}", self.plan(wanted).next))
+    /// Steps until the cluster is idle, and returns the number of steps.
+    pub fn settle(&mut self, desired: &ValidCluster) -> usize {
+        let steps = (0..MAX_STEPS).find(|_| !self.reconcile_once(desired));
+        steps.unwrap_or_else(|| {
+            panic!(
+                "not converged after {MAX_STEPS} steps: {:?}",
+                self.plan(desired).next
+            )
+        })
     }
 
-    /// Whether nothing is lost with the volume of a node that is there.
+    /// Whether an existing node can lose its volume without data loss.
     pub fn can_lose(&self, node: &str) -> bool {
         let Some(status) = &self.status else { return false };
         let next = status.switch.as_ref().and_then(|switch| switch.leader.as_deref());
         let leads = status.leader.as_deref() == Some(node) || next == Some(node);
-        let mut others = status.nodes.iter().filter(|known| known.name != node);
-        let is_well =
-            |known: &&NodeStatus| self.pods.get(&known.name) == Some(&true) && self.is_up(&known.name);
+        let mut others = status.nodes.iter().filter(|member| member.name != node);
+        let is_healthy =
+            |member: &&NodeStatus| self.pods.get(&member.name) == Some(&true) && self.is_up(&member.name);
         !leads
             && self.pods.contains_key(node)
             && others.clone().count() > 1
-            && others.all(|known| is_well(&known))
+            && others.all(|member| is_healthy(&member))
     }
 
     pub fn lose_volume(&mut self, node: &str) {
@@ -411,11 +423,11 @@ impl World {
 
 fn state(status: &mut ClusterStatus, node: &str, state: NodeState) {
     let mut nodes = status.nodes.iter_mut();
-    nodes.find(|known| known.name == node).expect("known").state = state;
+    nodes.find(|member| member.name == node).expect("known").state = state;
 }
 
-fn begin(status: &mut ClusterStatus, to: admin::Mode, leader: Option<String>) {
-    assert!(status.switch.is_none(), "another change is under way");
+fn start_switch(status: &mut ClusterStatus, to: admin::Mode, leader: Option<String>) {
+    assert!(status.switch.is_none(), "another switch is in progress");
     status.switch = Some(Switch {
         id: 7,
         to,

@@ -1,5 +1,5 @@
-//! Whole reconciliations, with a Kubernetes and nodes that do as they are told: whatever the owner asks for, whatever is lost,
-//! and whenever the operator is stopped, the cluster comes to what was asked for last, by so many requests at most.
+//! Full reconciliations against a fake Kubernetes and fake nodes. Despite spec changes, lost volumes and operator
+//! crashes, the cluster must converge to the last spec within a bounded number of writes.
 
 use std::collections::BTreeSet;
 use std::collections::btree_map::Entry;
@@ -20,57 +20,55 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 use tokio_rustls::TlsAcceptor;
 
-use super::{CLUSTERS, CORE, SETS, api, turn};
+use super::{CLUSTERS, CORE, SETS, api, run_reconcile};
 use crate::cluster::build::ADMIN_PORT;
 use crate::cluster::context::Context;
 use crate::cluster::fingerprint::fingerprint;
 use crate::cluster::names;
+use crate::cluster::planner::Step;
 use crate::cluster::samples::api::{Api, Objects};
-use crate::cluster::samples::wishes::{Windows, Wish, wish};
-use crate::cluster::samples::world::World;
+use crate::cluster::samples::desired_state::{DesiredState, Windows, desired_state};
+use crate::cluster::samples::model::Model;
 use crate::cluster::samples::{self, cluster};
-use crate::cluster::steering::Step;
-use crate::nodes::{Standing, samples as node};
+use crate::nodes::{NodeReport, samples as node};
 
-/// More reconciliations than any change may take.
-const ROUNDS: usize = 250;
-/// So many in which nothing is written are rest: some wait for pods.
-const REST: usize = 4;
-/// Requests that change something, at most: for what a cluster has once, and for each node that was there or is to come.
-const WRITES: (u64, u64) = (30, 10);
+/// An upper bound on the reconciliations of any change.
+const MAX_ROUNDS: usize = 250;
+/// The cluster is idle after this many rounds without a write. Some rounds only wait for pods.
+const IDLE_ROUNDS: usize = 4;
+/// The write budget: a fixed part per cluster, and a part per past or desired node.
+const WRITE_BUDGET: (u64, u64) = (30, 10);
 
-/// An operator, and what it works with.
-struct Bed {
+/// An operator with its fake API server and nodes.
+struct Testbed {
     api: Api,
     context: Arc<Context>,
-    world: Arc<Mutex<World>>,
-    /// The pods that were ever there.
+    model: Arc<Mutex<Model>>,
+    /// The pods that have ever existed, each with a listener.
     listening: BTreeSet<String>,
 }
 
-impl Bed {
+impl Testbed {
     fn new() -> Self {
         let api = api(&cluster());
         Self {
             context: samples::context(&api),
             api,
-            world: Arc::new(Mutex::new(World::new())),
+            model: Arc::new(Mutex::new(Model::new())),
             listening: BTreeSet::new(),
         }
     }
 
-    fn world(&self) -> MutexGuard<'_, World> {
-        self.world
-            .lock()
-            .expect("the nodes were told nothing that could lose data")
+    fn model(&self) -> MutexGuard<'_, Model> {
+        self.model.lock().expect("no step was unsafe")
     }
 
-    /// Its owner asks for something.
-    fn ask(&self, wish: &Wish) {
-        let mut wanted = cluster();
-        wish.ask(&mut wanted);
+    /// Updates the spec.
+    fn set_spec(&self, desired: &DesiredState) {
+        let mut updated = cluster();
+        desired.apply_to(&mut updated);
         let path = format!("{CLUSTERS}/shop");
-        let spec = serde_json::to_value(&wanted.spec).expect("JSON");
+        let spec = serde_json::to_value(&updated.spec).expect("JSON");
         self.api
             .objects()
             .by_path
@@ -78,62 +76,65 @@ impl Bed {
             .and_modify(|cluster| cluster["spec"] = spec);
     }
 
-    /// Kubernetes and the nodes get on, and then the operator.
-    async fn goes_on(&mut self) {
-        self.kubernetes_gets_on().await;
-        self.world().gets_on();
-        turn(&self.context, &cluster()).await;
+    /// Advances Kubernetes and the nodes, then reconciles once.
+    async fn run_round(&mut self) {
+        self.advance_kubernetes().await;
+        self.model().advance_nodes();
+        run_reconcile(&self.context, &cluster()).await;
     }
 
-    /// The operator is stopped after so many changes, and another takes its place.
-    async fn stops_after(&mut self, writes: u64) {
-        self.kubernetes_gets_on().await;
+    /// Crashes the operator after this many writes, and starts a new one.
+    async fn crash_after(&mut self, writes: u64) {
+        self.advance_kubernetes().await;
         self.api.objects().writes_left = Some(writes);
-        let turn = super::reconcile(Arc::new(cluster()), Arc::clone(&self.context));
-        let _ = turn.await;
+        let result = super::reconcile(Arc::new(cluster()), Arc::clone(&self.context));
+        let _ = result.await;
         self.api.objects().writes_left = None;
         self.context = samples::context(&self.api);
     }
 
-    /// Goes on until nothing is written any more.
-    async fn settles(&mut self) {
-        let mut rest = 0;
-        for _ in 0..ROUNDS {
+    /// Runs rounds until the writes stop.
+    async fn settle(&mut self) {
+        let mut idle_rounds = 0;
+        for _ in 0..MAX_ROUNDS {
             let before = self.api.objects().writes;
-            self.goes_on().await;
-            rest = if self.api.objects().writes == before {
-                rest + 1
+            self.run_round().await;
+            idle_rounds = if self.api.objects().writes == before {
+                idle_rounds + 1
             } else {
                 0
             };
-            if rest == REST {
+            if idle_rounds == IDLE_ROUNDS {
                 return;
             }
         }
-        panic!("no rest after {ROUNDS} rounds: {}", self.api.objects().last_write);
+        panic!(
+            "not idle after {MAX_ROUNDS} rounds: {}",
+            self.api.objects().last_write
+        );
     }
 
-    /// Pods come and go as StatefulSets say, and start a round later.
-    async fn kubernetes_gets_on(&mut self) {
+    /// Creates and deletes pods as the StatefulSets specify. A new pod becomes ready one round later.
+    async fn advance_kubernetes(&mut self) {
         let pods: Vec<String> = {
-            let (mut objects, mut world) = (self.api.objects(), self.world());
-            world.starting.clear();
-            let sets = objects.see_sets();
+            let (mut objects, mut model) = (self.api.objects(), self.model());
+            model.starting.clear();
+            let sets = objects.observe_sets();
             let wanted = |pod: &String| sets.iter().any(|set| set.has(pod));
-            let (pods, path) = (world.pods.keys().cloned(), |pod: &String| {
+            let (pods, path) = (model.pods.keys().cloned(), |pod: &String| {
                 format!("{CORE}/pods/{pod}")
             });
             for pod in pods.filter(|pod| !wanted(pod)).collect::<Vec<_>>() {
                 objects.by_path.remove(&path(&pod));
-                world.pods.remove(&pod);
-                world.runs.remove(&pod);
+                model.pods.remove(&pod);
+                model.running_images.remove(&pod);
             }
             for set in &sets {
                 for ordinal in 0..set.replicas {
-                    set.keep_pod(&names::pod(&set.name, ordinal), &mut objects, &mut world);
+                    set.ensure_pod(&names::pod(&set.name, ordinal), &mut objects, &mut model);
                 }
             }
-            world.pods.keys().cloned().collect()
+            model.pods.keys().cloned().collect()
         };
         for pod in pods {
             if self.listening.insert(pod.clone()) {
@@ -142,7 +143,7 @@ impl Bed {
         }
     }
 
-    /// Has the admin listener of a pod answer for the world, while the pod is up.
+    /// Serves a pod's admin API from the model while the pod is up.
     async fn serve(&self, pod: &str) {
         let secret = self.api.objects().by_path[&format!("{CORE}/secrets/shop-nodes-tls")].clone();
         let secret: Secret = serde_json::from_value(secret).expect("a Secret");
@@ -155,22 +156,22 @@ impl Bed {
             .collect();
         let key = PrivateKeyDer::from_pem_slice(&value("tls.key")).expect("a key");
         let acceptor = node::acceptor(chain, key);
-        let listener = TcpListener::bind(SocketAddr::from((place(pod), ADMIN_PORT))).await;
+        let listener = TcpListener::bind(SocketAddr::from((pod_ip(pod), ADMIN_PORT))).await;
         let listener = listener.expect("the port of admin listeners must be free on 127.77.0.0/24");
-        let (world, pod) = (Arc::clone(&self.world), pod.to_owned());
+        let (model, pod) = (Arc::clone(&self.model), pod.to_owned());
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let standing = world.lock().expect("no panic").standings().remove(&pod);
-                if let Some(standing) = standing.filter(|standing| !matches!(standing, Standing::Silent(_))) {
-                    answer(&acceptor, stream, &world, &pod, standing).await;
+                let report = model.lock().expect("no panic").reports().remove(&pod);
+                if let Some(report) = report.filter(|report| !matches!(report, NodeReport::Unreachable(_))) {
+                    handle_request(&acceptor, stream, &model, &pod, report).await;
                 }
             }
         });
     }
 }
 
-/// Where a pod is: the groups have networks of their own.
-fn place(pod: &str) -> Ipv4Addr {
+/// A pod's loopback address. Each group has its own subnet.
+fn pod_ip(pod: &str) -> Ipv4Addr {
     let (set, ordinal) = pod.rsplit_once('-').expect("a pod");
     let network = ["shop", "shop-east", "shop-config"]
         .iter()
@@ -194,10 +195,10 @@ struct Set {
 }
 
 impl Objects {
-    /// All StatefulSets, of which their status says then that they were seen.
-    fn see_sets(&mut self) -> Vec<Set> {
+    /// Marks all StatefulSets as observed, and returns them.
+    fn observe_sets(&mut self) -> Vec<Set> {
         let sets = self.by_path.iter_mut().filter(|(path, _)| path.starts_with(SETS));
-        let see = |(_, set): (&String, &mut Value)| {
+        let observe = |(_, set): (&String, &mut Value)| {
             let (metadata, spec) = (&set["metadata"], set["spec"].clone());
             let (name, uid, generation) = (
                 metadata["name"].as_str(),
@@ -216,7 +217,7 @@ impl Objects {
                 spec,
             }
         };
-        sets.map(see).collect()
+        sets.map(observe).collect()
     }
 }
 
@@ -225,43 +226,43 @@ impl Set {
         names::ordinal(pod, &self.name).is_some_and(|ordinal| ordinal < self.replicas)
     }
 
-    /// Makes a pod and its volume where they are missing, and says how it is.
-    fn keep_pod(&self, pod: &str, objects: &mut Objects, world: &mut World) {
+    /// Creates a missing pod and its PVC, and updates the pod's status.
+    fn ensure_pod(&self, pod: &str, objects: &mut Objects, model: &mut Model) {
         let number = objects.writes;
-        let claim = format!("{CORE}/persistentvolumeclaims/{}", names::claim(pod));
-        if let Entry::Vacant(missing) = objects.by_path.entry(claim) {
-            missing.insert(self.claim(pod, number));
-            world.pods.insert(pod.to_owned(), false);
+        let pvc = format!("{CORE}/persistentvolumeclaims/{}", names::pvc(pod));
+        if let Entry::Vacant(missing) = objects.by_path.entry(pvc) {
+            missing.insert(self.pvc(pod, number));
+            model.pods.insert(pod.to_owned(), false);
         }
-        world.pods.entry(pod.to_owned()).or_insert(false);
+        model.pods.entry(pod.to_owned()).or_insert(false);
         let kept = match objects.by_path.entry(format!("{CORE}/pods/{pod}")) {
-            Entry::Occupied(there) => there.into_mut(),
+            Entry::Occupied(existing) => existing.into_mut(),
             Entry::Vacant(missing) => {
                 let image = self.spec["template"]["spec"]["containers"][0]["image"].as_str();
-                world
-                    .runs
+                model
+                    .running_images
                     .insert(pod.to_owned(), image.expect("an image").to_owned());
-                world.starting.insert(pod.to_owned());
+                model.starting.insert(pod.to_owned());
                 missing.insert(self.pod(pod, number))
             }
         };
-        let (ready, state) = match world.is_up(pod) {
+        let (ready, state) = match model.is_up(pod) {
             true => ("True", json!({"running": {}})),
-            false if world.starting.contains(pod) => {
+            false if model.starting.contains(pod) => {
                 ("False", json!({"waiting": {"reason": "ContainerCreating"}}))
             }
             false => ("False", json!({"waiting": {"reason": "ErrImagePull"}})),
         };
         let container = json!({
-            "name": "node", "image": "", "imageID": "", "ready": world.is_up(pod), "restartCount": 0, "state": state
+            "name": "node", "image": "", "imageID": "", "ready": model.is_up(pod), "restartCount": 0, "state": state
         });
         kept["status"]["conditions"] = json!([{"type": "Ready", "status": ready}]);
         kept["status"]["containerStatuses"] = json!([container]);
     }
 
-    fn claim(&self, pod: &str, number: u64) -> Value {
+    fn pvc(&self, pod: &str, number: u64) -> Value {
         let (name, size) = (
-            names::claim(pod),
+            names::pvc(pod),
             &self.spec["volumeClaimTemplates"][0]["spec"]["resources"],
         );
         json!({
@@ -285,17 +286,17 @@ impl Set {
                 "name": pod, "namespace": "store", "uid": format!("{pod}-{number}"), "labels": labels,
                 "ownerReferences": [owner]
             },
-            "status": {"podIP": place(pod)}
+            "status": {"podIP": pod_ip(pod)}
         })
     }
 }
 
-async fn answer(
+async fn handle_request(
     acceptor: &TlsAcceptor,
     stream: TcpStream,
-    world: &Mutex<World>,
+    model: &Mutex<Model>,
     pod: &str,
-    standing: Standing,
+    report: NodeReport,
 ) {
     let mut stream = acceptor.accept(stream).await.expect("the operator trusts it");
     let request = node::request(&mut stream).await;
@@ -305,8 +306,8 @@ async fn answer(
     let path = path
         .strip_prefix("/admin/v1/cluster")
         .expect("the cluster's path");
-    let (status, answer) = match (method, standing) {
-        ("GET", Standing::Member(mut status)) => {
+    let (status, response) = match (method, report) {
+        ("GET", NodeReport::Member(mut status)) => {
             status.node = Some(pod.to_owned());
             (200, serde_json::to_value(status).expect("JSON"))
         }
@@ -316,16 +317,19 @@ async fn answer(
         ),
         _ => {
             let step = step(method, path, body, pod);
-            world.lock().expect("no panic").carry_out(step);
+            model.lock().expect("no panic").execute(step);
             (202, json!({"switch": 7}))
         }
     };
-    let answer = node::answer(status, &answer);
-    stream.write_all(&answer).await.expect("an operator that listens");
+    let response = node::response(status, &response);
+    stream
+        .write_all(&response)
+        .await
+        .expect("an operator that listens");
     let _ = stream.shutdown().await;
 }
 
-/// What a request asks of a node.
+/// Decodes an admin request into a step.
 fn step(method: &str, path: &str, body: &str, pod: &str) -> Step {
     fn read<T: DeserializeOwned>(body: &str) -> T {
         serde_json::from_str(body).expect("a body that nodes understand")
@@ -340,7 +344,7 @@ fn step(method: &str, path: &str, body: &str, pod: &str) -> Step {
     };
     match (method, path) {
         ("POST", "/formation") => match read(body) {
-            Bootstrap::Found => Step::Found { node: pod.to_owned() },
+            Bootstrap::Found => Step::Bootstrap { node: pod.to_owned() },
             Bootstrap::Join(seeds) => Step::Join {
                 node: pod.to_owned(),
                 seeds,
@@ -353,107 +357,112 @@ fn step(method: &str, path: &str, body: &str, pod: &str) -> Step {
         }
         ("POST", "/promote") => {
             let Promotion { node, force, .. } = read(body);
-            assert!(!force, "nobody asks for that");
+            assert!(!force, "the test never forces a promotion");
             Step::Promote {
                 node: node.expect("a node"),
-                why: "the operator says so",
+                reason: "the operator requested it",
             }
         }
         ("POST", path) if path.ends_with("/drain") => Step::Drain { node: node() },
-        ("POST", path) if path.ends_with("/undrain") => Step::Keep { node: node() },
-        ("DELETE", path) if path.ends_with("?lost=true") => Step::Forget { node: node() },
+        ("POST", path) if path.ends_with("/undrain") => Step::Undrain { node: node() },
+        ("DELETE", path) if path.ends_with("?lost=true") => Step::RemoveLost { node: node() },
         ("DELETE", _) => Step::Remove { node: node() },
-        _ => panic!("no node knows {method} {path}"),
+        _ => panic!("unexpected request {method} {path}"),
     }
 }
 
-/// What happens to a cluster.
 #[derive(Debug, Clone)]
-enum Happening {
-    /// Its owner asks for something else, and it is left alone for so many rounds.
-    Wish { wish: Wish, rounds: usize },
-    /// The volume of a node is lost that others can do without.
-    Loss { node: usize },
-    /// The operator stops amid a reconciliation, after so many changes.
-    Stop { writes: u64 },
+enum Event {
+    /// The spec changes, and the operator runs for this many rounds.
+    SpecChange { desired: DesiredState, rounds: usize },
+    /// A node whose data is replicated loses its volume.
+    VolumeLoss { node: usize },
+    /// The operator crashes during a reconciliation, after this many writes.
+    Crash { writes: u64 },
 }
 
-fn happening() -> impl Strategy<Value = Happening> {
+fn event() -> impl Strategy<Value = Event> {
     prop_oneof![
-        3 => (wish(), 0..12_usize).prop_map(|(wish, rounds)| Happening::Wish { wish, rounds }),
-        1 => (0..6_usize).prop_map(|node| Happening::Loss { node }),
-        2 => (0..8_u64).prop_map(|writes| Happening::Stop { writes }),
+        3 => (desired_state(), 0..12_usize).prop_map(|(desired, rounds)| Event::SpecChange { desired, rounds }),
+        1 => (0..6_usize).prop_map(|node| Event::VolumeLoss { node }),
+        2 => (0..8_u64).prop_map(|writes| Event::Crash { writes }),
     ]
 }
 
-async fn come_to(happenings: Vec<Happening>, last: Wish) {
-    let mut bed = Bed::new();
-    for happening in happenings {
-        match happening {
-            Happening::Wish { wish, rounds } => {
-                bed.ask(&wish);
+async fn assert_converges(events: Vec<Event>, last: DesiredState) {
+    let mut testbed = Testbed::new();
+    for event in events {
+        match event {
+            Event::SpecChange { desired, rounds } => {
+                testbed.set_spec(&desired);
                 for _ in 0..rounds {
-                    bed.goes_on().await;
+                    testbed.run_round().await;
                 }
             }
-            Happening::Loss { node } => {
-                let mut world = bed.world();
+            Event::VolumeLoss { node } => {
+                let mut model = testbed.model();
                 let name = format!("shop-{node}");
-                if world.can_lose(&name) {
-                    world.lose_volume(&name);
+                if model.can_lose(&name) {
+                    model.lose_volume(&name);
                 }
             }
-            Happening::Stop { writes } => bed.stops_after(writes).await,
+            Event::Crash { writes } => testbed.crash_after(writes).await,
         }
     }
-    let last = Wish {
+    let last = DesiredState {
         image: "node:3",
         windows: Windows::Open,
         ..last
     };
-    let (before, had) = (bed.api.objects().writes, bed.listening.len());
-    bed.ask(&last);
-    bed.settles().await;
+    let (before, previous_nodes) = (testbed.api.objects().writes, testbed.listening.len());
+    testbed.set_spec(&last);
+    testbed.settle().await;
 
-    let mut wanted = cluster();
-    last.ask(&mut wanted);
-    let nodes = usize::try_from(wanted.spec.total_nodes()).expect("few");
-    let writes = bed.api.objects().writes - before;
-    let most = WRITES.0 + WRITES.1 * (had + nodes) as u64;
-    println!("{writes} writes of {most}, {had} nodes before and {nodes} after");
-    assert!(writes <= most, "{writes} writes");
-    let world = bed.world();
-    let status = world.status.as_ref().expect("a cluster");
-    let told = || bed.api.objects().by_path[&format!("{CLUSTERS}/shop")]["status"]["conditions"].clone();
-    assert_eq!((world.foundings, world.names().len()), (1, nodes), "{:#}", told());
-    assert!(world.names().iter().eq(world.pods.keys()), "{:?}", world.pods);
-    assert!(
-        world.runs.values().all(|image| image == "node:3"),
-        "{:?}",
-        world.runs
+    let mut expected = cluster();
+    last.apply_to(&mut expected);
+    let nodes = usize::try_from(expected.spec.total_nodes()).expect("few");
+    let writes = testbed.api.objects().writes - before;
+    let budget = WRITE_BUDGET.0 + WRITE_BUDGET.1 * (previous_nodes + nodes) as u64;
+    println!("{writes} writes of {budget}, {previous_nodes} nodes before and {nodes} after");
+    assert!(writes <= budget, "{writes} writes");
+    let model = testbed.model();
+    let status = model.status.as_ref().expect("a cluster");
+    let current_conditions =
+        || testbed.api.objects().by_path[&format!("{CLUSTERS}/shop")]["status"]["conditions"].clone();
+    assert_eq!(
+        (model.bootstraps, model.names().len()),
+        (1, nodes),
+        "{:#}",
+        current_conditions()
     );
-    assert_eq!(format!("{:?}", status.mode), format!("{:?}", wanted.spec.mode));
-    let objects = bed.api.objects();
+    assert!(model.names().iter().eq(model.pods.keys()), "{:?}", model.pods);
+    assert!(
+        model.running_images.values().all(|image| image == "node:3"),
+        "{:?}",
+        model.running_images
+    );
+    assert_eq!(format!("{:?}", status.mode), format!("{:?}", expected.spec.mode));
+    let objects = testbed.api.objects();
     let paths = || objects.by_path.keys();
     assert_eq!(
         paths().filter(|path| path.ends_with("-release")).count(),
         paths().filter(|path| path.starts_with(SETS)).count(),
-        "a group that is gone leaves its name to others"
+        "a removed group must not leave its release record behind"
     );
-    let cluster = &objects.by_path[&format!("{CLUSTERS}/{}", wanted.name_any())];
+    let cluster = &objects.by_path[&format!("{CLUSTERS}/{}", expected.name_any())];
     let promotion = &cluster["status"]["promotion"]["phase"];
     assert!(
         last.leader.is_none() || promotion == "Done" || promotion == "Refused",
         "{promotion}"
     );
     let conditions = cluster["status"]["conditions"].as_array().expect("conditions");
-    let holds = |name: &str| {
+    let is_true = |name: &str| {
         conditions
             .iter()
             .any(|condition| condition["type"] == name && condition["status"] == "True")
     };
     assert!(
-        holds("Ready") && holds("ModeReached") && !holds("Degraded"),
+        is_true("Ready") && is_true("ModeReached") && !is_true("Degraded"),
         "{conditions:#?}"
     );
 }
@@ -462,8 +471,8 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_cluster_comes_to_what_was_asked_for_last(happenings in proptest::collection::vec(happening(), 0..6), last in wish()) {
+    fn converges_to_the_last_spec(events in proptest::collection::vec(event(), 0..6), last in desired_state()) {
         let runtime = Runtime::new().expect("a runtime");
-        runtime.block_on(come_to(happenings, last));
+        runtime.block_on(assert_converges(events, last));
     }
 }

@@ -6,9 +6,9 @@ use kube::api::{Patch, PatchParams};
 use pliant_crds::{PliantCluster, Quantity};
 use serde_json::json;
 
-use super::apply::only_this;
+use super::apply::with_preconditions;
 use super::context::Context;
-use super::error::{Error, answer, is_conflict, is_not_found, is_refusal};
+use super::error::{Error, api_message, is_conflict, is_not_found, is_refusal};
 use super::fetch::{NodeSet, Observed};
 use super::validate::{Group, ValidCluster};
 use super::{events, names, volumes};
@@ -26,11 +26,11 @@ pub async fn grow(
     for name in &plan.grow {
         if let Some(refusal) = request(context, cluster, name, size, set).await? {
             return Ok(Some(format!(
-                "the volume {name} cannot grow to {size}: {refusal}; set {} back, or remove what stands in the way",
+                "cannot expand the PVC {name} to {size}: {refusal}; fix the cause, or revert {}",
                 group.size_field
             )));
         }
-        let note = format!("the volume {name} is asked to grow to {size}");
+        let note = format!("requested expansion of the PVC {name} to {size}");
         events::publish_action(context, cluster, "GrowingVolume", note).await;
     }
     Ok(None)
@@ -68,14 +68,14 @@ async fn request(
         "metadata": {"annotations": {volumes::REQUESTED_SIZE: size}},
         "spec": {"resources": {"requests": {"storage": size}}}
     }));
-    context.metrics.wrote(Verb::Patch, "PersistentVolumeClaim");
+    context.metrics.record_write(Verb::Patch, "PersistentVolumeClaim");
     match api.patch(name, &PatchParams::default(), &patch).await {
         Ok(changed) => {
-            volumes::replace(&mut set.claims, changed);
+            volumes::replace(&mut set.pvcs, changed);
             Ok(None)
         }
-        Err(error) if is_refusal(&error) => Ok(Some(answer(&error))),
-        Err(error) => Err(Error::api(format!("resize the volume {name}"))(error)),
+        Err(error) if is_refusal(&error) => Ok(Some(api_message(&error))),
+        Err(error) => Err(Error::api(format!("resize the PVC {name}"))(error)),
     }
 }
 
@@ -84,15 +84,17 @@ pub async fn discard(context: &Context, cluster: &PliantCluster, plan: &volumes:
     let api = context.api::<PersistentVolumeClaim>(&cluster.namespace().unwrap_or_default());
     for name in &plan.discard {
         // The fresh read and the version precondition spare a PVC that was bound in the meantime.
-        let claim = api
+        let pvc = api
             .get_opt(name)
             .await
             .map_err(Error::api(format!("read the PVC {name}")))?;
-        let Some(claim) = claim.filter(volumes::is_empty) else {
+        let Some(pvc) = pvc.filter(volumes::is_empty) else {
             continue;
         };
-        let unchanged = only_this(claim.uid(), claim.resource_version());
-        context.metrics.wrote(Verb::Delete, "PersistentVolumeClaim");
+        let unchanged = with_preconditions(pvc.uid(), pvc.resource_version());
+        context
+            .metrics
+            .record_write(Verb::Delete, "PersistentVolumeClaim");
         match api.delete(name, &unchanged).await {
             Ok(_) => {
                 let note = format!("deleted the unbound PVC {name}, to recreate it with the new size");
@@ -109,22 +111,22 @@ pub async fn discard(context: &Context, cluster: &PliantCluster, plan: &volumes:
 /// because it is immutable in existing StatefulSets. A failure is retried by the next reconciliation.
 pub async fn protect(context: &Context, cluster: &ValidCluster, observed: &Observed) {
     let api = context.api::<PersistentVolumeClaim>(&cluster.namespace);
-    let own = observed.claims().filter(|claim| {
-        names::is_of_cluster(claim.labels(), &cluster.name) && claim.metadata.deletion_timestamp.is_none()
+    let own = observed.pvcs().filter(|pvc| {
+        names::is_of_cluster(pvc.labels(), &cluster.name) && pvc.metadata.deletion_timestamp.is_none()
     });
-    for claim in own {
+    for pvc in own {
         let mut missing = names::no_prune_annotations();
-        missing.retain(|key, _| !claim.annotations().contains_key(key));
+        missing.retain(|key, _| !pvc.annotations().contains_key(key));
         if missing.is_empty() {
             continue;
         }
-        let name = claim.name_any();
-        let patch = Patch::Merge(json!({"metadata": {"uid": claim.uid(), "annotations": missing}}));
-        context.metrics.wrote(Verb::Patch, "PersistentVolumeClaim");
+        let name = pvc.name_any();
+        let patch = Patch::Merge(json!({"metadata": {"uid": pvc.uid(), "annotations": missing}}));
+        context.metrics.record_write(Verb::Patch, "PersistentVolumeClaim");
         if let Err(error) = api.patch(&name, &PatchParams::default(), &patch).await {
             tracing::warn!(
                 pvc = name,
-                error = answer(&error),
+                error = api_message(&error),
                 "Cannot annotate a PVC against pruning"
             );
         }

@@ -1,4 +1,4 @@
-//! The StatefulSets of a cluster: what their nodes run, how many there are, and their volumes.
+//! Reconciles a cluster's StatefulSets: their releases, replica counts and volumes.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -12,100 +12,101 @@ use pliant_crds::PliantCluster;
 use pliantdb_core::admin::ClusterStatus;
 use serde_json::json;
 
-use super::apply::{apply, check_owner, only_this};
+use super::apply::{apply, check_owner, with_preconditions};
 use super::context::Context;
 use super::error::{Error, FailureKind, is_not_found};
 use super::fetch::{NodeSet, Observed};
-use super::known::Known;
+use super::inventory::Inventory;
+use super::reconcile_result::Problem;
 use super::release::{self, Held, Record};
-use super::schedule::Agenda;
+use super::schedule::Operations;
 use super::validate::{Group, ValidCluster};
-use super::verdict::Problem;
-use super::{build, claims, dry_run, events, names, pods, rollout, steering, volumes};
+use super::{build, dry_run, events, names, planner, pods, pvcs, rollout, volumes};
 use crate::metrics::Verb;
 
-/// How long a StatefulSet may take to go while its pods stay.
-const REMOVAL: Duration = Duration::from_secs(10);
-/// The annotation of the volume of a node that is taken out of the cluster: the numbers of the cluster and of the node, which
-/// no other ever has.
-const REMOVED: &str = "pliantdb.dev/removed-node";
+/// How long to wait for an orphaning delete of a StatefulSet.
+const DELETE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The annotation on the PVC of a node that is being removed. Its value is the cluster ID and node ID, which are never
+/// reused.
+const REMOVED_ANNOTATION: &str = "pliantdb.dev/removed-node";
 
-/// Brings all StatefulSets to what is wanted. Gives what keeps one from it while the others go on.
-pub async fn run(
+/// Reconciles all StatefulSets. Returns the first problem that blocks one of them; the others still proceed.
+pub async fn reconcile(
     context: &Context,
     cluster: &PliantCluster,
     valid: &ValidCluster,
     observed: &mut Observed,
-    agenda: &mut Agenda,
+    operations: &mut Operations,
     now: Timestamp,
 ) -> Result<Option<Problem>, Error> {
-    let account = steering::account(&observed.nodes).cloned();
-    let is_founded = cluster
+    let cluster_status = planner::cluster_status(&observed.nodes).cloned();
+    let is_bootstrapped = cluster
         .status
         .as_ref()
         .is_some_and(|status| status.cluster.is_some());
     let mut problem = None;
     for group in &valid.groups {
-        let found = match run_group(context, cluster, valid, group, observed, agenda, now).await {
-            // The nodes that are there must still be looked after. Nothing is founded without a volume that may have the data.
-            Err(error) if is_founded && error.failure().kind == FailureKind::NameTaken => {
+        let found = match reconcile_group(context, cluster, valid, group, observed, operations, now).await {
+            // Existing nodes must still be managed. Before bootstrap the error is fatal, because the missing volume may
+            // hold the data.
+            Err(error) if is_bootstrapped && error.failure().kind == FailureKind::NameTaken => {
                 Some(Problem::NameTaken(error.to_string()))
             }
-            ran => ran?,
+            result => result?,
         };
         problem = problem.or(found);
     }
-    let is_left = |set: &str| valid.groups.iter().all(|group| group.set != set);
-    let left = observed.sets.iter_mut().filter(|(name, _)| is_left(name));
-    for (name, set) in left {
-        retire(context, valid, name, set, account.as_ref()).await?;
+    let is_removed = |set: &str| valid.groups.iter().all(|group| group.set != set);
+    let remaining = observed.sets.iter_mut().filter(|(name, _)| is_removed(name));
+    for (name, set) in remaining {
+        retire(context, valid, name, set, cluster_status.as_ref()).await?;
     }
     Ok(problem)
 }
 
-/// Brings the StatefulSet of a group to what is wanted. Returns what the API server refused of it.
-async fn run_group(
+/// Reconciles the StatefulSet of one group. Returns the API server's refusal, if any.
+async fn reconcile_group(
     context: &Context,
     cluster: &PliantCluster,
     valid: &ValidCluster,
     group: &Group,
     observed: &mut Observed,
-    agenda: &mut Agenda,
+    operations: &mut Operations,
     now: Timestamp,
 ) -> Result<Option<Problem>, Error> {
     let set = observed.sets.entry(group.set.clone()).or_default();
-    let account = steering::account(&observed.nodes);
-    let replicas = steering::replicas(&group.set, group.nodes, set.replicas(), account);
+    let cluster_status = planner::cluster_status(&observed.nodes);
+    let replicas = planner::replicas(&group.set, group.nodes, set.replicas(), cluster_status);
     check_volumes(context, valid, &group.set, set.replicas()..replicas).await?;
     let is_broken = set.pods.iter().any(pods::is_failing) || observed.diagnosis.pods.contains_key(&group.set);
     let (record, held, refusal) = choose_release(context, valid, group, set, is_broken, now).await?;
 
-    let plan = volumes::plan(&group.volume_size, set.stateful_set.as_ref(), &set.claims);
-    let (mut may_not_grow, mut may_not_lower) = (None, None);
-    // Volumes of a StatefulSet that is not there yet may be somebody else's.
+    let plan = volumes::plan(&group.volume_size, set.stateful_set.as_ref(), &set.pvcs);
+    let (mut grow_refusal, mut lower_refusal) = (None, None);
+    // Until the StatefulSet exists, PVCs with matching names may belong to another application.
     if set.stateful_set.is_some() {
-        may_not_lower = claims::lower(context, cluster, &plan, set).await?;
-        may_not_grow = claims::grow(context, cluster, group, &plan, set).await?;
+        lower_refusal = pvcs::lower(context, cluster, &plan, set).await?;
+        grow_refusal = pvcs::grow(context, cluster, group, &plan, set).await?;
     }
-    if plan.remake_stateful_set && may_not_grow.is_none() {
-        remove_stateful_set(context, cluster, set).await?;
+    if plan.recreate_stateful_set && grow_refusal.is_none() {
+        orphan_stateful_set(context, cluster, set).await?;
         // Only now, or the old StatefulSet would recreate them with the old size.
-        claims::discard(context, cluster, &plan).await?;
+        pvcs::discard(context, cluster, &plan).await?;
     }
-    write_release(context, valid, group, &record, &observed.known).await?;
-    let keep_claim_size = may_not_grow.is_some();
-    run_nodes(context, valid, group, set, record, replicas, keep_claim_size).await?;
+    write_release(context, valid, group, &record, &observed.inventory).await?;
+    let keep_claim_size = grow_refusal.is_some();
+    apply_stateful_set(context, valid, group, set, record, replicas, keep_claim_size).await?;
     match held {
         Held::No => {}
-        Held::Begun(name) => agenda.begun.push(name),
-        Held::UntilAsked => agenda.is_held = true,
-        Held::Until(operation, permit) => agenda.waiting.push((operation, permit)),
+        Held::Started(name) => operations.started.push(name),
+        Held::UntilSpecChanges => operations.is_held = true,
+        Held::Until(operation, permit) => operations.pending.push((operation, permit)),
     }
-    let resize = may_not_grow.or(may_not_lower).map(Problem::ResizeRefused);
+    let resize = grow_refusal.or(lower_refusal).map(Problem::ResizeRefused);
     Ok(refusal.map(Problem::Refused).or(resize))
 }
 
-/// Refuses new nodes that would get somebody else's volume: a StatefulSet mounts whichever claim has the name.
+/// Fails if a new node would mount a foreign PVC. A StatefulSet mounts any PVC with the expected name.
 async fn check_volumes(
     context: &Context,
     valid: &ValidCluster,
@@ -114,18 +115,18 @@ async fn check_volumes(
 ) -> Result<(), Error> {
     let api = context.api::<PersistentVolumeClaim>(&valid.namespace);
     for ordinal in ordinals {
-        let name = names::claim(&names::pod(set, ordinal));
-        let claim = api.get_metadata_opt(&name).await;
-        let claim = claim.map_err(Error::api(format!("read the volume {name}")))?;
-        if let Some(label) = claim.and_then(|claim| names::foreign_label(claim.labels(), &valid.name)) {
+        let name = names::pvc(&names::pod(set, ordinal));
+        let pvc = api.get_metadata_opt(&name).await;
+        let pvc = pvc.map_err(Error::api(format!("read the PVC {name}")))?;
+        if let Some(label) = pvc.and_then(|pvc| names::foreign_label(pvc.labels(), &valid.name)) {
             return Err(Error::VolumeTaken { name, label });
         }
     }
     Ok(())
 }
 
-/// Chooses what the nodes of a group run, and whether something is held back. If the API server would refuse the new pods,
-/// returns the refusal and keeps the recorded release, so that a pod that is evicted meanwhile can still come back.
+/// Chooses a group's release. If the API server would refuse the new pods, returns the refusal and keeps the recorded
+/// release, so that a pod that is evicted meanwhile can still be recreated.
 async fn choose_release(
     context: &Context,
     valid: &ValidCluster,
@@ -150,23 +151,25 @@ async fn choose_release(
     Ok((chosen, held, None))
 }
 
-/// Writes the record of a release, and its configuration.
+/// Writes the release record and its configuration.
 async fn write_release(
     context: &Context,
     valid: &ValidCluster,
     group: &Group,
     record: &Record,
-    known: &Known,
+    inventory: &Inventory,
 ) -> Result<(), Error> {
-    // The record comes first: should the operator stop here, the next one goes on with the same release.
+    // The record goes first, so that after a crash the next leader continues with the same release.
     let written = build::record(valid, &group.set, record);
-    apply(context, valid, known.of(&written), &written).await?;
+    apply(context, valid, inventory.get(&written), &written).await?;
     let config = build::config_map(valid, &record.release);
-    apply(context, valid, known.of(&config), &config).await.map(drop)
+    apply(context, valid, inventory.get(&config), &config)
+        .await
+        .map(drop)
 }
 
-/// Applies the nodes of a group, which run what was settled.
-async fn run_nodes(
+/// Applies a group's StatefulSet with the chosen release.
+async fn apply_stateful_set(
     context: &Context,
     valid: &ValidCluster,
     group: &Group,
@@ -177,7 +180,7 @@ async fn run_nodes(
 ) -> Result<(), Error> {
     let live = set.stateful_set.as_ref();
     let kept = live.filter(|_| keep_claim_size).and_then(volumes::template_size);
-    let nodes = build::Nodes {
+    let nodes = build::StatefulSetParams {
         set: &group.set,
         group: group.name.as_deref(),
         replicas,
@@ -194,37 +197,37 @@ async fn run_nodes(
     Ok(())
 }
 
-/// Takes away the pods of a group that is no longer wanted as its nodes leave the cluster, and then the StatefulSet. Nodes that
-/// fail get the image that is wanted now: what they have may be nowhere else, and nobody can correct them any more.
+/// Scales down a removed group as its nodes leave the cluster, then deletes its StatefulSet. Failing nodes get the
+/// current image: they may hold the only copy of some data, and the spec can no longer fix them.
 async fn retire(
     context: &Context,
     valid: &ValidCluster,
     name: &str,
     set: &mut NodeSet,
-    account: Option<&ClusterStatus>,
+    cluster_status: Option<&ClusterStatus>,
 ) -> Result<(), Error> {
-    let replicas = steering::replicas(name, 0, set.replicas(), account);
+    let replicas = planner::replicas(name, 0, set.replicas(), cluster_status);
     let Some(live) = &set.stateful_set else {
         return Ok(());
     };
     let api = context.api::<StatefulSet>(&valid.namespace);
     if set.pods.iter().any(pods::is_failing) && build::node_image(live) != Some(valid.image.as_str()) {
-        context.metrics.wrote(Verb::Patch, "StatefulSet");
+        context.metrics.record_write(Verb::Patch, "StatefulSet");
         let container = json!({"name": build::CONTAINER, "image": valid.image});
         let template = json!({"spec": {"containers": [container]}});
         let patch =
             Patch::Strategic(json!({"metadata": {"uid": live.uid()}, "spec": {"template": template}}));
-        let cured = api.patch(name, &PatchParams::default(), &patch).await;
-        set.stateful_set = Some(cured.map_err(Error::api(format!("change the image of {name}")))?);
+        let patched = api.patch(name, &PatchParams::default(), &patch).await;
+        set.stateful_set = Some(patched.map_err(Error::api(format!("change the image of {name}")))?);
         return Ok(());
     }
     if replicas == 0 && set.pods.is_empty() {
-        context.metrics.wrote(Verb::Delete, "StatefulSet");
-        let deleted = api.delete(name, &only_this(live.uid(), None)).await;
-        deleted.map_err(Error::api(format!("remove the StatefulSet {name}")))?;
+        context.metrics.record_write(Verb::Delete, "StatefulSet");
+        let deleted = api.delete(name, &with_preconditions(live.uid(), None)).await;
+        deleted.map_err(Error::api(format!("delete the StatefulSet {name}")))?;
         set.stateful_set = None;
     } else if replicas < set.replicas() {
-        context.metrics.wrote(Verb::Patch, "StatefulSet");
+        context.metrics.record_write(Verb::Patch, "StatefulSet");
         let patch = Patch::Merge(json!({"metadata": {"uid": live.uid()}, "spec": {"replicas": replicas}}));
         let scaled = api.patch(name, &PatchParams::default(), &patch).await;
         set.stateful_set = Some(scaled.map_err(Error::api(format!("scale the StatefulSet {name}")))?);
@@ -232,8 +235,8 @@ async fn retire(
     Ok(())
 }
 
-/// Removes the StatefulSet but not its pods, so that one with another claim template can take its place.
-async fn remove_stateful_set(
+/// Deletes a StatefulSet and orphans its pods, so that it can be recreated with another claim template.
+async fn orphan_stateful_set(
     context: &Context,
     cluster: &PliantCluster,
     set: &mut NodeSet,
@@ -247,17 +250,17 @@ async fn remove_stateful_set(
     );
     let params = DeleteParams {
         propagation_policy: Some(PropagationPolicy::Orphan),
-        ..only_this(live.uid(), live.resource_version())
+        ..with_preconditions(live.uid(), live.resource_version())
     };
-    let note = format!("the StatefulSet {name} is made anew with the new volume size; its pods go on");
+    let note = format!("recreating the StatefulSet {name} with the new volume size; its pods keep running");
     events::publish_action(context, cluster, "RemakingStatefulSet", note).await;
-    context.metrics.wrote(Verb::Delete, "StatefulSet");
+    context.metrics.record_write(Verb::Delete, "StatefulSet");
     let deleted = api.delete(&name, &params).await;
-    deleted.map_err(Error::api(format!("remake the StatefulSet {name}")))?;
-    let deadline = Instant::now() + REMOVAL;
+    deleted.map_err(Error::api(format!("recreate the StatefulSet {name}")))?;
+    let deadline = Instant::now() + DELETE_TIMEOUT;
     while Instant::now() < deadline {
-        let left = api.get_metadata_opt(&name).await;
-        if left
+        let remaining = api.get_metadata_opt(&name).await;
+        if remaining
             .map_err(Error::api(format!("read the StatefulSet {name}")))?
             .is_none()
         {
@@ -271,67 +274,69 @@ async fn remove_stateful_set(
     })
 }
 
-/// Notes on the volume of a node that it is about to be taken out of the cluster, so that whoever comes next knows that
-/// nothing in it is needed once the node is out.
-pub async fn mark_volume(context: &Context, observed: &Observed, node: &str) -> Result<(), Error> {
-    let Some(status) = steering::account(&observed.nodes) else {
+/// Annotates a node's PVC before the node is removed, so that any later reconciliation knows that the PVC can be
+/// deleted once the node has left.
+pub async fn mark_pvc_removed(context: &Context, observed: &Observed, node: &str) -> Result<(), Error> {
+    let Some(status) = planner::cluster_status(&observed.nodes) else {
         return Ok(());
     };
     let member = status.nodes.iter().find(|member| member.name == node);
-    let claim = names::claim(node);
-    let claim = observed.claims().find(|found| found.name_any() == claim);
-    let (Some(member), Some(claim)) = (member, claim) else {
+    let pvc = names::pvc(node);
+    let pvc = observed.pvcs().find(|found| found.name_any() == pvc);
+    let (Some(member), Some(pvc)) = (member, pvc) else {
         return Ok(());
     };
-    let (name, namespace) = (claim.name_any(), claim.namespace().unwrap_or_default());
-    context.metrics.wrote(Verb::Patch, "PersistentVolumeClaim");
+    let (name, namespace) = (pvc.name_any(), pvc.namespace().unwrap_or_default());
+    context.metrics.record_write(Verb::Patch, "PersistentVolumeClaim");
     let patch = Patch::Merge(
-        json!({"metadata": {"uid": claim.uid(), "annotations": {REMOVED: format!("{}/{}", status.cluster, member.id)}}}),
+        json!({"metadata": {"uid": pvc.uid(), "annotations": {REMOVED_ANNOTATION: format!("{}/{}", status.cluster, member.id)}}}),
     );
     let api = context.api::<PersistentVolumeClaim>(&namespace);
     let marked = api.patch(&name, &PatchParams::default(), &patch).await;
     marked
         .map(drop)
-        .map_err(Error::api(format!("mark the volume {name}")))
+        .map_err(Error::api(format!("annotate the PVC {name}")))
 }
 
-/// Removes the volumes of nodes that were taken out of the cluster, and their pods: what they had, others have. A pod that
-/// is wanted again begins with an empty volume.
+/// Deletes the PVCs and pods of removed nodes, whose data is now on other nodes. After a later scale-out, such a pod
+/// starts with an empty volume.
 pub async fn release_volumes(
     context: &Context,
     observed: &Observed,
     status: &ClusterStatus,
 ) -> Result<(), Error> {
-    let is_out = |claim: &&PersistentVolumeClaim| {
-        let removed = claim
+    let has_left = |pvc: &&PersistentVolumeClaim| {
+        let removed = pvc
             .annotations()
-            .get(REMOVED)
+            .get(REMOVED_ANNOTATION)
             .and_then(|removed| removed.split_once('/'));
         let mut nodes = status.nodes.iter();
-        let is_out =
+        let has_left =
             |(cluster, id): (&str, &str)| cluster == status.cluster && nodes.all(|node| node.id != id);
-        status.supervised && removed.is_some_and(is_out)
+        status.supervised && removed.is_some_and(has_left)
     };
-    for claim in observed.claims().filter(is_out) {
-        let (name, namespace) = (claim.name_any(), claim.namespace().unwrap_or_default());
-        if claim.metadata.deletion_timestamp.is_none() {
-            context.metrics.wrote(Verb::Delete, "PersistentVolumeClaim");
+    for pvc in observed.pvcs().filter(has_left) {
+        let (name, namespace) = (pvc.name_any(), pvc.namespace().unwrap_or_default());
+        if pvc.metadata.deletion_timestamp.is_none() {
+            context
+                .metrics
+                .record_write(Verb::Delete, "PersistentVolumeClaim");
             let api = context.api::<PersistentVolumeClaim>(&namespace);
-            let deleted = api.delete(&name, &only_this(claim.uid(), None)).await;
-            unless_gone(deleted.map(drop), format!("remove the volume {name}"))?;
+            let deleted = api.delete(&name, &with_preconditions(pvc.uid(), None)).await;
+            ignore_not_found(deleted.map(drop), format!("delete the PVC {name}"))?;
         }
-        let pod = observed.pods().find(|pod| names::claim(&pod.name_any()) == name);
+        let pod = observed.pods().find(|pod| names::pvc(&pod.name_any()) == name);
         if let Some(pod) = pod.filter(|pod| !pods::is_terminating(pod)) {
-            context.metrics.wrote(Verb::Delete, "Pod");
+            context.metrics.record_write(Verb::Delete, "Pod");
             let (name, api) = (pod.name_any(), context.api::<Pod>(&namespace));
-            let deleted = api.delete(&name, &only_this(pod.uid(), None)).await;
-            unless_gone(deleted.map(drop), format!("remove the pod {name}"))?;
+            let deleted = api.delete(&name, &with_preconditions(pod.uid(), None)).await;
+            ignore_not_found(deleted.map(drop), format!("delete the pod {name}"))?;
         }
     }
     Ok(())
 }
 
-/// Removes the configurations that no node runs any more and the records of groups that are gone, when all run what they are to run.
+/// Deletes unused configurations and the records of removed groups, once no rollout is in progress.
 pub async fn prune(context: &Context, valid: &ValidCluster, observed: &Observed) -> Result<(), Error> {
     let is_unfinished = |set: &NodeSet| {
         let live = set.stateful_set.as_ref();
@@ -341,9 +346,9 @@ pub async fn prune(context: &Context, valid: &ValidCluster, observed: &Observed)
         return Ok(());
     }
     let records = observed.sets.values().filter_map(|set| set.record.as_ref());
-    let wanted = records.filter_map(|record| record.release.template.spec.as_ref());
+    let desired = records.filter_map(|record| record.release.template.spec.as_ref());
     let running = observed.pods().filter_map(|pod| pod.spec.as_ref());
-    let in_use: Vec<&str> = wanted
+    let in_use: Vec<&str> = desired
         .chain(running)
         .flat_map(|spec| spec.volumes.iter().flatten())
         .filter_map(|volume| Some(volume.config_map.as_ref()?.name.as_str()))
@@ -353,21 +358,23 @@ pub async fn prune(context: &Context, valid: &ValidCluster, observed: &Observed)
         Some(set) => !observed.sets.contains_key(set),
         None => name.starts_with(&prefix) && !in_use.contains(&name),
     };
-    let configs = observed.known.all::<ConfigMap>();
+    let configs = observed.inventory.all::<ConfigMap>();
     for old in configs.filter(|config| config.name.as_deref().is_some_and(is_old)) {
         let name = old.name.clone().unwrap_or_default();
         check_owner(valid, "ConfigMap", old)?;
-        context.metrics.wrote(Verb::Delete, "ConfigMap");
+        context.metrics.record_write(Verb::Delete, "ConfigMap");
         let api = context.api::<ConfigMap>(&valid.namespace);
-        let deleted = api.delete(&name, &only_this(old.uid.clone(), None)).await;
-        unless_gone(deleted.map(drop), format!("remove the ConfigMap {name}"))?;
+        let deleted = api
+            .delete(&name, &with_preconditions(old.uid.clone(), None))
+            .await;
+        ignore_not_found(deleted.map(drop), format!("delete the ConfigMap {name}"))?;
     }
     Ok(())
 }
 
-fn unless_gone(deleted: Result<(), kube::Error>, doing: String) -> Result<(), Error> {
+fn ignore_not_found(deleted: Result<(), kube::Error>, action: String) -> Result<(), Error> {
     match deleted {
-        Err(error) if !is_not_found(&error) => Err(Error::api(doing)(error)),
+        Err(error) if !is_not_found(&error) => Err(Error::api(action)(error)),
         _ => Ok(()),
     }
 }

@@ -1,4 +1,4 @@
-//! The memory of what was applied, so that it is not applied again.
+//! A cache of applied objects, which avoids redundant writes.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -7,21 +7,19 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::fingerprint::fingerprint;
 
-/// What was applied, and which version of the object came of it.
+/// The desired state last applied to each object, and the version that resulted.
 ///
-/// An object whose desired form and version are both as they were needs no request. Nothing is lost with the
-/// memory of the process: after a restart, each object is applied once more, which changes nothing in it.
+/// An object needs no request while both are unchanged. Losing the cache is harmless: after a restart, each object gets
+/// one no-op apply.
 #[derive(Default)]
-pub struct Applied(Mutex<HashMap<Key, Entry>>);
+pub struct ApplyCache(Mutex<HashMap<Key, Entry>>);
 
-/// Which object.
+/// Identifies an object.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Key {
-    /// The object's kind.
     pub kind: String,
-    /// The namespace of the object and of its cluster.
+    /// The namespace of both the object and its cluster.
     pub namespace: String,
-    /// The object's name.
     pub name: String,
     /// The name of the cluster that it belongs to.
     pub cluster: String,
@@ -33,18 +31,17 @@ struct Entry {
     version: Version,
 }
 
-/// What changes when somebody edits an object.
+/// The metadata that changes when an object is edited.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Version {
     uid: Option<String>,
-    /// The generation where the kind has one, since its status may change at any time; else the resource
-    /// version.
+    /// The generation if the kind has one, which ignores status updates. Otherwise the resource version.
     number: String,
     labels: String,
 }
 
-impl Applied {
-    /// Whether the object was left in its desired form and is still the same.
+impl ApplyCache {
+    /// Whether `desired` was applied and the object has not changed since.
     pub fn is_current(&self, key: &Key, desired: &str, live: &ObjectMeta) -> bool {
         let entry = Entry {
             desired: desired.into(),
@@ -53,25 +50,25 @@ impl Applied {
         self.lock().get(key) == Some(&entry)
     }
 
-    /// Notes in which form the object was left.
-    pub fn note(&self, key: Key, desired: String, left: &ObjectMeta) {
+    /// Records an apply and the metadata that it returned.
+    pub fn record(&self, key: Key, desired: String, result: &ObjectMeta) {
         self.lock().insert(
             key,
             Entry {
                 desired,
-                version: Version::of(left),
+                version: Version::of(result),
             },
         );
     }
 
-    /// Forgets the objects of a cluster that is gone.
+    /// Removes the entries of a deleted cluster.
     pub fn forget(&self, namespace: &str, cluster: &str) {
         self.lock()
             .retain(|key, _| key.namespace != namespace || key.cluster != cluster);
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Key, Entry>> {
-        // The map is whole between any two statements, also where a thread ended in a panic.
+        // Poisoning is harmless: every update leaves the map consistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -98,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_edit_is_told_from_a_status_update() {
+    fn version_ignores_status_updates() {
         let mut metadata = ObjectMeta {
             generation: Some(3),
             resource_version: Some("10".into()),
@@ -112,12 +109,12 @@ mod tests {
         assert_ne!(Version::of(&metadata), before, "a new spec");
         metadata.generation = Some(3);
         metadata.labels = None;
-        assert_ne!(Version::of(&metadata), before, "labels taken away");
+        assert_ne!(Version::of(&metadata), before, "labels removed");
     }
 
     #[test]
-    fn what_is_forgotten_is_applied_again() {
-        let applied = Applied::default();
+    fn forgotten_objects_are_applied_again() {
+        let applied = ApplyCache::default();
         let key = |cluster: &str| Key {
             kind: "Service".into(),
             namespace: "n".into(),
@@ -128,8 +125,8 @@ mod tests {
             resource_version: Some("1".into()),
             ..ObjectMeta::default()
         };
-        applied.note(key("a"), "form".into(), &live);
-        applied.note(key("b"), "form".into(), &live);
+        applied.record(key("a"), "form".into(), &live);
+        applied.record(key("b"), "form".into(), &live);
         assert!(applied.is_current(&key("a"), "form", &live));
         assert!(!applied.is_current(&key("a"), "another form", &live));
         applied.forget("n", "a");

@@ -1,4 +1,4 @@
-//! By what the operator speaks with the nodes of a cluster: two Secrets, which it also looks after.
+//! The two Secrets that the operator needs to call a cluster's nodes.
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
@@ -11,22 +11,19 @@ use super::error::Error;
 use super::names;
 use crate::nodes::NodeClient;
 
-/// The key of the authority in the Secret with the nodes' certificate.
+/// The key of the CA bundle in the node certificate's Secret.
 const AUTHORITY_KEY: &str = "ca.crt";
 
-/// The Secrets by which the nodes are spoken with, as they were found.
-pub struct Access {
-    /// The one with the administrator's token.
+/// The Secrets for calling the nodes, as read from the API server.
+pub struct AdminCredentials {
+    /// The Secret with the admin token.
     pub admin: Option<Secret>,
-    /// The one with the certificate that the nodes show each other and the operator.
+    /// The Secret with the certificate that nodes present to each other and to the operator.
     pub certificate: Option<Secret>,
 }
 
-impl Access {
-    /// Reads them.
-    ///
-    /// # Errors
-    /// When the API server does not answer, or refuses.
+impl AdminCredentials {
+    /// Reads both Secrets. A missing Secret is not an error.
     pub async fn read(context: &Context, cluster: &PliantCluster) -> Result<Self, Error> {
         let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
         let (admin, certificate) = (names::admin_secret(&name), names::node_certificate(&name));
@@ -37,20 +34,17 @@ impl Access {
         Ok(Self { admin, certificate })
     }
 
-    /// A client of the nodes; none while nobody can speak with them: the certificates or the token are yet to come.
+    /// A client for the nodes, or `None` until both the certificate and the token exist.
     pub fn client(&self, cluster: &str) -> Option<NodeClient> {
         let authority = value(self.certificate.as_ref()?, AUTHORITY_KEY)?;
         let token = value(self.admin.as_ref()?, TOKEN_KEY)?;
         NodeClient::new(&authority, &token)
-            .inspect_err(|error| tracing::warn!(cluster, "the nodes cannot be asked: {error}"))
+            .inspect_err(|error| tracing::warn!(cluster, %error, "Cannot create a client for the nodes"))
             .ok()
     }
 }
 
-/// Reads a Secret, if there is one.
-///
-/// # Errors
-/// When the API server does not answer, or refuses.
+/// Reads a Secret, if it exists.
 pub async fn secret(context: &Context, namespace: &str, name: &str) -> Result<Option<Secret>, Error> {
     let found = context.api::<Secret>(namespace).get_opt(name).await;
     found.map_err(Error::api(format!("read the Secret {name}")))

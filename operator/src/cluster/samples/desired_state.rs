@@ -1,15 +1,14 @@
-//! What owners ask of their clusters.
+//! Random desired states for property tests.
 
 use pliant_crds::{FailoverPolicy, Maintenance, Mode, PliantCluster, Promotion};
 use proptest::prelude::*;
 use serde_json::json;
 
-use super::world::BROKEN;
+use super::model::BROKEN;
 use crate::cluster::names;
 
-/// What its owner asks for.
 #[derive(Debug, Clone)]
-pub struct Wish {
+pub struct DesiredState {
     pub nodes: i32,
     pub has_groups: bool,
     pub quorum: bool,
@@ -17,23 +16,23 @@ pub struct Wish {
     pub automatic: bool,
     pub image: &'static str,
     pub windows: Windows,
-    /// The number of the node that is to lead.
+    /// The ordinal of the node to promote.
     pub leader: Option<i32>,
 }
 
-/// When the mode may change, and what the nodes run.
+/// When mode switches and upgrades may run.
 #[derive(Debug, Clone, Copy)]
 pub enum Windows {
     /// At any time.
     None,
-    /// In a maintenance window, and it is always open.
+    /// In a maintenance window that is always open.
     Open,
-    /// In a maintenance window, and it never opens.
+    /// In a maintenance window that never opens.
     Closed,
 }
 
 impl Windows {
-    fn ask(self) -> Option<Maintenance> {
+    fn to_spec(self) -> Option<Maintenance> {
         let exclusions = match self {
             Self::None => return None,
             Self::Open => json!([]),
@@ -48,13 +47,13 @@ impl Windows {
     }
 }
 
-impl Wish {
-    /// Lets the spec say so.
-    pub fn ask(&self, cluster: &mut PliantCluster) {
+impl DesiredState {
+    /// Writes this state into the spec.
+    pub fn apply_to(&self, cluster: &mut PliantCluster) {
         let spec = &mut cluster.spec;
         let set = match self.has_groups {
             true => {
-                // What the second has is called as the nodes' configurations are.
+                // The second group's name makes its objects share the prefix of the configuration ConfigMaps.
                 let groups = json!([{"name": "east", "nodes": self.nodes}, {"name": "config", "nodes": 1}]);
                 spec.node_groups = serde_json::from_value(groups).expect("groups");
                 "shop-east"
@@ -75,7 +74,7 @@ impl Wish {
             spec.failover.policy = FailoverPolicy::Automatic;
         }
         spec.image = Some(self.image.into());
-        spec.maintenance = self.windows.ask();
+        spec.maintenance = self.windows.to_spec();
         spec.promotion = self.leader.map(|number| Promotion {
             request: format!("{set}-{number}"),
             node: Some(names::pod(set, number)),
@@ -84,8 +83,7 @@ impl Wish {
     }
 }
 
-/// Anything that can be asked for.
-pub fn wish() -> impl Strategy<Value = Wish> {
+pub fn desired_state() -> impl Strategy<Value = DesiredState> {
     let replicas = prop_oneof![Just(3_u8), Just(5)];
     let image = prop_oneof![4 => Just("node:1"), 4 => Just("node:2"), 1 => Just(BROKEN)];
     let windows = prop_oneof![2 => Just(Windows::None), 1 => Just(Windows::Open), 1 => Just(Windows::Closed)];
@@ -101,7 +99,7 @@ pub fn wish() -> impl Strategy<Value = Wish> {
         leader,
     );
     shape.prop_map(
-        |(nodes, has_groups, quorum, replicas, automatic, image, windows, leader)| Wish {
+        |(nodes, has_groups, quorum, replicas, automatic, image, windows, leader)| DesiredState {
             nodes,
             has_groups,
             quorum,
