@@ -1,4 +1,4 @@
-//! The API server: how to get to it, and what is read and written there.
+//! Access to the Kubernetes API server.
 
 use std::env;
 use std::error::Error;
@@ -14,33 +14,31 @@ use kube::{Api, Client, Config, Resource};
 use pliant_crds::PliantCluster;
 use serde_json::{Value, json};
 
-use crate::cli::EVERYWHERE;
-use crate::failure::{Failure, chain};
+use crate::cli::GLOBAL_OPTIONS;
+use crate::failure::{Failure, error_chain};
 use crate::objects;
 
-/// The field manager of what is written.
-const MANAGER: &str = "kubectl-pliant";
+const FIELD_MANAGER: &str = "kubectl-pliant";
 
-/// How often a change is tried that others get ahead of.
-const ATTEMPTS: usize = 10;
+const MAX_CONFLICT_ATTEMPTS: usize = 10;
 
-/// Which Kubernetes cluster, and where in it.
+/// Selects the Kubernetes cluster and namespace.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct AccessArgs {
-    /// The kubeconfig file [default: those in KUBECONFIG, else ~/.kube/config]
-    #[arg(long, global = true, value_name = "FILE", help_heading = EVERYWHERE)]
+    /// The kubeconfig file [default: $KUBECONFIG, or ~/.kube/config]
+    #[arg(long, global = true, value_name = "FILE", help_heading = GLOBAL_OPTIONS)]
     kubeconfig: Option<PathBuf>,
 
-    /// The context in it [default: the current one]
-    #[arg(long, global = true, value_name = "NAME", help_heading = EVERYWHERE)]
+    /// The kubeconfig context [default: the current context]
+    #[arg(long, global = true, value_name = "NAME", help_heading = GLOBAL_OPTIONS)]
     context: Option<String>,
 
-    /// The namespace [default: that of the context]
-    #[arg(short, long, global = true, value_name = "NAME", help_heading = EVERYWHERE)]
+    /// The namespace [default: the context's namespace]
+    #[arg(short, long, global = true, value_name = "NAME", help_heading = GLOBAL_OPTIONS)]
     namespace: Option<String>,
 }
 
-/// The objects of one namespace.
+/// A Kubernetes client bound to one namespace.
 pub(crate) struct Access {
     args: AccessArgs,
     pub(crate) client: Client,
@@ -48,23 +46,23 @@ pub(crate) struct Access {
 }
 
 impl AccessArgs {
-    /// Finds the API server. Nothing is asked yet.
-    ///
-    /// # Errors
-    /// What cannot be used.
+    /// Builds the client from the kubeconfig, without sending a request.
     pub(crate) async fn open(self) -> Result<Access, Failure> {
-        let none = |error: &dyn Error| {
-            let message = format!("there is no access to a Kubernetes cluster: {}", chain(error));
+        let no_access = |error: &dyn Error| {
+            let message = format!(
+                "cannot configure access to a Kubernetes cluster: {}",
+                error_chain(error)
+            );
             Failure::usage(message)
         };
-        let mut config = self.config().await.map_err(|error| none(&error))?;
-        if is_spared_the_proxy(&config) {
+        let mut config = self.config().await.map_err(|error| no_access(&error))?;
+        if should_bypass_proxy(&config) {
             config.proxy_url = None;
         }
         let namespace = self.namespace.clone();
         Ok(Access {
             namespace: namespace.unwrap_or_else(|| config.default_namespace.clone()),
-            client: Client::try_from(config).map_err(|error| none(&error))?,
+            client: Client::try_from(config).map_err(|error| no_access(&error))?,
             args: self,
         })
     }
@@ -78,21 +76,21 @@ impl AccessArgs {
             return Config::from_custom_kubeconfig(Kubeconfig::read_from(file)?, &options).await;
         }
         match Config::from_kubeconfig(&options).await {
-            // In a pod there may be no file.
+            // A pod may have no kubeconfig.
             Err(error) if self.context.is_none() => Config::incluster().map_err(|_| error),
             config => config,
         }
     }
 }
 
-/// Whether the proxy is one of the environment, and not for this server: kube asks `NO_PROXY` about the proxy itself.
-fn is_spared_the_proxy(config: &Config) -> bool {
-    let given = ["HTTPS_PROXY", "https_proxy"].map(|name| env::var(name).ok()?.parse().ok());
-    given.contains(&config.proxy_url) && Matcher::from_env().intercept(&config.cluster_url).is_none()
+/// Whether the proxy comes from the environment and `NO_PROXY` exempts the API server. kube wrongly matches `NO_PROXY`
+/// against the proxy's own address.
+fn should_bypass_proxy(config: &Config) -> bool {
+    let env_proxies = ["HTTPS_PROXY", "https_proxy"].map(|name| env::var(name).ok()?.parse().ok());
+    env_proxies.contains(&config.proxy_url) && Matcher::from_env().intercept(&config.cluster_url).is_none()
 }
 
 impl Access {
-    /// The objects of a kind.
     pub(crate) fn api<K>(&self) -> Api<K>
     where
         K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
@@ -100,66 +98,59 @@ impl Access {
         Api::namespaced(self.client.clone(), &self.namespace)
     }
 
-    /// A cluster.
-    ///
-    /// # Errors
-    /// When there is none of that name, and whatever asking comes to.
+    /// Fetches a PliantCluster, and distinguishes a missing object from a missing CRD.
     pub(crate) async fn cluster(&self, name: &str) -> Result<PliantCluster, Failure> {
         let found = self.api::<PliantCluster>().get(name).await;
         found.map_err(|error| match &error {
             kube::Error::Api(status) if status.code == 404 && status.reason == "NotFound" => {
                 Failure::failed(format!(
-                    "there is no PliantCluster \"{name}\" in the namespace \"{}\"; kubectl get pliantclusters -A lists all",
+                    "PliantCluster \"{name}\" not found in namespace \"{}\"; list all with: kubectl get \
+                     pliantclusters -A",
                     self.namespace
                 ))
             }
             kube::Error::Api(status) if status.code == 404 => {
-                Failure::failed("this Kubernetes cluster knows no PliantClusters: install the operator first")
+                Failure::failed("the PliantCluster CRD is not installed in this Kubernetes cluster: install the operator first")
             }
             _ => error.into(),
         })
     }
 
-    /// The pods of a cluster's nodes.
-    ///
-    /// # Errors
-    /// Whatever asking comes to.
+    /// Lists the pods of a cluster.
     pub(crate) async fn pods(&self, cluster: &str) -> Result<Vec<Pod>, Failure> {
         let labelled = ListParams::default().labels(&objects::selector(cluster));
         Ok(self.api::<Pod>().list(&labelled).await?.items)
     }
 
-    /// Changes the spec of a cluster by a JSON merge patch, which `change` makes of the cluster as it is at that moment:
-    /// when somebody else gets ahead, it is asked again.
-    ///
-    /// # Errors
-    /// What `change` says, and whatever writing comes to.
+    /// Applies the JSON merge patch that `change` computes from the current object to its spec. On a conflict, reads
+    /// the object and calls `change` again.
     pub(crate) async fn edit<T>(
         &self,
         name: &str,
         change: impl Fn(&PliantCluster) -> Result<(Value, T), Failure>,
     ) -> Result<(PliantCluster, T), Failure> {
         let params = PatchParams {
-            field_manager: Some(MANAGER.to_owned()),
+            field_manager: Some(FIELD_MANAGER.to_owned()),
             ..PatchParams::default()
         };
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_CONFLICT_ATTEMPTS {
             let cluster = self.cluster(name).await?;
-            let (spec, of_it) = change(&cluster)?;
-            let seen = &cluster.metadata.resource_version;
-            let patch = Patch::Merge(json!({"metadata": {"resourceVersion": seen}, "spec": spec}));
+            let (spec, output) = change(&cluster)?;
+            let resource_version = &cluster.metadata.resource_version;
+            let patch =
+                Patch::Merge(json!({"metadata": {"resourceVersion": resource_version}, "spec": spec}));
             match self.api::<PliantCluster>().patch(name, &params, &patch).await {
-                Ok(changed) => return Ok((changed, of_it)),
+                Ok(changed) => return Ok((changed, output)),
                 Err(kube::Error::Api(status)) if status.is_conflict() => {}
                 Err(error) => return Err(error.into()),
             }
         }
         Err(Failure::failed(format!(
-            "{name} is changed by others all the time; nothing was written, try again"
+            "cannot update {name} because of repeated conflicts with other writers; nothing was changed, try again"
         )))
     }
 
-    /// kubectl itself, for the same namespace of the same Kubernetes cluster.
+    /// A `kubectl` command with the same kubeconfig, context and namespace.
     pub(crate) fn kubectl(&self) -> Command {
         let mut command = Command::new("kubectl");
         if let Some(file) = &self.args.kubeconfig {

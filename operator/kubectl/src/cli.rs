@@ -1,4 +1,4 @@
-//! The arguments, and who does what they say.
+//! Argument parsing and dispatch.
 
 use std::env;
 use std::process::ExitCode;
@@ -10,20 +10,19 @@ use crate::access::AccessArgs;
 use crate::failure::{EXIT_CODES, Failure};
 use crate::output::{Format, Output};
 use crate::{
-    cancel, decide, logs, placement, promote, rebalance, report, restart, shell, status, switch, windows,
+    cancel, decision, logs, placement, promote, rebalance, report, restart, shell, status, switch, windows,
 };
 
-/// What stands over the arguments that every command takes.
-pub(crate) const EVERYWHERE: &str = "With every command";
+pub(crate) const GLOBAL_OPTIONS: &str = "Global options";
 
-/// Look after PliantDB clusters on Kubernetes.
+/// Manage PliantDB clusters on Kubernetes.
 #[derive(Debug, Parser)]
 #[command(name = "kubectl-pliant", bin_name = "kubectl pliant", version, after_help = EXIT_CODES)]
 struct Cli {
     #[command(flatten)]
     access: AccessArgs,
 
-    /// How results and errors are written: as a table, or as json, one object a line
+    /// The format of results and errors: table, or json (one object per line)
     #[arg(
         short,
         long,
@@ -31,30 +30,28 @@ struct Cli {
         value_name = "FORMAT",
         default_value = "table",
         hide_possible_values = true,
-        help_heading = EVERYWHERE
+        help_heading = GLOBAL_OPTIONS
     )]
     output: Format,
 
-    /// What to do.
     #[command(subcommand)]
     command: Command,
 }
 
-/// What to do.
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show the mode, the leader, the nodes, what is wrong, and what waits
+    /// Show the mode, leader, nodes, unhealthy conditions and pending operations
     Status(status::StatusArgs),
-    /// Let another node lead
+    /// Promote a node to leader
     #[command(after_help = promote::ABOUT_FORCE)]
     Promote(promote::PromoteArgs),
-    /// Change between one leader and a quorum
+    /// Switch between one-leader and quorum mode
     #[command(after_help = switch::ABOUT_MODES)]
     Switch(switch::SwitchArgs),
     /// Restart the nodes, one at a time
     #[command(after_help = restart::ABOUT)]
     Restart(restart::RestartArgs),
-    /// Show the next maintenance windows, and what would begin in them
+    /// List upcoming maintenance windows and the operations scheduled in them
     Windows(windows::WindowsArgs),
     /// Show or follow the rebalancing plan
     #[command(subcommand)]
@@ -63,33 +60,32 @@ enum Command {
     #[command(subcommand)]
     Placement(placement::Command),
     /// Approve a pending operation, to start at once or in the next window
-    Approve(decide::ApproveArgs),
-    /// Let work wait longer
-    Defer(decide::DeferArgs),
+    Approve(decision::ApproveArgs),
+    /// Postpone a pending operation
+    Defer(decision::DeferArgs),
     /// Cancel a pending operation, a running rebalance or a mode switch
-    Cancel(decide::OperationArgs),
-    /// Work with the databases by hand: the shell of pliant-node, on a node that is ready
+    Cancel(decision::OperationArgs),
+    /// Open the interactive database shell on a ready node
     Shell(shell::ShellArgs),
-    /// Print what the nodes log
+    /// Print the nodes' logs
     Logs(logs::LogsArgs),
-    /// Gather in a folder what helps to find out what is wrong
+    /// Collect diagnostics into a directory
     #[command(after_help = report::CONTENTS)]
     Report(report::ReportArgs),
 }
 
-/// Does what the arguments say.
 pub(crate) fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
-        Err(error) => return misused(&error),
+        Err(error) => return handle_parse_error(&error),
     };
     let out = Output::new(cli.output);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let done = match runtime {
+    let result = match runtime {
         Ok(runtime) => runtime.block_on(run(cli.command, cli.access, out)),
         Err(error) => Err(Failure::failed(format!("cannot start: {error}"))),
     };
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             out.failure(&failure);
@@ -108,8 +104,8 @@ async fn run(command: Command, access: AccessArgs, out: Output) -> Result<(), Fa
         Command::Windows(args) => windows::run(&args, &access, out).await,
         Command::Rebalance(command) => rebalance::run(&command, &access, out).await,
         Command::Placement(command) => placement::run(&command, &access, out).await,
-        Command::Approve(args) => decide::approve(&args, &access, out).await,
-        Command::Defer(args) => decide::defer(&args, &access, out).await,
+        Command::Approve(args) => decision::approve(&args, &access, out).await,
+        Command::Defer(args) => decision::defer(&args, &access, out).await,
         Command::Cancel(args) => cancel::run(&args, &access, out).await,
         Command::Shell(args) => shell::run(&args, &access).await,
         Command::Logs(args) => logs::run(&args, &access, out).await,
@@ -117,10 +113,10 @@ async fn run(command: Command, access: AccessArgs, out: Output) -> Result<(), Fa
     }
 }
 
-/// What clap says: help and the version are no failures.
-fn misused(error: &clap::Error) -> ExitCode {
+/// Prints clap's output. `--help` and `--version` exit successfully.
+fn handle_parse_error(error: &clap::Error) -> ExitCode {
     if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) {
-        // Nothing can be done if standard output is gone.
+        // A write error cannot be reported anywhere.
         let _ = error.print();
         return ExitCode::SUCCESS;
     }
@@ -135,7 +131,7 @@ fn misused(error: &clap::Error) -> ExitCode {
     failure.exit_code()
 }
 
-/// Whether errors are to be JSON although the arguments cannot be read.
+/// Whether the raw arguments request JSON output. Used when parsing them has failed.
 fn wants_json() -> bool {
     let arguments: Vec<_> = env::args().collect();
     let mut pairs = arguments.windows(2);

@@ -1,4 +1,4 @@
-//! Why a command failed, and the exit code that says so: the same as those of `pliant-node`.
+//! Command errors and their exit codes, which match those of `pliant-node`.
 
 use std::error::Error;
 use std::fmt;
@@ -7,42 +7,39 @@ use std::process::ExitCode;
 use kube::core::Status;
 use kube::runtime::watcher;
 
-/// What `--help` says of exit codes.
-pub(crate) const EXIT_CODES: &str = "Exit codes: 0 done; 1 failed; 2 done in part; 3 the arguments or the resource \
-                                     cannot be used; 4 the API server cannot be reached; 5 denied.";
+pub(crate) const EXIT_CODES: &str = "Exit codes: 0 success; 1 failure; 2 partial success; 3 invalid arguments or resource; 4 API server \
+     unreachable; 5 access denied.";
 
-/// How a command ended that did not do what it was to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// It was tried.
+    /// The operation was attempted and failed.
     Failed,
-    /// Only a part of it was done.
-    Partly,
-    /// What was given cannot be used; nothing was changed.
+    /// The operation partially succeeded.
+    Partial,
+    /// The input is invalid. Nothing was changed.
     Usage,
-    /// Nobody answers.
+    /// The API server or the node is unreachable.
     Unreachable,
-    /// Whoever asks may not, or is not known.
+    /// The caller is not authenticated or not authorized.
     Denied,
 }
 
 impl Kind {
-    /// As it stands in JSON.
+    /// The `error` field of JSON output.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Failed => "failed",
-            Self::Partly => "partly",
+            Self::Partial => "partly",
             Self::Usage => "usage",
             Self::Unreachable => "unreachable",
             Self::Denied => "denied",
         }
     }
 
-    /// The process's exit code.
     pub(crate) fn code(self) -> u8 {
         match self {
             Self::Failed => 1,
-            Self::Partly => 2,
+            Self::Partial => 2,
             Self::Usage => 3,
             Self::Unreachable => 4,
             Self::Denied => 5,
@@ -50,7 +47,7 @@ impl Kind {
     }
 }
 
-/// Why a command failed, in one line.
+/// A command error with a one-line message.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) kind: Kind,
@@ -65,12 +62,10 @@ impl Failure {
         }
     }
 
-    /// What was given cannot be used.
     pub(crate) fn usage(message: impl fmt::Display) -> Self {
         Self::new(Kind::Usage, message)
     }
 
-    /// It was tried.
     pub(crate) fn failed(message: impl fmt::Display) -> Self {
         Self::new(Kind::Failed, message)
     }
@@ -80,12 +75,12 @@ impl Failure {
     }
 }
 
-/// An error with what it came from.
-pub(crate) fn chain(error: &dyn Error) -> String {
+/// Formats an error with its sources.
+pub(crate) fn error_chain(error: &dyn Error) -> String {
     let (mut text, mut source) = (error.to_string(), error.source());
     while let Some(cause) = source {
         let cause_text = cause.to_string();
-        // Some errors tell their source's words as their own.
+        // Some errors already include their source's message.
         if !text.contains(&cause_text) {
             text = format!("{text}: {cause_text}");
         }
@@ -108,17 +103,17 @@ impl From<Status> for Failure {
 
 impl From<kube::Error> for Failure {
     fn from(error: kube::Error) -> Self {
-        let silent = |error: &dyn Error| {
-            let message = format!("the API server does not answer: {}", chain(error));
+        let unreachable = |error: &dyn Error| {
+            let message = format!("cannot reach the API server: {}", error_chain(error));
             Self::new(Kind::Unreachable, message)
         };
         match error {
             kube::Error::Api(status) => (*status).into(),
-            kube::Error::Service(error) => silent(&*error),
-            kube::Error::HyperError(error) => silent(&error),
-            kube::Error::ReadEvents(error) => silent(&error),
-            kube::Error::Auth(error) => Self::new(Kind::Denied, chain(&error)),
-            error => Self::failed(chain(&error)),
+            kube::Error::Service(error) => unreachable(&*error),
+            kube::Error::HyperError(error) => unreachable(&error),
+            kube::Error::ReadEvents(error) => unreachable(&error),
+            kube::Error::Auth(error) => Self::new(Kind::Denied, error_chain(&error)),
+            error => Self::failed(error_chain(&error)),
         }
     }
 }
@@ -140,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tells_apart_what_scripts_want_to() {
+    fn http_status_maps_to_failure_kind() {
         for (code, kind) in [
             (422, Kind::Usage),
             (403, Kind::Denied),

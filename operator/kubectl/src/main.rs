@@ -1,21 +1,20 @@
-//! `kubectl pliant`: looking after PliantDB clusters on Kubernetes from the command line.
+//! `kubectl pliant`: manages PliantDB clusters on Kubernetes from the command line.
 //!
-//! - `cli`: the arguments, and who does what they say
-//! - `status`, `windows`: how a cluster is, and when what may be done
-//! - `promote`, `switch`: who acknowledges writes; `waiting`: until it is so
-//! - `decide`, `cancel`: work that waits for a maintenance window
-//! - `rebalance`, `placement`: where the data is, and how it moves
-//! - `restart`, `shell`, `logs`, `report`: the nodes
-//! - `access`: the API server; `objects`: what the operator makes there
-//! - `output`, `failure`, `moment`: what people and programs are told
+//! - `cli`: argument parsing and dispatch
+//! - `status`, `windows`: cluster status and maintenance windows
+//! - `promote`, `switch`: leader and mode changes; `wait`: waiting for them to finish
+//! - `decision`, `cancel`: approving, deferring and cancelling pending operations
+//! - `rebalance`, `placement`: replica placement and movement
+//! - `restart`, `shell`, `logs`, `report`: node operations and diagnostics
+//! - `access`: the Kubernetes client; `objects`: the objects that the operator creates
+//! - `output`, `failure`, `times`: output, errors, and parsing and formatting of times
 
 mod access;
 mod cancel;
 mod cli;
-mod decide;
+mod decision;
 mod failure;
 mod logs;
-mod moment;
 mod objects;
 mod output;
 mod placement;
@@ -28,7 +27,8 @@ mod samples;
 mod shell;
 mod status;
 mod switch;
-mod waiting;
+mod times;
+mod wait;
 mod windows;
 
 use std::process::ExitCode;

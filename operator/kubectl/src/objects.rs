@@ -1,4 +1,4 @@
-//! The objects that the operator makes for a cluster.
+//! The objects that the operator creates for a cluster.
 
 use k8s_openapi::api::core::v1::Pod;
 
@@ -13,7 +13,7 @@ pub(crate) fn selector(cluster: &str) -> String {
     format!("app.kubernetes.io/managed-by=pliant-operator,app.kubernetes.io/instance={cluster}")
 }
 
-/// Whether the node in a pod serves requests, and goes on to.
+/// Whether a pod is ready and not terminating.
 pub(crate) fn is_ready(pod: &Pod) -> bool {
     let conditions = pod
         .status

@@ -1,4 +1,4 @@
-//! What is printed: lines and tables for people, or one JSON object a line for programs.
+//! Output: text and tables, or one JSON object per line.
 
 use std::io::{IsTerminal, Write, stderr, stdout};
 
@@ -10,23 +10,22 @@ use serde_json::json;
 
 use crate::failure::Failure;
 
-/// The fewest columns of a terminal for which a table is made to fit: some do not say how wide they are.
-const NARROWEST: u16 = 40;
+/// Tables are fitted only to terminals at least this wide, because some terminals report a bogus width.
+const MIN_TERMINAL_WIDTH: u16 = 40;
 
-/// Clears a terminal, and goes to its beginning.
+/// Clears the terminal and moves the cursor to the top left.
 const CLEAR: &str = "\x1b[2J\x1b[H";
 
-/// How results and errors are written.
+/// The format of results and errors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub(crate) enum Format {
-    /// Lines and tables for people
+    /// Human-readable text and tables
     #[default]
     Table,
-    /// One JSON object a line
+    /// One JSON object per line
     Json,
 }
 
-/// Where results go.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Output {
     format: Format,
@@ -37,44 +36,34 @@ impl Output {
         Self { format }
     }
 
-    /// One result.
-    ///
-    /// # Errors
-    /// When standard output is gone.
     pub(crate) fn result(self, text: &str, json: &impl Serialize) -> Result<(), Failure> {
         match self.format {
-            Format::Table => print(&harmless(text)),
+            Format::Table => print(&escape_control(text)),
             Format::Json => print(&to_json(json)?),
         }
     }
 
-    /// Several results, which are one text for people.
-    ///
-    /// # Errors
-    /// When standard output is gone.
+    /// Prints several results, as one text or as one JSON line each.
     pub(crate) fn results(self, text: &str, json: &[impl Serialize]) -> Result<(), Failure> {
         match self.format {
-            Format::Table => print(&harmless(text)),
+            Format::Table => print(&escape_control(text)),
             Format::Json => json.iter().try_for_each(|one| print(&to_json(one)?)),
         }
     }
 
-    /// A result that takes the place of the one before: on a terminal also to the eye.
-    ///
-    /// # Errors
-    /// When standard output is gone.
-    pub(crate) fn renewed(self, text: &str, json: &impl Serialize) -> Result<(), Failure> {
+    /// Prints an updated result. On a terminal it replaces the previous one.
+    pub(crate) fn refresh(self, text: &str, json: &impl Serialize) -> Result<(), Failure> {
         match self.format {
-            Format::Table if stdout().is_terminal() => print(&format!("{CLEAR}{}", harmless(text))),
-            Format::Table => print(&format!("\n{}", harmless(text))),
+            Format::Table if stdout().is_terminal() => print(&format!("{CLEAR}{}", escape_control(text))),
+            Format::Table => print(&format!("\n{}", escape_control(text))),
             Format::Json => self.result(text, json),
         }
     }
 
-    /// What went wrong, to standard error.
+    /// Prints an error to standard error.
     pub(crate) fn failure(self, failure: &Failure) {
         let line = match self.format {
-            Format::Table => harmless(&format!("kubectl pliant: {}", failure.message)),
+            Format::Table => escape_control(&format!("kubectl pliant: {}", failure.message)),
             Format::Json => json!({
                 "error": failure.kind.name(),
                 "message": failure.message,
@@ -82,28 +71,27 @@ impl Output {
             })
             .to_string(),
         };
-        // Nothing can be done if standard error is gone.
+        // A write error cannot be reported anywhere.
         let _ = writeln!(stderr(), "{line}");
     }
 
-    /// What is worth knowing beside the result, to standard error.
+    /// Prints an informational message to standard error.
     pub(crate) fn note(self, text: &str) {
         let line = match self.format {
-            Format::Table => harmless(text),
+            Format::Table => escape_control(text),
             Format::Json => json!({ "note": text }).to_string(),
         };
         let _ = writeln!(stderr(), "{line}");
     }
 }
 
-/// Rows under their headings.
 pub(crate) fn table<const N: usize>(
     headings: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,
 ) -> String {
     let mut table = Table::new();
     table.load_style(NOTHING);
-    if table.width().is_some_and(|width| width >= NARROWEST) {
+    if table.width().is_some_and(|width| width >= MIN_TERMINAL_WIDTH) {
         table.set_content_arrangement(ContentArrangement::Dynamic);
     }
     table.set_header(headings).add_rows(rows);
@@ -113,16 +101,16 @@ pub(crate) fn table<const N: usize>(
     table.trim_fmt()
 }
 
-/// Without what would steer a terminal: messages hold what others wrote, such as the last words of a node.
-fn harmless(text: &str) -> String {
-    let mut harmless = String::with_capacity(text.len());
+/// Escapes control characters, because messages can contain untrusted text such as a node's termination message.
+fn escape_control(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
         match c.is_control() && !matches!(c, '\n' | '\t') {
-            true => harmless.extend(c.escape_default()),
-            false => harmless.push(c),
+            true => escaped.extend(c.escape_default()),
+            false => escaped.push(c),
         }
     }
-    harmless
+    escaped
 }
 
 fn to_json(value: &impl Serialize) -> Result<String, Failure> {
@@ -138,11 +126,11 @@ fn print(text: &str) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use super::harmless;
+    use super::escape_control;
 
     #[test]
-    fn what_others_wrote_does_not_steer_the_terminal() {
-        assert_eq!(harmless("two\nlines\tof Grüße"), "two\nlines\tof Grüße");
-        assert_eq!(harmless("\x1b]0;title\x07"), "\\u{1b}]0;title\\u{7}");
+    fn control_characters_are_escaped() {
+        assert_eq!(escape_control("two\nlines\tof Grüße"), "two\nlines\tof Grüße");
+        assert_eq!(escape_control("\x1b]0;title\x07"), "\\u{1b}]0;title\\u{7}");
     }
 }

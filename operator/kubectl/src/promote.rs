@@ -1,4 +1,4 @@
-//! Another node leads.
+//! `kubectl pliant promote`: changes the leader.
 
 use std::io::{BufRead, IsTerminal, Write, stderr, stdin};
 use std::ops::ControlFlow;
@@ -11,99 +11,95 @@ use serde_json::json;
 use crate::access::Access;
 use crate::failure::Failure;
 use crate::output::Output;
-use crate::waiting::UNSEEN;
-use crate::{moment, waiting};
+use crate::wait::NOT_OBSERVED;
+use crate::{times, wait};
 
-/// What `--help` says more.
-pub(crate) const ABOUT_FORCE: &str = "Without --force nothing is lost: the node leads when it has everything. With it, \
-                                      what only the old leader has is lost.";
+pub(crate) const ABOUT_FORCE: &str = "Without --force, the node catches up before it becomes the leader, and no data is lost. With --force, \
+     writes that the old leader has not replicated are lost.";
 
-/// A node that is to lead.
+/// The arguments of `promote`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct PromoteArgs {
     /// The PliantCluster
     name: String,
 
-    /// The node, such as shop-1; in the mode Quorum none, with --force: databases of which most voters are gone for good
-    /// go on
+    /// The node to promote, such as shop-1. In Quorum mode, omit it and use --force to recover databases that have
+    /// permanently lost a majority of their voters
     #[arg(required_unless_present = "force")]
     node: Option<String>,
 
-    /// Do not wait for the old leader: what only it has is lost
+    /// Do not wait for the old leader; its unreplicated writes are lost
     #[arg(long)]
     force: bool,
 
-    /// To force: the process of the old leader has ended. The operator goes on only when Kubernetes confirms that
+    /// With --force: the old leader's process has stopped. The operator proceeds only after Kubernetes confirms this
     #[arg(long, requires = "force", conflicts_with = "accept_split_brain")]
     old_leader_is_gone: bool,
 
-    /// To force: the old leader may go on acknowledging writes, which are lost
+    /// With --force: accept that the old leader may keep acknowledging writes, which are lost
     #[arg(long, requires = "force")]
     accept_split_brain: bool,
 
-    /// Do not ask before it is forced
+    /// Skip the confirmation prompt of --force
     #[arg(long, requires = "force")]
     yes: bool,
 
-    /// Do not wait until it is done
+    /// Do not wait for the promotion to finish
     #[arg(long)]
     no_wait: bool,
 
-    /// Wait no longer than this; it goes on all the same [default: as long as it takes]
-    #[arg(long, value_name = "DURATION", value_parser = moment::length, conflicts_with = "no_wait")]
+    /// Stop waiting after this time; the promotion continues [default: no limit]
+    #[arg(long, value_name = "DURATION", value_parser = times::parse_duration, conflicts_with = "no_wait")]
     timeout: Option<Duration>,
 }
 
 impl PromoteArgs {
-    fn consent(&self) -> Result<Option<ForceMode>, Failure> {
+    fn force_mode(&self) -> Result<Option<ForceMode>, Failure> {
         match (self.force, self.old_leader_is_gone, self.accept_split_brain) {
             (false, ..) => Ok(None),
             (true, true, _) => Ok(Some(ForceMode::OldLeaderIsGone)),
             (true, _, true) => Ok(Some(ForceMode::AcceptSplitBrain)),
             (true, false, false) => Err(Failure::usage(
-                "--force loses what only the old leader has. Say --old-leader-is-gone if its process has ended; else \
-                 --accept-split-brain, if it may go on acknowledging writes that are lost",
+                "--force loses the old leader's unreplicated writes. Add --old-leader-is-gone if its process \
+                 has stopped, or --accept-split-brain if it may still be acknowledging writes, which are lost \
+                 too",
             )),
         }
     }
 }
 
-/// Asks the operator for another leader.
-///
-/// # Errors
-/// Why there is none.
+/// Requests a promotion by writing `spec.promotion`.
 pub(crate) async fn run(args: &PromoteArgs, access: &Access, out: Output) -> Result<(), Failure> {
-    let (name, node, consent) = (&args.name, args.node.as_deref(), args.consent()?);
-    if let Some(consent) = consent {
-        out.note(&losses(&access.cluster(name).await?, node, consent));
-        if !args.yes && !is_sure(name)? {
+    let (name, node, force_mode) = (&args.name, args.node.as_deref(), args.force_mode()?);
+    if let Some(force_mode) = force_mode {
+        out.note(&data_loss_warning(&access.cluster(name).await?, node, force_mode));
+        if !args.yes && !confirm(name)? {
             return out.result("nothing was changed", &json!({"done": "nothing"}));
         }
     }
-    // Another moment is another request.
+    // The timestamp makes each request unique.
     let request = Timestamp::now().to_string();
-    // What is null is removed, which may be there of an earlier request.
-    let promotion = json!({"request": request, "node": node, "force": consent});
+    // Nulls in the merge patch remove fields left by an earlier request.
+    let promotion = json!({"request": request, "node": node, "force": force_mode});
     let spec = json!({ "promotion": promotion });
     access.edit(name, |_| Ok((spec.clone(), ()))).await?;
     if args.no_wait {
-        let text = format!(
-            "the operator is asked, as {request}: kubectl pliant status {name} tells what comes of it"
-        );
+        let text = format!("requested promotion {request}; follow it with: kubectl pliant status {name}");
         return out.result(&text, &json!({"done": "asked", "request": request}));
     }
-    let look = |cluster: &PliantCluster| progress(cluster, &request);
-    let message = waiting::until(access, name, args.timeout, out, look).await?;
+    let check = |cluster: &PliantCluster| progress(cluster, &request);
+    let message = wait::until(access, name, args.timeout, out, check).await?;
     out.result(
         &message,
         &json!({"done": "promoted", "node": node, "message": message}),
     )
 }
 
-/// What a force may cost, in words.
-fn losses(cluster: &PliantCluster, node: Option<&str>, consent: ForceMode) -> String {
+/// Describes the data that a forced promotion may lose.
+fn data_loss_warning(cluster: &PliantCluster, node: Option<&str>, force_mode: ForceMode) -> String {
     let Some(node) = node else {
-        return "Databases of which most voters are gone go on with what is left: what only the others have is lost."
+        return "Databases that have lost a majority of their voters will be recovered from the surviving \
+             replicas. Writes that reached only the lost nodes will be lost."
             .to_owned();
     };
     let status = cluster.status.as_ref();
@@ -115,53 +111,53 @@ fn losses(cluster: &PliantCluster, node: Option<&str>, consent: ForceMode) -> St
         .map(|member| member.lag)
     {
         Some(0) => format!("{node} was last seen fewer than 1000 changes behind"),
-        Some(lag) => format!("{node} was last seen {lag} changes or more behind"),
-        None => format!("nobody knows how far {node} is behind"),
+        Some(lag) => format!("{node} was last seen at least {lag} changes behind"),
+        None => format!("the replication lag of {node} is unknown"),
     };
-    let split = match consent {
+    let split = match force_mode {
         ForceMode::OldLeaderIsGone => String::new(),
         ForceMode::AcceptSplitBrain => {
-            format!(" {leader} may go on acknowledging writes until it is stopped: they are lost too.")
+            format!(
+                " {leader} may keep acknowledging writes until it is stopped, and those will be lost too."
+            )
         }
     };
-    format!("What only {leader} has is lost: {behind}.{split}")
+    format!("Writes that {leader} has not replicated will be lost: {behind}.{split}")
 }
 
-/// Whether somebody says the name of the cluster.
-fn is_sure(name: &str) -> Result<bool, Failure> {
+/// Prompts the user to confirm by typing the cluster's name.
+fn confirm(name: &str) -> Result<bool, Failure> {
     if !stdin().is_terminal() {
         return Err(Failure::usage(
-            "nobody can be asked here whether that is meant; add --yes if it is",
+            "cannot prompt for confirmation because standard input is not a terminal; add --yes to confirm",
         ));
     }
-    let ask = || {
-        write!(stderr(), "The name of the PliantCluster, to be sure: ")?;
+    let prompt = || {
+        write!(stderr(), "Type the name of the PliantCluster to confirm: ")?;
         let mut line = String::new();
         stdin().lock().read_line(&mut line)?;
         Ok(line)
     };
-    let said =
-        ask().map_err(|error: std::io::Error| Failure::usage(format!("nobody can be asked: {error}")))?;
-    Ok(said.trim() == name)
+    let input = prompt()
+        .map_err(|error: std::io::Error| Failure::usage(format!("cannot read the confirmation: {error}")))?;
+    Ok(input.trim() == name)
 }
 
-/// What has come of a request.
+/// Breaks when the promotion is done; until then, returns its status message.
 fn progress(cluster: &PliantCluster, request: &str) -> Result<ControlFlow<String, String>, Failure> {
-    let asked = cluster.spec.promotion.as_ref();
-    if asked.is_none_or(|promotion| promotion.request != request) {
-        return Err(Failure::failed(
-            "somebody has asked for something else meanwhile, in spec.promotion",
-        ));
+    let requested = cluster.spec.promotion.as_ref();
+    if requested.is_none_or(|promotion| promotion.request != request) {
+        return Err(Failure::failed("spec.promotion was replaced by another request"));
     }
-    let told = cluster
+    let reported = cluster
         .status
         .as_ref()
         .and_then(|status| status.promotion.as_ref());
-    let Some(told) = told.filter(|promotion| promotion.request == request) else {
-        return Ok(ControlFlow::Continue(UNSEEN.to_owned()));
+    let Some(reported) = reported.filter(|promotion| promotion.request == request) else {
+        return Ok(ControlFlow::Continue(NOT_OBSERVED.to_owned()));
     };
-    let message = told.message.clone();
-    match told.phase {
+    let message = reported.message.clone();
+    match reported.phase {
         PromotionPhase::Waiting | PromotionPhase::Running => Ok(ControlFlow::Continue(message)),
         PromotionPhase::Done => Ok(ControlFlow::Break(message)),
         PromotionPhase::Refused => Err(Failure::failed(message)),
@@ -174,41 +170,44 @@ mod tests {
     use crate::samples;
     use serde_json::Value;
 
-    fn cluster(asked: &str, status: Value) -> PliantCluster {
-        let promotion = json!({"request": asked, "node": "shop-1"});
+    fn cluster(requested: &str, status: Value) -> PliantCluster {
+        let promotion = json!({"request": requested, "node": "shop-1"});
         samples::cluster(json!({ "promotion": promotion }), status)
     }
 
     #[test]
-    fn what_is_told_of_an_earlier_request_does_not_count() {
-        let told = |phase| json!({"promotion": {"request": "b", "phase": phase, "message": "words"}});
-        let go_on = |text: &str| ControlFlow::Continue(text.to_owned());
-        let look = |status| progress(&cluster("b", status), "b");
-        assert_eq!(look(told("Running")).expect("no failure"), go_on("words"));
+    fn status_of_earlier_request_is_ignored() {
+        let reported = |phase| json!({"promotion": {"request": "b", "phase": phase, "message": "words"}});
+        let in_progress = |text: &str| ControlFlow::Continue(text.to_owned());
+        let check = |status| progress(&cluster("b", status), "b");
         assert_eq!(
-            look(told("Done")).expect("no failure"),
+            check(reported("Running")).expect("no failure"),
+            in_progress("words")
+        );
+        assert_eq!(
+            check(reported("Done")).expect("no failure"),
             ControlFlow::Break("words".to_owned())
         );
-        assert_eq!(look(told("Refused")).expect_err("refused").message, "words");
-        let earlier = progress(&cluster("c", told("Done")), "c").expect("no failure");
-        assert_eq!(earlier, go_on(UNSEEN));
+        assert_eq!(check(reported("Refused")).expect_err("refused").message, "words");
+        let earlier = progress(&cluster("c", reported("Done")), "c").expect("no failure");
+        assert_eq!(earlier, in_progress(NOT_OBSERVED));
         assert!(
-            progress(&cluster("c", told("Running")), "b").is_err(),
+            progress(&cluster("c", reported("Running")), "b").is_err(),
             "another request"
         );
     }
 
     #[test]
-    fn what_a_force_may_cost_is_said() {
+    fn forced_promotion_warns_about_data_loss() {
         let member = |name, role, lag| json!({"name": name, "role": role, "state": "Active", "lag": lag});
         let members = [member("shop-0", "Leader", 0), member("shop-1", "Replica", 10_000)];
         let cluster = cluster("a", json!({"leader": "shop-0", "members": members}));
         assert_eq!(
-            losses(&cluster, Some("shop-1"), ForceMode::AcceptSplitBrain),
+            data_loss_warning(&cluster, Some("shop-1"), ForceMode::AcceptSplitBrain),
             "What only shop-0 has is lost: shop-1 was last seen 10000 changes or more behind. shop-0 may go on \
              acknowledging writes until it is stopped: they are lost too."
         );
-        let text = losses(&cluster, Some("shop-2"), ForceMode::OldLeaderIsGone);
+        let text = data_loss_warning(&cluster, Some("shop-2"), ForceMode::OldLeaderIsGone);
         assert_eq!(
             text,
             "What only shop-0 has is lost: nobody knows how far shop-2 is behind."

@@ -11,8 +11,8 @@ use serde_json::json;
 use crate::access::Access;
 use crate::failure::Failure;
 use crate::output::Output;
-use crate::waiting::UNSEEN;
-use crate::{moment, waiting};
+use crate::wait::NOT_OBSERVED;
+use crate::{times, wait};
 
 /// The annotation that `kubectl rollout restart` sets on workloads.
 const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
@@ -33,7 +33,7 @@ pub(crate) struct RestartArgs {
     wait: bool,
 
     /// Stop waiting after this time; the restart continues [default: no limit]
-    #[arg(long, value_name = "DURATION", value_parser = moment::length, requires = "wait")]
+    #[arg(long, value_name = "DURATION", value_parser = times::parse_duration, requires = "wait")]
     timeout: Option<Duration>,
 }
 
@@ -52,7 +52,7 @@ pub(crate) async fn run(args: &RestartArgs, access: &Access, out: Output) -> Res
     let (changed, ()) = access.edit(name, request).await?;
     let message = if args.wait {
         let check = |cluster: &PliantCluster| progress(cluster, changed.metadata.generation);
-        waiting::until(access, name, args.timeout, out, check).await?;
+        wait::until(access, name, args.timeout, out, check).await?;
         format!("every node of {name} has restarted")
     } else {
         format!("requested a rolling restart; follow it with: kubectl pliant status {name} --watch")
@@ -69,7 +69,7 @@ fn progress(cluster: &PliantCluster, generation: Option<i64>) -> Result<ControlF
         conditions.find(|condition| condition.type_ == kind.to_string())
     };
     let Some(progressing) = condition(ConditionType::Progressing) else {
-        return Ok(ControlFlow::Continue(UNSEEN.to_owned()));
+        return Ok(ControlFlow::Continue(NOT_OBSERVED.to_owned()));
     };
     let degraded = condition(ConditionType::Degraded).filter(|degraded| degraded.status == "True");
     let message = &degraded.unwrap_or(progressing).message;

@@ -1,9 +1,9 @@
-//! What unit tests begin with.
+//! Unit test fixtures.
 
 use pliant_crds::PliantCluster;
 use serde_json::{Value, json};
 
-/// The PliantCluster `shop` in its fourth generation, with these fields in its spec and status besides what it needs.
+/// The PliantCluster `shop` at generation 4, with these additional spec and status fields.
 pub(crate) fn cluster(spec: Value, status: Value) -> PliantCluster {
     let mut cluster = json!({
         "apiVersion": "pliantdb.dev/v1alpha1", "kind": "PliantCluster",

@@ -1,4 +1,4 @@
-//! The database's shell, in the pod of a node.
+//! `kubectl pliant shell`: runs the database shell in a node's pod.
 
 use std::io::{IsTerminal, stdin};
 use std::os::unix::process::CommandExt;
@@ -9,27 +9,27 @@ use crate::access::Access;
 use crate::failure::{Failure, Kind};
 use crate::objects;
 
-/// Which database, and what the shell is told.
+/// The arguments of `shell`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ShellArgs {
     /// The PliantCluster
     name: String,
 
-    /// What `pliant-node shell` takes, such as -c 'get users 42'
+    /// Arguments for `pliant-node shell`, such as -c 'get users 42'
     #[arg(last = true)]
     args: Vec<String>,
 }
 
-/// Becomes `kubectl exec`, whose exit code is that of the shell. The pod's variables tell the shell where the node is, and
-/// its token.
-///
-/// # Errors
-/// When no node is ready, or there is no kubectl.
+/// Replaces this process with `kubectl exec`, which exits with the shell's code. The shell gets the node's address and
+/// token from the pod's environment.
 pub(crate) async fn run(args: &ShellArgs, access: &Access) -> Result<(), Failure> {
     access.cluster(&args.name).await?;
     let pods = access.pods(&args.name).await?;
     let Some(pod) = pods.iter().find(|pod| objects::is_ready(pod)) else {
-        let message = format!("no node of {0} is ready: kubectl pliant status {0}", args.name);
+        let message = format!(
+            "no node of {0} is ready; for details, run: kubectl pliant status {0}",
+            args.name
+        );
         return Err(Failure::new(Kind::Unreachable, message));
     };
     let mut kubectl = access.kubectl();

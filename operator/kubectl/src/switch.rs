@@ -1,4 +1,4 @@
-//! Who acknowledges writes: one leader, or a quorum.
+//! `kubectl pliant switch`: changes the replication mode.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -12,126 +12,120 @@ use serde_json::json;
 use crate::access::Access;
 use crate::failure::Failure;
 use crate::output::Output;
-use crate::waiting::UNSEEN;
-use crate::{decide, moment, waiting};
+use crate::wait::NOT_OBSERVED;
+use crate::{decision, times, wait};
 
-/// How long the operator is waited for to take up what it is asked for.
-const TAKING_UP: Duration = Duration::from_secs(10);
+/// How long to wait for the operator to observe the new spec, without `--wait`.
+const OBSERVE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What `--help` says more.
-pub(crate) const ABOUT_MODES: &str =
-    "Clients go on writing meanwhile. The mode of before gives up a switch that is under way.";
+pub(crate) const ABOUT_MODES: &str = "Clients can keep writing during a switch. Switching back to the previous mode aborts a switch in progress.";
 
-/// A mode to switch to.
+/// The arguments of `switch`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct SwitchArgs {
     /// The PliantCluster
     name: String,
 
-    /// quorum: a majority of the nodes that vote acknowledges writes; one-leader: one node does
+    /// quorum: a majority of the voters acknowledges writes; one-leader: the leader alone does
     #[arg(hide_possible_values = true)]
-    mode: Wanted,
+    mode: ModeArg,
 
-    /// Wait until it is reached
+    /// Wait until the switch has finished
     #[arg(long)]
     wait: bool,
 
-    /// Wait no longer than this; it goes on all the same [default: as long as it takes]
-    #[arg(long, value_name = "DURATION", value_parser = moment::length, requires = "wait")]
+    /// Stop waiting after this time; the switch continues [default: no limit]
+    #[arg(long, value_name = "DURATION", value_parser = times::parse_duration, requires = "wait")]
     timeout: Option<Duration>,
 }
 
-/// A mode, as an argument.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
-enum Wanted {
-    /// A majority of the nodes that vote acknowledges
+enum ModeArg {
+    /// A majority of the voters acknowledges writes
     Quorum,
-    /// One node acknowledges
+    /// The leader alone acknowledges writes
     OneLeader,
 }
 
-/// What has come of a mode that was asked for.
 #[derive(Debug, PartialEq, Eq)]
-enum Outlook {
-    /// The operator does not know of it yet.
-    Unseen,
-    /// It is not reached, and why.
-    Ahead(String),
-    /// The cluster is in it.
+enum SwitchState {
+    /// The operator has not reconciled the new spec yet.
+    NotObserved,
+    /// The switch is pending or running, with an explanation.
+    Pending(String),
     Reached,
 }
 
-/// Sets the mode that a cluster is to be in.
-///
-/// # Errors
-/// Why it cannot be, or is not reached.
+/// Sets `spec.mode` and reports the progress of the switch.
 pub(crate) async fn run(args: &SwitchArgs, access: &Access, out: Output) -> Result<(), Failure> {
     let mode = match args.mode {
-        Wanted::Quorum => Mode::Quorum,
-        Wanted::OneLeader => Mode::OneLeader,
+        ModeArg::Quorum => Mode::Quorum,
+        ModeArg::OneLeader => Mode::OneLeader,
     };
     let spec = json!({ "mode": mode });
     let (changed, ()) = access.edit(&args.name, |_| Ok((spec.clone(), ()))).await?;
-    let look = |cluster: &PliantCluster| {
+    let check = |cluster: &PliantCluster| {
         if cluster.spec.mode != mode {
-            return Err(Failure::failed(
-                "somebody has asked for another mode meanwhile, in spec.mode",
-            ));
+            return Err(Failure::failed("spec.mode was changed again by another client"));
         }
-        Ok(match outlook(cluster, changed.metadata.generation) {
-            Outlook::Unseen => ControlFlow::Continue(UNSEEN.to_owned()),
-            Outlook::Ahead(why) if args.wait => ControlFlow::Continue(why),
-            Outlook::Ahead(why) => ControlFlow::Break(Some(why)),
-            Outlook::Reached => ControlFlow::Break(None),
+        Ok(match switch_state(cluster, changed.metadata.generation) {
+            SwitchState::NotObserved => ControlFlow::Continue(NOT_OBSERVED.to_owned()),
+            SwitchState::Pending(detail) if args.wait => ControlFlow::Continue(detail),
+            SwitchState::Pending(detail) => ControlFlow::Break(Some(detail)),
+            SwitchState::Reached => ControlFlow::Break(None),
         })
     };
-    let timeout = if args.wait { args.timeout } else { Some(TAKING_UP) };
-    match waiting::until(access, &args.name, timeout, out, look).await? {
+    let timeout = if args.wait {
+        args.timeout
+    } else {
+        Some(OBSERVE_TIMEOUT)
+    };
+    match wait::until(access, &args.name, timeout, out, check).await? {
         None => out.result(
             &format!("the mode is {mode:?}"),
             &json!({"mode": mode, "reached": true}),
         ),
-        Some(why) => out.result(
-            &format!("the mode is to be {mode:?}: {why}"),
-            &json!({"mode": mode, "reached": false, "message": why}),
+        Some(detail) => out.result(
+            &format!("switching to {mode:?}: {detail}"),
+            &json!({"mode": mode, "reached": false, "message": detail}),
         ),
     }
 }
 
-/// What has come of the mode in the spec of a generation.
-fn outlook(cluster: &PliantCluster, generation: Option<i64>) -> Outlook {
-    let seen = |status: &&PliantClusterStatus| status.observed_generation >= generation;
-    let Some(status) = cluster.status.as_ref().filter(seen) else {
-        return Outlook::Unseen;
+/// The state of the switch that `generation` of the spec requested.
+fn switch_state(cluster: &PliantCluster, generation: Option<i64>) -> SwitchState {
+    let is_current = |status: &&PliantClusterStatus| status.observed_generation >= generation;
+    let Some(status) = cluster.status.as_ref().filter(is_current) else {
+        return SwitchState::NotObserved;
     };
     let mut conditions = status.conditions.iter();
     let reached = conditions.find(|condition| condition.type_ == ConditionType::ModeReached.to_string());
     if reached.is_some_and(|reached| reached.status == "True") {
-        return Outlook::Reached;
+        return SwitchState::Reached;
     }
-    let mut waiting = status.pending_operations.iter();
-    if let Some(operation) = waiting.find(|operation| operation.kind == OperationKind::ModeSwitch) {
-        return Outlook::Ahead(format!(
-            "it waits for a maintenance window ({}); to begin at once: kubectl pliant approve {} {}",
-            decide::beginning(operation),
+    let mut pending = status.pending_operations.iter();
+    if let Some(operation) = pending.find(|operation| operation.kind == OperationKind::ModeSwitch) {
+        return SwitchState::Pending(format!(
+            "waiting for a maintenance window ({}); to start now, run: kubectl pliant approve {} {}",
+            decision::describe_start(operation),
             cluster.name_any(),
             operation.name
         ));
     }
-    let under_way = status.mode.as_ref().and_then(under_way);
-    let why = under_way.or_else(|| Some(reached?.message.clone()));
-    Outlook::Ahead(why.unwrap_or_else(|| "it is about to begin".to_owned()))
+    let in_progress = status.mode.as_ref().and_then(describe_progress);
+    let detail = in_progress.or_else(|| Some(reached?.message.clone()));
+    SwitchState::Pending(detail.unwrap_or_else(|| "about to start".to_owned()))
 }
 
-/// How the change of mode or leader is that is under way.
-pub(crate) fn under_way(mode: &ModeStatus) -> Option<String> {
-    let so_far = mode.progress.as_ref();
-    let so_far = so_far.map(|progress| format!(", {progress} databases are where they are to be"));
+/// Describes the mode switch or leader change in progress, if any.
+pub(crate) fn describe_progress(mode: &ModeStatus) -> Option<String> {
+    let completed = mode.progress.as_ref();
+    let completed = completed.map(|progress| format!(", {progress} replication groups done"));
     let phase = match mode.phase? {
-        SwitchPhase::Running => "it goes on",
-        SwitchPhase::Aborting => "it was given up and goes back",
+        SwitchPhase::Running => "in progress",
+        SwitchPhase::Aborting => "aborted and rolling back",
     };
-    Some(format!("{phase}{}", so_far.unwrap_or_default()))
+    Some(format!("{phase}{}", completed.unwrap_or_default()))
 }
 
 #[cfg(test)]
@@ -140,9 +134,9 @@ mod tests {
     use crate::samples;
     use serde_json::Value;
 
-    fn outlook_of(status: Value) -> Outlook {
+    fn state_of(status: Value) -> SwitchState {
         let cluster = samples::cluster(json!({"mode": "Quorum"}), status);
-        outlook(&cluster, cluster.metadata.generation)
+        switch_state(&cluster, cluster.metadata.generation)
     }
 
     fn reached(status: &str) -> Value {
@@ -153,27 +147,27 @@ mod tests {
     }
 
     #[test]
-    fn a_mode_is_reached_when_that_is_said_of_the_newest_spec() {
-        let said = |generation: i64, status| {
-            outlook_of(json!({"observedGeneration": generation, "conditions": reached(status)}))
+    fn mode_is_reached_only_for_latest_generation() {
+        let state_at = |generation: i64, status| {
+            state_of(json!({"observedGeneration": generation, "conditions": reached(status)}))
         };
-        assert_eq!(said(3, "True"), Outlook::Unseen);
-        assert_eq!(said(4, "True"), Outlook::Reached);
-        assert_eq!(said(4, "False"), Outlook::Ahead("words".to_owned()));
+        assert_eq!(state_at(3, "True"), SwitchState::NotObserved);
+        assert_eq!(state_at(4, "True"), SwitchState::Reached);
+        assert_eq!(state_at(4, "False"), SwitchState::Pending("words".to_owned()));
     }
 
     #[test]
-    fn it_is_said_what_is_waited_for() {
+    fn pending_switch_is_explained() {
         let mode =
             json!({"current": "OneLeader", "desired": "Quorum", "phase": "Running", "progress": "2/3"});
         let running = json!({"conditions": reached("False"), "mode": mode});
         let expected = "it goes on, 2/3 databases are where they are to be";
-        assert_eq!(outlook_of(running), Outlook::Ahead(expected.to_owned()));
+        assert_eq!(state_of(running), SwitchState::Pending(expected.to_owned()));
 
         let operation = json!({"name": "mode-7", "kind": "ModeSwitch", "reason": "x", "expectedSeconds": 60});
-        let Outlook::Ahead(why) = outlook_of(json!({"pendingOperations": [operation]})) else {
-            panic!("it waits");
+        let SwitchState::Pending(detail) = state_of(json!({"pendingOperations": [operation]})) else {
+            panic!("the switch should be pending");
         };
-        assert!(why.ends_with("kubectl pliant approve shop mode-7"), "{why}");
+        assert!(detail.ends_with("kubectl pliant approve shop mode-7"), "{detail}");
     }
 }

@@ -1,4 +1,4 @@
-//! The next maintenance windows, and what would be done in them.
+//! `kubectl pliant windows`: upcoming maintenance windows and the operations scheduled in them.
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -10,85 +10,87 @@ use serde::Serialize;
 use crate::access::Access;
 use crate::failure::Failure;
 use crate::output::{Output, table};
-use crate::{decide, moment};
+use crate::{decision, times};
 
-/// Whose windows, and how many.
+/// The arguments of `windows`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct WindowsArgs {
     /// The PliantCluster
     name: String,
 
-    /// How many
+    /// The number of windows to list
     #[arg(long, value_name = "N", default_value_t = 10)]
     count: usize,
 }
 
-/// A time in which work may be done.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Shown {
-    /// `None` when that was more than eight days ago.
+struct WindowView {
+    /// `None` if the window opened more than eight days ago.
     opens: Option<Timestamp>,
-    /// `None` when that is more than eight days later.
+    /// `None` if the window stays open for more than eight days.
     closes: Option<Timestamp>,
-    /// From then on nothing begins any more.
+    /// The start cutoff.
     starts_until: Option<Timestamp>,
-    /// What it is made of.
+    /// The configured windows that were merged into this one.
     windows: Vec<String>,
     allows: Vec<OperationKind>,
-    /// What waits now and would begin then.
+    /// The pending operations that would start in this window.
     operations: Vec<String>,
     #[serde(skip)]
     zone: TimeZone,
 }
 
-/// Shows the windows of a cluster.
-///
-/// # Errors
-/// When they are wrong.
 pub(crate) async fn run(args: &WindowsArgs, access: &Access, out: Output) -> Result<(), Failure> {
     let cluster = access.cluster(&args.name).await?;
-    let maintenance = cluster.spec.maintenance.as_ref().map(Maintenance::read);
-    let maintenance = maintenance.transpose().map_err(|wrong| {
-        let wrong: Vec<_> = wrong.iter().map(ToString::to_string).collect();
-        Failure::usage(wrong.join("; "))
+    let maintenance = cluster.spec.maintenance.as_ref().map(Maintenance::from_spec);
+    let maintenance = maintenance.transpose().map_err(|errors| {
+        let errors: Vec<_> = errors.iter().map(ToString::to_string).collect();
+        Failure::usage(errors.join("; "))
     })?;
     let maintenance = maintenance.unwrap_or_default();
     if maintenance.windows().is_empty() {
         out.note(&format!("{} has no maintenance windows", args.name));
         return Ok(());
     }
-    let shown = upcoming(
+    let views = upcoming(
         &maintenance,
-        decide::waiting(&cluster),
+        decision::pending_operations(&cluster),
         Timestamp::now(),
         args.count,
     );
-    let headings = ["OPENS", "HERE", "FOR", "WINDOWS", "ALLOWS", "WOULD BEGIN"];
-    out.results(&table(headings, shown.iter().map(Shown::row)), &shown)
+    let headings = [
+        "OPENS",
+        "LOCAL TIME",
+        "DURATION",
+        "WINDOWS",
+        "ALLOWS",
+        "SCHEDULED",
+    ];
+    out.results(&table(headings, views.iter().map(WindowView::row)), &views)
 }
 
-/// The next openings, each with what would begin in it.
+/// The next `count` openings, each with the operations scheduled in it.
 fn upcoming(
     maintenance: &Maintenance,
-    waiting: &[PendingOperation],
+    pending: &[PendingOperation],
     now: Timestamp,
     count: usize,
-) -> Vec<Shown> {
-    let shown = |opening: Opening| {
-        let begins = |operation: &&PendingOperation| {
+) -> Vec<WindowView> {
+    let to_view = |opening: Opening| {
+        let starts_here = |operation: &&PendingOperation| {
             operation.next_window.as_ref().is_some_and(|Time(at)| {
                 let has_opened = opening.opens.is_none_or(|opens| opens <= *at);
                 has_opened && opening.closes.is_none_or(|closes| *at < closes)
             })
         };
-        let operations = waiting.iter().filter(begins);
+        let operations = pending.iter().filter(starts_here);
         let windows = maintenance.windows().iter();
         let windows: Vec<_> = windows
             .filter(|window| opening.windows.iter().any(|name| name == window.name()))
             .collect();
-        let is_allowed = |work: &OperationKind| windows.iter().any(|window| window.allows(*work));
-        Shown {
+        let is_allowed = |kind: &OperationKind| windows.iter().any(|window| window.allows(*kind));
+        WindowView {
             operations: operations.map(|operation| operation.name.clone()).collect(),
             allows: OperationKind::ALL.into_iter().filter(is_allowed).collect(),
             zone: windows
@@ -100,14 +102,14 @@ fn upcoming(
             windows: opening.windows,
         }
     };
-    maintenance.openings(None, now).take(count).map(shown).collect()
+    maintenance.openings(None, now).take(count).map(to_view).collect()
 }
 
-impl Shown {
+impl WindowView {
     fn row(&self) -> [String; 6] {
         let opens = |zone: &TimeZone| {
-            let opens = self.opens.map(|opens| moment::by(zone, opens));
-            opens.unwrap_or_else(|| "long ago".to_owned())
+            let opens = self.opens.map(|opens| times::format_in(zone, opens));
+            opens.unwrap_or_else(|| "over 8 days ago".to_owned())
         };
         let length = self
             .opens
@@ -116,7 +118,7 @@ impl Shown {
         let allows: Vec<_> = self.allows.iter().map(ToString::to_string).collect();
         [
             opens(&self.zone),
-            opens(&moment::zone()),
+            opens(&times::local_zone()),
             length.map_or_else(|| "over 8 days".to_owned(), |length| format!("{length:#}")),
             self.windows.join(", "),
             match allows.len() == OperationKind::ALL.len() {
@@ -133,25 +135,25 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    /// Saturday nights in Berlin, and Wednesday mornings by UTC for upgrades alone.
-    fn shown(operations: Value) -> Vec<Shown> {
+    /// Saturday nights in Berlin, and Wednesday mornings UTC for upgrades only.
+    fn sample_views(operations: Value) -> Vec<WindowView> {
         let windows = json!([
             {"name": "nights", "start": "0 2 * * SAT", "duration": "3h", "timeZone": "Europe/Berlin"},
             {"name": "mornings", "start": "0 6 * * WED", "duration": "90m", "allow": ["Upgrade"]},
         ]);
         let maintenance = serde_json::from_value(json!({ "windows": windows })).expect("windows");
-        let maintenance = Maintenance::read(&maintenance).expect("right");
-        let waiting: Vec<_> = serde_json::from_value(operations).expect("operations");
+        let maintenance = Maintenance::from_spec(&maintenance).expect("valid windows");
+        let pending: Vec<_> = serde_json::from_value(operations).expect("operations");
         upcoming(
             &maintenance,
-            &waiting,
+            &pending,
             "2026-12-14T00:00:00Z".parse().expect("a time"),
             3,
         )
     }
 
     #[test]
-    fn work_is_shown_in_the_window_in_which_it_may_begin() {
+    fn operation_is_listed_in_its_start_window() {
         let operation = |(name, at): (&str, Option<&str>)| {
             json!({
                 "name": name, "kind": "Upgrade", "reason": "x", "expectedSeconds": 60, "nextWindow": at,
@@ -164,14 +166,14 @@ mod tests {
             ("much-later", Some("2027-12-19T02:30:00Z")),
             ("never", None),
         ];
-        let shown = shown(json!(operations.map(operation)));
-        let operations: Vec<_> = shown.iter().map(|shown| shown.operations.join(" ")).collect();
+        let views = sample_views(json!(operations.map(operation)));
+        let operations: Vec<_> = views.iter().map(|views| views.operations.join(" ")).collect();
         assert_eq!(operations, ["soon", "later deferred", ""]);
     }
 
     #[test]
-    fn a_window_is_shown_by_its_own_clock() {
-        let rows: Vec<_> = shown(json!([])).iter().map(Shown::row).collect();
+    fn window_is_shown_in_its_own_time_zone() {
+        let rows: Vec<_> = sample_views(json!([])).iter().map(WindowView::row).collect();
         let [opens, _, length, window, allows, _] = &rows[1];
         assert_eq!(
             [opens, length, window, allows],

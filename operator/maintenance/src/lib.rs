@@ -1,18 +1,19 @@
-//! When the owner of a cluster allows what kind of work: maintenance windows and exclusions.
+//! Evaluates maintenance windows and exclusions.
 //!
-//! A window opens by the clock of its time zone (five fields of cron), for a duration. Windows that overlap or touch are one
-//! opening; exclusions win over windows. Within the cut-off before an opening closes nothing may begin. Everything is a
-//! function of the moment that it is asked for: nothing here reads a clock.
+//! A window opens on a cron schedule in its time zone and stays open for a duration. Overlapping or adjacent windows
+//! merge into one *opening*. Exclusions take precedence over windows. No operation may start within the cutoff before
+//! an opening closes. Callers pass in the current time; this crate never reads a clock.
 //!
-//! - `window`: one window, checked; `maintenance`: all of an owner's, checked together
-//! - `resource`: both as a PliantCluster has them
-//! - `opening`: when they are open
+//! - `window`: one validated window; `maintenance`: all windows and exclusions of a cluster
+//! - `resource`: conversion from `spec.maintenance`
+//! - `opening`: computes the openings
 //!
-//! What becomes of a start at a time that a day does not have, or has twice, is as cron's users know it:
+//! Daylight saving time is handled as in cron:
 //!
-//! - A start at one minute of one hour (`30 2 * * SUN`) opens once on each day that it names: if the clock is put forward over
-//!   that time, as soon as it has been; if it is put back, the first time.
-//! - Any other (`*/30 * * * *`) follows the clock: it does not open at times that do not come, and twice at those that come twice.
+//! - A fixed time (`30 2 * * SUN`) opens once on each matching day. If the clock skips that time, the window opens
+//!   right after the jump. If the time repeats, the window opens at the first occurrence.
+//! - Any other schedule (`*/30 * * * *`) follows the wall clock: it misses skipped times and opens twice at repeated
+//!   ones.
 
 mod cron;
 mod maintenance;
@@ -22,5 +23,5 @@ mod window;
 
 pub use maintenance::{Exclusion, Maintenance, MaintenanceError};
 pub use opening::{Gate, Opening};
-pub use resource::WrongField;
+pub use resource::InvalidField;
 pub use window::{Window, WindowError};

@@ -1,68 +1,70 @@
-//! All windows and exclusions of an owner.
+//! The windows and exclusions of a cluster.
 
 use jiff::Timestamp;
 
 use crate::window::Window;
 
-/// A time in which nothing begins, whatever the windows say.
+/// A period in which no operation starts, even if a window is open.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Exclusion {
-    /// From then on.
+    /// The start, inclusive.
     pub from: Timestamp,
-    /// Until then; work may begin at that moment.
+    /// The end, exclusive.
     pub to: Timestamp,
 }
 
-/// What is wrong with several of them together.
+/// An invalid set of windows and exclusions.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MaintenanceError {
-    /// Two windows have one name.
-    #[error("two windows are called {0:?}: give each a name of its own")]
-    SameName(String),
-    /// An exclusion ends before it begins.
-    #[error("it is to end at {to}, and begins at {from}: it must end later")]
+    /// Two windows have the same name.
+    #[error("duplicate window name {0:?}: give each window a unique name")]
+    DuplicateName(String),
+    /// An exclusion does not end after it starts.
+    #[error("an exclusion must end after it starts, but starts at {from} and ends at {to}")]
     Exclusion {
-        /// When it begins.
+        /// The start.
         from: Timestamp,
-        /// When it is to end.
+        /// The end.
         to: Timestamp,
     },
 }
 
-/// The windows of an owner, and when they do not count.
+/// A validated set of windows and exclusions.
 #[derive(Debug, Clone, Default)]
 pub struct Maintenance {
     windows: Vec<Window>,
-    /// Apart from each other, in order.
+    /// Disjoint and sorted.
     exclusions: Vec<Exclusion>,
 }
 
 impl Maintenance {
-    /// These windows and exclusions.
+    /// Validates the windows and merges overlapping exclusions.
     ///
     /// # Errors
-    /// [`MaintenanceError`].
+    /// If a window name is duplicated, or an exclusion does not end after it starts.
     pub fn new(windows: Vec<Window>, mut exclusions: Vec<Exclusion>) -> Result<Self, MaintenanceError> {
-        for (number, window) in windows.iter().enumerate() {
-            let mut others = windows.iter().skip(number + 1);
+        for (index, window) in windows.iter().enumerate() {
+            let mut others = windows.iter().skip(index + 1);
             if others.any(|other| other.name() == window.name()) {
-                return Err(MaintenanceError::SameName(window.name().to_owned()));
+                return Err(MaintenanceError::DuplicateName(window.name().to_owned()));
             }
         }
-        if let Some(Exclusion { from, to }) = exclusions.iter().find(|one| one.to <= one.from) {
+        if let Some(Exclusion { from, to }) =
+            exclusions.iter().find(|exclusion| exclusion.to <= exclusion.from)
+        {
             return Err(MaintenanceError::Exclusion { from: *from, to: *to });
         }
         exclusions.sort_by_key(|exclusion| exclusion.from);
-        let mut apart: Vec<Exclusion> = Vec::new();
+        let mut merged: Vec<Exclusion> = Vec::new();
         for exclusion in exclusions {
-            match apart.last_mut() {
+            match merged.last_mut() {
                 Some(last) if exclusion.from <= last.to => last.to = last.to.max(exclusion.to),
-                _ => apart.push(exclusion),
+                _ => merged.push(exclusion),
             }
         }
         Ok(Self {
             windows,
-            exclusions: apart,
+            exclusions: merged,
         })
     }
 

@@ -1,4 +1,4 @@
-//! When windows are open.
+//! Computes the periods in which windows are open.
 
 use std::collections::VecDeque;
 
@@ -8,24 +8,24 @@ use pliant_crds::OperationKind;
 use crate::maintenance::Maintenance;
 use crate::window::Window;
 
-/// How far is looked for where an opening begins and ends.
+/// How far to search for the start and end of an opening.
 const HORIZON: SignedDuration = SignedDuration::from_hours(8 * 24);
 
-/// How far ahead an opening is looked for that has room for a piece of work.
-const AHEAD: SignedDuration = SignedDuration::from_hours(400 * 24);
-/// How many openings are looked at for that: a window that opens each hour has thousands of them.
-const OPENINGS: usize = 1_000;
+/// How far ahead to search for an opening that is long enough for an operation.
+const LOOKAHEAD: SignedDuration = SignedDuration::from_hours(400 * 24);
+/// Also bounds that search, because an hourly window has thousands of openings in that period.
+const MAX_OPENINGS: usize = 1_000;
 
-/// A time in which work is allowed without a break.
+/// An uninterrupted period in which operations are allowed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Opening {
-    /// From then on; `None` for longer than 8 days.
+    /// The start, or `None` if it is more than 8 days in the past.
     pub opens: Option<Timestamp>,
-    /// Until then; `None` for longer than 8 days, from when it was asked for.
+    /// The end, or `None` if it is more than 8 days after both the start and the time of the query.
     pub closes: Option<Timestamp>,
-    /// Work may begin before that moment; at `opens` or before it: not at all.
+    /// Operations may start only before this time. If it is not after `opens`, none can start.
     pub starts_until: Option<Timestamp>,
-    /// The names of the windows that it is made of, in order.
+    /// The sorted names of the windows that were merged into this opening.
     pub windows: Vec<String>,
 }
 
@@ -34,7 +34,7 @@ impl Opening {
         self.opens.is_none_or(|opens| opens <= now) && self.closes.is_none_or(|closes| now < closes)
     }
 
-    /// Whether work may begin that takes so long.
+    /// Whether an operation of the `expected` duration may start at `now`.
     #[must_use]
     pub fn allows_start(&self, now: Timestamp, expected: SignedDuration) -> bool {
         self.is_open(now)
@@ -42,26 +42,27 @@ impl Opening {
             && self.closes.is_none_or(|closes| later(now, expected) <= closes)
     }
 
-    /// Whether work of that length fits in, if it begins as soon as it may from now on.
+    /// Whether an operation of the `expected` duration fits if it starts as early as possible from `now`.
     #[must_use]
-    pub fn has_room_for(&self, now: Timestamp, expected: SignedDuration) -> bool {
+    pub fn fits(&self, now: Timestamp, expected: SignedDuration) -> bool {
         self.allows_start(self.opens.unwrap_or(now).max(now), expected)
     }
 }
 
-/// How things are at a moment.
+/// Whether operations are allowed at a point in time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Gate {
-    /// Work is allowed.
+    /// Operations are allowed in this opening.
     Open(Opening),
-    /// It is not, until that; `None`: never again.
+    /// Operations must wait for this opening. `None` if there is no further opening.
     Closed(Option<Opening>),
 }
 
 impl Gate {
-    /// When that will be otherwise: it opens, nothing may begin any more, or it closes. `None`: not within 8 days, or never.
+    /// The next time the gate opens, reaches its cutoff or closes. `None` if it never opens, or stays open beyond 8
+    /// days.
     #[must_use]
-    pub fn changes(&self, now: Timestamp) -> Option<Timestamp> {
+    pub fn next_change(&self, now: Timestamp) -> Option<Timestamp> {
         match self {
             Self::Open(opening) => opening
                 .starts_until
@@ -73,30 +74,30 @@ impl Gate {
 }
 
 impl Maintenance {
-    /// How things are for that kind of work, or for any.
+    /// The gate for one kind of operation, or for any kind if `kind` is `None`.
     #[must_use]
-    pub fn gate(&self, work: Option<OperationKind>, now: Timestamp) -> Gate {
-        match self.openings(work, now).next() {
+    pub fn gate(&self, kind: Option<OperationKind>, now: Timestamp) -> Gate {
+        match self.openings(kind, now).next() {
             Some(opening) if opening.is_open(now) => Gate::Open(opening),
             next => Gate::Closed(next),
         }
     }
 
-    /// The openings for that kind of work, or for any, that close later than `from`, in order.
+    /// The openings that close after `from`, in order, for one kind of operation or for any.
     #[must_use]
-    pub fn openings(&self, work: Option<OperationKind>, from: Timestamp) -> Openings<'_> {
-        let allows = |window: &&Window| work.is_none_or(|work| window.allows(work));
+    pub fn openings(&self, kind: Option<OperationKind>, from: Timestamp) -> Openings<'_> {
+        let allows = |window: &&Window| kind.is_none_or(|kind| window.allows(kind));
         let windows = || self.windows().iter().filter(allows);
-        // What is open then may have been for long: it is looked further back until it was not.
-        let mut back = SignedDuration::from_hours(24);
+        // The current opening may have started long ago, so search backwards until all windows are closed.
+        let mut lookback = SignedDuration::from_hours(24);
         loop {
-            let begin = earlier(from, back);
+            let begin = earlier(from, lookback);
             let is_open = |window: &Window| {
                 Stream::from(window, begin)
                     .next
                     .is_some_and(|next| next.opens <= begin)
             };
-            if back >= HORIZON || !windows().any(is_open) {
+            if lookback >= HORIZON || !windows().any(is_open) {
                 return Openings {
                     maintenance: self,
                     streams: windows().map(|window| Stream::from(window, begin)).collect(),
@@ -105,42 +106,42 @@ impl Maintenance {
                     begin,
                 };
             }
-            back = (2 * back).min(HORIZON);
+            lookback = (2 * lookback).min(HORIZON);
         }
     }
 
-    /// When work of that kind and length may begin, from a moment on; `None` when no opening has room for it.
+    /// The earliest start at or after `from` for an operation, or `None` if no opening is long enough.
     #[must_use]
-    pub fn begins(
+    pub fn earliest_start(
         &self,
-        work: OperationKind,
+        kind: OperationKind,
         expected: SignedDuration,
         from: Timestamp,
     ) -> Option<Timestamp> {
-        let end = later(from, AHEAD);
-        let openings = self.openings(Some(work), from).take(OPENINGS);
-        let mut soon = openings.take_while(|opening| opening.opens.is_none_or(|opens| opens <= end));
-        let opening = soon.find(|opening| opening.has_room_for(from, expected))?;
+        let end = later(from, LOOKAHEAD);
+        let openings = self.openings(Some(kind), from).take(MAX_OPENINGS);
+        let mut upcoming = openings.take_while(|opening| opening.opens.is_none_or(|opens| opens <= end));
+        let opening = upcoming.find(|opening| opening.fits(from, expected))?;
         Some(opening.opens.map_or(from, |opens| opens.max(from)))
     }
 
-    /// Whether there is work of that kind and length that no opening has room for that opens within `within`.
+    /// Whether no opening that starts within `within` is long enough for the operation.
     #[must_use]
     pub fn is_too_short(
         &self,
-        work: OperationKind,
+        kind: OperationKind,
         expected: SignedDuration,
         now: Timestamp,
         within: SignedDuration,
     ) -> bool {
         let end = later(now, within);
-        let openings = self.openings(Some(work), now);
-        let mut soon = openings.take_while(|opening| opening.opens.is_none_or(|opens| opens <= end));
-        !soon.any(|opening| opening.has_room_for(now, expected))
+        let openings = self.openings(Some(kind), now);
+        let mut upcoming = openings.take_while(|opening| opening.opens.is_none_or(|opens| opens <= end));
+        !upcoming.any(|opening| opening.fits(now, expected))
     }
 }
 
-/// From when to when one window is open.
+/// One occurrence of a window.
 #[derive(Clone, Copy)]
 struct Interval<'a> {
     opens: Timestamp,
@@ -148,24 +149,24 @@ struct Interval<'a> {
     window: &'a Window,
 }
 
-/// When one window is open, in order.
+/// The occurrences of one window, in order.
 struct Stream<'a> {
     window: &'a Window,
     next: Option<Interval<'a>>,
 }
 
 impl<'a> Stream<'a> {
-    /// Those that close later than `moment`.
-    fn from(window: &'a Window, moment: Timestamp) -> Self {
+    /// The occurrences that close after `time`.
+    fn from(window: &'a Window, time: Timestamp) -> Self {
         let mut stream = Self { window, next: None };
-        // One that opened just so long before has just closed.
-        stream.follow(earlier(moment, window.duration()));
+        // An occurrence that opened exactly one duration earlier has just closed.
+        stream.advance_past(earlier(time, window.duration()));
         stream
     }
 
-    fn follow(&mut self, moment: Timestamp) {
+    fn advance_past(&mut self, time: Timestamp) {
         let window = self.window;
-        self.next = window.start_after(moment).map(|opens| Interval {
+        self.next = window.start_after(time).map(|opens| Interval {
             opens,
             closes: later(opens, window.duration()),
             window,
@@ -177,15 +178,15 @@ impl<'a> Stream<'a> {
 pub struct Openings<'a> {
     maintenance: &'a Maintenance,
     streams: Vec<Stream<'a>>,
-    /// What was found and is yet to be given.
+    /// Openings that are computed but not yet returned.
     ready: VecDeque<Opening>,
     from: Timestamp,
-    /// What was open then may have been so for longer than is known.
+    /// The start of the search. A window that is open at this time may have opened at an unknown earlier time.
     begin: Timestamp,
 }
 
 impl<'a> Openings<'a> {
-    /// The next time that a window opens, if that is not later than `until`.
+    /// Takes the next occurrence of any window, if it opens no later than `until`.
     fn pop(&mut self, until: Timestamp) -> Option<Interval<'a>> {
         let upcoming = self.streams.iter_mut();
         let upcoming = upcoming.filter_map(|stream| Some((stream.next?, stream)));
@@ -193,20 +194,20 @@ impl<'a> Openings<'a> {
         if next.opens > until {
             return None;
         }
-        stream.follow(next.opens);
+        stream.advance_past(next.opens);
         Some(next)
     }
 
-    /// Goes on with what closes later than a moment, at which nothing is open.
-    fn seek(&mut self, moment: Timestamp) {
+    /// Skips the occurrences that close by `time`. No opening may be in progress at `time`.
+    fn seek(&mut self, time: Timestamp) {
         for stream in &mut self.streams {
-            if stream.next.is_some_and(|next| next.closes <= moment) {
-                *stream = Stream::from(stream.window, moment);
+            if stream.next.is_some_and(|next| next.closes <= time) {
+                *stream = Stream::from(stream.window, time);
             }
         }
     }
 
-    /// Windows that overlap or touch, and when the last of them closes, if it is not too far away.
+    /// The next run of overlapping or adjacent occurrences, and its end if that is within the horizon.
     fn group(&mut self) -> Option<(Vec<Interval<'a>>, Option<Timestamp>)> {
         let first = self.pop(Timestamp::MAX)?;
         let horizon = later(first.opens.max(self.from), HORIZON);
@@ -221,46 +222,47 @@ impl<'a> Openings<'a> {
         Some((group, Some(closes)))
     }
 
-    /// What exclusions leave of it.
-    fn cut(&self, group: &[Interval<'_>], closes: Option<Timestamp>) -> Vec<Opening> {
+    /// Subtracts the exclusions from a run of occurrences.
+    fn subtract_exclusions(&self, group: &[Interval<'_>], closes: Option<Timestamp>) -> Vec<Opening> {
         let Some(first) = group.first() else {
             return Vec::new();
         };
-        let (mut left, mut begin) = (Vec::new(), Some(first.opens).filter(|opens| *opens > self.begin));
-        // What is behind that is not known.
+        let (mut remaining, mut begin) = (Vec::new(), Some(first.opens).filter(|opens| *opens > self.begin));
+        // Nothing is known beyond this time.
         let end = closes
-            .or_else(|| group.iter().map(|one| one.closes).max())
+            .or_else(|| group.iter().map(|interval| interval.closes).max())
             .unwrap_or(first.closes);
         for exclusion in self.maintenance.exclusions() {
             if exclusion.to <= first.opens || exclusion.from >= end {
                 continue;
             }
-            left.push((begin, Some(exclusion.from)));
+            remaining.push((begin, Some(exclusion.from)));
             begin = Some(exclusion.to);
         }
-        left.push((begin, closes));
+        remaining.push((begin, closes));
         let is_wanted = |(opens, closes): &(Option<Timestamp>, Option<Timestamp>)| {
-            let is_real = closes.is_none_or(|closes| opens.unwrap_or(first.opens) < closes);
-            is_real && closes.is_none_or(|closes| closes > self.from)
+            let is_nonempty = closes.is_none_or(|closes| opens.unwrap_or(first.opens) < closes);
+            is_nonempty && closes.is_none_or(|closes| closes > self.from)
         };
-        let left = left.into_iter().filter(is_wanted);
-        left.map(|(opens, closes)| opening(group, opens, closes))
+        let remaining = remaining.into_iter().filter(is_wanted);
+        remaining
+            .map(|(opens, closes)| opening(group, opens, closes))
             .collect()
     }
 }
 
 fn opening(group: &[Interval<'_>], opens: Option<Timestamp>, closes: Option<Timestamp>) -> Opening {
-    let begins = |one: &Interval<'_>| closes.is_none_or(|closes| one.opens < closes);
-    let ends = |one: &Interval<'_>| opens.is_none_or(|opens| one.closes > opens);
-    let within = group.iter().filter(|one| begins(one) && ends(one));
-    let mut windows: Vec<_> = within.map(|one| one.window.name().to_owned()).collect();
+    let begins = |interval: &Interval<'_>| closes.is_none_or(|closes| interval.opens < closes);
+    let ends = |interval: &Interval<'_>| opens.is_none_or(|opens| interval.closes > opens);
+    let within = group.iter().filter(|interval| begins(interval) && ends(interval));
+    let mut windows: Vec<_> = within.map(|interval| interval.window.name().to_owned()).collect();
     windows.sort();
     windows.dedup();
     let starts_until = closes.map(|closes| {
         let open_then = group
             .iter()
-            .filter(|one| one.opens < closes && closes <= one.closes);
-        let cutoff = open_then.map(|one| one.window.cutoff()).max();
+            .filter(|interval| interval.opens < closes && closes <= interval.closes);
+        let cutoff = open_then.map(|interval| interval.window.cutoff()).max();
         earlier(closes, cutoff.unwrap_or_default())
     });
     Opening {
@@ -281,9 +283,9 @@ impl Iterator for Openings<'_> {
             }
             let (group, closes) = self.group()?;
             let opens = group.first()?.opens;
-            self.ready.extend(self.cut(&group, closes));
+            self.ready.extend(self.subtract_exclusions(&group, closes));
             if self.ready.is_empty() {
-                // It lies in an exclusion, and so may many after it.
+                // The run lies inside an exclusion, which may cover many more, so skip to its end.
                 let exclusions = self.maintenance.exclusions().iter();
                 let mut covering =
                     exclusions.filter(|exclusion| exclusion.from <= opens && opens < exclusion.to);
@@ -295,10 +297,10 @@ impl Iterator for Openings<'_> {
     }
 }
 
-fn later(moment: Timestamp, by: SignedDuration) -> Timestamp {
-    moment.checked_add(by).unwrap_or(Timestamp::MAX)
+fn later(time: Timestamp, by: SignedDuration) -> Timestamp {
+    time.checked_add(by).unwrap_or(Timestamp::MAX)
 }
 
-fn earlier(moment: Timestamp, by: SignedDuration) -> Timestamp {
-    moment.checked_sub(by).unwrap_or(Timestamp::MIN)
+fn earlier(time: Timestamp, by: SignedDuration) -> Timestamp {
+    time.checked_sub(by).unwrap_or(Timestamp::MIN)
 }

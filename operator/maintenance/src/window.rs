@@ -9,41 +9,43 @@ use pliant_crds::OperationKind;
 
 use crate::cron;
 
-/// What is wrong with a window.
+/// An invalid window.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WindowError {
-    /// Of its start.
+    /// The schedule is invalid.
     #[error(
-        "{start:?} is no time that comes: {problem}; five fields are right, as in \"0 2 * * SAT\" (minute, hour, day of the month, month, day of the week)"
+        "invalid schedule {start:?}: {problem}; use five fields (minute, hour, day of the month, month, day \
+         of the week), such as \"0 2 * * SAT\""
     )]
     Start {
-        /// What it is.
+        /// The schedule.
         start: String,
-        /// What is wrong with it.
+        /// Why it is invalid.
         problem: String,
     },
-    /// Of its duration.
+    /// The duration is invalid.
     #[error("{0:#} must be from 1 minute up to 7 days, in whole minutes")]
     Duration(SignedDuration),
-    /// Of its time zone.
-    #[error("{0:?} is no time zone of the IANA database, as Europe/Berlin is, and UTC")]
+    /// The time zone is unknown.
+    #[error("unknown time zone {0:?}; use an IANA name, such as Europe/Berlin or UTC")]
     TimeZone(String),
-    /// Of its cut-off.
+    /// The start cutoff is invalid.
     #[error(
-        "{cutoff:#} must be less than the duration ({duration:#}), in whole minutes, or nothing could begin"
+        "{cutoff:#} must be less than the duration ({duration:#}), in whole minutes, or no operation could \
+         ever start"
     )]
     StartCutoff {
-        /// What it is.
+        /// The cutoff.
         cutoff: SignedDuration,
-        /// How long the window is open.
+        /// The window's duration.
         duration: SignedDuration,
     },
-    /// Of what it allows.
-    #[error("it must allow some kind of work")]
+    /// The allow list is empty.
+    #[error("must list at least one kind of operation")]
     AllowsNothing,
 }
 
-/// A window: it opens when the clock of its time zone shows its start, for its duration.
+/// A validated window. It opens on a cron schedule in its time zone.
 #[derive(Debug, Clone)]
 pub struct Window {
     name: String,
@@ -55,14 +57,14 @@ pub struct Window {
 }
 
 impl Window {
-    /// How long one may be open.
-    pub const LONGEST: SignedDuration = SignedDuration::from_hours(7 * 24);
+    /// The maximum duration of a window.
+    pub const MAX_DURATION: SignedDuration = SignedDuration::from_hours(7 * 24);
 
-    /// A window of that name. `start` is a CronJob schedule; `zone` is a name of the IANA database; nothing begins in the
-    /// last `cutoff` of an opening.
+    /// Validates a window. `start` is a CronJob schedule and `zone` an IANA name. No operation starts in the last
+    /// `cutoff` of an opening.
     ///
     /// # Errors
-    /// [`WindowError`].
+    /// The first invalid argument.
     pub fn new(
         name: &str,
         start: &str,
@@ -71,14 +73,14 @@ impl Window {
         cutoff: SignedDuration,
         allowed: impl IntoIterator<Item = OperationKind>,
     ) -> Result<Self, WindowError> {
-        let wrong = |problem: String| WindowError::Start {
+        let invalid = |problem: String| WindowError::Start {
             start: start.to_owned(),
             problem,
         };
-        let cron = cron::parse(start).map_err(wrong)?;
+        let cron = cron::parse(start).map_err(invalid)?;
         let minute = SignedDuration::from_mins(1);
         let is_whole = |duration: SignedDuration| duration.as_nanos() % minute.as_nanos() == 0;
-        if duration < minute || duration > Self::LONGEST || !is_whole(duration) {
+        if duration < minute || duration > Self::MAX_DURATION || !is_whole(duration) {
             return Err(WindowError::Duration(duration));
         }
         let zone = TimeZone::get(zone).map_err(|_| WindowError::TimeZone(zone.to_owned()))?;
@@ -98,29 +100,29 @@ impl Window {
         }
         match window.start_after(Timestamp::UNIX_EPOCH) {
             Some(_) => Ok(window),
-            None => Err(wrong("no year has such a day".to_owned())),
+            None => Err(invalid("no year has a matching date".to_owned())),
         }
     }
 
-    /// Its name.
+    /// The window's name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Its time zone.
+    /// The time zone of the schedule.
     #[must_use]
     pub fn zone(&self) -> &TimeZone {
         &self.zone
     }
 
-    /// Whether it allows that kind of work.
+    /// Whether the window allows this kind of operation.
     #[must_use]
-    pub fn allows(&self, work: OperationKind) -> bool {
-        self.allowed.contains(&work)
+    pub fn allows(&self, kind: OperationKind) -> bool {
+        self.allowed.contains(&kind)
     }
 
-    /// The kinds of work that it allows.
+    /// The kinds of operation that the window allows.
     pub fn allowed(&self) -> impl Iterator<Item = OperationKind> {
         self.allowed.iter().copied()
     }
@@ -133,10 +135,10 @@ impl Window {
         self.cutoff
     }
 
-    /// When it opens next, later than that; `None` when it does not any more.
-    pub(crate) fn start_after(&self, moment: Timestamp) -> Option<Timestamp> {
-        let moment = Zoned::new(moment, self.zone.clone());
-        let next = self.start.find_next_occurrence(&moment, false);
+    /// The first start strictly after `time`, if there is one.
+    pub(crate) fn start_after(&self, time: Timestamp) -> Option<Timestamp> {
+        let time = Zoned::new(time, self.zone.clone());
+        let next = self.start.find_next_occurrence(&time, false);
         next.ok().map(|next| next.timestamp())
     }
 }

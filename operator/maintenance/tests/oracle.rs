@@ -1,4 +1,5 @@
-//! Random windows around both changes of the clock of every time zone that has them, against going through it minute by minute.
+//! Compares random windows with a minute-by-minute oracle, around both DST transitions of every time zone that has
+//! them.
 #![allow(
     clippy::indexing_slicing,
     clippy::panic,
@@ -14,16 +15,16 @@ use jiff::{SignedDuration, Timestamp, ToSpan};
 use pliant_crds::OperationKind;
 use pliant_maintenance::{Exclusion, Gate, Maintenance, Window};
 
-/// The days around a change that are gone through, and those that are compared.
-const SEEN: i64 = 84 * 60;
+/// The minutes on each side of a transition that are simulated, and those that are compared.
+const SIMULATED: i64 = 84 * 60;
 const COMPARED: i64 = 36 * 60;
-/// Random sets of windows for each change.
+/// Random sets of windows per transition.
 const ROUNDS: u64 = 4;
 
-/// Random numbers, the same each time (SplitMix64, Steele et al. 2014).
-struct Dice(u64);
+/// A deterministic RNG (SplitMix64, Steele et al. 2014).
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut x = self.0;
@@ -41,7 +42,7 @@ impl Dice {
     }
 }
 
-/// One field of cron: its text, and what it stands for.
+/// A cron field and the values that it matches.
 struct Field {
     text: String,
     values: BTreeSet<i8>,
@@ -50,20 +51,20 @@ struct Field {
 }
 
 impl Field {
-    fn random(dice: &mut Dice, first: i64, last: i64) -> Self {
-        let value = |dice: &mut Dice| first + dice.below(last - first + 1);
+    fn random(rng: &mut Rng, first: i64, last: i64) -> Self {
+        let value = |rng: &mut Rng| first + rng.below(last - first + 1);
         let set = |values: &mut dyn Iterator<Item = i64>| {
             values.map(|value| i8::try_from(value).unwrap()).collect()
         };
-        let (text, values, is_star, is_one) = match dice.below(6) {
+        let (text, values, is_star, is_one) = match rng.below(6) {
             0 => ("*".to_owned(), set(&mut (first..=last)), true, false),
             1 => {
-                let step = 2 + dice.below((last - first) / 2);
+                let step = 2 + rng.below((last - first) / 2);
                 let mut values = (first..=last).step_by(usize::try_from(step).unwrap());
                 (format!("*/{step}"), set(&mut values), false, false)
             }
             2 => {
-                let (one, other) = (value(dice), value(dice));
+                let (one, other) = (value(rng), value(rng));
                 let (one, other) = (one.min(other), one.max(other));
                 match one == other {
                     true => (one.to_string(), set(&mut (one..=one)), false, true),
@@ -71,7 +72,7 @@ impl Field {
                 }
             }
             3 => {
-                let (one, other) = (value(dice), value(dice));
+                let (one, other) = (value(rng), value(rng));
                 match one == other {
                     true => (one.to_string(), set(&mut (one..=one)), false, true),
                     false => (
@@ -83,7 +84,7 @@ impl Field {
                 }
             }
             _ => {
-                let one = value(dice);
+                let one = value(rng);
                 (one.to_string(), set(&mut (one..=one)), false, true)
             }
         };
@@ -105,34 +106,34 @@ impl Field {
     }
 }
 
-/// A start as cron means it.
-struct Start {
+/// A cron schedule.
+struct Schedule {
     minute: Field,
     hour: Field,
     day: Field,
     weekday: Field,
 }
 
-impl Start {
-    fn random(dice: &mut Dice) -> Self {
-        let mut hour = Field::random(dice, 0, 23);
-        // Most at the hours at which clocks change.
+impl Schedule {
+    fn random(rng: &mut Rng) -> Self {
+        let mut hour = Field::random(rng, 0, 23);
+        // Favor the hours at which DST transitions happen.
         while hour.text.bytes().all(|byte| byte != b'*')
             && hour.values.iter().any(|hour| *hour > 4)
-            && !dice.one_in(4)
+            && !rng.one_in(4)
         {
-            hour = Field::random(dice, 0, 23);
+            hour = Field::random(rng, 0, 23);
         }
         Self {
-            minute: Field::random(dice, 0, 59),
+            minute: Field::random(rng, 0, 59),
             hour,
-            day: if dice.one_in(4) {
-                Field::random(dice, 1, 31)
+            day: if rng.one_in(4) {
+                Field::random(rng, 1, 31)
             } else {
                 Field::star()
             },
-            weekday: if dice.one_in(3) {
-                Field::random(dice, 0, 6)
+            weekday: if rng.one_in(3) {
+                Field::random(rng, 0, 6)
             } else {
                 Field::star()
             },
@@ -149,13 +150,13 @@ impl Start {
         format!("{} {} {} * {}", minute.text, hour.text, day.text, weekday.text)
     }
 
-    fn is_shown(&self, clock: DateTime) -> bool {
+    fn matches(&self, clock: DateTime) -> bool {
         let day = self.day.values.contains(&clock.day());
         let weekday = self
             .weekday
             .values
             .contains(&clock.weekday().to_sunday_zero_offset());
-        // Either counts when both are given.
+        // If both day fields are set, either may match.
         let is_day = match self.day.is_star || self.weekday.is_star {
             true => day && weekday,
             false => day || weekday,
@@ -168,33 +169,33 @@ impl Start {
     }
 }
 
-/// A window, and the minutes at which it is open.
-struct Known {
-    start: Start,
+/// A window and the minutes at which it opens.
+struct OracleWindow {
+    start: Schedule,
     duration: i64,
     cutoff: i64,
     opens: Vec<i64>,
 }
 
-/// What the clock shows at each minute.
+/// The local time at each simulated minute.
 fn clocks(zone: &TimeZone, begin: Timestamp) -> Vec<DateTime> {
     let minute = |number: i64| zone.to_datetime(begin + SignedDuration::from_mins(number));
-    (0..2 * SEEN).map(minute).collect()
+    (0..2 * SIMULATED).map(minute).collect()
 }
 
-/// The minutes at which a start is.
-fn starts(start: &Start, clocks: &[DateTime]) -> Vec<i64> {
+/// The minutes at which a schedule fires.
+fn starts(start: &Schedule, clocks: &[DateTime]) -> Vec<i64> {
     let mut found = Vec::new();
     let mut latest = clocks[0].checked_sub(1.minute()).unwrap();
     for (number, clock) in clocks.iter().enumerate() {
         let is_start = match start.is_fixed() {
-            false => start.is_shown(*clock),
-            // Also what the clock has passed over counts, and nothing that it has shown before.
+            false => start.matches(*clock),
+            // Skipped local times count too, and repeated ones do not.
             true => {
                 let mut passed = latest.checked_add(1.minute()).unwrap();
                 let mut is_start = false;
                 while passed <= *clock {
-                    is_start |= start.is_shown(passed);
+                    is_start |= start.matches(passed);
                     passed = passed.checked_add(1.minute()).unwrap();
                 }
                 is_start
@@ -208,7 +209,7 @@ fn starts(start: &Start, clocks: &[DateTime]) -> Vec<i64> {
     found
 }
 
-/// When the clock of a zone changes in some years, one change of each kind.
+/// The first two transitions of a zone in 2026.
 fn changes(zone: &TimeZone) -> Vec<Timestamp> {
     let begin: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
     let soon = zone
@@ -218,43 +219,43 @@ fn changes(zone: &TimeZone) -> Vec<Timestamp> {
 }
 
 fn check(zone: &TimeZone, name: &str, change: Timestamp, seed: u64) {
-    let mut dice = Dice(seed);
-    let begin = change - SignedDuration::from_mins(SEEN);
+    let mut rng = Rng(seed);
+    let begin = change - SignedDuration::from_mins(SIMULATED);
     let clocks = clocks(zone, begin);
-    let windows = 1 + dice.below(3);
-    let windows: Vec<Known> = (0..windows)
+    let windows = 1 + rng.below(3);
+    let windows: Vec<OracleWindow> = (0..windows)
         .map(|_| {
-            let duration = if dice.one_in(3) {
-                1 + dice.below(30 * 60)
+            let duration = if rng.one_in(3) {
+                1 + rng.below(30 * 60)
             } else {
-                1 + dice.below(180)
+                1 + rng.below(180)
             };
-            let start = Start::random(&mut dice);
-            Known {
+            let start = Schedule::random(&mut rng);
+            OracleWindow {
                 duration,
-                cutoff: dice.below(duration.min(90)),
+                cutoff: rng.below(duration.min(90)),
                 opens: starts(&start, &clocks),
                 start,
             }
         })
         .collect();
-    let exclusions: Vec<(i64, i64)> = (0..dice.below(3))
+    let exclusions: Vec<(i64, i64)> = (0..rng.below(3))
         .map(|_| {
-            let from = SEEN - COMPARED + dice.below(2 * COMPARED);
-            (from, from + 1 + dice.below(1000))
+            let from = SIMULATED - COMPARED + rng.below(2 * COMPARED);
+            (from, from + 1 + rng.below(1000))
         })
         .collect();
     let text: Vec<_> = windows
         .iter()
-        .map(|known| (known.start.text(), known.duration, known.cutoff))
+        .map(|window| (window.start.text(), window.duration, window.cutoff))
         .collect();
-    let about = format!("{name} at {change}, seed {seed}: {text:?}, {exclusions:?}");
+    let context = format!("{name} at {change}, seed {seed}: {text:?}, {exclusions:?}");
 
-    let moment = |minute: i64| begin + SignedDuration::from_mins(minute);
-    let made = windows.iter().enumerate().map(|(number, known)| {
+    let time_at = |minute: i64| begin + SignedDuration::from_mins(minute);
+    let validated = windows.iter().enumerate().map(|(number, window)| {
         let minutes = SignedDuration::from_mins;
-        let (duration, cutoff) = (minutes(known.duration), minutes(known.cutoff));
-        let start = known.start.text();
+        let (duration, cutoff) = (minutes(window.duration), minutes(window.cutoff));
+        let start = window.start.text();
         Window::new(
             &number.to_string(),
             &start,
@@ -266,95 +267,95 @@ fn check(zone: &TimeZone, name: &str, change: Timestamp, seed: u64) {
         .unwrap()
     });
     let excluded = exclusions.iter().map(|(from, to)| Exclusion {
-        from: moment(*from),
-        to: moment(*to),
+        from: time_at(*from),
+        to: time_at(*to),
     });
-    let maintenance = Maintenance::new(made.collect(), excluded.collect()).unwrap();
+    let maintenance = Maintenance::new(validated.collect(), excluded.collect()).unwrap();
 
-    let minutes = usize::try_from(2 * SEEN).unwrap();
+    let minutes = usize::try_from(2 * SIMULATED).unwrap();
     let mut open = vec![false; minutes];
-    // Up to when the windows that are open at the end of a minute let nothing begin.
+    // For each minute, the longest cutoff of the windows that are open just before it.
     let mut cutoffs = vec![0; minutes + 1];
-    for known in &windows {
-        for opens in &known.opens {
-            let closes = (opens + known.duration).min(2 * SEEN);
+    for window in &windows {
+        for opens in &window.opens {
+            let closes = (opens + window.duration).min(2 * SIMULATED);
             for minute in *opens..closes {
                 let minute = usize::try_from(minute).unwrap();
                 open[minute] = true;
-                cutoffs[minute + 1] = cutoffs[minute + 1].max(known.cutoff);
+                cutoffs[minute + 1] = cutoffs[minute + 1].max(window.cutoff);
             }
         }
     }
     for (from, to) in &exclusions {
-        for minute in *from..(*to).min(2 * SEEN) {
+        for minute in *from..(*to).min(2 * SIMULATED) {
             open[usize::try_from(minute).unwrap()] = false;
         }
     }
-    let range = SEEN - COMPARED..SEEN + COMPARED;
-    let mut openings = maintenance.openings(None, moment(range.start)).peekable();
+    let range = SIMULATED - COMPARED..SIMULATED + COMPARED;
+    let mut openings = maintenance.openings(None, time_at(range.start)).peekable();
     for minute in range {
-        let now = moment(minute);
+        let now = time_at(minute);
         while openings
             .next_if(|opening| opening.closes.is_some_and(|closes| closes <= now))
             .is_some()
         {}
         let next = openings.peek();
         let current = next.filter(|opening| opening.opens.is_none_or(|opens| opens <= now));
-        let place = usize::try_from(minute).unwrap();
+        let index = usize::try_from(minute).unwrap();
         assert_eq!(
             current.is_some(),
-            open[place],
-            "whether it is open at {now} ({}): {about}",
-            clocks[place]
+            open[index],
+            "whether it is open at {now} ({}): {context}",
+            clocks[index]
         );
         let Some(current) = current else { continue };
-        let Some(length) = open[place..].iter().position(|is_open| !is_open) else {
+        let Some(length) = open[index..].iter().position(|is_open| !is_open) else {
             continue;
         };
-        let closes = place + length;
+        let closes = index + length;
         assert_eq!(
             current.closes,
-            Some(moment(i64::try_from(closes).unwrap())),
-            "when it closes: {about}"
+            Some(time_at(i64::try_from(closes).unwrap())),
+            "when it closes: {context}"
         );
         let left = i64::try_from(length).unwrap();
         let expected = left > cutoffs[closes];
         assert_eq!(
             current.allows_start(now, SignedDuration::ZERO),
             expected,
-            "whether something may begin at {now}: {about}"
+            "whether an operation may start at {now}: {context}"
         );
         assert!(
             !current.allows_start(now, SignedDuration::from_mins(left + 1)),
-            "{about}"
+            "{context}"
         );
     }
-    // Asked at any moment it says the same.
+    // A query at a random time must agree.
     for _ in 0..3 {
-        let now = moment(SEEN - COMPARED + dice.below(2 * COMPARED));
+        let now = time_at(SIMULATED - COMPARED + rng.below(2 * COMPARED));
         let gate = maintenance.gate(None, now);
-        let place = usize::try_from(now.duration_since(begin).as_mins()).unwrap();
-        assert_eq!(matches!(gate, Gate::Open(_)), open[place], "at {now}: {about}");
-        if let Some(change) = gate.changes(now) {
-            assert!(change > now, "{about}");
+        let index = usize::try_from(now.duration_since(begin).as_mins()).unwrap();
+        assert_eq!(matches!(gate, Gate::Open(_)), open[index], "at {now}: {context}");
+        if let Some(change) = gate.next_change(now) {
+            assert!(change > now, "{context}");
         }
         if let Gate::Closed(Some(next)) = gate
-            && let Some(wait) = open[place..].iter().position(|is_open| *is_open)
+            && let Some(wait) = open[index..].iter().position(|is_open| *is_open)
         {
-            let opens = moment(i64::try_from(place + wait).unwrap());
-            assert_eq!(next.opens, Some(opens), "when it opens after {now}: {about}");
+            let opens = time_at(i64::try_from(index + wait).unwrap());
+            assert_eq!(next.opens, Some(opens), "when it opens after {now}: {context}");
         }
     }
 }
 
 #[test]
-fn is_as_minute_by_minute_in_every_zone_that_changes_its_clock() {
+fn matches_oracle_in_every_zone_with_dst() {
     let mut rules = BTreeSet::new();
     for name in jiff::tz::db().available() {
         let name = name.as_str();
         let Ok(zone) = TimeZone::get(name) else { continue };
         let changes = changes(&zone);
-        // Many zones have the same clock: one of them is enough.
+        // Test only one of the zones that share the same transitions.
         let clock: Vec<_> = changes
             .iter()
             .map(|change| (*change, zone.to_offset(*change)))

@@ -1,21 +1,21 @@
-//! Windows as a PliantCluster has them.
+//! Conversion from `spec.maintenance`.
 #![allow(clippy::panic, clippy::unwrap_used, reason = "tests")]
 
 use jiff::Timestamp;
 use pliant_crds::OperationKind;
-use pliant_maintenance::{Maintenance, WrongField};
+use pliant_maintenance::{InvalidField, Maintenance};
 use serde_json::{Value, json};
 
 fn at(text: &str) -> Timestamp {
     text.parse().unwrap()
 }
 
-fn read(maintenance: Value) -> Result<Maintenance, Vec<WrongField>> {
-    Maintenance::read(&serde_json::from_value(maintenance).unwrap())
+fn read(maintenance: Value) -> Result<Maintenance, Vec<InvalidField>> {
+    Maintenance::from_spec(&serde_json::from_value(maintenance).unwrap())
 }
 
 #[test]
-fn a_window_is_open_as_it_says() {
+fn window_opens_as_specified() {
     let window = json!({
         "name": "nights", "start": "0 2 * * SAT", "duration": "3h", "timeZone": "Europe/Berlin", "startCutoff": "30m",
     });
@@ -31,8 +31,8 @@ fn a_window_is_open_as_it_says() {
 }
 
 #[test]
-fn each_mistake_is_named_with_its_field() {
-    let wrong = read(json!({
+fn each_error_names_its_field() {
+    let errors = read(json!({
         "windows": [
             {"name": "a", "start": "0 2 31 2 *", "duration": "3h"},
             {"name": "b", "start": "0 2 * * *", "duration": "3 hours"},
@@ -42,7 +42,7 @@ fn each_mistake_is_named_with_its_field() {
         "exclusions": [{"from": "2026-12-24T00:00:00Z", "to": "2026-12-23T00:00:00Z"}],
     }))
     .unwrap_err();
-    let fields: Vec<_> = wrong.iter().map(|wrong| wrong.field.as_str()).collect();
+    let fields: Vec<_> = errors.iter().map(|errors| errors.field.as_str()).collect();
     assert_eq!(
         fields,
         [
@@ -52,5 +52,5 @@ fn each_mistake_is_named_with_its_field() {
             "spec.maintenance",
         ]
     );
-    assert!(wrong[2].problem.contains("\"Mars/Olympus\""), "{}", wrong[2]);
+    assert!(errors[2].problem.contains("\"Mars/Olympus\""), "{}", errors[2]);
 }

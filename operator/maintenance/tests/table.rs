@@ -1,4 +1,4 @@
-//! Awkward cases, one after the other, as their owners would tell them.
+//! Edge cases of windows and exclusions.
 #![allow(clippy::panic, clippy::unwrap_used, reason = "tests")]
 
 use jiff::{SignedDuration, Timestamp};
@@ -21,20 +21,20 @@ fn window(name: &str, start: &str, duration: &str, zone: &str, cutoff: &str) -> 
     )
 }
 
-fn one(start: &str, duration: &str, zone: &str) -> Maintenance {
+fn single_window(start: &str, duration: &str, zone: &str) -> Maintenance {
     let window = window("one", start, duration, zone, "0s").unwrap();
     Maintenance::new(vec![window], Vec::new()).unwrap()
 }
 
 fn openings(maintenance: &Maintenance, from: &str, count: usize) -> Vec<(String, String)> {
-    let text = |moment: Option<Timestamp>| moment.map_or("-".to_owned(), |moment| moment.to_string());
+    let text = |time: Option<Timestamp>| time.map_or("-".to_owned(), |time| time.to_string());
     let openings = maintenance.openings(None, at(from)).take(count);
     openings
         .map(|opening| (text(opening.opens), text(opening.closes)))
         .collect()
 }
 
-fn are(found: &[(String, String)], expected: &[(&str, &str)]) {
+fn assert_openings(found: &[(String, String)], expected: &[(&str, &str)]) {
     let found: Vec<_> = found
         .iter()
         .map(|(opens, closes)| (opens.as_str(), closes.as_str()))
@@ -43,9 +43,9 @@ fn are(found: &[(String, String)], expected: &[(&str, &str)]) {
 }
 
 #[test]
-fn a_night_in_berlin_goes_over_midnight() {
-    let nights = one("0 23 * * FRI", "3h", "Europe/Berlin");
-    are(
+fn window_spans_midnight() {
+    let nights = single_window("0 23 * * FRI", "3h", "Europe/Berlin");
+    assert_openings(
         &openings(&nights, "2026-11-28T00:30:00Z", 2),
         &[
             ("2026-11-27T22:00:00Z", "2026-11-28T01:00:00Z"),
@@ -55,36 +55,36 @@ fn a_night_in_berlin_goes_over_midnight() {
 }
 
 #[test]
-fn a_start_that_a_day_does_not_have_is_when_the_clock_has_been_put_forward() {
-    // 02:30 does not come on 2026-03-29.
-    let early = one("30 2 * * *", "1h", "Europe/Berlin");
-    are(
+fn skipped_start_opens_after_the_dst_jump() {
+    // 02:30 is skipped on 2026-03-29.
+    let early = single_window("30 2 * * *", "1h", "Europe/Berlin");
+    assert_openings(
         &openings(&early, "2026-03-28T12:00:00Z", 2),
         &[
             ("2026-03-29T01:00:00Z", "2026-03-29T02:00:00Z"),
             ("2026-03-30T00:30:00Z", "2026-03-30T01:30:00Z"),
         ],
     );
-    let quarters = one("*/15 2 * * *", "5m", "Europe/Berlin");
-    are(
+    let quarters = single_window("*/15 2 * * *", "5m", "Europe/Berlin");
+    assert_openings(
         &openings(&quarters, "2026-03-29T00:00:00Z", 1),
         &[("2026-03-30T00:00:00Z", "2026-03-30T00:05:00Z")],
     );
 }
 
 #[test]
-fn a_start_that_a_day_has_twice_is_the_first() {
-    // 02:30 comes at 00:30 and at 01:30 on 2026-10-25.
-    let early = one("30 2 * * *", "1h", "Europe/Berlin");
-    are(
+fn repeated_start_opens_at_the_first_occurrence() {
+    // 02:30 occurs twice on 2026-10-25, at 00:30 and 01:30 UTC.
+    let early = single_window("30 2 * * *", "1h", "Europe/Berlin");
+    assert_openings(
         &openings(&early, "2026-10-24T12:00:00Z", 2),
         &[
             ("2026-10-25T00:30:00Z", "2026-10-25T01:30:00Z"),
             ("2026-10-26T01:30:00Z", "2026-10-26T02:30:00Z"),
         ],
     );
-    let hourly = one("*/30 2 * * *", "5m", "Europe/Berlin");
-    are(
+    let hourly = single_window("*/30 2 * * *", "5m", "Europe/Berlin");
+    assert_openings(
         &openings(&hourly, "2026-10-24T12:00:00Z", 4),
         &[
             ("2026-10-25T00:00:00Z", "2026-10-25T00:05:00Z"),
@@ -96,28 +96,28 @@ fn a_start_that_a_day_has_twice_is_the_first() {
 }
 
 #[test]
-fn a_window_over_a_change_of_the_clock_is_as_long_as_it_says() {
-    let night = one("0 1 * * SUN", "4h", "Europe/Berlin");
-    are(
+fn duration_is_unaffected_by_dst() {
+    let night = single_window("0 1 * * SUN", "4h", "Europe/Berlin");
+    assert_openings(
         &openings(&night, "2026-03-28T12:00:00Z", 1),
         &[("2026-03-29T00:00:00Z", "2026-03-29T04:00:00Z")],
     );
-    are(
+    assert_openings(
         &openings(&night, "2026-10-24T12:00:00Z", 1),
         &[("2026-10-24T23:00:00Z", "2026-10-25T03:00:00Z")],
     );
 }
 
 #[test]
-fn a_clock_that_is_put_forward_by_half_an_hour_at_midnight_or_so_is_right_too() {
-    let lord_howe = one("15 2 * * *", "10m", "Australia/Lord_Howe");
-    are(
+fn half_hour_and_midnight_transitions() {
+    let lord_howe = single_window("15 2 * * *", "10m", "Australia/Lord_Howe");
+    assert_openings(
         &openings(&lord_howe, "2026-10-03T12:00:00Z", 1),
         &[("2026-10-03T15:30:00Z", "2026-10-03T15:40:00Z")],
     );
-    // In Beirut midnight itself does not come on 2026-03-29.
-    let midnight = one("0 0 * * *", "1h", "Asia/Beirut");
-    are(
+    // In Beirut, midnight is skipped on 2026-03-29.
+    let midnight = single_window("0 0 * * *", "1h", "Asia/Beirut");
+    assert_openings(
         &openings(&midnight, "2026-03-28T12:00:00Z", 2),
         &[
             ("2026-03-28T22:00:00Z", "2026-03-28T23:00:00Z"),
@@ -128,8 +128,8 @@ fn a_clock_that_is_put_forward_by_half_an_hour_at_midnight_or_so_is_right_too() 
 
 #[test]
 fn a_leap_day_comes_every_four_years() {
-    let rare = one("0 0 29 2 *", "1h", "UTC");
-    are(
+    let rare = single_window("0 0 29 2 *", "1h", "UTC");
+    assert_openings(
         &openings(&rare, "2026-01-01T00:00:00Z", 2),
         &[
             ("2028-02-29T00:00:00Z", "2028-02-29T01:00:00Z"),
@@ -139,7 +139,7 @@ fn a_leap_day_comes_every_four_years() {
 }
 
 #[test]
-fn windows_that_overlap_or_touch_are_one_opening_with_the_cut_off_of_its_end() {
+fn overlapping_windows_merge_and_use_the_final_cutoff() {
     let windows = vec![
         window("a", "0 1 * * *", "2h", "UTC", "30m").unwrap(),
         window("b", "0 2 * * *", "2h", "UTC", "10m").unwrap(),
@@ -178,21 +178,21 @@ fn windows_that_overlap_or_touch_are_one_opening_with_the_cut_off_of_its_end() {
 }
 
 #[test]
-fn exclusions_win() {
+fn exclusions_override_windows() {
     let windows = vec![window("nights", "0 22 * * *", "4h", "UTC", "30m").unwrap()];
     let excluded = |from, to| Exclusion {
         from: at(from),
         to: at(to),
     };
     let exclusions = vec![
-        // All of three nights.
+        // Covers three nights.
         excluded("2026-12-24T00:00:00Z", "2026-12-27T00:00:00Z"),
-        // The middle of one, in two parts that are one.
+        // Two adjacent exclusions in the middle of one night.
         excluded("2026-12-28T23:00:00Z", "2026-12-28T23:30:00Z"),
         excluded("2026-12-28T23:30:00Z", "2026-12-29T00:00:00Z"),
     ];
     let maintenance = Maintenance::new(windows, exclusions).unwrap();
-    are(
+    assert_openings(
         &openings(&maintenance, "2026-12-24T12:00:00Z", 5),
         &[
             ("2026-12-27T00:00:00Z", "2026-12-27T02:00:00Z"),
@@ -208,15 +208,15 @@ fn exclusions_win() {
     };
     assert!(
         !opening.allows_start(at("2026-12-28T22:40:00Z"), SignedDuration::ZERO),
-        "cut off"
+        "after the start cutoff"
     );
     assert_eq!(
-        gate.changes(at("2026-12-28T22:40:00Z")),
+        gate.next_change(at("2026-12-28T22:40:00Z")),
         Some(at("2026-12-28T23:00:00Z"))
     );
     let gate = maintenance.gate(Some(OperationKind::Upgrade), at("2026-12-28T22:00:00Z"));
     assert_eq!(
-        gate.changes(at("2026-12-28T22:00:00Z")),
+        gate.next_change(at("2026-12-28T22:00:00Z")),
         Some(at("2026-12-28T22:30:00Z"))
     );
     assert_eq!(
@@ -226,7 +226,7 @@ fn exclusions_win() {
 }
 
 #[test]
-fn an_exclusion_of_many_years_is_passed_over() {
+fn multi_year_exclusion_is_skipped() {
     let windows = vec![window("always", "* * * * *", "1m", "UTC", "0s").unwrap()];
     let (from, to) = (at("2026-01-01T00:00:00Z"), at("2099-01-01T00:00:00Z"));
     let maintenance = Maintenance::new(windows, vec![Exclusion { from, to }]).unwrap();
@@ -241,8 +241,8 @@ fn an_exclusion_of_many_years_is_passed_over() {
 }
 
 #[test]
-fn what_is_always_open_has_neither_beginning_nor_end() {
-    let day = one("0 0 * * *", "24h", "UTC");
+fn permanently_open_window_has_no_bounds() {
+    let day = single_window("0 0 * * *", "24h", "UTC");
     for now in ["2026-06-01T00:00:00Z", "2026-06-01T13:07:00Z"] {
         let gate = day.gate(Some(OperationKind::Upgrade), at(now));
         let Gate::Open(opening) = &gate else {
@@ -253,12 +253,12 @@ fn what_is_always_open_has_neither_beginning_nor_end() {
             (None, None, None)
         );
         assert!(opening.allows_start(at(now), SignedDuration::from_hours(1000)));
-        assert_eq!(gate.changes(at(now)), None);
+        assert_eq!(gate.next_change(at(now)), None);
     }
 }
 
 #[test]
-fn work_that_does_not_fit_waits_and_what_never_fits_is_told() {
+fn operation_must_fit_into_an_opening() {
     let windows = vec![
         window("short", "0 1 * * *", "1h", "UTC", "0s").unwrap(),
         window("long", "0 1 * * SUN", "4h", "UTC", "1h").unwrap(),
@@ -285,7 +285,13 @@ fn work_that_does_not_fit_waits_and_what_never_fits_is_told() {
 
 #[test]
 fn cronjob_shorthands_open_like_their_long_forms() {
-    let next = |start| openings(&one(start, "1m", "Europe/Berlin"), "2026-03-27T12:07:00Z", 12);
+    let next = |start| {
+        openings(
+            &single_window(start, "1m", "Europe/Berlin"),
+            "2026-03-27T12:07:00Z",
+            12,
+        )
+    };
     for (short, long) in [
         ("@hourly", "0 * * * *"),
         ("@daily", "0 0 * * *"),
@@ -306,8 +312,12 @@ fn cronjob_shorthands_open_like_their_long_forms() {
 
 #[test]
 fn day_of_month_and_weekday_together_mean_either() {
-    are(
-        &openings(&one("0 2 1 * SAT", "1h", "UTC"), "2026-11-29T00:00:00Z", 2),
+    assert_openings(
+        &openings(
+            &single_window("0 2 1 * SAT", "1h", "UTC"),
+            "2026-11-29T00:00:00Z",
+            2,
+        ),
         &[
             ("2026-12-01T02:00:00Z", "2026-12-01T03:00:00Z"),
             ("2026-12-05T02:00:00Z", "2026-12-05T03:00:00Z"),
@@ -316,7 +326,7 @@ fn day_of_month_and_weekday_together_mean_either() {
 }
 
 #[test]
-fn what_is_wrong_is_said() {
+fn invalid_windows_are_rejected_with_a_reason() {
     for (start, word) in [
         ("0 2 * *", "4 fields"),
         ("0 0 2 * * SAT", "6 fields"),
@@ -355,12 +365,9 @@ fn what_is_wrong_is_said() {
     let twice = ["w", "w"].map(|name| window(name, "0 2 * * *", "1h", "UTC", "0s").unwrap());
     assert_eq!(
         Maintenance::new(twice.to_vec(), Vec::new()).unwrap_err(),
-        MaintenanceError::SameName("w".to_owned())
+        MaintenanceError::DuplicateName("w".to_owned())
     );
-    let moment = at("2026-01-01T00:00:00Z");
-    let empty = vec![Exclusion {
-        from: moment,
-        to: moment,
-    }];
+    let time = at("2026-01-01T00:00:00Z");
+    let empty = vec![Exclusion { from: time, to: time }];
     assert!(Maintenance::new(Vec::new(), empty).is_err());
 }

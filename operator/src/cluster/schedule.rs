@@ -56,7 +56,7 @@ impl Schedule {
         let Some(spec) = spec else {
             return Ok(Self::default());
         };
-        let read = Maintenance::read(spec);
+        let read = Maintenance::from_spec(spec);
         let mut errors: Vec<FieldError> = Vec::new();
         for (field, kind, policy) in kinds(&spec.apply) {
             let is_allowed = spec.windows.iter().any(|window| window.allow.contains(&kind));
@@ -124,7 +124,7 @@ impl Schedule {
             false => Some(earliest),
             true => self
                 .maintenance
-                .begins(operation.kind, operation.expected, earliest),
+                .earliest_start(operation.kind, operation.expected, earliest),
         };
         match at {
             Some(at) if at <= now => Permit::Now,

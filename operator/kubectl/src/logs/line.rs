@@ -1,14 +1,13 @@
-//! A line of a node's log. Pure.
+//! Parsing and formatting of a node's log line.
 
 use jiff::Timestamp;
 use serde_json::{Map, Value};
 
-/// A line of a node's log: JSON as the operator has nodes write it, or whatever else a process says.
+/// A log line: the JSON that the operator configures nodes to write, or arbitrary text.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Line {
-    /// The node.
     pub(super) node: String,
-    /// When it was written, if it says so.
+    /// The timestamp, if the line has one.
     pub(super) at: Option<Timestamp>,
     fields: Map<String, Value>,
 }
@@ -27,20 +26,20 @@ impl Line {
         }
     }
 
-    /// For programs: what the node wrote, and which it was.
+    /// The original fields plus the node name.
     pub(super) fn json(&self) -> Value {
         let mut fields = self.fields.clone();
         fields.insert("node".to_owned(), self.node.as_str().into());
         fields.into()
     }
 
-    /// For people: as the node would have written it as text, behind its name.
+    /// The node name, followed by the line in the node's text log format.
     pub(super) fn text(&self) -> String {
         let mut fields = self.fields.clone();
         let mut take = |name: &str| fields.remove(name).map(|value| plain(&value));
         let (at, level) = (take("timestamp"), take("level"));
         let (target, message) = (take("target"), take("message"));
-        // The innermost span is also the last of them.
+        // `span` duplicates the last element of `spans`.
         take("span");
         let spans = fields.remove("spans");
         let spans = spans
@@ -68,7 +67,7 @@ fn span(span: &Value) -> Option<String> {
     Some(format!("{}{{{}}}:", plain(span.get("name")?), fields.join(" ")))
 }
 
-/// A text without its quotes, and anything else as JSON.
+/// Formats a string without quotes, and any other value as JSON.
 fn plain(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
@@ -78,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn json_becomes_what_the_node_would_have_written_as_text() {
+    fn json_line_is_formatted_as_text() {
         let text = r#"{"timestamp":"2026-12-18T21:13:00.5Z","level":"INFO","message":"serving","address":"0.0.0.0:6480","nodes":3,"target":"pliantdb_server::server","span":{"id":7,"name":"request"},"spans":[{"name":"node"},{"id":7,"name":"request"}]}"#;
         let line = Line::new("shop-0", text);
         assert_eq!(
@@ -91,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_json_stays_as_it_is() {
+    fn non_json_line_is_unchanged() {
         let line = Line::new("shop-0", "thread 'main' panicked");
         assert_eq!(
             (line.text().as_str(), line.at),

@@ -1,4 +1,4 @@
-//! What the nodes log, each line with its node.
+//! `kubectl pliant logs`: the nodes' logs, with each line prefixed by its node.
 
 mod line;
 
@@ -14,37 +14,33 @@ use kube::api::LogParams;
 use crate::access::Access;
 use crate::failure::{Failure, Kind};
 use crate::output::Output;
-use crate::{moment, objects};
+use crate::{objects, times};
 use line::Line;
 
-/// Which lines.
+/// The arguments of `logs`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct LogsArgs {
     /// The PliantCluster
     name: String,
 
-    /// One of its nodes [default: all, in the order of time]
+    /// A single node [default: all nodes, merged by timestamp]
     node: Option<String>,
 
-    /// Go on with what is logged from now on, until Ctrl-C or the nodes end
+    /// Stream new lines until interrupted or the nodes stop
     #[arg(short, long)]
     follow: bool,
 
-    /// What the process before the last restart logged
+    /// Print the logs of the previous container instance
     #[arg(short, long, conflicts_with = "follow")]
     previous: bool,
 
-    /// Only what is no older than this, as in 10m
-    #[arg(long, value_name = "DURATION", value_parser = moment::length)]
+    /// Only print lines newer than this, such as 10m
+    #[arg(long, value_name = "DURATION", value_parser = times::parse_duration)]
     since: Option<Duration>,
 }
 
 type Lines = BoxStream<'static, Result<Line, Failure>>;
 
-/// Prints logs.
-///
-/// # Errors
-/// When there are none.
 pub(crate) async fn run(args: &LogsArgs, access: &Access, out: Output) -> Result<(), Failure> {
     access.cluster(&args.name).await?;
     let mut pods = access.pods(&args.name).await?;
@@ -75,7 +71,7 @@ pub(crate) async fn run(args: &LogsArgs, access: &Access, out: Output) -> Result
     missing.iter().for_each(|failure| out.note(&failure.message));
     let mut lines = match args.follow {
         true => select_all(logs).boxed(),
-        false => in_order(logs),
+        false => merge_by_time(logs),
     };
     while let Some(line) = lines.next().await {
         match line {
@@ -89,13 +85,12 @@ pub(crate) async fn run(args: &LogsArgs, access: &Access, out: Output) -> Result
     match incomplete {
         0 => Ok(()),
         _ => Err(Failure::new(
-            Kind::Partly,
-            "not every log could be read to its end",
+            Kind::Partial,
+            "some logs could not be read completely",
         )),
     }
 }
 
-/// The log of a node.
 async fn lines(args: &LogsArgs, access: &Access, pod: &Pod) -> Result<Lines, Failure> {
     let params = LogParams {
         container: Some(objects::CONTAINER.to_owned()),
@@ -112,7 +107,7 @@ async fn lines(args: &LogsArgs, access: &Access, pod: &Pod) -> Result<Lines, Fai
         let line = line.map_err(|error| {
             Failure::new(
                 Kind::Unreachable,
-                format!("the log of {node} breaks off: {error}"),
+                format!("the log stream of {node} was interrupted: {error}"),
             )
         });
         Ok(Line::new(&node, &line?))
@@ -120,8 +115,8 @@ async fn lines(args: &LogsArgs, access: &Access, pod: &Pod) -> Result<Lines, Fai
     Ok(log.lines().map(line).boxed())
 }
 
-/// Several logs as one, in the order of time. A line that does not tell its time belongs to the one before.
-fn in_order(logs: Vec<Lines>) -> Lines {
+/// Merges logs by timestamp. A line without a timestamp stays with the preceding line.
+fn merge_by_time(logs: Vec<Lines>) -> Lines {
     let next = |mut logs: Vec<Peekable<Lines>>| async move {
         let mut first = None;
         for (index, log) in logs.iter_mut().enumerate() {

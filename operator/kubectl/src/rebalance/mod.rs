@@ -1,4 +1,4 @@
-//! The rebalancing plan of a cluster, once or until it ends.
+//! `kubectl pliant rebalance`: shows or follows the rebalancing plan.
 
 mod view;
 
@@ -11,7 +11,7 @@ use pliant_crds::{PliantRebalance, RebalancePhase};
 use crate::access::Access;
 use crate::failure::{Failure, Kind};
 use crate::output::Output;
-use crate::{moment, objects};
+use crate::{objects, times};
 use view::View;
 pub(crate) use view::unplanned;
 
@@ -31,7 +31,7 @@ pub(crate) enum Command {
         name: String,
 
         /// Stop watching after this long, as in 10m; the plan continues
-        #[arg(long, value_name = "DURATION", value_parser = moment::length)]
+        #[arg(long, value_name = "DURATION", value_parser = times::parse_duration)]
         timeout: Option<Duration>,
     },
 }
@@ -63,11 +63,11 @@ async fn watch(access: &Access, name: &str, out: Output) -> Result<(), Failure> 
         .as_ref()
         .filter(|plan| plan.status.phase.is_final())
         .map(|plan| plan.name.clone());
-    let mut shown = None;
+    let mut printed = None;
     loop {
-        if shown.as_ref() != Some(&view) {
-            out.renewed(&view.text(false), &view)?;
-            shown = Some(view.clone());
+        if printed.as_ref() != Some(&view) {
+            out.refresh(&view.text(false), &view)?;
+            printed = Some(view.clone());
         }
         let plan = view
             .plan

@@ -8,8 +8,8 @@ use pliant_crds::{
 use pliantdb_core::admin::display;
 use serde::Serialize;
 
-use crate::moment;
 use crate::output::table;
+use crate::times;
 
 /// A cluster's planner and its latest plan.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -62,7 +62,7 @@ impl View {
         if self.plan.as_ref().is_none_or(|plan| plan.status.phase.is_final()) {
             parts.push(match &self.planner {
                 Some(planner) => format!("{:<10}{}: {}", "planner", planner.state, planner.message),
-                None => "rebalancing is inactive: it needs the mode Quorum".into(),
+                None => "rebalancing is inactive: it requires Quorum mode".into(),
             });
         }
         if let Some(plan) = &self.plan {
@@ -96,10 +96,12 @@ impl Plan {
         .map(i64::unsigned_abs);
         let message = status.message.as_ref().map(|message| format!(": {message}"));
         let window = match (&status.not_before, &status.closes) {
-            (Some(Time(opens)), Some(Time(closes))) => {
-                Some(format!("{} to {}", moment::here(*opens), moment::here(*closes)))
-            }
-            (Some(Time(opens)), None) => Some(format!("from {}", moment::here(*opens))),
+            (Some(Time(opens)), Some(Time(closes))) => Some(format!(
+                "{} to {}",
+                times::format_local(*opens),
+                times::format_local(*closes)
+            )),
+            (Some(Time(opens)), None) => Some(format!("from {}", times::format_local(*opens))),
             (None, _) => None,
         };
         let progress = match status.phase {
@@ -149,7 +151,9 @@ pub(crate) fn unplanned(planner: &RebalanceSummary) -> Vec<String> {
             &Vec::from_iter(&planner.required_moves),
             planner.required_move_count,
         );
-        parts.push(format!("Required moves, which wait for no window:\n{listed}"));
+        parts.push(format!(
+            "Required moves (these do not wait for a window):\n{listed}"
+        ));
     }
     if !planner.blocked.is_empty() {
         let row = |blocked: &BlockedDatabase| [blocked.database.clone(), blocked.message.clone()];

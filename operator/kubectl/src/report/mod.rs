@@ -1,6 +1,6 @@
-//! A folder with everything that helps to find out what is wrong with a cluster, and without secrets.
+//! `kubectl pliant report`: writes a diagnostics bundle with secrets redacted.
 
-mod gathered;
+mod bundle;
 mod redaction;
 
 use std::fs;
@@ -12,49 +12,47 @@ use serde_json::json;
 use crate::access::Access;
 use crate::failure::{Failure, Kind};
 use crate::output::Output;
-use gathered::Gathered;
+use bundle::Bundle;
 use redaction::Redaction;
 
-/// What `--help` says more.
-pub(crate) const CONTENTS: &str = "It has the PliantCluster and the objects that were made of it, their events, the last \
-                                   2000 lines of each node's log and of the operator's, and versions. Of Secrets it has names and ages, and \
-                                   variables that may hold secrets are blanked out. Look through it all the same before \
-                                   you give it away.";
+pub(crate) const CONTENTS: &str = "The report contains the PliantCluster, its objects and their events, the last 2000 log lines of each \
+     node and of the operator, and version information. Secrets are listed by name and age only, and \
+     environment variables that may hold secrets are redacted. Review the report before you share it.";
 
-/// The file that says what could not be read.
+/// The file that lists the items that could not be read.
 const MISSING: &str = "missing.json";
 
-/// Of which cluster, and where to.
+/// The arguments of `report`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ReportArgs {
     /// The PliantCluster
     name: String,
 
-    /// The folder, which is made for it [default: NAME-report-TIME]
+    /// The directory to create [default: NAME-report-TIME]
     #[arg(long, value_name = "DIR")]
     to: Option<PathBuf>,
 }
 
-/// Writes a report.
-///
-/// # Errors
-/// When it cannot be written, and when something is missing in it.
+/// Writes the report. Returns a partial failure if some items could not be read.
 pub(crate) async fn run(args: &ReportArgs, access: &Access, out: Output) -> Result<(), Failure> {
     access.cluster(&args.name).await?;
     let folder = args.to.clone().unwrap_or_else(|| {
         let now = Timestamp::now().strftime("%Y%m%dT%H%M%SZ");
         format!("{}-report-{now}", args.name).into()
     });
-    let shown = folder.display();
-    // One that is there may have what does not belong to it.
-    fs::create_dir(&folder)
-        .map_err(|error| Failure::usage(format!("cannot make the folder {shown} (--to): {error}")))?;
+    let folder_name = folder.display();
+    // Refuse an existing directory, which could contain unrelated files.
+    fs::create_dir(&folder).map_err(|error| {
+        Failure::usage(format!(
+            "cannot create the directory {folder_name} (--to): {error}"
+        ))
+    })?;
 
-    let Gathered {
+    let Bundle {
         mut objects,
         logs,
         missing,
-    } = Gathered::of(access, &args.name).await;
+    } = Bundle::collect(access, &args.name).await;
     let mut redaction = Redaction::default();
     objects.values_mut().for_each(|object| redaction.object(object));
     if !missing.is_empty() {
@@ -69,15 +67,15 @@ pub(crate) async fn run(args: &ReportArgs, access: &Access, out: Output) -> Resu
             .map_err(|error| Failure::failed(format!("cannot write {}: {error}", path.display())))?;
     }
     out.result(
-        &format!("the report is in {shown}"),
+        &format!("wrote the report to {folder_name}"),
         &json!({"report": folder, "missing": missing}),
     )?;
     match missing.is_empty() {
         true => Ok(()),
         false => Err(Failure::new(
-            Kind::Partly,
+            Kind::Partial,
             format!(
-                "{} parts could not be read: {MISSING} in it says why",
+                "{} items could not be read; see {MISSING} in the report",
                 missing.len()
             ),
         )),

@@ -1,31 +1,30 @@
-//! What may be secret, and does not go into a report. Pure.
+//! Redacts possible secrets from a report.
 //!
-//! The contents of Secrets are never read. What is left are variables with secrets in them, which stand in the PliantCluster
-//! and in everything that was made of it, and which a program may repeat in its log.
+//! The contents of Secrets are never read. Environment variables can still hold secrets: they appear in the
+//! PliantCluster and the objects derived from it, and a program may repeat them in its log.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-/// What stands where something was blanked out.
-const BLANK: &str = "(blanked out)";
+const REDACTED: &str = "(redacted)";
 
-/// The fewest characters of what is also blanked out where it stands by itself. No token or key is shorter, and shorter
-/// texts are words that have other uses.
-const SHORTEST: usize = 16;
+/// The minimum length of a value that is also redacted wherever else it occurs. No token or key is shorter, and shorter
+/// strings would match ordinary words.
+const MIN_SECRET_LENGTH: usize = 16;
 
-/// How deep JSON lies in texts of JSON, each time with escapes of its own: a record in a ConfigMap.
-const DEPTH: usize = 3;
+/// The maximum nesting of JSON inside JSON strings, as in a ConfigMap record. Each level adds escapes.
+const MAX_NESTING: usize = 3;
 
-/// Blanks out what may be secret: first in all objects, and then what was found there in all texts.
+/// Redacts in two passes: variables in all objects first, then the collected values in all text.
 #[derive(Default)]
 pub(super) struct Redaction {
     found: BTreeSet<String>,
 }
 
 impl Redaction {
-    /// Blanks out the variables of an object, also of objects that are written as texts in it, and leaves out what only
-    /// repeats the rest of it.
+    /// Redacts the environment variables of an object, including those in embedded JSON strings, and drops metadata
+    /// that duplicates the object.
     pub(super) fn object(&mut self, value: &mut Value) {
         match value {
             Value::Object(fields) => {
@@ -59,31 +58,31 @@ impl Redaction {
         if is_harmless(&name, value) {
             return;
         }
-        if value.chars().count() >= SHORTEST {
+        if value.chars().count() >= MIN_SECRET_LENGTH {
             let mut form = value.clone();
-            for _ in 0..=DEPTH {
+            for _ in 0..=MAX_NESTING {
                 let quoted = Value::from(form.as_str()).to_string();
                 self.found.insert(form);
                 form = quoted[1..quoted.len() - 1].to_owned();
             }
         }
-        *value = BLANK.to_owned();
+        *value = REDACTED.to_owned();
     }
 
-    /// A text without what was found in objects.
+    /// Redacts the values that `object` has collected.
     pub(super) fn text(&self, text: &str) -> String {
         let mut text = text.to_owned();
-        // The longer first: one may be in another.
+        // Longest first, because one secret may contain another.
         let mut found: Vec<_> = self.found.iter().collect();
         found.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
         for secret in found {
-            text = text.replace(secret, BLANK);
+            text = text.replace(secret, REDACTED);
         }
         text
     }
 }
 
-/// Whether a variable is a setting of the node that is no secret.
+/// Whether a variable is a non-secret node setting.
 fn is_harmless(name: &str, value: &str) -> bool {
     let is_secret = ["TOKEN", "KEY", "PASSWORD"].iter().any(|end| name.ends_with(end));
     // A URL may have a password before its host.
@@ -98,7 +97,7 @@ mod tests {
     const KEY: &str = "0123456789abcdef\"\\with quotes";
 
     #[test]
-    fn variables_are_blanked_out_wherever_they_stand() {
+    fn variables_are_redacted_everywhere() {
         let env = json!([
             {"name": "PLIANT_MASTER_KEY", "value": KEY},
             {"name": "PLIANT_LOG_LEVEL", "value": "debug"},
@@ -127,7 +126,7 @@ mod tests {
         }
         assert_eq!(
             redaction.text(&format!("the key {KEY} is wrong")),
-            format!("the key {BLANK} is wrong")
+            format!("the key {REDACTED} is wrong")
         );
     }
 }

@@ -1,6 +1,6 @@
-//! How a cluster is, now or whenever that changes.
+//! `kubectl pliant status`: shows or watches a cluster's status.
 
-mod shown;
+mod view;
 
 use std::pin::pin;
 
@@ -14,29 +14,25 @@ use crate::access::Access;
 use crate::failure::{Failure, Kind};
 use crate::objects;
 use crate::output::Output;
-use shown::Shown;
+use view::StatusView;
 
-/// How many changes that come together are looked at together.
-const TOGETHER: usize = 100;
+/// The maximum number of watch events that are handled with one refresh.
+const MAX_BATCH: usize = 100;
 
-/// What to show.
+/// The arguments of `status`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct StatusArgs {
     /// The PliantCluster
     name: String,
 
-    /// Show it anew whenever it changes, until Ctrl-C
+    /// Refresh on every change, until interrupted
     #[arg(short, long)]
     watch: bool,
 }
 
-/// Shows how a cluster is.
-///
-/// # Errors
-/// Why nobody tells.
 pub(crate) async fn run(args: &StatusArgs, access: &Access, out: Output) -> Result<(), Failure> {
-    let mut shown = read(access, &args.name).await?;
-    out.result(&shown.text(), &shown)?;
+    let mut view = read(access, &args.name).await?;
+    out.result(&view.text(), &view)?;
     if !args.watch {
         return Ok(());
     }
@@ -44,19 +40,19 @@ pub(crate) async fn run(args: &StatusArgs, access: &Access, out: Output) -> Resu
     let nodes = watcher(access.api::<Pod>(), nodes).default_backoff().map_ok(drop);
     let cluster = watcher::watch_object(access.api::<PliantCluster>(), &args.name);
     let cluster = cluster.default_backoff().map_ok(drop);
-    let mut changes = pin!(select(cluster, nodes).ready_chunks(TOGETHER));
+    let mut changes = pin!(select(cluster, nodes).ready_chunks(MAX_BATCH));
     while let Some(changes) = changes.next().await {
-        let now = match changes.into_iter().collect::<watcher::Result<()>>() {
+        let latest = match changes.into_iter().collect::<watcher::Result<()>>() {
             Ok(()) => read(access, &args.name).await,
             Err(error) => Err(error.into()),
         };
-        match now {
-            Ok(now) if now == shown => {}
-            Ok(now) => {
-                out.renewed(&now.text(), &now)?;
-                shown = now;
+        match latest {
+            Ok(latest) if latest == view => {}
+            Ok(latest) => {
+                out.refresh(&latest.text(), &latest)?;
+                view = latest;
             }
-            // It comes back.
+            // The watcher reconnects.
             Err(failure) if failure.kind == Kind::Unreachable => out.note(&failure.message),
             Err(failure) => return Err(failure),
         }
@@ -64,7 +60,7 @@ pub(crate) async fn run(args: &StatusArgs, access: &Access, out: Output) -> Resu
     Ok(())
 }
 
-async fn read(access: &Access, name: &str) -> Result<Shown, Failure> {
+async fn read(access: &Access, name: &str) -> Result<StatusView, Failure> {
     let (cluster, pods) = tokio::try_join!(access.cluster(name), access.pods(name))?;
-    Ok(Shown::new(cluster, &pods))
+    Ok(StatusView::new(cluster, &pods))
 }

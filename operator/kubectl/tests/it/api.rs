@@ -1,4 +1,4 @@
-//! A stand-in for the API server of Kubernetes: it keeps objects, merges patches, and tells of changes.
+//! A fake Kubernetes API server that stores objects, applies merge patches and serves watches.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -18,8 +18,7 @@ use tokio::sync::watch;
 /// The collection of PliantClusters in the namespace of the tests.
 const CLUSTERS: &str = "/apis/pliantdb.dev/v1alpha1/namespaces/sales/pliantclusters";
 
-/// How long the program may take to do what a test waits for.
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// An API server with objects in the namespace `sales`.
 pub struct Api {
@@ -29,50 +28,50 @@ pub struct Api {
 }
 
 struct Store {
-    kept: Mutex<Kept>,
-    /// The newest revision.
+    contents: Mutex<Contents>,
+    /// The latest revision.
     changes: watch::Sender<u64>,
 }
 
 #[derive(Default)]
-struct Kept {
-    /// By their paths; a text is what a pod logged.
+struct Contents {
+    /// By URL path. A string value is a pod's log.
     objects: BTreeMap<String, Value>,
     /// Every change, with its revision.
     history: Vec<(u64, String, Value)>,
-    /// How many patches somebody else gets ahead of.
-    contested: usize,
-    /// Paths that begin so are nobody's business.
+    /// The number of upcoming patches that fail with a conflict.
+    conflicts: usize,
+    /// Requests below this path are forbidden.
     denied: Option<String>,
 }
 
 impl Store {
-    fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock().unwrap()
+    fn contents(&self) -> MutexGuard<'_, Contents> {
+        self.contents.lock().unwrap()
     }
 
-    /// Keeps an object in a new revision.
-    fn keep(&self, kept: &mut Kept, path: &str, mut object: Value) -> Value {
+    /// Stores an object under a new revision.
+    fn put(&self, contents: &mut Contents, path: &str, mut object: Value) -> Value {
         let revision = *self.changes.borrow() + 1;
         object["metadata"]["resourceVersion"] = revision.to_string().into();
-        kept.objects.insert(path.to_owned(), object.clone());
-        kept.history.push((revision, path.to_owned(), object.clone()));
+        contents.objects.insert(path.to_owned(), object.clone());
+        contents.history.push((revision, path.to_owned(), object.clone()));
         self.changes.send_replace(revision);
         object
     }
 
     fn patch(&self, path: &str, patch: &Value) -> Response {
-        let mut kept = self.kept();
-        let Some(mut object) = kept.objects.get(path).cloned() else {
-            return refusal(404, "NotFound");
+        let mut contents = self.contents();
+        let Some(mut object) = contents.objects.get(path).cloned() else {
+            return error_response(404, "NotFound");
         };
-        if kept.contested > 0 {
-            kept.contested -= 1;
-            self.keep(&mut kept, path, object.clone());
+        if contents.conflicts > 0 {
+            contents.conflicts -= 1;
+            self.put(&mut contents, path, object.clone());
         }
-        let newest = &kept.objects[path]["metadata"]["resourceVersion"];
-        if patch["metadata"]["resourceVersion"] != *newest {
-            return refusal(409, "Conflict");
+        let latest = &contents.objects[path]["metadata"]["resourceVersion"];
+        if patch["metadata"]["resourceVersion"] != *latest {
+            return error_response(409, "Conflict");
         }
         let before = object["spec"].clone();
         merge(&mut object, patch);
@@ -80,28 +79,32 @@ impl Store {
             let generation = object["metadata"]["generation"].as_i64().unwrap_or_default();
             object["metadata"]["generation"] = (generation + 1).into();
         }
-        axum::Json(self.keep(&mut kept, path, object)).into_response()
+        axum::Json(self.put(&mut contents, path, object)).into_response()
     }
 
-    /// The changes in a collection since a revision, as they come.
+    /// Streams the changes of a collection after a revision.
     fn watch(self: Arc<Self>, collection: String, since: u64) -> Response {
-        let newest = self.changes.subscribe();
-        let next = move |(since, mut newest): (u64, watch::Receiver<u64>)| {
+        let latest = self.changes.subscribe();
+        let next = move |(since, mut latest): (u64, watch::Receiver<u64>)| {
             let (store, collection) = (Arc::clone(&self), format!("{collection}/"));
             async move {
                 loop {
-                    let change = store.kept().history.iter().find_map(|(revision, path, object)| {
-                        let is_next = *revision > since && path.starts_with(&collection);
-                        is_next.then(|| (*revision, json!({"type": "MODIFIED", "object": object})))
-                    });
+                    let change = store
+                        .contents()
+                        .history
+                        .iter()
+                        .find_map(|(revision, path, object)| {
+                            let is_next = *revision > since && path.starts_with(&collection);
+                            is_next.then(|| (*revision, json!({"type": "MODIFIED", "object": object})))
+                        });
                     if let Some((revision, event)) = change {
-                        return Some((Ok::<_, Infallible>(format!("{event}\n")), (revision, newest)));
+                        return Some((Ok::<_, Infallible>(format!("{event}\n")), (revision, latest)));
                     }
-                    newest.changed().await.ok()?;
+                    latest.changed().await.ok()?;
                 }
             }
         };
-        Body::from_stream(unfold((since, newest), next)).into_response()
+        Body::from_stream(unfold((since, latest), next)).into_response()
     }
 }
 
@@ -122,21 +125,21 @@ fn merge(target: &mut Value, patch: &Value) {
     }
 }
 
-fn refusal(code: u16, reason: &str) -> Response {
+fn error_response(code: u16, reason: &str) -> Response {
     let status =
         json!({"kind": "Status", "status": "Failure", "code": code, "reason": reason, "message": reason});
     (StatusCode::from_u16(code).unwrap(), axum::Json(status)).into_response()
 }
 
-async fn answer(State(store): State<Arc<Store>>, method: Method, uri: Uri, body: Bytes) -> Response {
+async fn handle(State(store): State<Arc<Store>>, method: Method, uri: Uri, body: Bytes) -> Response {
     let (path, query) = (uri.path().to_owned(), uri.query().unwrap_or_default());
     if store
-        .kept()
+        .contents()
         .denied
         .as_ref()
         .is_some_and(|denied| path.starts_with(denied))
     {
-        return refusal(403, "Forbidden");
+        return error_response(403, "Forbidden");
     }
     if method == Method::PATCH {
         return store.patch(&path, &serde_json::from_slice(&body).unwrap());
@@ -147,19 +150,19 @@ async fn answer(State(store): State<Arc<Store>>, method: Method, uri: Uri, body:
             .find_map(|pair| pair.strip_prefix("resourceVersion="));
         return store.watch(path, since.unwrap().parse().unwrap());
     }
-    let kept = store.kept();
-    match kept.objects.get(&path) {
+    let contents = store.contents();
+    match contents.objects.get(&path) {
         Some(Value::String(text)) => return text.clone().into_response(),
         Some(object) => return axum::Json(object).into_response(),
         None => {}
     }
-    // Behind the namespace are the kind, and then the name.
+    // The namespace is followed by the kind and then the name.
     let is_collection = path.split('/').skip_while(|part| *part != "namespaces").count() <= 3;
     if !is_collection {
-        return refusal(404, "NotFound");
+        return error_response(404, "NotFound");
     }
     let within = format!("{path}/");
-    let items = kept
+    let items = contents
         .objects
         .iter()
         .filter(|(path, object)| path.starts_with(&within) && object.is_object());
@@ -169,7 +172,7 @@ async fn answer(State(store): State<Arc<Store>>, method: Method, uri: Uri, body:
 }
 
 impl Api {
-    /// With a PliantCluster `shop`, which has this spec and status besides what it needs.
+    /// Starts a server with the PliantCluster `shop`, which has this status and these additional spec fields.
     pub fn with(spec: &Value, status: Value) -> Self {
         let runtime = Runtime::new().unwrap();
         let listener = runtime
@@ -177,10 +180,10 @@ impl Api {
             .unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let store = Arc::new(Store {
-            kept: Mutex::default(),
+            contents: Mutex::default(),
             changes: watch::Sender::new(1),
         });
-        let router = Router::new().fallback(answer).with_state(Arc::clone(&store));
+        let router = Router::new().fallback(handle).with_state(Arc::clone(&store));
         runtime.spawn(async move { axum::serve(listener, router).await });
         let api = Self {
             address,
@@ -197,16 +200,16 @@ impl Api {
         api
     }
 
-    /// Keeps an object, or what a pod logged.
+    /// Stores an object or a pod's log.
     pub fn put(&self, path: &str, object: Value) {
-        let mut kept = self.store.kept();
+        let mut contents = self.store.contents();
         match object.is_string() {
-            true => drop(kept.objects.insert(path.to_owned(), object)),
-            false => drop(self.store.keep(&mut kept, path, object)),
+            true => drop(contents.objects.insert(path.to_owned(), object)),
+            false => drop(self.store.put(&mut contents, path, object)),
         }
     }
 
-    /// Keeps the pod of a node, and what it logged.
+    /// Stores a node's pod and its log.
     pub fn put_node(&self, name: &str, is_ready: bool, log: &str) {
         let ready = if is_ready { "True" } else { "False" };
         let path = format!("/api/v1/namespaces/sales/pods/{name}");
@@ -218,37 +221,36 @@ impl Api {
         self.put(&format!("{path}/log"), log.into());
     }
 
-    /// The PliantCluster.
     pub fn cluster(&self) -> Value {
-        self.store.kept().objects[&format!("{CLUSTERS}/shop")].clone()
+        self.store.contents().objects[&format!("{CLUSTERS}/shop")].clone()
     }
 
-    /// Changes the PliantCluster, as the operator does.
+    /// Modifies the PliantCluster, as the operator would.
     pub fn change(&self, change: impl FnOnce(&mut Value)) {
         let mut cluster = self.cluster();
         change(&mut cluster);
         self.put(&format!("{CLUSTERS}/shop"), cluster);
     }
 
-    /// Waits until there is something in the PliantCluster, as the operator does.
+    /// Waits until the PliantCluster has a value at this JSON pointer.
     pub fn wait_for(&self, pointer: &str) -> Value {
-        let begun = Instant::now();
-        while begun.elapsed() < PATIENCE {
+        let started = Instant::now();
+        while started.elapsed() < WAIT_TIMEOUT {
             match self.cluster().pointer(pointer) {
                 Some(found) => return found.clone(),
                 None => std::thread::sleep(Duration::from_millis(10)),
             }
         }
-        panic!("{pointer} does not come: {:#}", self.cluster());
+        panic!("timed out waiting for {pointer}: {:#}", self.cluster());
     }
 
-    /// Has somebody else get ahead of the next patches.
-    pub fn contest(&self, patches: usize) {
-        self.store.kept().contested = patches;
+    /// Makes the next `patches` patches fail with a conflict.
+    pub fn inject_conflicts(&self, patches: usize) {
+        self.store.contents().conflicts = patches;
     }
 
-    /// Refuses whatever is below a path.
+    /// Forbids all requests below a path.
     pub fn deny(&self, path: &str) {
-        self.store.kept().denied = Some(path.to_owned());
+        self.store.contents().denied = Some(path.to_owned());
     }
 }

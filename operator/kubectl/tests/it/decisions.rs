@@ -1,10 +1,10 @@
-//! Work that waits for a maintenance window.
+//! Approving, deferring and cancelling pending operations.
 
 use serde_json::{Value, json};
 
 use crate::api::Api;
 
-fn waiting(names: &[&str]) -> Value {
+fn pending(names: &[&str]) -> Value {
     let operation = |name| json!({"name": name, "kind": "ModeSwitch", "reason": "x", "expectedSeconds": 60});
     let operations: Vec<_> = names.iter().map(operation).collect();
     json!({
@@ -13,22 +13,22 @@ fn waiting(names: &[&str]) -> Value {
 }
 
 #[test]
-fn a_decision_is_written_although_others_write_too() {
+fn decision_is_written_despite_conflicts() {
     let maintenance = json!({"apply": {"modeSwitch": "InWindow"}, "decisions": [{"operation": "over"}]});
-    let api = Api::with(&json!({ "maintenance": maintenance }), waiting(&["mode-7"]));
-    api.contest(2);
-    let done = api.run(&["approve", "shop"]);
-    assert_eq!(done.stdout, "mode-7 begins at once\n", "{done:?}");
+    let api = Api::with(&json!({ "maintenance": maintenance }), pending(&["mode-7"]));
+    api.inject_conflicts(2);
+    let output = api.run(&["approve", "shop"]);
+    assert_eq!(output.stdout, "mode-7 begins at once\n", "{output:?}");
     let written = api.cluster()["spec"]["maintenance"].clone();
     assert_eq!(
         written,
         json!({"apply": {"modeSwitch": "InWindow"}, "decisions": [{"operation": "mode-7"}]})
     );
 
-    let done = api.run(&["defer", "shop", "mode-7", "--until", "2126-12-24"]);
+    let output = api.run(&["defer", "shop", "mode-7", "--until", "2126-12-24"]);
     assert_eq!(
-        done.stdout, "mode-7 does not begin before Tue 2126-12-24 00:00 UTC\n",
-        "{done:?}"
+        output.stdout, "mode-7 does not begin before Tue 2126-12-24 00:00 UTC\n",
+        "{output:?}"
     );
     let decisions = &api.cluster()["spec"]["maintenance"]["decisions"];
     assert_eq!(
@@ -38,39 +38,42 @@ fn a_decision_is_written_although_others_write_too() {
 }
 
 #[test]
-fn a_decision_is_about_something_that_waits_and_a_time_to_come() {
-    let api = Api::with(&json!({}), waiting(&["mode-7", "mode-8"]));
+fn decision_needs_a_pending_operation_and_a_future_time() {
+    let api = Api::with(&json!({}), pending(&["mode-7", "mode-8"]));
     for (arguments, part) in [
         (&["approve", "shop"][..], "say which: mode-7, mode-8"),
         (&["defer", "shop", "mode-7", "--until", "2020-01-01"], "is past"),
         (&["defer", "shop", "mode-7", "--until", "soon"], "write a time"),
     ] {
-        let done = api.run(arguments);
-        assert_eq!(done.code, Some(3), "{done:?}");
-        assert!(done.stderr.contains(part), "{done:?}");
+        let output = api.run(arguments);
+        assert_eq!(output.code, Some(3), "{output:?}");
+        assert!(output.stderr.contains(part), "{output:?}");
     }
     assert_eq!(api.cluster()["spec"]["maintenance"], Value::Null);
 }
 
 #[test]
-fn a_switch_that_waits_is_cancelled() {
-    let api = Api::with(&json!({"mode": "Quorum"}), waiting(&["mode-7"]));
-    let done = api.run(&["cancel", "shop"]);
-    assert_eq!(done.stdout, "the mode is to be OneLeader as before\n", "{done:?}");
+fn pending_switch_is_cancelled() {
+    let api = Api::with(&json!({"mode": "Quorum"}), pending(&["mode-7"]));
+    let output = api.run(&["cancel", "shop"]);
+    assert_eq!(
+        output.stdout, "the mode is to be OneLeader as before\n",
+        "{output:?}"
+    );
     assert_eq!(api.cluster()["spec"]["mode"], "OneLeader");
 }
 
 #[test]
-fn an_upgrade_that_waits_is_cancelled_until_it_is_approved() {
-    let mut status = waiting(&["upgrade-shop-1"]);
+fn pending_upgrade_is_cancelled_until_approved() {
+    let mut status = pending(&["upgrade-shop-1"]);
     status["pendingOperations"][0]["kind"] = "Upgrade".into();
     status["mode"]["desired"] = "OneLeader".into();
     let api = Api::with(&json!({}), status);
     let decisions = || api.cluster()["spec"]["maintenance"]["decisions"].clone();
-    let done = api.run(&["cancel", "shop"]);
+    let output = api.run(&["cancel", "shop"]);
     assert_eq!(
-        done.stdout, "upgrade-shop-1 does not begin until it is approved\n",
-        "{done:?}"
+        output.stdout, "upgrade-shop-1 does not begin until it is approved\n",
+        "{output:?}"
     );
     assert_eq!(
         decisions(),
@@ -81,12 +84,12 @@ fn an_upgrade_that_waits_is_cancelled_until_it_is_approved() {
 }
 
 #[test]
-fn windows_are_listed_with_what_would_begin_in_them() {
+fn windows_are_listed_with_their_scheduled_operations() {
     let window =
         json!({"name": "always", "start": "0 2 * * *", "duration": "3h", "timeZone": "Europe/Berlin"});
     let api = Api::with(
         &json!({"maintenance": {"windows": [window]}}),
-        waiting(&["mode-7"]),
+        pending(&["mode-7"]),
     );
     let windows = || api.run(&["windows", "shop", "--count", "3", "-o", "json"]).json();
     let next = windows()[1]["opens"].clone();
@@ -96,8 +99,8 @@ fn windows_are_listed_with_what_would_begin_in_them() {
         .map(|window| window["operations"].clone())
         .collect();
     assert_eq!(operations, [json!([]), json!(["mode-7"]), json!([])]);
-    let done = api.run(&["windows", "shop", "--count", "1"]);
+    let output = api.run(&["windows", "shop", "--count", "1"]);
     let heading =
         "OPENS                     HERE                      FOR  WINDOWS  ALLOWS      WOULD BEGIN\n";
-    assert!(done.stdout.starts_with(heading), "{}", done.stdout);
+    assert!(output.stdout.starts_with(heading), "{}", output.stdout);
 }

@@ -1,4 +1,4 @@
-//! What `--help` says is read by people and quoted by others: a change of it is to be seen.
+//! A snapshot test of `--help`, so that changes to it show up in review.
 
 use std::path::Path;
 
@@ -26,17 +26,17 @@ const COMMANDS: [&str; 15] = [
 fn the_checked_in_help_is_current() {
     let help = |command: &&str| {
         let arguments: Vec<_> = command.split_whitespace().chain(["--help"]).collect();
-        let done = Program::new("127.0.0.1:1", &arguments).start().done();
-        format!("$ kubectl pliant {}\n{}", arguments.join(" "), done.stdout)
+        let output = Program::new("127.0.0.1:1", &arguments).start().wait();
+        format!("$ kubectl pliant {}\n{}", arguments.join(" "), output.stdout)
     };
-    let now = Vec::from_iter(COMMANDS.iter().map(help)).join("\n");
+    let current = Vec::from_iter(COMMANDS.iter().map(help)).join("\n");
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/help.txt");
     if std::env::var_os("PLIANT_WRITE_HELP").is_some() {
-        std::fs::write(&file, &now).unwrap();
+        std::fs::write(&file, &current).unwrap();
     }
-    let kept = std::fs::read_to_string(&file).unwrap_or_default();
+    let checked_in = std::fs::read_to_string(&file).unwrap_or_default();
     assert!(
-        now == kept,
+        current == checked_in,
         "tests/help.txt is stale: run this test with PLIANT_WRITE_HELP=1"
     );
 }

@@ -1,11 +1,11 @@
-//! Tests of the real `kubectl-pliant`, each with an API server of its own that stands in for Kubernetes.
+//! Tests of the `kubectl-pliant` binary, each against its own fake API server.
 
 #![allow(clippy::expect_used, clippy::panic, clippy::unwrap_used, reason = "tests")]
 
 mod api;
 mod decisions;
 mod help;
-mod leading;
+mod leadership;
 mod nodes;
 mod rebalance;
 mod report;

@@ -1,4 +1,4 @@
-//! The nodes: what they log, and a shell at one of them.
+//! The `logs` and `shell` commands.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -25,7 +25,7 @@ fn cluster() -> Api {
 }
 
 #[test]
-fn logs_of_all_nodes_are_in_the_order_of_time() {
+fn logs_are_merged_by_timestamp() {
     let api = cluster();
     assert_eq!(
         api.run(&["logs", "shop"]).stdout,
@@ -43,13 +43,16 @@ shop-0 2026-12-18T12:00:04Z  INFO node: leading
         (2, &json!("shop-1"), &json!("following"))
     );
 
-    let done = api.run(&["logs", "shop", "shop-7"]);
-    assert_eq!(done.code, Some(3));
-    assert!(done.stderr.contains("its nodes are: shop-0, shop-1"), "{done:?}");
+    let output = api.run(&["logs", "shop", "shop-7"]);
+    assert_eq!(output.code, Some(3));
+    assert!(
+        output.stderr.contains("its nodes are: shop-0, shop-1"),
+        "{output:?}"
+    );
 }
 
 #[test]
-fn a_shell_is_opened_where_a_node_is_ready() {
+fn shell_runs_on_a_ready_node() {
     let api = cluster();
     let mut program = Program::new(&api.address, &["shell", "shop", "--", "-c", "get users 42"]);
     let tools = tempfile::tempdir().unwrap();
@@ -57,10 +60,10 @@ fn a_shell_is_opened_where_a_node_is_ready() {
     fs::write(&kubectl, "#!/bin/sh\nprintf '%s\\n' \"$@\"\nexit 7\n").unwrap();
     fs::set_permissions(&kubectl, fs::Permissions::from_mode(0o755)).unwrap();
     program.command().env("PATH", tools.path());
-    let done = program.start().done();
-    assert_eq!(done.code, Some(7), "that of the shell: {done:?}");
+    let output = program.start().wait();
+    assert_eq!(output.code, Some(7), "the shell's exit code: {output:?}");
     assert_eq!(
-        done.stdout.lines().collect::<Vec<_>>(),
+        output.stdout.lines().collect::<Vec<_>>(),
         [
             "--namespace",
             "sales",

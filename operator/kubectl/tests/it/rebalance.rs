@@ -58,8 +58,8 @@ DATABASE  KIND         FROM    TO      SIZE     REASON       STATE
 orders    MoveReplica  shop-0  shop-3  2.0 KiB  ByteBalance  Copying, 1.0 KiB done
 and 2 more
 ";
-    let done = api.run(&["rebalance", "show", "shop"]);
-    assert_eq!(done.stdout, expected, "{done:?}");
+    let output = api.run(&["rebalance", "show", "shop"]);
+    assert_eq!(output.stdout, expected, "{output:?}");
 }
 
 #[test]
@@ -76,11 +76,11 @@ fn watch_ignores_an_earlier_plan_and_exits_with_the_result_of_the_next() {
             put_plan(&api, 2, phase);
             assert_eq!(plans.next().unwrap()["phase"], phase);
         }
-        assert_eq!(watch.done().code, Some(code));
+        assert_eq!(watch.wait().code, Some(code));
     }
-    let done = cluster("Balanced", None).run(&["rebalance", "watch", "shop"]);
+    let output = cluster("Balanced", None).run(&["rebalance", "watch", "shop"]);
     assert_eq!(
-        (done.code, done.stdout.trim()),
+        (output.code, output.stdout.trim()),
         (Some(0), "planner   Balanced: a message")
     );
 }
@@ -93,12 +93,12 @@ fn a_manual_plan_is_deferred_approved_for_a_window_and_cancelled() {
             .stdout
             .contains("rebalance-2  waiting for approval")
     );
-    let decide = |arguments: &[&str], said: &str| {
+    let decide = |arguments: &[&str], expected: &str| {
         api.change(|cluster| {
             cluster["status"]["observedGeneration"] = cluster["metadata"]["generation"].clone();
         });
-        let done = api.run(arguments);
-        assert!(done.stdout.contains(said), "{done:?}");
+        let output = api.run(arguments);
+        assert!(output.stdout.contains(expected), "{output:?}");
         api.cluster()["spec"]["maintenance"]["decisions"][0].clone()
     };
     let deferred = decide(

@@ -1,4 +1,4 @@
-//! What a report holds, and what it does not.
+//! The contents of a report, and its redaction.
 
 use std::fs;
 
@@ -34,18 +34,18 @@ fn a_report_has_everything_but_secrets() {
     );
     api.put(
         &format!("{core}/events/c"),
-        event("shop", "only called as the cluster is"),
+        event("shop", "a pod that only shares the cluster's name"),
     );
     api.put("/version", json!({
         "major": "1", "minor": "36", "gitVersion": "v1.36.0", "gitCommit": "", "gitTreeState": "", "buildDate": "",
         "goVersion": "", "compiler": "", "platform": "",
     }));
 
-    let place = tempfile::tempdir().unwrap();
-    let folder = place.path().join("report");
+    let temp_dir = tempfile::tempdir().unwrap();
+    let folder = temp_dir.path().join("report");
     let report = ["report", "shop", "--to", folder.to_str().unwrap()];
-    let done = api.run(&report);
-    assert_eq!(done.code, Some(0), "{done:?}");
+    let output = api.run(&report);
+    assert_eq!(output.code, Some(0), "{output:?}");
     let read = |file: &str| fs::read_to_string(folder.join(file)).unwrap();
     for file in fs::read_dir(&folder).unwrap() {
         let name = file.unwrap().file_name().into_string().unwrap();
@@ -65,19 +65,19 @@ fn a_report_has_everything_but_secrets() {
     assert_eq!(json("versions.json")["kubernetes"], "v1.36.0");
     assert_eq!(json("pliantclusters.json")[0]["spec"]["storage"]["size"], "1Gi");
 
-    let done = api.run(&report);
-    assert_eq!(done.code, Some(3), "it is there already: {done:?}");
+    let output = api.run(&report);
+    assert_eq!(output.code, Some(3), "the directory already exists: {output:?}");
 }
 
 #[test]
-fn what_cannot_be_read_is_told() {
+fn unreadable_items_are_listed() {
     let api = Api::with(&json!({}), Value::Null);
     api.put("/version", json!({}));
     api.deny("/api/v1/namespaces/sales/events");
-    let place = tempfile::tempdir().unwrap();
-    let folder = place.path().join("report");
-    let done = api.run(&["report", "shop", "--to", folder.to_str().unwrap()]);
-    assert_eq!(done.code, Some(2), "{done:?}");
+    let temp_dir = tempfile::tempdir().unwrap();
+    let folder = temp_dir.path().join("report");
+    let output = api.run(&["report", "shop", "--to", folder.to_str().unwrap()]);
+    assert_eq!(output.code, Some(2), "{output:?}");
     let missing: Value =
         serde_json::from_str(&fs::read_to_string(folder.join("missing.json")).unwrap()).unwrap();
     assert_eq!(missing["events.json"], "Forbidden");

@@ -21,8 +21,8 @@ fn each_restart_changes_the_pod_template_and_keeps_other_annotations() {
         Value::Null,
     );
     let restart = || {
-        let done = api.run(&["restart", "shop"]);
-        assert_eq!(done.code, Some(0), "{done:?}");
+        let output = api.run(&["restart", "shop"]);
+        assert_eq!(output.code, Some(0), "{output:?}");
         api.wait_for(ANNOTATION)
     };
     assert_ne!(restart(), restart());
@@ -37,14 +37,14 @@ fn wait_ignores_the_status_of_the_previous_generation() {
     let up_to_date = [condition("Progressing", "False", "UpToDate", "done")];
     let api = Api::with(&json!({}), status(1, &up_to_date));
     let mut restart = api.start(&["restart", "shop", "--wait"]);
-    restart.says("has not taken it up yet");
+    restart.wait_for_stderr("has not taken it up yet");
     let restarting = [condition("Progressing", "True", "Restarting", "shop-2 restarts")];
     api.change(|cluster| cluster["status"] = status(2, &restarting));
-    restart.says("shop-2 restarts");
+    restart.wait_for_stderr("shop-2 restarts");
     api.change(|cluster| cluster["status"] = status(2, &up_to_date));
-    let done = restart.done();
-    assert_eq!(done.code, Some(0), "{done:?}");
-    assert_eq!(done.stdout, "every node of shop has restarted\n");
+    let output = restart.wait();
+    assert_eq!(output.code, Some(0), "{output:?}");
+    assert_eq!(output.stdout, "every node of shop has restarted\n");
 }
 
 #[test]
@@ -57,16 +57,16 @@ fn wait_fails_with_the_cause_when_the_restart_is_blocked() {
         condition("Degraded", "True", "Refused", "exceeded quota"),
     ];
     api.change(|cluster| cluster["status"] = status(2, &blocked));
-    let done = restart.done();
-    assert_eq!(done.code, Some(1));
-    assert!(done.stderr.contains("exceeded quota"), "{done:?}");
+    let output = restart.wait();
+    assert_eq!(output.code, Some(1));
+    assert!(output.stderr.contains("exceeded quota"), "{output:?}");
 }
 
 #[test]
 fn paused_cluster_is_not_changed() {
     let api = Api::with(&json!({"paused": true}), Value::Null);
-    let done = api.run(&["restart", "shop"]);
-    assert_eq!(done.code, Some(1));
-    assert!(done.stderr.contains("spec.paused"), "{done:?}");
+    let output = api.run(&["restart", "shop"]);
+    assert_eq!(output.code, Some(1));
+    assert!(output.stderr.contains("spec.paused"), "{output:?}");
     assert_eq!(api.cluster().pointer(ANNOTATION), None);
 }

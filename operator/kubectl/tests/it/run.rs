@@ -1,4 +1,4 @@
-//! Running the program.
+//! Runs the plugin as a subprocess.
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, ChildStderr, Command, Stdio};
@@ -8,23 +8,22 @@ use tempfile::TempDir;
 
 use crate::api::Api;
 
-/// The program, which is to find an API server.
+/// A plugin invocation with a kubeconfig for one API server.
 pub struct Program {
     folder: TempDir,
     command: Command,
 }
 
-/// The program while it runs.
 pub struct Running {
     _folder: TempDir,
     child: Child,
     stderr: BufReader<ChildStderr>,
-    said: String,
+    stderr_text: String,
 }
 
-/// What the program came to.
+/// The exit code and output of a finished run.
 #[derive(Debug)]
-pub struct Done {
+pub struct Output {
     pub code: Option<i32>,
     pub stdout: String,
     pub stderr: String,
@@ -42,7 +41,7 @@ impl Program {
         std::fs::write(&file, config.to_string()).unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_kubectl-pliant"));
         command.args(arguments).current_dir(folder.path());
-        // The proxy is for others.
+        // The plugin must bypass this proxy for the API server.
         command
             .env("KUBECONFIG", file)
             .env("TZ", "UTC")
@@ -64,33 +63,37 @@ impl Program {
             _folder: self.folder,
             stderr: BufReader::new(child.stderr.take().unwrap()),
             child,
-            said: String::new(),
+            stderr_text: String::new(),
         }
     }
 }
 
 impl Running {
-    /// Waits until the program says that on standard error.
-    pub fn says(&mut self, part: &str) {
-        while !self.said.contains(part) {
-            let read = self.stderr.read_line(&mut self.said).unwrap();
-            assert!(read > 0, "it never says {part:?}: {}", self.said);
+    /// Waits until standard error contains `part`.
+    pub fn wait_for_stderr(&mut self, part: &str) {
+        while !self.stderr_text.contains(part) {
+            let read = self.stderr.read_line(&mut self.stderr_text).unwrap();
+            assert!(
+                read > 0,
+                "standard error never contained {part:?}: {}",
+                self.stderr_text
+            );
         }
     }
 
-    /// The lines of standard output, as they come.
+    /// Streams the lines of standard output.
     pub fn lines(&mut self) -> impl Iterator<Item = String> + use<> {
         BufReader::new(self.child.stdout.take().unwrap())
             .lines()
             .map(Result::unwrap)
     }
 
-    pub fn done(mut self) -> Done {
-        let (mut stdout, mut stderr) = (String::new(), self.said);
+    pub fn wait(mut self) -> Output {
+        let (mut stdout, mut stderr) = (String::new(), self.stderr_text);
         self.stderr.read_to_string(&mut stderr).unwrap();
         let output = self.child.stdout.take();
         output.map(|mut output| output.read_to_string(&mut stdout).unwrap());
-        Done {
+        Output {
             code: self.child.wait().unwrap().code(),
             stdout,
             stderr,
@@ -103,7 +106,7 @@ impl Running {
     }
 }
 
-impl Done {
+impl Output {
     /// The JSON objects on standard output.
     pub fn json(&self) -> Vec<Value> {
         self.stdout
@@ -114,13 +117,12 @@ impl Done {
 }
 
 impl Api {
-    /// Starts the program with these arguments.
     pub fn start(&self, arguments: &[&str]) -> Running {
         Program::new(&self.address, arguments).start()
     }
 
-    /// Runs the program with these arguments to its end.
-    pub fn run(&self, arguments: &[&str]) -> Done {
-        self.start(arguments).done()
+    /// Runs the plugin to completion.
+    pub fn run(&self, arguments: &[&str]) -> Output {
+        self.start(arguments).wait()
     }
 }

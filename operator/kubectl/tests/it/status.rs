@@ -1,4 +1,4 @@
-//! How a cluster is, and what is told when nobody knows.
+//! The `status` command and its errors.
 
 use serde_json::{Value, json};
 
@@ -27,10 +27,10 @@ fn cluster() -> Api {
 }
 
 #[test]
-fn people_see_all_that_matters() {
-    let done = cluster().run(&["status", "shop"]);
+fn status_shows_nodes_conditions_and_operations() {
+    let output = cluster().run(&["status", "shop"]);
     assert_eq!(
-        done.stdout,
+        output.stdout,
         "\
 mode          OneLeader, led by shop-0
 
@@ -44,12 +44,12 @@ ModeReached  False   WaitingForWindow  it waits
 OPERATION  MAY BEGIN                 TAKES   WHY
 mode-7     Sat 2026-12-19 01:00 UTC  1m 30s  spec.mode is Quorum
 ",
-        "{done:?}"
+        "{output:?}"
     );
 }
 
 #[test]
-fn whoever_watches_sees_changes_as_they_come() {
+fn watch_prints_each_change() {
     let api = cluster();
     let mut status = api.start(&["-o", "json", "status", "shop", "--watch"]);
     let mut lines = status
@@ -64,34 +64,36 @@ fn whoever_watches_sees_changes_as_they_come() {
 }
 
 #[test]
-fn exit_codes_tell_why_nothing_is_known() {
+fn exit_code_identifies_the_failure() {
     let api = cluster();
-    let done = api.run(&["status", "shipping"]);
-    assert_eq!(done.code, Some(1));
+    let output = api.run(&["status", "shipping"]);
+    assert_eq!(output.code, Some(1));
     assert!(
-        done.stderr
+        output
+            .stderr
             .contains("no PliantCluster \"shipping\" in the namespace \"sales\""),
-        "{done:?}"
+        "{output:?}"
     );
 
-    let done = api.run(&["status", "shop", "--context", "there"]);
-    assert_eq!(done.code, Some(3), "{done:?}");
-    assert!(done.stderr.contains("there"), "{done:?}");
+    let output = api.run(&["status", "shop", "--context", "there"]);
+    assert_eq!(output.code, Some(3), "{output:?}");
+    assert!(output.stderr.contains("there"), "{output:?}");
 
     api.deny("/apis/pliantdb.dev");
-    let done = api.run(&["status", "shop", "--output", "json"]);
-    let error: Value = serde_json::from_str(&done.stderr).unwrap();
+    let output = api.run(&["status", "shop", "--output", "json"]);
+    let error: Value = serde_json::from_str(&output.stderr).unwrap();
     assert_eq!(
         error,
         json!({"error": "denied", "exitCode": 5, "message": "Forbidden"})
     );
 
-    // Nobody listens there.
-    let done = Program::new("127.0.0.1:1", &["status", "shop"]).start().done();
-    assert_eq!(done.code, Some(4), "{done:?}");
+    // Nothing listens on this port.
+    let output = Program::new("127.0.0.1:1", &["status", "shop"]).start().wait();
+    assert_eq!(output.code, Some(4), "{output:?}");
     assert!(
-        done.stderr
+        output
+            .stderr
             .starts_with("kubectl pliant: the API server does not answer"),
-        "{done:?}"
+        "{output:?}"
     );
 }

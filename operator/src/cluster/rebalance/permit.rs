@@ -141,7 +141,7 @@ pub(super) fn schedule(
     if decision.is_some() && deferred.is_none() && !in_window {
         return just(Grant::Period(Period::default()));
     }
-    let mut scheduling = match Maintenance::read(&given) {
+    let mut scheduling = match Maintenance::from_spec(&given) {
         Err(_) => just(Grant::Withheld(
             "waiting for valid spec.maintenance.windows".into(),
         )),
@@ -179,7 +179,7 @@ fn in_windows(
         let is_open = from == now && opening.opens.is_none_or(|opens| opens <= now);
         is_open && (is_active(plan) || (sent_close.is_some() && sent_close == opening.closes))
     };
-    let opening = openings(from).find(|opening| is_in_use(opening) || opening.has_room_for(from, shortest));
+    let opening = openings(from).find(|opening| is_in_use(opening) || opening.fits(from, shortest));
     let window_too_short = too_short(openings(now), plan, now);
     let grant = match opening {
         Some(opening) => Grant::Period(Period {

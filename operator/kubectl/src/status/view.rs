@@ -1,4 +1,4 @@
-//! What is shown of a cluster. Pure.
+//! The text and JSON of `kubectl pliant status`. Pure.
 
 use std::collections::BTreeSet;
 
@@ -13,27 +13,25 @@ use pliant_crds::{
 use serde::Serialize;
 
 use crate::output::table;
-use crate::{decide, moment, objects, rebalance, switch};
+use crate::{decision, objects, rebalance, switch, times};
 
-/// The conditions that should be true; the others should not.
-const GOOD: [ConditionType; 2] = [ConditionType::Ready, ConditionType::ModeReached];
+/// The conditions that are healthy when `True`. All others are healthy when `False`.
+const POSITIVE: [ConditionType; 2] = [ConditionType::Ready, ConditionType::ModeReached];
 
-/// A cluster, as it is shown.
 #[derive(Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Shown {
+pub(super) struct StatusView {
     name: String,
     namespace: String,
-    /// Whether the operator has taken up the newest spec.
+    /// Whether the operator has reconciled the latest spec.
     observed: bool,
-    /// Whether the operator is to change nothing.
     paused: bool,
     mode: Option<ModeStatus>,
     leader: Option<String>,
     promotion: Option<PromotionStatus>,
     endpoint: Option<String>,
     nodes: Vec<Node>,
-    /// Those that are not as they should be.
+    /// Only the unhealthy conditions.
     conditions: Vec<Condition>,
     rebalance: Option<RebalanceSummary>,
     pending_operations: Vec<PendingOperation>,
@@ -41,7 +39,7 @@ pub(super) struct Shown {
     last_window: Option<PastWindow>,
 }
 
-/// A node, by its pod and as the cluster knows it.
+/// A node's pod state combined with its membership state.
 #[derive(Debug, PartialEq, Serialize)]
 struct Node {
     name: String,
@@ -86,14 +84,15 @@ impl Node {
     }
 }
 
-impl Shown {
-    /// What a cluster and its pods say.
+impl StatusView {
     pub(super) fn new(cluster: PliantCluster, pods: &[Pod]) -> Self {
         let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
         let status = cluster.status.unwrap_or_default();
-        let is_wrong = |condition: &Condition| {
-            let is_good = GOOD.iter().any(|good| good.to_string() == condition.type_);
-            condition.status != if is_good { "True" } else { "False" }
+        let is_unhealthy = |condition: &Condition| {
+            let is_positive = POSITIVE
+                .iter()
+                .any(|positive| positive.to_string() == condition.type_);
+            condition.status != if is_positive { "True" } else { "False" }
         };
         let members = status.members.iter().map(|member| member.name.clone());
         let names: BTreeSet<_> = members.chain(pods.iter().map(ResourceExt::name_any)).collect();
@@ -115,7 +114,7 @@ impl Shown {
             promotion: status.promotion,
             endpoint: status.endpoint,
             nodes: nodes.collect(),
-            conditions: status.conditions.into_iter().filter(is_wrong).collect(),
+            conditions: status.conditions.into_iter().filter(is_unhealthy).collect(),
             rebalance: status.rebalance,
             pending_operations: status.pending_operations,
             next_window: status.next_window,
@@ -123,7 +122,6 @@ impl Shown {
         }
     }
 
-    /// All of it, for people.
     pub(super) fn text(&self) -> String {
         let headings = ["NODE", "READY", "ROLE", "STATE", "LAG", "VERSION", "ZONE"];
         let mut parts = vec![self.summary(), table(headings, self.nodes.iter().map(Node::row))];
@@ -143,15 +141,15 @@ impl Shown {
         }
         if !self.pending_operations.is_empty() {
             let row = |operation: &PendingOperation| {
-                let takes = SignedDuration::from_secs(operation.expected_seconds);
+                let duration = SignedDuration::from_secs(operation.expected_seconds);
                 [
                     operation.name.clone(),
-                    decide::beginning(operation),
-                    format!("{takes:#}"),
+                    decision::describe_start(operation),
+                    format!("{duration:#}"),
                     operation.reason.clone(),
                 ]
             };
-            let headings = ["OPERATION", "MAY BEGIN", "TAKES", "WHY"];
+            let headings = ["OPERATION", "EARLIEST START", "DURATION", "REASON"];
             parts.push(table(headings, self.pending_operations.iter().map(row)));
         }
         parts.extend(self.rebalance.iter().flat_map(rebalance::unplanned));
@@ -161,9 +159,13 @@ impl Shown {
     fn summary(&self) -> String {
         let led_by = self.leader.as_ref().map(|leader| format!(", led by {leader}"));
         let mode = self.mode.as_ref();
-        let under_way = mode.and_then(|mode| {
+        let in_progress = mode.and_then(|mode| {
             let to = (mode.current != mode.desired).then(|| format!("to {:?}: ", mode.desired));
-            Some(format!("{}{}", to.unwrap_or_default(), switch::under_way(mode)?))
+            Some(format!(
+                "{}{}",
+                to.unwrap_or_default(),
+                switch::describe_progress(mode)?
+            ))
         });
         let promotion = self.promotion.as_ref();
         let promotion = promotion.filter(|promotion| promotion.phase != PromotionPhase::Done);
@@ -172,10 +174,10 @@ impl Shown {
                 "mode",
                 mode.map(|mode| format!("{:?}{}", mode.current, led_by.unwrap_or_default())),
             ),
-            ("under way", under_way),
+            ("in progress", in_progress),
             (
                 "promotion",
-                promotion.map(|told| format!("{:?}: {}", told.phase, told.message)),
+                promotion.map(|promotion| format!("{:?}: {}", promotion.phase, promotion.message)),
             ),
             ("endpoint", self.endpoint.clone()),
             ("next window", self.next_window.as_ref().map(upcoming)),
@@ -183,11 +185,11 @@ impl Shown {
             (
                 "paused",
                 self.paused
-                    .then(|| "the operator changes nothing (spec.paused)".to_owned()),
+                    .then(|| "reconciliation is suspended (spec.paused)".to_owned()),
             ),
             (
-                "not yet seen",
-                (!self.observed).then(|| "the operator has not taken up the newest spec".to_owned()),
+                "outdated",
+                (!self.observed).then(|| "the operator has not reconciled the latest spec".to_owned()),
             ),
         ];
         let lines = lines
@@ -198,11 +200,11 @@ impl Shown {
 }
 
 fn upcoming(window: &UpcomingWindow) -> String {
-    let until = |closes: &Time| format!(" to {}", moment::here(closes.0));
+    let until = |closes: &Time| format!(" to {}", times::format_local(closes.0));
     let until = window.closes.as_ref().map(until).unwrap_or_default();
     format!(
         "{}{until} ({})",
-        moment::here(window.opens.0),
+        times::format_local(window.opens.0),
         window.windows.join(", ")
     )
 }
@@ -215,10 +217,10 @@ fn past(window: &PastWindow) -> String {
     let (opened, closed): (Timestamp, Timestamp) = (window.opened.0, window.closed.0);
     format!(
         "{} to {}{}{}",
-        moment::here(opened),
-        moment::here(closed),
-        listed("begun", &window.done),
-        listed("left", &window.left)
+        times::format_local(opened),
+        times::format_local(closed),
+        listed("started", &window.done),
+        listed("still pending", &window.left)
     )
 }
 
@@ -228,9 +230,9 @@ mod tests {
     use crate::samples;
     use serde_json::{Value, json};
 
-    fn shown(status: Value, pods: Value) -> Shown {
+    fn view(status: Value, pods: Value) -> StatusView {
         let cluster = samples::cluster(json!({"mode": "Quorum"}), status);
-        Shown::new(cluster, &serde_json::from_value::<Vec<_>>(pods).expect("pods"))
+        StatusView::new(cluster, &serde_json::from_value::<Vec<_>>(pods).expect("pods"))
     }
 
     fn pod(name: &str, ready: &str) -> Value {
@@ -241,16 +243,16 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_shown_by_its_pod_and_as_the_cluster_knows_it() {
+    fn node_row_combines_pod_and_member() {
         let members = json!([
             {"name": "shop-0", "role": "Leader", "state": "Active", "version": "0.1.0", "zone": "a"},
             {"name": "shop-1", "role": "Replica", "state": "Silent", "lag": 10_000, "version": "0.1.0"},
         ]);
-        let shown = shown(
+        let view = view(
             json!({ "members": members }),
             json!([pod("shop-0", "True"), pod("shop-2", "False")]),
         );
-        let rows: Vec<_> = shown.nodes.iter().map(|node| node.row().join("|")).collect();
+        let rows: Vec<_> = view.nodes.iter().map(|node| node.row().join("|")).collect();
         assert_eq!(
             rows,
             [
@@ -262,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn only_conditions_that_are_not_as_they_should_be_are_shown() {
+    fn only_unhealthy_conditions_are_shown() {
         let condition = |(type_, status): (&str, &str)| {
             json!({
                 "type": type_, "status": status, "reason": "x", "message": "x",
@@ -276,8 +278,8 @@ mod tests {
             ("ModeReached", "True"),
             ("WindowTooShort", "Unknown"),
         ];
-        let shown = shown(json!({"conditions": conditions.map(condition)}), json!([]));
-        let types: Vec<_> = shown
+        let view = view(json!({"conditions": conditions.map(condition)}), json!([]));
+        let types: Vec<_> = view
             .conditions
             .iter()
             .map(|condition| condition.type_.as_str())
@@ -286,12 +288,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_under_way_is_in_the_summary() {
+    fn summary_shows_switch_in_progress() {
         let mode =
             json!({"current": "OneLeader", "desired": "Quorum", "phase": "Running", "progress": "1/3"});
         let status = json!({"observedGeneration": 3, "mode": mode, "leader": "shop-0"});
         assert_eq!(
-            shown(status, json!([])).summary(),
+            view(status, json!([])).summary(),
             "mode          OneLeader, led by shop-0\n\
              under way     to Quorum: it goes on, 1/3 databases are where they are to be\n\
              not yet seen  the operator has not taken up the newest spec"

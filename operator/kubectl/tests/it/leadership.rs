@@ -1,94 +1,97 @@
-//! Another leader, another mode.
+//! Promotions and mode switches.
 
 use serde_json::{Value, json};
 
 use crate::api::Api;
 
 #[test]
-fn a_promotion_is_followed_to_its_end() {
+fn promote_waits_for_completion() {
     let earlier = json!({"request": "a", "node": "shop-0", "force": "AcceptSplitBrain"});
     let api = Api::with(&json!({ "promotion": earlier }), Value::Null);
     let mut promote = api.start(&["promote", "shop", "shop-1"]);
-    promote.says("has not taken it up yet");
-    let asked = api.cluster()["spec"]["promotion"].clone();
+    promote.wait_for_stderr("has not taken it up yet");
+    let requested = api.cluster()["spec"]["promotion"].clone();
     assert_eq!(
-        asked,
-        json!({"request": asked["request"], "node": "shop-1"}),
+        requested,
+        json!({"request": requested["request"], "node": "shop-1"}),
         "nothing is forced"
     );
-    let tell = |phase, message| {
-        let told = json!({"request": asked["request"], "phase": phase, "message": message});
-        api.change(|cluster| cluster["status"] = json!({ "promotion": told }));
+    let report = |phase, message| {
+        let promotion = json!({"request": requested["request"], "phase": phase, "message": message});
+        api.change(|cluster| cluster["status"] = json!({ "promotion": promotion }));
     };
-    tell("Running", "shop-1 catches up");
-    promote.says("shop-1 catches up");
-    tell("Done", "shop-1 leads");
-    let done = promote.done();
+    report("Running", "shop-1 catches up");
+    promote.wait_for_stderr("shop-1 catches up");
+    report("Done", "shop-1 leads");
+    let output = promote.wait();
     assert_eq!(
-        (done.code, done.stdout.as_str()),
+        (output.code, output.stdout.as_str()),
         (Some(0), "shop-1 leads\n"),
-        "{done:?}"
+        "{output:?}"
     );
 }
 
 #[test]
-fn a_promotion_that_is_refused_fails() {
+fn refused_promotion_fails() {
     let api = Api::with(&json!({}), Value::Null);
     let promote = api.start(&["promote", "shop", "shop-9"]);
     let request = api.wait_for("/spec/promotion/request");
-    let told = json!({"request": request, "phase": "Refused", "message": "there is no shop-9"});
-    api.change(|cluster| cluster["status"] = json!({ "promotion": told }));
-    let done = promote.done();
-    assert_eq!(done.code, Some(1));
+    let promotion = json!({"request": request, "phase": "Refused", "message": "there is no shop-9"});
+    api.change(|cluster| cluster["status"] = json!({ "promotion": promotion }));
+    let output = promote.wait();
+    assert_eq!(output.code, Some(1));
     assert!(
-        done.stderr.ends_with("kubectl pliant: there is no shop-9\n"),
-        "{done:?}"
+        output.stderr.ends_with("kubectl pliant: there is no shop-9\n"),
+        "{output:?}"
     );
 }
 
 #[test]
-fn nothing_is_forced_that_nobody_is_sure_of() {
+fn forced_promotion_needs_confirmation() {
     let api = Api::with(&json!({}), json!({"leader": "shop-0"}));
     let force = ["promote", "shop", "shop-1", "--force", "--no-wait"];
-    let done = api.run(&force);
-    assert_eq!(done.code, Some(3));
-    assert!(done.stderr.contains("--old-leader-is-gone"), "{done:?}");
+    let output = api.run(&force);
+    assert_eq!(output.code, Some(3));
+    assert!(output.stderr.contains("--old-leader-is-gone"), "{output:?}");
 
     let gone = [&force[..], &["--old-leader-is-gone"]].concat();
-    let done = api.run(&gone);
-    assert_eq!(done.code, Some(3));
-    assert!(done.stderr.contains("What only shop-0 has is lost"), "{done:?}");
-    assert!(done.stderr.contains("add --yes"), "{done:?}");
+    let output = api.run(&gone);
+    assert_eq!(output.code, Some(3));
+    assert!(
+        output.stderr.contains("What only shop-0 has is lost"),
+        "{output:?}"
+    );
+    assert!(output.stderr.contains("add --yes"), "{output:?}");
     assert_eq!(api.cluster()["spec"]["promotion"], Value::Null);
 
-    let done = api.run(&[&gone[..], &["--yes"]].concat());
-    assert_eq!(done.code, Some(0), "{done:?}");
+    let output = api.run(&[&gone[..], &["--yes"]].concat());
+    assert_eq!(output.code, Some(0), "{output:?}");
     assert_eq!(api.cluster()["spec"]["promotion"]["force"], "OldLeaderIsGone");
 }
 
 #[test]
-fn a_switch_is_followed_until_the_mode_is_reached() {
+fn switch_waits_until_the_mode_is_reached() {
     let api = Api::with(&json!({}), json!({"observedGeneration": 1}));
     let mut switch = api.start(&["switch", "shop", "quorum", "--wait"]);
-    switch.says("has not taken it up yet");
+    switch.wait_for_stderr("has not taken it up yet");
     assert_eq!(api.cluster()["spec"]["mode"], "Quorum");
     let mode = json!({"current": "OneLeader", "desired": "Quorum", "phase": "Running", "progress": "1/2"});
     api.change(|cluster| cluster["status"] = json!({"observedGeneration": 2, "mode": mode}));
-    switch.says("1/2 databases are where they are to be");
+    switch.wait_for_stderr("1/2 databases are where they are to be");
     let reached = json!({
         "type": "ModeReached", "status": "True", "reason": "x", "message": "x", "lastTransitionTime": "2026-12-18T12:00:00Z",
     });
     api.change(|cluster| cluster["status"] = json!({"observedGeneration": 2, "conditions": [reached]}));
-    let done = switch.done();
+    let output = switch.wait();
     assert_eq!(
-        (done.code, done.stdout.as_str()),
+        (output.code, output.stdout.as_str()),
         (Some(0), "the mode is Quorum\n"),
-        "{done:?}"
+        "{output:?}"
     );
 }
 
 #[test]
-fn a_switch_that_waits_for_a_window_says_so_at_once() {
+fn switch_waiting_for_a_window_returns_immediately() {
     let api = Api::with(&json!({}), json!({"observedGeneration": 1}));
     let switch = api.start(&["switch", "shop", "quorum"]);
     api.wait_for("/spec/mode");
@@ -97,9 +100,9 @@ fn a_switch_that_waits_for_a_window_says_so_at_once() {
     });
     let status = json!({"observedGeneration": 2, "pendingOperations": [operation]});
     api.change(|cluster| cluster["status"] = status);
-    let done = switch.done();
+    let output = switch.wait();
     assert_eq!(
-        done.stdout,
+        output.stdout,
         "the mode is to be Quorum: it waits for a maintenance window (Sat 2026-12-19 01:00 UTC); to begin at once: kubectl \
          pliant approve shop mode-7\n"
     );

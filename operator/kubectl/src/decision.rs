@@ -1,4 +1,4 @@
-//! Decisions about single pieces of work that wait for a maintenance window.
+//! `kubectl pliant approve` and `defer`: decisions about pending operations.
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -8,16 +8,16 @@ use serde_json::{Value, json};
 
 use crate::access::Access;
 use crate::failure::Failure;
-use crate::moment;
 use crate::output::Output;
+use crate::times;
 
-/// Work that waits.
+/// Selects a pending operation.
 #[derive(Debug, clap::Args)]
 pub(crate) struct OperationArgs {
     /// The PliantCluster
     pub(crate) name: String,
 
-    /// The work, by the name that `kubectl pliant status` shows [default: what waits, if it is one thing only]
+    /// The operation, as named by `kubectl pliant status` [default: the only pending operation]
     pub(crate) operation: Option<String>,
 }
 
@@ -25,32 +25,28 @@ pub(crate) struct OperationArgs {
 #[derive(Debug, clap::Args)]
 pub(crate) struct ApproveArgs {
     #[command(flatten)]
-    what: OperationArgs,
+    target: OperationArgs,
 
     /// Run it in the maintenance windows that allow it, instead of at once
     #[arg(long)]
     next_window: bool,
 }
 
-/// Work that is to wait longer.
+/// An operation to defer.
 #[derive(Debug, clap::Args)]
 pub(crate) struct DeferArgs {
     #[command(flatten)]
-    what: OperationArgs,
+    target: OperationArgs,
 
-    /// Until then, as in 2026-12-24T08:00 by the clock of this machine; after that, a maintenance window may begin it
-    #[arg(long, value_name = "TIME", value_parser = moment::moment)]
+    /// The earliest start, such as 2026-12-24T08:00 (local time); the operation runs in a maintenance window after that
+    #[arg(long, value_name = "TIME", value_parser = times::parse_timestamp)]
     until: Timestamp,
 }
 
-/// Approves an operation.
-///
-/// # Errors
-/// Why it cannot.
 pub(crate) async fn approve(args: &ApproveArgs, access: &Access, out: Output) -> Result<(), Failure> {
     // An operator that predates `inWindow` would take a decision without `notBefore` for "at once".
     let not_before = args.next_window.then(Timestamp::now);
-    let (cluster, pending) = decide(&args.what, not_before, args.next_window, access).await?;
+    let (cluster, pending) = decide(&args.target, not_before, args.next_window, access).await?;
     let operation = pending.name;
     let has_windows = cluster
         .spec
@@ -58,26 +54,22 @@ pub(crate) async fn approve(args: &ApproveArgs, access: &Access, out: Output) ->
         .is_some_and(|maintenance| !maintenance.windows.is_empty());
     let text = match args.next_window && has_windows {
         true => format!("{operation} is approved for the next window that allows it"),
-        false => format!("{operation} begins at once"),
+        false => format!("{operation} is approved and starts immediately"),
     };
     out.result(&text, &json!({"done": "approved", "operation": operation}))
 }
 
-/// Lets work wait longer.
-///
-/// # Errors
-/// Why it cannot.
 pub(crate) async fn defer(args: &DeferArgs, access: &Access, out: Output) -> Result<(), Failure> {
     let until = args.until;
     if until <= Timestamp::now() {
         return Err(Failure::usage(format!(
-            "--until is {}, which is past",
-            moment::here(until)
+            "--until is {}, which is in the past",
+            times::format_local(until)
         )));
     }
-    let (cluster, pending) = decide(&args.what, Some(until), false, access).await?;
+    let (cluster, pending) = decide(&args.target, Some(until), false, access).await?;
     let operation = pending.name;
-    let mut text = format!("{operation} does not begin before {}", moment::here(until));
+    let mut text = format!("{operation} will not start before {}", times::format_local(until));
     let is_manual = cluster
         .spec
         .rebalance
@@ -99,83 +91,82 @@ async fn decide(
     access: &Access,
 ) -> Result<(PliantCluster, PendingOperation), Failure> {
     let change = |cluster: &PliantCluster| {
-        let operation = chosen(cluster, args.operation.as_deref())?.clone();
+        let operation = select_operation(cluster, args.operation.as_deref())?.clone();
         let decision = Decision {
             operation: operation.name.clone(),
             not_before: not_before.map(Time),
             cancelled: false,
             in_window,
         };
-        Ok((decided(cluster, decision), operation))
+        Ok((decision_patch(cluster, decision), operation))
     };
     access.edit(&args.name, change).await
 }
 
-/// The change of the spec that makes a decision.
-pub(crate) fn decided(cluster: &PliantCluster, decision: Decision) -> Value {
-    json!({"maintenance": {"decisions": with(cluster, decision)}})
+/// The spec patch that records a decision.
+pub(crate) fn decision_patch(cluster: &PliantCluster, decision: Decision) -> Value {
+    json!({"maintenance": {"decisions": merge_decision(cluster, decision)}})
 }
 
-/// The work that waits.
-pub(crate) fn waiting(cluster: &PliantCluster) -> &[PendingOperation] {
+pub(crate) fn pending_operations(cluster: &PliantCluster) -> &[PendingOperation] {
     let status = cluster.status.as_ref();
     status.map_or(&[], |status| &status.pending_operations)
 }
 
-/// When work may begin, in words.
-pub(crate) fn beginning(operation: &PendingOperation) -> String {
+/// Describes when an operation may start.
+pub(crate) fn describe_start(operation: &PendingOperation) -> String {
     match (&operation.message, &operation.next_window) {
-        _ if operation.cancelled => "not before it is approved: it was cancelled".to_owned(),
+        _ if operation.cancelled => "cancelled; needs approval".to_owned(),
         (Some(message), _) => message.clone(),
-        (None, Some(Time(at))) => moment::here(*at),
-        (None, None) => "never: no window can hold it".to_owned(),
+        (None, Some(Time(at))) => times::format_local(*at),
+        (None, None) => "never: no window is long enough".to_owned(),
     }
 }
 
-/// The work that is meant: that of a name, or the only one that waits.
-pub(crate) fn chosen<'a>(
+/// Selects the named operation or, without a name, the only pending one.
+pub(crate) fn select_operation<'a>(
     cluster: &'a PliantCluster,
     name: Option<&str>,
 ) -> Result<&'a PendingOperation, Failure> {
-    let waiting = waiting(cluster);
-    let is_meant = |operation: &&PendingOperation| name.is_none_or(|name| operation.name == name);
-    let mut meant = waiting.iter().filter(is_meant);
-    if let (Some(operation), None) = (meant.next(), meant.next()) {
+    let pending = pending_operations(cluster);
+    let is_match = |operation: &&PendingOperation| name.is_none_or(|name| operation.name == name);
+    let mut candidates = pending.iter().filter(is_match);
+    if let (Some(operation), None) = (candidates.next(), candidates.next()) {
         return Ok(operation);
     }
-    let names: Vec<_> = waiting.iter().map(|operation| operation.name.as_str()).collect();
+    let names: Vec<_> = pending.iter().map(|operation| operation.name.as_str()).collect();
     let names = names.join(", ");
     Err(Failure::usage(match name {
-        _ if waiting.is_empty() => {
-            format!("nothing of {} waits for a maintenance window", cluster.name_any())
+        _ if pending.is_empty() => {
+            format!("{} has no pending operations", cluster.name_any())
         }
-        Some(name) => format!("\"{name}\" does not wait; what does: {names}"),
-        None => format!("several things wait, say which: {names}"),
+        Some(name) => format!("\"{name}\" is not a pending operation; choose one of: {names}"),
+        None => format!("several operations are pending; specify one of: {names}"),
     }))
 }
 
-/// The decisions with one more, which takes the place of an earlier one about the same work. Those about work that is over
-/// go; while something is under way, it may be by one of them.
-fn with(cluster: &PliantCluster, decision: Decision) -> Vec<Decision> {
-    let is_waiting = |made: &Decision| {
-        let mut waiting = waiting(cluster).iter();
-        waiting.any(|operation| operation.name == made.operation)
+/// Adds a decision, replacing any earlier one for the same operation. Decisions for operations that are no longer
+/// pending are pruned, unless a change is in progress that may depend on one.
+fn merge_decision(cluster: &PliantCluster, decision: Decision) -> Vec<Decision> {
+    let is_pending = |existing: &Decision| {
+        let mut pending = pending_operations(cluster).iter();
+        pending.any(|operation| operation.name == existing.operation)
     };
-    let made = cluster
+    let existing = cluster
         .spec
         .maintenance
         .iter()
         .flat_map(|maintenance| &maintenance.decisions);
-    let others = made.filter(|made| made.operation != decision.operation);
+    let others = existing.filter(|existing| existing.operation != decision.operation);
     let mut decisions: Vec<_> = others
-        .filter(|made| is_busy(cluster) || is_waiting(made))
+        .filter(|existing| is_busy(cluster) || is_pending(existing))
         .cloned()
         .collect();
     decisions.push(decision);
     decisions
 }
 
-/// Whether something of a cluster is being changed.
+/// Whether a mode switch or another change is in progress.
 fn is_busy(cluster: &PliantCluster) -> bool {
     let progressing = ConditionType::Progressing.to_string();
     cluster.status.as_ref().is_some_and(|status| {
@@ -190,29 +181,29 @@ mod tests {
     use super::*;
     use crate::samples;
 
-    /// With these decisions, and work of these names that waits.
-    fn cluster(decisions: &[&str], waiting: &[&str], mode: Value) -> PliantCluster {
+    /// A cluster with these decisions and pending operations.
+    fn cluster(decisions: &[&str], pending: &[&str], mode: Value) -> PliantCluster {
         let decisions: Vec<_> = decisions
             .iter()
             .map(|name| json!({ "operation": name }))
             .collect();
         let operation =
             |name: &&str| json!({"name": name, "kind": "Upgrade", "reason": "x", "expectedSeconds": 60});
-        let waiting: Vec<_> = waiting.iter().map(operation).collect();
+        let pending: Vec<_> = pending.iter().map(operation).collect();
         samples::cluster(
             json!({"maintenance": {"decisions": decisions}}),
-            json!({"pendingOperations": waiting, "mode": mode}),
+            json!({"pendingOperations": pending, "mode": mode}),
         )
     }
 
-    fn decided_with(cluster: &PliantCluster, about: &str) -> Vec<String> {
+    fn merged_names(cluster: &PliantCluster, about: &str) -> Vec<String> {
         let decision = Decision {
             operation: about.to_owned(),
             not_before: Some(Time(Timestamp::UNIX_EPOCH)),
             cancelled: false,
             in_window: false,
         };
-        let decisions = with(cluster, decision);
+        let decisions = merge_decision(cluster, decision);
         assert!(
             decisions.last().is_some_and(|last| last.not_before.is_some()),
             "the new one"
@@ -221,34 +212,34 @@ mod tests {
     }
 
     #[test]
-    fn the_work_that_is_meant_is_found_or_what_waits_is_named() {
-        let chosen = |waiting: &[&str], name| {
-            let cluster = cluster(&[], waiting, Value::Null);
-            let chosen = chosen(&cluster, name).map(|operation| operation.name.clone());
+    fn selects_operation_or_lists_pending_ones() {
+        let chosen = |pending: &[&str], name| {
+            let cluster = cluster(&[], pending, Value::Null);
+            let chosen = select_operation(&cluster, name).map(|operation| operation.name.clone());
             chosen.map_err(|failure| failure.message)
         };
         assert_eq!(chosen(&["a"], None), Ok("a".to_owned()));
         assert_eq!(chosen(&["a", "b"], Some("b")), Ok("b".to_owned()));
-        for (waiting, name, part) in [
+        for (pending, name, part) in [
             (&["a", "b"][..], None, "say which: a, b"),
             (&["a", "b"], Some("c"), "\"c\" does not wait; what does: a, b"),
             (&[], Some("c"), "nothing of shop waits"),
         ] {
-            let message = chosen(waiting, name).expect_err(part);
+            let message = chosen(pending, name).expect_err(part);
             assert!(message.contains(part), "{message}");
         }
     }
 
     #[test]
-    fn a_decision_takes_the_place_of_the_one_before_and_of_those_about_work_that_is_over() {
-        let at_rest = cluster(&["over", "b", "a"], &["a", "b"], Value::Null);
-        assert_eq!(decided_with(&at_rest, "a"), ["b", "a"]);
+    fn decision_replaces_earlier_one_and_prunes_finished_ones() {
+        let idle = cluster(&["over", "b", "a"], &["a", "b"], Value::Null);
+        assert_eq!(merged_names(&idle, "a"), ["b", "a"]);
         let mode = json!({"current": "OneLeader", "desired": "Quorum", "phase": "Running"});
         let busy = cluster(&["by-this", "a"], &["a"], mode);
         assert_eq!(
-            decided_with(&busy, "a"),
+            merged_names(&busy, "a"),
             ["by-this", "a"],
-            "what is under way may need it"
+            "the running operation may need it"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! What there is of a cluster, as the API server has it.
+//! Collects a cluster's objects, events and logs from the API server.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,31 +14,30 @@ use crate::access::Access;
 use crate::failure::Failure;
 use crate::objects;
 
-/// How many lines of a log are kept: the last.
-const LINES: i64 = 2_000;
+const LOG_TAIL_LINES: i64 = 2_000;
 
 /// Selects the Deployments and pods of the operator.
-const OPERATOR: &str = "app.kubernetes.io/name=pliant-operator";
+const OPERATOR_SELECTOR: &str = "app.kubernetes.io/name=pliant-operator";
 
-/// What there is of a cluster, by the names of the files that it goes to.
+/// The contents of a report, by file name.
 #[derive(Default)]
-pub(super) struct Gathered {
+pub(super) struct Bundle {
     pub(super) objects: BTreeMap<String, Value>,
     pub(super) logs: BTreeMap<String, String>,
-    /// What could not be read, and why.
+    /// The items that could not be read, with their errors.
     pub(super) missing: BTreeMap<String, String>,
 }
 
-impl Gathered {
-    /// Reads all that can be read.
-    pub(super) async fn of(access: &Access, cluster: &str) -> Self {
-        let mut gathered = Self::default();
-        gathered.read_objects(access, cluster).await;
-        gathered.read_logs(access, cluster).await;
-        gathered.read_logs_of_operator(access).await;
+impl Bundle {
+    /// Reads everything, and records failures in `missing`.
+    pub(super) async fn collect(access: &Access, cluster: &str) -> Self {
+        let mut bundle = Self::default();
+        bundle.read_objects(access, cluster).await;
+        bundle.read_logs(access, cluster).await;
+        bundle.read_operator_logs(access).await;
         let versions = versions(access).await;
-        gathered.add("versions.json", versions);
-        gathered
+        bundle.add("versions.json", versions);
+        bundle
     }
 
     fn add(&mut self, file: impl Into<String>, read: Result<Value, Failure>) {
@@ -72,15 +71,15 @@ impl Gathered {
         }
         let events = access.api::<Event>().list(&ListParams::default()).await;
         let events = events.map_err(Failure::from).map(|list| {
-            let is_of_it = |event: &&Event| {
-                let about = &event.involved_object;
-                let about = about.kind.clone().zip(about.name.clone());
-                about.is_some_and(|about| objects.contains(&about))
+            let is_relevant = |event: &&Event| {
+                let involved = &event.involved_object;
+                let involved = involved.kind.clone().zip(involved.name.clone());
+                involved.is_some_and(|involved| objects.contains(&involved))
             };
-            json!(list.items.iter().filter(is_of_it).collect::<Vec<_>>())
+            json!(list.items.iter().filter(is_relevant).collect::<Vec<_>>())
         });
         self.add("events.json", events);
-        // Only what is said about them is asked for, and of that only this is kept.
+        // Fetch only the metadata of Secrets, and keep only the name and creation time.
         let secrets = access.api::<Secret>().list_metadata(&labelled).await;
         let secrets = secrets.map_err(Failure::from).map(|list| {
             let secrets = list.items.iter().map(
@@ -97,14 +96,16 @@ impl Gathered {
             Err(failure) => return drop(self.missing.insert("logs".to_owned(), failure.message)),
         };
         for pod in pods {
-            self.read_logs_of(&access.api(), &pod, objects::CONTAINER).await;
+            self.read_pod_logs(&access.api(), &pod, objects::CONTAINER).await;
         }
     }
 
-    /// It may run in any namespace, and is not everybody's to read.
-    async fn read_logs_of_operator(&mut self, access: &Access) {
-        let everywhere = Api::<Pod>::all(access.client.clone());
-        let pods = everywhere.list(&ListParams::default().labels(OPERATOR)).await;
+    /// The operator can run in any namespace, and the caller may lack permission to read its logs.
+    async fn read_operator_logs(&mut self, access: &Access) {
+        let all_pods = Api::<Pod>::all(access.client.clone());
+        let pods = all_pods
+            .list(&ListParams::default().labels(OPERATOR_SELECTOR))
+            .await;
         let pods = match pods {
             Ok(pods) => pods.items,
             Err(error) => {
@@ -114,12 +115,12 @@ impl Gathered {
         };
         for pod in pods {
             let namespace = pod.namespace().unwrap_or_default();
-            let beside = Api::namespaced(access.client.clone(), &namespace);
-            self.read_logs_of(&beside, &pod, "operator").await;
+            let api = Api::namespaced(access.client.clone(), &namespace);
+            self.read_pod_logs(&api, &pod, "operator").await;
         }
     }
 
-    async fn read_logs_of(&mut self, pods: &Api<Pod>, pod: &Pod, container: &str) {
+    async fn read_pod_logs(&mut self, pods: &Api<Pod>, pod: &Pod, container: &str) {
         let name = pod.name_any();
         let statuses = pod
             .status
@@ -127,17 +128,17 @@ impl Gathered {
             .flat_map(|status| status.container_statuses.iter().flatten());
         let has_restarted = statuses.map(|status| status.restart_count).any(|count| count > 0);
         let logs = [("log", false), ("previous.log", true)];
-        for (end, previous) in logs
+        for (extension, previous) in logs
             .into_iter()
             .filter(|(_, previous)| has_restarted || !previous)
         {
             let params = LogParams {
                 container: Some(container.to_owned()),
-                tail_lines: Some(LINES),
+                tail_lines: Some(LOG_TAIL_LINES),
                 previous,
                 ..LogParams::default()
             };
-            let file = format!("{name}.{end}");
+            let file = format!("{name}.{extension}");
             match pods.logs(&name, &params).await {
                 Ok(log) => drop(self.logs.insert(file, log)),
                 Err(error) => drop(self.missing.insert(file, Failure::from(error).message)),
@@ -146,12 +147,12 @@ impl Gathered {
     }
 }
 
-/// What runs here, there, and as the operator.
+/// The versions of this plugin, Kubernetes and the operator.
 async fn versions(access: &Access) -> Result<Value, Failure> {
     let kubernetes = access.client.apiserver_version().await?;
     let operators = Api::<Deployment>::all(access.client.clone());
     let operators = operators
-        .list(&ListParams::default().labels(OPERATOR))
+        .list(&ListParams::default().labels(OPERATOR_SELECTOR))
         .await?
         .items;
     let pods = operators
