@@ -28,11 +28,11 @@ pub struct AdminApi {
 }
 
 impl AdminApi {
-    /// For the active nodes of a database, at their current addresses.
+    /// Targets the database's active nodes at their current addresses.
     pub fn of(database: &Database<'_>) -> Self {
         let pods = database.members("Active").into_iter();
         Self {
-            addresses: pods.map(|pod| (pod.clone(), database.node(&pod))).collect(),
+            addresses: pods.map(|pod| (pod.clone(), database.pod_ip(&pod))).collect(),
             token: database.token(),
         }
     }

@@ -1,14 +1,14 @@
-//! Running a command, and waiting for something to hold.
+//! Runs commands and waits for conditions.
 
 use std::fmt::Debug;
 use std::io::Write;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// What a command printed and how it ended.
+/// The output and result of a command.
 #[derive(Clone, Debug)]
 pub struct Output {
-    /// Whether it ended with 0.
+    /// Whether the exit status was 0.
     pub success: bool,
     /// Standard output.
     pub stdout: String,
@@ -17,20 +17,20 @@ pub struct Output {
 }
 
 impl Output {
-    /// The standard output of a command that must have succeeded.
+    /// Returns the stdout of a command that must succeed.
     ///
     /// # Panics
-    /// When it failed.
+    /// If it failed.
     #[track_caller]
     pub fn ok(self) -> String {
         assert!(self.success, "the command failed: {}{}", self.stdout, self.stderr);
         self.stdout
     }
 
-    /// The standard error of a command that must have failed.
+    /// Returns the stderr of a command that must fail.
     ///
     /// # Panics
-    /// When it succeeded.
+    /// If it succeeded.
     #[track_caller]
     pub fn refused(self) -> String {
         assert!(
@@ -41,7 +41,7 @@ impl Output {
         self.stderr
     }
 
-    /// Whether it is of a curl that was answered with this status of HTTP, which is one of a failure.
+    /// Whether this is a curl that failed with the given HTTP error status.
     pub fn failed_with(&self, status: u16) -> bool {
         self.stderr.contains(&format!("returned error: {status}"))
     }
@@ -49,23 +49,23 @@ impl Output {
     /// The standard output as JSON.
     ///
     /// # Panics
-    /// When the command failed or printed something else.
+    /// If the command failed or did not print JSON.
     #[track_caller]
     pub fn json(self) -> serde_json::Value {
         let text = self.ok();
-        serde_json::from_str(&text).unwrap_or_else(|error| panic!("no JSON ({error}): {text}"))
+        serde_json::from_str(&text).unwrap_or_else(|error| panic!("invalid JSON ({error}): {text}"))
     }
 }
 
-/// Runs a command to its end.
+/// Runs a command to completion.
 pub fn run(command: &mut Command) -> Output {
     run_with_input(command, "")
 }
 
-/// Runs a command to its end with `input` as its standard input.
+/// Runs a command to completion with `input` on its stdin.
 ///
 /// # Panics
-/// When it cannot be started.
+/// If it cannot be started.
 pub fn run_with_input(command: &mut Command, input: &str) -> Output {
     command
         .stdin(Stdio::piped())
@@ -74,9 +74,9 @@ pub fn run_with_input(command: &mut Command, input: &str) -> Output {
     let mut child = command
         .spawn()
         .unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
-    // A command may end without having read its input; that is its own affair.
+    // A command may exit without reading its input.
     let _ = child.stdin.take().expect("a pipe").write_all(input.as_bytes());
-    let output = child.wait_with_output().expect("an end");
+    let output = child.wait_with_output().expect("the command's output");
     Output {
         success: output.status.success(),
         stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
@@ -84,26 +84,26 @@ pub fn run_with_input(command: &mut Command, input: &str) -> Output {
     }
 }
 
-/// Waits until `probe` gives something that `holds`, and gives that.
+/// Polls `probe` until its result satisfies `condition`, and returns that result.
 ///
 /// # Panics
-/// When it does not within `limit`; the message tells `what` was waited for and what was seen last.
+/// After `timeout`. The message includes `what` and the last result.
 #[track_caller]
 pub fn wait_for<T: Debug>(
     what: &str,
-    limit: Duration,
+    timeout: Duration,
     mut probe: impl FnMut() -> T,
-    holds: impl Fn(&T) -> bool,
+    condition: impl Fn(&T) -> bool,
 ) -> T {
     let began = Instant::now();
     loop {
-        let seen = probe();
-        if holds(&seen) {
-            return seen;
+        let result = probe();
+        if condition(&result) {
+            return result;
         }
         assert!(
-            began.elapsed() < limit,
-            "waited {limit:?} in vain for: {what}; seen last: {seen:#?}"
+            began.elapsed() < timeout,
+            "timed out after {timeout:?} waiting for {what}; last result: {result:#?}"
         );
         std::thread::sleep(Duration::from_millis(300));
     }

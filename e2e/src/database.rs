@@ -1,4 +1,4 @@
-//! A database as its users meet it: over HTTP, through its Service.
+//! A database under test, accessed over HTTP through its Service.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -10,35 +10,35 @@ use crate::command::{Output, run, wait_for};
 use crate::namespace::Namespace;
 use crate::process;
 
-/// Has curl ask for what a node's own replica has.
+/// The curl arguments for reading from a node's local replica.
 const LOCAL: [&str; 2] = ["--header", "Consistency: local"];
 
-/// A PliantCluster of one node with a small volume.
+/// A PliantCluster. By default it has one node and a small volume.
 #[derive(Debug)]
 pub struct Database<'a> {
-    /// The namespace it lives in.
+    /// Its namespace.
     pub namespace: &'a Namespace,
     /// Its name.
     pub name: &'a str,
 }
 
 impl<'a> Database<'a> {
-    /// The manifest of a small database with a `spec` of its own on top.
+    /// The manifest of a small database, with `spec` merged over the defaults.
     pub fn manifest(name: &str, spec: &Value) -> Value {
-        let mut whole = json!({
+        let mut merged = json!({
             "storage": {"size": "256Mi"},
             "resources": {"requests": {"cpu": "10m", "memory": "64Mi"}, "limits": {"memory": "256Mi"}}
         });
-        if let (Some(whole), Some(spec)) = (whole.as_object_mut(), spec.as_object()) {
-            whole.extend(spec.clone());
+        if let (Some(merged), Some(spec)) = (merged.as_object_mut(), spec.as_object()) {
+            merged.extend(spec.clone());
         }
         json!({
             "apiVersion": "pliantdb.dev/v1alpha1", "kind": "PliantCluster",
-            "metadata": {"name": name}, "spec": whole
+            "metadata": {"name": name}, "spec": merged
         })
     }
 
-    /// Makes a small database with a `spec` of its own on top, and waits until it is Ready.
+    /// Creates a small database with `spec` merged over the defaults, and waits until it is ready.
     pub fn create(namespace: &'a Namespace, name: &'a str, spec: &Value) -> Self {
         namespace.apply(&Self::manifest(name, spec)).ok();
         let database = Self { namespace, name };
@@ -46,11 +46,11 @@ impl<'a> Database<'a> {
         database
     }
 
-    /// Waits until the database is Ready and at rest, and the Service leads to it: the machines' routes follow
-    /// the readiness of a pod a moment later.
+    /// Waits until the database is ready, up to date and reachable through its Service. Service routing lags behind pod
+    /// readiness.
     ///
     /// # Panics
-    /// When that does not come about in two minutes.
+    /// If a condition is not reached within two minutes.
     #[track_caller]
     pub fn await_ready(&self) {
         self.namespace
@@ -58,10 +58,10 @@ impl<'a> Database<'a> {
         self.namespace
             .await_condition(self.name, "Progressing", "False", "UpToDate");
         wait_for(
-            "an answer through the Service",
+            "a response through the Service",
             Duration::from_secs(30),
             || self.curl(&[], "default/things"),
-            |answer| answer.success,
+            |output| output.success,
         );
     }
 
@@ -70,7 +70,7 @@ impl<'a> Database<'a> {
         format!("{}-0", self.name)
     }
 
-    /// The first pod's identity: another pod of the same name has another.
+    /// The UID of the first pod, which changes when the pod is recreated.
     pub fn pod_uid(&self) -> String {
         self.namespace.get("pod", &self.pod())["metadata"]["uid"]
             .as_str()
@@ -78,7 +78,7 @@ impl<'a> Database<'a> {
             .to_string()
     }
 
-    /// How often a pod's container was restarted.
+    /// The restart count of a pod's container.
     pub fn restarts(&self, pod: &str) -> i64 {
         let pod = self.namespace.get("pod", pod);
         pod["status"]["containerStatuses"][0]["restartCount"]
@@ -86,36 +86,36 @@ impl<'a> Database<'a> {
             .unwrap_or_default()
     }
 
-    /// Kills a node's process as the kernel would when memory runs out.
+    /// Kills a node's process with SIGKILL, like the OOM killer.
     pub fn kill(&self, pod: &str) {
         self.signal(pod, "KILL");
     }
 
-    /// Sends a node's process a signal.
+    /// Sends a signal to a node's process.
     ///
     /// # Panics
-    /// When it does not run.
+    /// If the process is not running.
     pub fn signal(&self, pod: &str, signal: &str) {
         process::signal(&self.namespace.get("pod", pod), "pliant-node", signal);
     }
 
-    /// Does something while a thread of a node's process stands still; the others go on.
+    /// Calls `run` while one thread of a node's process is suspended.
     ///
     /// # Panics
-    /// When there is none of that name.
-    pub fn without_thread<T>(&self, pod: &str, thread: &str, run: impl FnOnce() -> T) -> T {
-        process::without_thread(&self.namespace.get("pod", pod), "pliant-node", thread, run)
+    /// If no thread has that name.
+    pub fn with_thread_suspended<T>(&self, pod: &str, thread: &str, run: impl FnOnce() -> T) -> T {
+        process::with_thread_suspended(&self.namespace.get("pod", pod), "pliant-node", thread, run)
     }
 
-    /// Where a file is that a node's process has at `path`.
+    /// The host path of the file that a node's process sees at `path`.
     ///
     /// # Panics
-    /// When it does not run.
+    /// If the process is not running.
     pub fn path(&self, pod: &str, path: &str) -> PathBuf {
         process::path(&self.namespace.get("pod", pod), "pliant-node", path)
     }
 
-    /// Says what becomes of the volumes with the database, and waits until the operator has seen to it.
+    /// Sets the volume retention policy, and waits until the operator has applied it.
     #[track_caller]
     pub fn set_retention(&self, policy: &str) {
         let retention = json!({"spec": {"storage": {"retention": policy}}});
@@ -130,7 +130,7 @@ impl<'a> Database<'a> {
         );
     }
 
-    /// The address of the Service that leads to any node.
+    /// The cluster IP of the Service that routes to any node.
     pub fn address(&self) -> String {
         let service = self.namespace.get("service", self.name);
         service["spec"]["clusterIP"]
@@ -154,91 +154,102 @@ impl<'a> Database<'a> {
         self.namespace.get("pliantcluster", self.name)["status"].clone()
     }
 
-    /// The cluster by its own account, as one of its nodes tells it.
+    /// The output of `pliant-node cluster status` from the first node that responds.
     ///
     /// # Panics
-    /// When none does.
+    /// If no node responds.
     #[track_caller]
-    pub fn account(&self) -> Value {
+    pub fn cluster_status(&self) -> Value {
         let status = ["--", "pliant-node", "cluster", "status", "--output", "json"];
-        let ask = |pod: &String| self.namespace.kubectl(&[&["exec", pod][..], &status].concat());
-        let answers = self.members("Active").into_iter().map(|pod| ask(&pod));
-        let answer = answers.into_iter().find(|answer| answer.success);
-        answer.expect("a node that answers").json()
+        let query = |pod: &String| self.namespace.kubectl(&[&["exec", pod][..], &status].concat());
+        let outputs = self.members("Active").into_iter().map(|pod| query(&pod));
+        let output = outputs.into_iter().find(|output| output.success);
+        output.expect("a node that responds").json()
     }
 
     /// The node that leads the database `default`, in either mode.
     ///
     /// # Panics
-    /// When no node answers.
+    /// If no node responds.
     #[track_caller]
     pub fn leader(&self) -> Option<String> {
-        let account = self.account();
-        let databases = account["databases"].as_array().cloned().unwrap_or_default();
+        let status = self.cluster_status();
+        let databases = status["databases"].as_array().cloned().unwrap_or_default();
         let found = databases.iter().find(|database| database["name"] == "default")?;
         found["leader"].as_str().map(str::to_string)
     }
 
-    /// The names of the nodes of which the cluster says that they are in a state, in order.
+    /// The names of the members in `state`, in order.
     pub fn members(&self, state: &str) -> Vec<String> {
         let status = self.status();
         let members = status["members"].as_array().cloned().unwrap_or_default();
-        let are = members.iter().filter(|member| member["state"] == state);
-        are.filter_map(|member| Some(member["name"].as_str()?.to_string()))
+        let matching = members.iter().filter(|member| member["state"] == state);
+        matching
+            .filter_map(|member| Some(member["name"].as_str()?.to_string()))
             .collect()
     }
 
-    /// Waits until so many nodes take part, and no more.
+    /// Waits until there are exactly `count` active members.
     ///
     /// # Panics
-    /// When they do not in time.
+    /// After `timeout`.
     #[track_caller]
-    pub fn await_members(&self, count: usize, patience: Duration) {
+    pub fn await_members(&self, count: usize, timeout: Duration) {
         wait_for(
-            &format!("{count} nodes that take part"),
-            patience,
+            &format!("{count} active members"),
+            timeout,
             || self.members("Active"),
             |members| members.len() == count,
         );
     }
 
-    /// The address of one node's pod.
+    /// The IP address of a pod.
     ///
     /// # Panics
-    /// When it has none.
-    pub fn node(&self, pod: &str) -> String {
+    /// If it has none.
+    pub fn pod_ip(&self, pod: &str) -> String {
         let pod = self.namespace.get("pod", pod);
         pod["status"]["podIP"].as_str().expect("an address").to_string()
     }
 
-    /// curl through the Service, as an administrator. `path` follows `/v1/`.
+    /// Runs curl through the Service with the admin token. `path` is relative to `/v1/`.
     pub fn curl(&self, arguments: &[&str], path: &str) -> Output {
-        run(&mut Self::ask(&self.address(), &self.token(), arguments, path))
+        run(&mut Self::curl_command(
+            &self.address(),
+            &self.token(),
+            arguments,
+            path,
+        ))
     }
 
-    /// The same at one node.
+    /// Like [`Self::curl`], but against one pod.
     pub fn curl_at(&self, pod: &str, arguments: &[&str], path: &str) -> Output {
-        run(&mut Self::ask(&self.node(pod), &self.token(), arguments, path))
+        run(&mut Self::curl_command(
+            &self.pod_ip(pod),
+            &self.token(),
+            arguments,
+            path,
+        ))
     }
 
-    /// Waits until a node's own replica has a document: replicas follow after a write was acknowledged.
+    /// Waits until a node's local replica has a document. Replicas may lag behind the acknowledgement.
     ///
     /// # Panics
-    /// When it has not within a minute.
+    /// After a minute.
     #[track_caller]
     pub fn await_replica(&self, pod: &str, id: &str) {
         wait_for(
             &format!("the document {id} at {pod}"),
             Duration::from_secs(60),
             || self.curl_at(pod, &LOCAL, &format!("default/things/{id}")),
-            |answer| answer.success,
+            |output| output.success,
         );
     }
 
-    /// Waits until the replicas of all nodes have the same documents in a collection, with the same revisions; gives how many.
+    /// Waits until all replicas have the same documents and revisions in a collection. Returns the document count.
     ///
     /// # Panics
-    /// When they have not within a minute.
+    /// After a minute.
     #[track_caller]
     pub fn await_equal_replicas(&self, collection: &str) -> usize {
         let documents = |pod: &String| {
@@ -271,13 +282,13 @@ impl<'a> Database<'a> {
         counts[0]
     }
 
-    /// curl at an address, by a token, or without if that is empty. `path` follows `/v1/`.
-    pub fn ask(address: &str, token: &str, arguments: &[&str], path: &str) -> Command {
+    /// Builds a curl command. An empty `token` sends no credentials. `path` is relative to `/v1/`.
+    pub fn curl_command(address: &str, token: &str, arguments: &[&str], path: &str) -> Command {
         let mut curl = Command::new("curl");
-        // A node answers within 15 seconds, whatever it waits for.
-        let patience = ["--connect-timeout", "5", "--max-time", "20"];
+        // A node responds within 15 seconds, even if the request is blocked.
+        let timeouts = ["--connect-timeout", "5", "--max-time", "20"];
         curl.args(["--silent", "--show-error", "--fail-with-body"])
-            .args(patience)
+            .args(timeouts)
             .args(arguments)
             .arg(format!("http://{address}:6480/v1/{path}"));
         if !token.is_empty() {
@@ -286,10 +297,10 @@ impl<'a> Database<'a> {
         curl
     }
 
-    /// Runs the nodes' image once in a pod of its own, with what `container` says besides, and gives what it has printed.
+    /// Runs the node image in a one-off pod with the settings in `container`, and returns its log.
     ///
     /// # Panics
-    /// When it fails, or has not ended in a minute and a half.
+    /// If the pod fails or does not finish within 90 seconds.
     #[track_caller]
     pub fn run_pod(&self, name: &str, mut container: Value, volumes: &Value) -> String {
         container["name"] = name.into();
@@ -311,20 +322,20 @@ impl<'a> Database<'a> {
         });
         self.namespace.apply(&pod).ok();
         let phase = wait_for(
-            &format!("the end of the pod {name}"),
+            &format!("the pod {name} to finish"),
             Duration::from_secs(90),
             || self.namespace.get("pod", name)["status"]["phase"].clone(),
             |phase| phase == "Succeeded" || phase == "Failed",
         );
-        let said = self.namespace.kubectl(&["logs", name]).ok();
-        assert_eq!(phase, "Succeeded", "{said}");
-        said
+        let log = self.namespace.kubectl(&["logs", name]).ok();
+        assert_eq!(phase, "Succeeded", "{log}");
+        log
     }
 
     /// Stores a document.
     ///
     /// # Panics
-    /// When the database does not acknowledge it.
+    /// If the write is not acknowledged.
     #[track_caller]
     pub fn put(&self, id: &str, document: &Value) {
         let document = document.to_string();
@@ -335,19 +346,19 @@ impl<'a> Database<'a> {
         .ok();
     }
 
-    /// Waits until a document can be read and is as it should be.
+    /// Waits until a document has the expected contents.
     ///
     /// # Panics
-    /// When it is not within a minute.
+    /// After a minute.
     #[track_caller]
     pub fn await_document(&self, id: &str, expected: &Value) {
         wait_for(
             &format!("the document {id}"),
             Duration::from_secs(60),
             || self.curl(&[], &format!("default/things/{id}")),
-            |answer| {
-                answer.success
-                    && serde_json::from_str::<Value>(&answer.stdout).is_ok_and(|it| it == *expected)
+            |output| {
+                output.success
+                    && serde_json::from_str::<Value>(&output.stdout).is_ok_and(|it| it == *expected)
             },
         );
     }

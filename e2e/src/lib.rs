@@ -1,28 +1,27 @@
-//! What the end-to-end tests share: running the commands that users run, and waiting.
+//! Shared helpers for the end-to-end tests: running commands, and waiting for conditions.
 //!
-//! The tests drive `kubectl`, `helm` and `curl` rather than libraries, because that is where users meet the
-//! database. A test that cannot go on panics: it is a test.
+//! The tests use `kubectl`, `helm` and `curl` instead of libraries, because users do. Helpers panic on failure.
 #![allow(clippy::expect_used, clippy::panic, clippy::print_stderr)]
 
 mod admin_api;
-mod bed;
 mod command;
 mod database;
-mod listener;
 mod load;
 mod namespace;
 mod process;
 mod rebalancing;
 mod strict_writer;
+mod subscription;
 mod switch_log;
+mod testbed;
 
 pub use admin_api::{AdminApi, SwitchHold};
-pub use bed::{Alone, Bed, CALM, MachineCut, OperatorRestored, OutOfService};
 pub use command::{Output, run, run_with_input, wait_for};
 pub use database::Database;
-pub use listener::Listener;
-pub use load::{Came, Load};
+pub use load::{Load, LoadSummary};
 pub use namespace::Namespace;
 pub use rebalancing::SampleData;
 pub use strict_writer::StrictWriter;
+pub use subscription::Subscription;
 pub use switch_log::SwitchLog;
+pub use testbed::{ExclusiveGuard, NodePartition, OperatorRestored, OutOfService, TESTBED_LOCK, Testbed};

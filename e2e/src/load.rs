@@ -1,73 +1,75 @@
-//! Clients that read and write while something happens to a database, and whether each of them saw what it had to.
+//! A background workload whose history is checked for linearizability and lost writes.
 
 use std::path::PathBuf;
 
-use chaos::elsewhere;
+use chaos::external;
 use tempfile::TempDir;
 
 use crate::database::Database;
 
-/// How many clients there are.
 const CLIENTS: u32 = 8;
 
-/// A load on a database.
+/// A running workload on a database.
 pub struct Load {
-    load: elsewhere::Load,
+    load: external::Load,
     folder: TempDir,
 }
 
-/// What a load came to, of which nothing was wrong.
+/// The summary of a workload that passed its checks.
 #[derive(Clone, Copy, Debug)]
-pub struct Came {
-    /// How many operations there were.
+pub struct LoadSummary {
+    /// The number of operations.
     pub operations: usize,
     /// The longest time without an acknowledged write, in milliseconds.
-    pub longest_stall: u128,
+    pub longest_stall_ms: u128,
 }
 
-impl Came {
-    /// Sees to it that writes never stood still for longer than an election takes on a busy machine.
+impl LoadSummary {
+    /// Asserts that writes never stalled for longer than an election takes on a busy machine.
     ///
     /// # Panics
-    /// When they did.
+    /// If they did.
     #[track_caller]
-    pub fn without_a_stop(self) {
-        assert!(self.longest_stall < 5_000, "writes stood still: {self:?}");
+    pub fn assert_no_stall(self) {
+        assert!(self.longest_stall_ms < 5_000, "writes stalled: {self:?}");
     }
 }
 
 impl Load {
-    /// Begins a load by the Service that leads to any node.
+    /// Starts a workload through the Service that routes to any node.
     ///
     /// # Panics
-    /// When there is no Service or token.
+    /// If the Service or the admin token is missing.
     pub fn on(database: &Database<'_>) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let address = database.address().parse().expect("an address");
-        let load = elsewhere::Load::begin(address, &database.token(), CLIENTS, folder.path());
+        let load = external::Load::begin(address, &database.token(), CLIENTS, folder.path());
         Self {
-            load: load.expect("a load"),
+            load: load.expect("the workload starts"),
             folder,
         }
     }
 
-    /// Ends it, and looks for an order of all that was done.
+    /// Stops the workload and checks its history.
     ///
     /// # Panics
-    /// When something acknowledged is lost, or somebody saw what cannot have been.
+    /// If an acknowledged write is lost or the history is not linearizable.
     #[track_caller]
-    pub fn end(self) -> Came {
+    pub fn end(self) -> LoadSummary {
         let checker = std::env::var_os("PLIANT_CHAOS_CHECKER").map(PathBuf::from);
         let checker =
-            checker.expect("PLIANT_CHAOS_CHECKER is not set: these tests are run by e2e/test cluster");
+            checker.expect("PLIANT_CHAOS_CHECKER is not set: run these tests with e2e/test cluster");
         let (summary, failures) = self.load.end(&checker).expect("a history");
         if !failures.is_empty() {
             let folder = self.folder.keep();
-            panic!("the history is in {}: {failures:#?}", folder.display());
+            panic!(
+                "the history check failed (kept in {}): {failures:#?}",
+                folder.display()
+            );
         }
-        Came {
+        LoadSummary {
             operations: summary.operations,
-            longest_stall: summary.longest_unavailable_ms,
+            longest_stall_ms: summary.longest_unavailable_ms,
         }
     }
 }

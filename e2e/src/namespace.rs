@@ -1,39 +1,39 @@
-//! A namespace of a test's own, removed at its end.
+//! A per-test namespace, deleted on drop.
 
 use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::bed::Bed;
 use crate::command::{Output, run, run_with_input, wait_for};
+use crate::testbed::Testbed;
 
 /// A namespace in which pods must meet the restricted Pod Security level.
 #[derive(Debug)]
 pub struct Namespace {
     name: String,
-    /// Whether it was made for a test.
-    is_own: bool,
+    /// Whether the test created it, and so deletes it.
+    is_owned: bool,
 }
 
 impl Namespace {
-    /// Makes the namespace.
+    /// Creates the namespace `e2e-{name}`.
     ///
     /// # Panics
-    /// When it cannot be made.
+    /// If it cannot be created.
     pub fn new(name: &str) -> Self {
         let name = format!("e2e-{name}");
-        Bed::kubectl(&["create", "namespace", &name]).ok();
+        Testbed::kubectl(&["create", "namespace", &name]).ok();
         let level = "pod-security.kubernetes.io/enforce=restricted";
-        Bed::kubectl(&["label", "namespace", &name, level]).ok();
-        Self { name, is_own: true }
+        Testbed::kubectl(&["label", "namespace", &name, level]).ok();
+        Self { name, is_owned: true }
     }
 
-    /// The one that `e2e/up` has made the quickstart database in, which stays.
+    /// The namespace of the quickstart database that `e2e/up` creates. It is not deleted.
     pub fn of_quickstart() -> Self {
         Self {
             name: "default".into(),
-            is_own: false,
+            is_owned: false,
         }
     }
 
@@ -42,14 +42,14 @@ impl Namespace {
         &self.name
     }
 
-    /// kubectl in this namespace, to be started.
+    /// Builds a kubectl command for this namespace.
     pub(crate) fn command(&self) -> Command {
-        let mut kubectl = Bed::command("kubectl");
+        let mut kubectl = Testbed::command("kubectl");
         kubectl.args(["--namespace", &self.name]);
         kubectl
     }
 
-    /// kubectl in this namespace.
+    /// Runs kubectl in this namespace.
     pub fn kubectl(&self, arguments: &[&str]) -> Output {
         run(self.command().args(arguments))
     }
@@ -89,15 +89,15 @@ impl Namespace {
         names.split_whitespace().map(String::from).collect()
     }
 
-    /// A condition of a PliantCluster as (status, reason, message); empty when it is not there.
+    /// A PliantCluster's condition as (status, reason, message). All are empty if it is missing.
     pub fn condition(&self, cluster: &str, type_: &str) -> (String, String, String) {
         condition(&self.get("pliantcluster", cluster), type_)
     }
 
-    /// Waits until a condition of a PliantCluster has a status and a reason, and gives its message.
+    /// Waits until a PliantCluster's condition has `status` and `reason`, and returns its message.
     ///
     /// # Panics
-    /// When that does not come about in two minutes.
+    /// After two minutes.
     #[track_caller]
     pub fn await_condition(&self, cluster: &str, type_: &str, status: &str, reason: &str) -> String {
         let what = format!("{cluster}: {type_} {status} {reason}");
@@ -105,7 +105,7 @@ impl Namespace {
             &what,
             Duration::from_secs(120),
             || {
-                // All of one moment: a condition of before is not to be taken for that of a later generation.
+                // Read everything from one object, so that a stale condition is not attributed to a later generation.
                 let cluster = self.get("pliantcluster", cluster);
                 (
                     condition(&cluster, type_),
@@ -122,7 +122,7 @@ impl Namespace {
 }
 
 impl Namespace {
-    /// The notes of all events with a reason, in the order in which they came.
+    /// The notes of all events with `reason`, oldest first.
     pub fn events(&self, reason: &str) -> Vec<String> {
         let selector = format!("reason={reason}");
         let events = [
@@ -142,10 +142,10 @@ impl Namespace {
         notes.map(str::to_string).collect()
     }
 
-    /// Waits until there is an event with a reason.
+    /// Waits for an event with `reason`.
     ///
     /// # Panics
-    /// When there is none within two minutes.
+    /// After two minutes.
     #[track_caller]
     pub fn await_event(&self, reason: &str) {
         let what = format!("an event {reason}");
@@ -174,7 +174,7 @@ fn condition(cluster: &Value, type_: &str) -> (String, String, String) {
 impl Drop for Namespace {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            // What a person would look at first.
+            // Print diagnostics for the failed test.
             for what in [&["describe", "pliantclusters"][..], &["get", "all,pvc,events"]] {
                 let output = self.kubectl(what);
                 eprintln!(
@@ -185,8 +185,8 @@ impl Drop for Namespace {
                 );
             }
         }
-        if self.is_own {
-            Bed::kubectl(&["delete", "namespace", &self.name, "--wait=false"]);
+        if self.is_owned {
+            Testbed::kubectl(&["delete", "namespace", &self.name, "--wait=false"]);
         }
     }
 }

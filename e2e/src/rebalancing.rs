@@ -28,7 +28,7 @@ impl SampleData {
                 (name.clone(), "{}".into()),
                 (format!("{name}/things/large"), document(name)),
             ] {
-                let mut put = Database::ask(&address, &token, &["-X", "PUT", "--json", "@-"], &path);
+                let mut put = Database::curl_command(&address, &token, &["-X", "PUT", "--json", "@-"], &path);
                 // Creating a database includes an election, which is slow on a busy machine.
                 run_with_input(put.args(["--max-time", "60"]), &body).ok();
             }
@@ -44,7 +44,7 @@ impl SampleData {
     pub fn verify(&self, cluster: &Database<'_>) {
         let (address, token) = (cluster.address(), cluster.token());
         for name in &self.names {
-            let mut get = Database::ask(
+            let mut get = Database::curl_command(
                 &address,
                 &token,
                 &["--retry", "3", "--retry-all-errors"],
@@ -79,7 +79,7 @@ impl Database<'_> {
 
     /// Runs `kubectl pliant` in the cluster's namespace.
     pub fn plugin(&self, arguments: &[&str]) -> Output {
-        let mut kubectl = crate::Bed::command("kubectl");
+        let mut kubectl = crate::Testbed::command("kubectl");
         kubectl
             .args(["pliant", "--namespace", self.namespace.name()])
             .args(arguments);
@@ -124,8 +124,8 @@ impl Database<'_> {
     /// When the database does not exist.
     #[track_caller]
     pub fn voters(&self, database: &str) -> Vec<String> {
-        let account = self.account();
-        let mut databases = account["databases"].as_array().into_iter().flatten();
+        let status = self.cluster_status();
+        let mut databases = status["databases"].as_array().into_iter().flatten();
         let found = databases
             .find(|found| found["name"] == database)
             .expect("the database");

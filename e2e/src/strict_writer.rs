@@ -28,7 +28,7 @@ impl StrictWriter {
             while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 requests += 1;
                 let put = ["-X", "PUT", "--json", &requests.to_string()];
-                let response = run(&mut Database::ask(
+                let response = run(&mut Database::curl_command(
                     &address,
                     &token,
                     &put,

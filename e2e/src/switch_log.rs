@@ -12,7 +12,7 @@ use crate::database::Database;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// What the nodes of a database log from a point in time on.
+/// The logs of a database's nodes since a point in time.
 #[derive(Debug)]
 pub struct SwitchLog<'a> {
     database: &'a Database<'a>,
@@ -21,7 +21,7 @@ pub struct SwitchLog<'a> {
 }
 
 impl<'a> SwitchLog<'a> {
-    /// Of a database, from now on.
+    /// Covers the log lines from now on.
     pub fn from_now(database: &'a Database<'a>) -> Self {
         Self {
             database,
@@ -36,8 +36,8 @@ impl<'a> SwitchLog<'a> {
     /// When none does in time.
     #[track_caller]
     pub fn await_completion(&self) {
-        let (telling, told) = channel();
-        let _following: Vec<_> = self
+        let (sender, receiver) = channel();
+        let _followers: Vec<_> = self
             .pods
             .iter()
             .map(|pod| {
@@ -45,22 +45,24 @@ impl<'a> SwitchLog<'a> {
                 let log = ["logs", "--follow", &self.since_time(), pod];
                 let mut log = kubectl.args(log).stdout(Stdio::piped()).spawn().expect("kubectl");
                 let lines = BufReader::new(log.stdout.take().expect("a pipe")).lines();
-                let (telling, since) = (telling.clone(), self.since);
+                let (sender, since) = (sender.clone(), self.since);
                 std::thread::spawn(move || {
                     let mut lines = lines.map_while(Result::ok);
                     if lines.any(|line| completed_at(&line).is_some_and(|at| at >= since)) {
-                        // Fails when another node has said it.
-                        let _ = telling.send(());
+                        // Fails if another node has already reported it.
+                        let _ = sender.send(());
                     }
                 });
-                Following(log)
+                LogFollower(log)
             })
             .collect();
-        drop(telling);
-        told.recv_timeout(TIMEOUT).expect("a node that logs it");
+        drop(sender);
+        receiver
+            .recv_timeout(TIMEOUT)
+            .expect("a node logs the completion of the switch");
     }
 
-    /// For kubectl, which knows whole seconds only.
+    /// kubectl only supports whole seconds here.
     fn since_time(&self) -> String {
         format!("--since-time={}", self.since)
     }
@@ -72,16 +74,16 @@ fn completed_at(line: &str) -> Option<Timestamp> {
         return None;
     }
     let line: Value = serde_json::from_str(line).ok()?;
-    let said = line["phase"] == "Ended";
-    said.then(|| line["timestamp"].as_str()?.parse().ok())?
+    let has_ended = line["phase"] == "Ended";
+    has_ended.then(|| line["timestamp"].as_str()?.parse().ok())?
 }
 
-/// A kubectl that ends when this is dropped.
-struct Following(Child);
+/// A `kubectl logs --follow` process, killed on drop.
+struct LogFollower(Child);
 
-impl Drop for Following {
+impl Drop for LogFollower {
     fn drop(&mut self) {
-        // Fails only when it has ended.
+        // Fails only if it has already exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

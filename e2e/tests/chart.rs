@@ -1,25 +1,24 @@
-//! The Helm chart, without a Kubernetes. Run by `e2e/test chart`.
+//! Tests of the Helm chart that need no Kubernetes cluster. Run by `e2e/test chart`.
 
 use std::collections::BTreeSet;
 
-use e2e::{Bed, Output, run};
+use e2e::{Output, Testbed, run};
 use serde_json::Value;
 
 fn helm(command: &str, values: &[&str]) -> Output {
-    let mut helm = Bed::command("helm");
+    let mut helm = Testbed::command("helm");
     helm.arg(command);
     if command == "template" {
         helm.arg("release");
     }
-    helm.arg(Bed::root().join("helm/pliant-operator"));
+    helm.arg(Testbed::root().join("helm/pliant-operator"));
     for value in values {
         helm.args(["--set", value]);
     }
     run(&mut helm)
 }
 
-/// The rendered objects. Each template ends in plain YAML, which helm can also write as JSON for us through
-/// its own engine; here it is enough to split and to look at lines.
+/// The rendered objects as YAML strings. Matching lines is enough here, so they are not parsed.
 fn objects(values: &[&str]) -> Vec<String> {
     helm("template", values)
         .ok()
@@ -34,15 +33,15 @@ fn of_kind<'a>(objects: &'a [String], kind: &str) -> Vec<&'a String> {
 }
 
 #[test]
-fn the_chart_passes_helms_own_examination() {
-    let mut lint = Bed::command("helm");
+fn chart_passes_helm_lint() {
+    let mut lint = Testbed::command("helm");
     lint.args(["lint", "--strict"])
-        .arg(Bed::root().join("helm/pliant-operator"));
+        .arg(Testbed::root().join("helm/pliant-operator"));
     run(&mut lint).ok();
 }
 
 #[test]
-fn the_definitions_stay_when_the_chart_goes() {
+fn crds_are_kept_on_uninstall() {
     let objects = objects(&[]);
     let definitions = of_kind(&objects, "CustomResourceDefinition");
     assert_eq!(definitions.len(), 3);
@@ -62,7 +61,7 @@ fn the_definitions_stay_when_the_chart_goes() {
 }
 
 #[test]
-fn rights_in_one_namespace_are_rights_in_that_namespace_only() {
+fn watch_namespace_grants_only_namespaced_roles() {
     let everywhere = objects(&[]);
     assert_eq!(of_kind(&everywhere, "ClusterRole").len(), 1);
     let one = objects(&["watchNamespace=shop"]);
@@ -75,7 +74,7 @@ fn rights_in_one_namespace_are_rights_in_that_namespace_only() {
 }
 
 #[test]
-fn the_operator_cannot_list_secrets_and_holds_no_wildcards() {
+fn operator_cannot_list_secrets_and_has_no_wildcards() {
     let objects = objects(&[]);
     for role in of_kind(&objects, "ClusterRole")
         .into_iter()
@@ -111,7 +110,7 @@ fn operator_pod_names_no_user_unless_configured() {
 }
 
 #[test]
-fn wrong_values_are_refused_by_name() {
+fn invalid_values_are_rejected_by_name() {
     let cases = [
         ("replicas=many", "replicas"),
         ("replicas=-1", "replicas"),
@@ -136,35 +135,35 @@ fn wrong_values_are_refused_by_name() {
 }
 
 #[test]
-fn chart_and_programs_carry_one_version() {
+fn chart_version_matches_crate_version() {
     let chart =
-        std::fs::read_to_string(Bed::root().join("helm/pliant-operator/Chart.yaml")).expect("Chart.yaml");
+        std::fs::read_to_string(Testbed::root().join("helm/pliant-operator/Chart.yaml")).expect("Chart.yaml");
     let version = env!("CARGO_PKG_VERSION");
     assert!(chart.contains(&format!("\nversion: {version}\n")), "{chart}");
     assert!(chart.contains(&format!("\nappVersion: {version}\n")), "{chart}");
-    let schema = std::fs::read_to_string(Bed::root().join("helm/pliant-operator/values.schema.json"));
+    let schema = std::fs::read_to_string(Testbed::root().join("helm/pliant-operator/values.schema.json"));
     serde_json::from_str::<Value>(&schema.expect("values.schema.json")).expect("JSON");
 }
 
 #[test]
-fn the_manifests_for_kustomize_are_those_of_the_chart() {
-    let mut template = Bed::command("helm");
+fn kustomize_manifests_match_the_chart() {
+    let mut template = Testbed::command("helm");
     template.args(["template", "pliant-operator"]);
-    template.arg(Bed::root().join("helm/pliant-operator"));
+    template.arg(Testbed::root().join("helm/pliant-operator"));
     template.args([
         "--namespace",
-        Bed::OPERATOR_NAMESPACE,
+        Testbed::OPERATOR_NAMESPACE,
         "--set",
         "crds.install=false",
     ]);
     let rendered = run(&mut template).ok();
-    let path = Bed::root().join("manifests/operator/operator.yaml");
-    let kept = std::fs::read_to_string(&path).expect("the manifest");
-    let (_, kept) = kept.split_once('\n').expect("a first line that says what it is");
+    let path = Testbed::root().join("manifests/operator/operator.yaml");
+    let committed = std::fs::read_to_string(&path).expect("the manifest");
+    let (_, committed) = committed.split_once('\n').expect("a header line");
     assert!(
-        kept == rendered,
-        "{} is stale; below its first line belongs what this prints: e2e/helm template pliant-operator helm/pliant-operator \
-         --namespace pliant-system --set crds.install=false",
+        committed == rendered,
+        "{} is stale; replace everything after its first line with the output of: e2e/helm template \
+         pliant-operator helm/pliant-operator --namespace pliant-system --set crds.install=false",
         path.display()
     );
 }

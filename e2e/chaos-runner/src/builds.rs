@@ -1,36 +1,36 @@
-//! Which build of `pliant-node` a node is started as.
+//! Selects the `pliant-node` binary for each node start.
 
 use std::path::PathBuf;
 
-use crate::dice::Dice;
+use crate::rng::Rng;
 
-/// What the draws of builds are for, among those of a seed.
-const PURPOSE: u64 = 2;
+/// The RNG stream for choosing binaries.
+const RNG_STREAM: u64 = 2;
 
-/// The builds.
+/// The binaries that nodes can run.
 #[derive(Debug)]
 pub struct Builds {
-    /// The one that is tested.
+    /// The binary under test.
     pub program: PathBuf,
     other: Option<PathBuf>,
-    dice: Option<Dice>,
+    rng: Option<Rng>,
 }
 
 impl Builds {
-    /// One, and maybe another one; with `mixed` each start is one or the other, as drawn from the seed.
+    /// With `mixed`, each start chooses between `program` and `other` based on `seed`.
     #[must_use]
     pub fn new(program: PathBuf, other: Option<PathBuf>, mixed: bool, seed: u64) -> Self {
         Self {
             program,
-            dice: (mixed && other.is_some()).then(|| Dice::new(seed, PURPOSE)),
+            rng: (mixed && other.is_some()).then(|| Rng::new(seed, RNG_STREAM)),
             other,
         }
     }
 
-    /// What a node begins as that is to be upgraded later, or is not.
+    /// The initial binary of a node, depending on whether it is upgraded later.
     #[must_use]
-    pub fn first(&self, is_upgraded: bool) -> PathBuf {
-        let other = self.other.as_ref().filter(|_| is_upgraded);
+    pub fn first(&self, upgrades_later: bool) -> PathBuf {
+        let other = self.other.as_ref().filter(|_| upgrades_later);
         other.unwrap_or(&self.program).clone()
     }
 
@@ -40,9 +40,9 @@ impl Builds {
         self.other.is_some()
     }
 
-    /// What the next start is, if that is drawn.
+    /// Chooses the binary for the next start. Returns `None` unless binaries are mixed.
     pub fn draw(&mut self) -> Option<PathBuf> {
-        let is_other = self.dice.as_mut()?.percent(50);
+        let is_other = self.rng.as_mut()?.percent(50);
         Some(self.first(is_other))
     }
 }
@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn each_start_is_one_of_both_as_the_seed_says() {
+    fn seed_determines_binary_of_each_start() {
         let drawn = |seed| {
             let mut builds = builds(Some("other"), true, seed);
             (0..40).filter_map(|_| builds.draw()).collect::<Vec<_>>()
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_drawn_of_one_or_when_nodes_are_upgraded() {
+    fn binary_is_not_random_unless_mixed() {
         assert_eq!(builds(None, true, 7).draw(), None);
         assert_eq!(builds(Some("other"), false, 7).draw(), None);
         assert_eq!(

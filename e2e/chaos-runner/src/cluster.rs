@@ -1,49 +1,49 @@
-//! The nodes together: how they are formed to a cluster, and what a fault does to them.
+//! The set of nodes: bootstrap and fault injection.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use load::Failure;
 
-use crate::bed::control::{Control, Forming, Mode, is_settled, leader};
-use crate::bed::disk::Disk;
-use crate::bed::hosts::{Hosts, Treatment};
-use crate::bed::node::{Node, Place};
-use crate::bed::wall::Wall;
 use crate::builds::Builds;
-use crate::nemesis::say;
+use crate::nemesis::progress;
 use crate::plan::{Fault, Host};
+use crate::testbed::clock::WallClock;
+use crate::testbed::control::{Control, Mode, StartMode, is_settled, leader};
+use crate::testbed::disk::Disk;
+use crate::testbed::hosts::{Hosts, Impairment};
+use crate::testbed::node::{Endpoint, Node};
 
-/// What the nodes are made of.
+/// The configuration of a [`Cluster`].
 #[derive(Debug, Clone)]
-pub struct Parts {
-    /// How many.
+pub struct ClusterConfig {
+    /// The number of nodes.
     pub nodes: usize,
-    /// The mode of a cluster of several.
+    /// The replication mode, if there are several nodes.
     pub mode: Mode,
-    /// The binary.
+    /// The binary under test.
     pub program: PathBuf,
-    /// Another one, which some nodes begin as.
+    /// A second binary, which some nodes run first.
     pub other_program: Option<PathBuf>,
-    /// Those nodes.
+    /// The nodes that start with `other_program`.
     pub others: Vec<usize>,
-    /// Whether each start is one or the other instead, by the dice.
+    /// Whether each start instead chooses one of the binaries at random.
     pub mixed: bool,
-    /// The program that carries packets.
+    /// The network emulator binary.
     pub network: PathBuf,
-    /// The library of wrong clocks.
+    /// The preload library that skews clocks.
     pub clock: PathBuf,
-    /// Bytes of each disk.
+    /// The size of each disk in bytes.
     pub disk_size: u64,
-    /// The seed, of packets that are lost.
+    /// The seed for packet loss and binary choice.
     pub seed: u64,
-    /// Where all of it is.
+    /// The run's working directory.
     pub folder: PathBuf,
 }
 
-/// The nodes; all of it is gone when this is dropped.
+/// The nodes and their hosts. Dropping it tears everything down.
 pub struct Cluster {
-    // The processes end before their hosts are gone.
+    // Declared before `hosts`, so that processes are killed before their namespaces are deleted.
     nodes: Vec<Node>,
     hosts: Hosts,
     mode: Mode,
@@ -52,51 +52,51 @@ pub struct Cluster {
     token_file: PathBuf,
     /// The administrator's token.
     pub token: String,
-    /// Nodes that lost their disks in the fault that is on, for another that leads may not.
+    /// The node that the current fault wiped. It differs from the planned node if that was the leader.
     wiped: Option<usize>,
     tokens: usize,
 }
 
-/// Tells of what was refused, which is no failure.
-fn refused(fault: &Fault, asked: Result<(), Failure>) -> Result<(), Failure> {
-    if let Err(error) = asked {
-        say(&format!("{fault}: {error}"));
+/// Logs a rejected admin request, which does not fail the run.
+fn log_rejection(fault: &Fault, result: Result<(), Failure>) -> Result<(), Failure> {
+    if let Err(error) = result {
+        progress(&format!("{fault}: {error}"));
     }
     Ok(())
 }
 
 impl Cluster {
-    /// Makes hosts, disks and clocks; no node is started yet.
+    /// Creates hosts, disks and clocks, without starting any node.
     ///
     /// # Errors
-    /// When one cannot be made.
-    pub fn make(parts: &Parts) -> Result<Self, Failure> {
-        let token = format!("chaos-{:016x}", parts.seed);
-        let token_file = parts.folder.join("token");
+    /// If any of them cannot be created.
+    pub fn new(config: &ClusterConfig) -> Result<Self, Failure> {
+        let token = format!("chaos-{:016x}", config.seed);
+        let token_file = config.folder.join("token");
         std::fs::write(&token_file, &token)?;
-        let hosts = Hosts::make(&parts.network, parts.nodes, parts.seed)?;
-        let (program, other) = (parts.program.clone(), parts.other_program.clone());
-        let builds = Builds::new(program, other, parts.mixed, parts.seed);
+        let hosts = Hosts::new(&config.network, config.nodes, config.seed)?;
+        let (program, other) = (config.program.clone(), config.other_program.clone());
+        let builds = Builds::new(program, other, config.mixed, config.seed);
         let node = |index: usize| {
             let name = Host::Node(index).to_string();
-            let disk = Disk::make(&parts.folder.join(&name), parts.disk_size)?;
-            let wall = Wall::make(&parts.clock, parts.folder.join(format!("{name}.clock")))?;
-            let program = builds.first(parts.others.contains(&index));
+            let disk = Disk::mount(&config.folder.join(&name), config.disk_size)?;
+            let wall_clock = WallClock::new(&config.clock, config.folder.join(format!("{name}.clock")))?;
+            let program = builds.first(config.others.contains(&index));
             Ok::<_, Failure>(Node::new(
                 index,
-                &parts.folder,
+                &config.folder,
                 disk,
-                wall,
+                wall_clock,
                 program,
                 token_file.clone(),
             ))
         };
         Ok(Self {
-            nodes: (0..parts.nodes).map(node).collect::<Result<_, _>>()?,
+            nodes: (0..config.nodes).map(node).collect::<Result<_, _>>()?,
             hosts,
-            mode: parts.mode,
+            mode: config.mode,
             builds,
-            folder: parts.folder.clone(),
+            folder: config.folder.clone(),
             token_file,
             token,
             wiped: None,
@@ -104,27 +104,27 @@ impl Cluster {
         })
     }
 
-    /// The host of the clients, for their threads.
+    /// Opens the network namespace for client threads.
     ///
     /// # Errors
-    /// When it is gone.
+    /// If the namespace no longer exists.
     pub fn clients(&self) -> Result<std::fs::File, Failure> {
         self.hosts.clients()
     }
 
-    /// What clients know of the nodes.
+    /// The endpoints of all nodes.
     #[must_use]
-    pub fn places(&self) -> Vec<Arc<Place>> {
-        self.nodes.iter().map(|node| Arc::clone(&node.place)).collect()
+    pub fn endpoints(&self) -> Vec<Arc<Endpoint>> {
+        self.nodes.iter().map(|node| Arc::clone(&node.endpoint)).collect()
     }
 
-    /// How many nodes there are.
+    /// The number of nodes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.nodes.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no nodes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.nodes.is_empty()
@@ -147,49 +147,49 @@ impl Cluster {
         }
     }
 
-    /// Starts a node: the first founds a cluster if it is of several, and the others join it.
+    /// Starts a node for the first time. With several nodes, the first bootstraps the cluster and the others join it.
     ///
     /// # Errors
-    /// When it cannot be started or has nobody to join.
+    /// If the process cannot be started or no node issues a join token.
     pub fn start(&mut self, index: usize) -> Result<(), Failure> {
-        let forming = match (self.nodes.len(), index) {
-            (1, _) => Forming::Alone,
-            (_, 0) => Forming::Found,
+        let start_mode = match (self.nodes.len(), index) {
+            (1, _) => StartMode::Standalone,
+            (_, 0) => StartMode::Bootstrap,
             _ => self.join()?,
         };
-        self.node(index)?.0.forming = forming;
+        self.node(index)?.0.start_mode = start_mode;
         self.launch(index)
     }
 
-    /// Starts a node's process, as the build that is its turn.
+    /// Starts a node's process with the binary selected for this start.
     fn launch(&mut self, index: usize) -> Result<(), Failure> {
         let (drawn, has_other) = (self.builds.draw(), self.builds.has_other());
         let (node, hosts) = self.node(index)?;
         // A bootstrap node of the newer build would raise the version before nodes of the older one have joined.
-        node.allows_rollback = drawn.is_some() || (has_other && node.place.starts() == 0);
+        node.allows_rollback = drawn.is_some() || (has_other && node.endpoint.starts() == 0);
         if let Some(program) = drawn {
-            say(&format!("{} starts as {}", node.name(), program.display()));
+            progress(&format!("{} starts as {}", node.name(), program.display()));
             node.program = program;
         }
         node.start(hosts)
     }
 
-    /// How to join, by a token of whichever node can make one.
-    fn join(&mut self) -> Result<Forming, Failure> {
-        let invitation = self.by_any(|control| control.invite())?;
+    /// Gets a join token from any node.
+    fn join(&mut self) -> Result<StartMode, Failure> {
+        let join_token = self.on_any_node(|control| control.create_join_token())?;
         self.tokens += 1;
         let token_file = self.folder.join(format!("join-{}", self.tokens));
-        std::fs::write(&token_file, invitation.token)?;
-        Ok(Forming::Join {
-            seeds: invitation.seeds,
+        std::fs::write(&token_file, join_token.token)?;
+        Ok(StartMode::Join {
+            seeds: join_token.seeds,
             token_file,
         })
     }
 
-    /// Brings a cluster of several to its mode.
+    /// Switches a multi-node cluster to the configured mode.
     ///
     /// # Errors
-    /// When it is refused, or does not end.
+    /// If the switch is rejected or times out.
     pub fn switch(&self) -> Result<(), Failure> {
         match (self.nodes.len(), self.mode) {
             (1, _) | (_, Mode::OneLeader) => Ok(()),
@@ -197,27 +197,27 @@ impl Cluster {
         }
     }
 
-    /// Lets a leader be replaced that was away for so many seconds.
+    /// Enables automatic failover with a delay of `seconds`.
     ///
     /// # Errors
-    /// When it is refused.
-    pub fn fail_over_after(&self, seconds: u64) -> Result<(), Failure> {
-        self.by_any(|control| control.fail_over_after(seconds))
+    /// If the request is rejected.
+    pub fn enable_auto_failover(&self, seconds: u64) -> Result<(), Failure> {
+        self.on_any_node(|control| control.enable_auto_failover(seconds))
     }
 
-    /// Asks one node after the other until one does it: any may be away.
-    fn by_any<T>(&self, ask: impl Fn(&Control<'_>) -> Result<T, Failure>) -> Result<T, Failure> {
+    /// Tries the request on each node until one succeeds, since any node may be down.
+    fn on_any_node<T>(&self, request: impl Fn(&Control<'_>) -> Result<T, Failure>) -> Result<T, Failure> {
         let mut last = None;
         for node in 0..self.nodes.len() {
-            match ask(&self.control(node, &self.builds.program)) {
+            match request(&self.control(node, &self.builds.program)) {
                 Ok(done) => return Ok(done),
                 Err(error) => last = Some(error),
             }
         }
-        Err(last.unwrap_or_else(|| "there is no node".into()))
+        Err(last.unwrap_or_else(|| "the cluster has no nodes".into()))
     }
 
-    /// Whether nothing is under way in a cluster of several, as every node sees it.
+    /// Whether every node reports that no mode switch or membership change is in progress.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         let is_settled = |node| {
@@ -228,118 +228,129 @@ impl Cluster {
         self.nodes.len() == 1 || (0..self.nodes.len()).all(is_settled)
     }
 
-    /// Lets a fault begin.
+    /// Injects a fault.
     ///
     /// # Errors
-    /// When it cannot be done, or a process did not do what it was told to.
-    pub fn begin(&mut self, fault: &Fault) -> Result<(), Failure> {
+    /// If the injection fails or a process does not exit cleanly.
+    pub fn inject(&mut self, fault: &Fault) -> Result<(), Failure> {
         match fault {
             Fault::Kill(node) => self.node(*node)?.0.kill(),
-            Fault::Stop(node) => self.node(*node)?.0.stop(),
-            Fault::Cut(ways) => {
-                let cut = Treatment {
+            Fault::Stop(node) => self.node(*node)?.0.pause(),
+            Fault::Cut(links) => {
+                let cut = Impairment {
                     cut: true,
-                    ..Treatment::default()
+                    ..Impairment::default()
                 };
-                self.hosts.treat(ways, cut)
+                self.hosts.impair(links, cut)
             }
             Fault::Slow {
-                ways,
+                links,
                 delay_ms,
                 jitter_ms,
                 bytes_per_second,
             } => {
-                let slow = Treatment {
+                let slow = Impairment {
                     delay_ms: *delay_ms,
                     jitter_ms: *jitter_ms,
                     bytes_per_second: *bytes_per_second,
-                    ..Treatment::default()
+                    ..Impairment::default()
                 };
-                self.hosts.treat(ways, slow)
+                self.hosts.impair(links, slow)
             }
-            Fault::Lossy { ways, loss, repeat } => {
+            Fault::Lossy {
+                links,
+                loss,
+                duplicate: repeat,
+            } => {
                 #[allow(clippy::cast_precision_loss, reason = "a number below 100")]
                 let share = |percent: &u64| *percent as f64 / 100.0;
-                let lossy = Treatment {
+                let lossy = Impairment {
                     loss: share(loss),
                     repeat: share(repeat),
-                    ..Treatment::default()
+                    ..Impairment::default()
                 };
-                self.hosts.treat(ways, lossy)
+                self.hosts.impair(links, lossy)
             }
-            Fault::Disk { node, room } => {
+            Fault::Disk { node, free_bytes } => {
                 let (node, _) = self.node(*node)?;
                 node.was_full = true;
-                node.disk.fill(*room)
+                node.disk.fill(*free_bytes)
             }
-            Fault::Clock { node, step_ms } => self.node(*node)?.0.wall.step(*step_ms),
+            Fault::Clock { node, step_ms } => self.node(*node)?.0.wall_clock.set_offset(*step_ms),
             Fault::Wipe(node) => self.wipe(*node),
             Fault::Restart { node, upgrades } => {
                 let program = upgrades.then(|| self.builds.program.clone());
                 let (ending, _) = self.node(*node)?;
-                let ended = ending.end();
+                let ended = ending.terminate();
                 if let Some(program) = program {
                     ending.program = program;
                 }
                 self.launch(*node)?;
                 ended
             }
-            // An owner's wish may be refused: the node may be away, or too few be left.
+            // Admin requests may be rejected: the node may be down, or too few nodes may remain.
             Fault::Promote(node) => {
                 let name = Host::Node(*node).to_string();
-                refused(fault, self.by_any(|control| control.promote(&name)))
+                log_rejection(fault, self.on_any_node(|control| control.promote(&name)))
             }
             Fault::Drain(node) => {
                 let name = Host::Node(*node).to_string();
-                refused(fault, self.by_any(|control| control.drain(&name)))
+                log_rejection(fault, self.on_any_node(|control| control.drain(&name)))
             }
-            Fault::Switch => refused(
+            Fault::Switch => log_rejection(
                 fault,
-                self.by_any(|control| control.begin_switch(self.mode.other())),
+                self.on_any_node(|control| control.begin_switch(self.mode.other())),
             ),
         }
     }
 
-    /// Lets a fault end.
+    /// Heals a fault.
     ///
     /// # Errors
-    /// When it cannot be done.
-    pub fn end(&mut self, fault: &Fault) -> Result<(), Failure> {
+    /// If the fault cannot be undone.
+    pub fn heal(&mut self, fault: &Fault) -> Result<(), Failure> {
         match fault {
             Fault::Kill(node) => self.launch(*node),
-            Fault::Stop(node) => self.node(*node)?.0.go_on(),
-            Fault::Cut(ways) | Fault::Slow { ways, .. } | Fault::Lossy { ways, .. } => {
-                self.hosts.treat(ways, Treatment::default())
+            Fault::Stop(node) => self.node(*node)?.0.resume(),
+            Fault::Cut(links) | Fault::Slow { links, .. } | Fault::Lossy { links, .. } => {
+                self.hosts.impair(links, Impairment::default())
             }
             Fault::Disk { node, .. } => {
                 let (full, _) = self.node(*node)?;
                 full.disk.free()?;
-                // It may end when its disk is full to the last byte, and is started again when there is room.
-                match full.has_ended() {
+                // A node may exit when its disk is completely full.
+                match full.exit_status() {
                     Some(_) => self.launch(*node),
                     None => Ok(()),
                 }
             }
-            Fault::Clock { node, .. } => self.node(*node)?.0.wall.step(0),
-            Fault::Wipe(_) => self.come_back(),
+            Fault::Clock { node, .. } => self.node(*node)?.0.wall_clock.set_offset(0),
+            Fault::Wipe(_) => self.rejoin_wiped(),
             Fault::Restart { .. } | Fault::Promote(_) => Ok(()),
             Fault::Drain(node) => {
                 let name = Host::Node(*node).to_string();
-                self.by_any(|control| control.undrain(&name))
+                self.on_any_node(|control| control.undrain(&name))
             }
-            // The other fault of the round may go on, so it need not end here: who waits for all to be well sees to it.
-            Fault::Switch => self.by_any(|control| control.begin_switch(self.mode)),
+            // Do not wait for the switch: the round's other fault may still be active. The nemesis waits during
+            // recovery.
+            Fault::Switch => self.on_any_node(|control| control.begin_switch(self.mode)),
         }
     }
 
-    /// A node loses its disk; with one leader another than that one, whose data nobody else need have: then it is the next.
+    /// Wipes a node's disk. In one-leader mode the leader may hold unreplicated writes, so the next node is wiped
+    /// instead.
     fn wipe(&mut self, index: usize) -> Result<(), Failure> {
         let count = self.nodes.len();
         let mut index = index;
         if count > 1 && self.mode == Mode::OneLeader {
-            let status = self.by_any(|control| control.status())?;
-            let leads = leader(&status).ok_or_else(|| format!("nobody leads: {status}"))?;
-            if self.nodes.get(index).is_some_and(|node| node.name() == leads) {
+            let status = self.on_any_node(|control| control.status())?;
+            let leader_name =
+                leader(&status).ok_or_else(|| format!("the cluster has no leader: {status}"))?;
+            if self
+                .nodes
+                .get(index)
+                .is_some_and(|node| node.name() == leader_name)
+            {
                 index = (index + 1) % count;
             }
         }
@@ -350,59 +361,59 @@ impl Cluster {
         self.wiped = Some(index);
         match count {
             1 => Ok(()),
-            _ => self.by_any(|control| control.remove_lost(&name)),
+            _ => self.on_any_node(|control| control.remove_lost(&name)),
         }
     }
 
-    fn come_back(&mut self) -> Result<(), Failure> {
+    fn rejoin_wiped(&mut self) -> Result<(), Failure> {
         let Some(index) = self.wiped.take() else {
             return Ok(());
         };
         let count = self.nodes.len();
-        let forming = match count {
-            1 => Forming::Alone,
+        let start_mode = match count {
+            1 => StartMode::Standalone,
             _ => self.join()?,
         };
-        self.node(index)?.0.forming = forming;
+        self.node(index)?.0.start_mode = start_mode;
         self.launch(index)
     }
 
-    /// Starts again the nodes that have ended without being told to; gives what is to be said of each.
+    /// Restarts nodes that exited unexpectedly. Returns a failure message for each, unless its disk was full.
     ///
     /// # Errors
-    /// When one cannot be started.
-    pub fn raise(&mut self) -> Result<Vec<String>, Failure> {
-        let mut said = Vec::new();
+    /// If a node cannot be started.
+    pub fn restart_crashed(&mut self) -> Result<Vec<String>, Failure> {
+        let mut messages = Vec::new();
         for index in 0..self.nodes.len() {
             let (node, _) = self.node(index)?;
-            if let Some(status) = node.has_ended() {
-                if !node.lacked_room() {
-                    let (name, words) = (node.name(), node.last_words());
-                    said.push(format!("{name} ended by itself, with {status}:\n{words}"));
+            if let Some(status) = node.exit_status() {
+                if !node.ran_out_of_space() {
+                    let (name, log_tail) = (node.name(), node.log_tail());
+                    messages.push(format!("{name} exited unexpectedly with {status}:\n{log_tail}"));
                 }
                 self.launch(index)?;
             }
         }
-        Ok(said)
+        Ok(messages)
     }
 
-    /// All is well again: what was wrong before is no reason any more.
-    pub fn is_well(&mut self) {
+    /// Records that the cluster has recovered, so an earlier full disk no longer excuses an exit.
+    pub fn mark_recovered(&mut self) {
         self.nodes.iter_mut().for_each(|node| node.was_full = false);
     }
 
-    /// Tells all nodes to end, and gives what is wrong with how they did.
+    /// Terminates all nodes. Returns unclean exits and logged panics.
     pub fn shut_down(&mut self) -> Vec<String> {
-        let ended = self.nodes.iter_mut().filter_map(|node| node.end().err());
-        let mut wrong: Vec<String> = ended.map(|error| error.to_string()).collect();
+        let ended = self.nodes.iter_mut().filter_map(|node| node.terminate().err());
+        let mut problems: Vec<String> = ended.map(|error| error.to_string()).collect();
         for node in &self.nodes {
-            let panics = node.place.panics();
-            wrong.extend(
+            let panics = node.endpoint.panics();
+            problems.extend(
                 panics
                     .into_iter()
                     .map(|panic| format!("{}: {panic}", node.name())),
             );
         }
-        wrong
+        problems
     }
 }

@@ -1,4 +1,4 @@
-//! What happened, as it is written down: a JSON object a line, in one file for each kind, so that it can be checked again.
+//! The recorded history: one JSON Lines file per record type, so that a run can be checked again later.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -12,21 +12,21 @@ use serde::{Deserialize, Serialize};
 pub const OPERATIONS: &str = "history.jsonl";
 /// The file of [`Period`]s.
 pub const PERIODS: &str = "faults.jsonl";
-/// The file of [`Read`]s.
+/// The file of [`FeedRead`]s.
 pub const FEEDS: &str = "feeds.jsonl";
-/// The file of [`Signal`]s.
+/// The file of [`MessageEvent`]s.
 pub const MESSAGES: &str = "messages.jsonl";
 /// The file of [`Entry`]s.
 pub const ENTRIES: &str = "ledger.jsonl";
-/// The file of [`Life`]s.
-pub const LIVES: &str = "lives.jsonl";
-/// The file of failures that were seen while it ran, a text each.
+/// The file of [`IncarnationEvent`]s.
+pub const INCARNATIONS: &str = "lives.jsonl";
+/// The file of failures detected during the run, one string each.
 pub const FAILURES: &str = "failures.jsonl";
 
-/// How a client talks to a node.
+/// The protocol that a client uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Door {
+pub enum Protocol {
     /// HTTP.
     Http,
     /// WebSocket.
@@ -35,10 +35,10 @@ pub enum Door {
     Quic,
 }
 
-/// All doors.
-pub const DOORS: [Door; 3] = [Door::Http, Door::WebSocket, Door::Quic];
+/// All protocols.
+pub const PROTOCOLS: [Protocol; 3] = [Protocol::Http, Protocol::WebSocket, Protocol::Quic];
 
-/// What was asked.
+/// The type of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
@@ -52,136 +52,139 @@ pub enum Kind {
     Read,
     /// Set a number.
     Set,
-    /// Count.
+    /// Increment a number.
     Add,
-    /// Write new documents of the ledger in one transaction.
+    /// Insert ledger documents in one transaction.
     Append,
 }
 
 impl Kind {
-    /// Whether it may change something.
+    /// Whether the operation can modify data.
     #[must_use]
     pub fn is_write(self) -> bool {
         !matches!(self, Self::Get | Self::Read)
     }
 }
 
-/// What came of it.
+/// The result of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
-    /// It was done.
+    /// It succeeded.
     Ok,
-    /// What had to hold did not.
+    /// Its precondition failed.
     Conflict,
     /// There was nothing to delete.
     Missing,
-    /// It may have been done, or may yet be.
+    /// It may have been applied, or may be applied later.
     Unknown,
-    /// It was not done, and never will be.
+    /// It was not applied and never will be.
     Failed,
 }
 
-/// An operation of a client. Times are in nanoseconds since the start, by one steady clock.
+/// A client operation. Times are nanoseconds since the start of the run, on one monotonic clock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// Whose.
+    /// The client's number.
     pub client: u32,
-    /// By which door.
-    pub door: Door,
-    /// The node that was asked last.
+    /// The client's protocol.
+    #[serde(rename = "door")]
+    pub protocol: Protocol,
+    /// The node of the last attempt.
     pub node: String,
     /// The object: `documents/ID`, `numbers/KEY` or `ledger/CLIENT`.
     pub key: String,
-    /// When it began.
+    /// The invocation time.
     pub call: u64,
-    /// When its outcome was known, or nobody waited any more.
+    /// The time at which the client got the result or gave up.
     #[serde(rename = "return", default, skip_serializing_if = "Option::is_none")]
     pub end: Option<u64>,
-    /// What was asked.
+    /// The operation type.
     pub kind: Kind,
-    /// What is written, by which every write of a document is known; or what is added.
+    /// The written value, which is unique for each document write, or the increment.
     #[serde(default)]
     pub value: i64,
-    /// What must hold: nothing, `absent`, or a revision.
+    /// The precondition: empty, `absent`, or a revision.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub when: String,
-    /// What came of it.
+    /// The result.
     pub result: Outcome,
-    /// The revision of the document that was written or is there; none, if there is none.
+    /// The revision that was written or observed. Empty if the document does not exist.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub revision: String,
-    /// What was read, or the sum.
+    /// The value that was read, or the result of an increment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub found: Option<i64>,
-    /// The documents of an append.
+    /// The document IDs of an append.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ids: Vec<String>,
-    /// Why it failed, or is unknown.
+    /// The error, if the result is failed or unknown.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
 }
 
-/// A round of faults as it came to be.
+/// An executed round of faults.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Period {
-    /// What went wrong.
-    pub what: String,
-    /// How many faults.
+    /// A description of the faults.
+    #[serde(rename = "what")]
+    pub description: String,
+    /// The number of faults.
     pub faults: usize,
-    /// When the first began.
+    /// When the first fault was injected.
     pub begin: u64,
-    /// When the last ended.
+    /// When the last fault was healed.
     pub end: u64,
-    /// When every node served again; if it did in time.
+    /// When every node served again, or `None` after a timeout.
     pub served: Option<u64>,
-    /// When every subscriber and follower had heard from its node again; if they did in time.
-    pub heard: Option<u64>,
-    /// Whether a majority of the nodes went on undisturbed.
+    /// When every subscriber and follower had received data again, or `None` after a timeout.
+    #[serde(rename = "heard")]
+    pub delivered: Option<u64>,
+    /// Whether a majority of the nodes was unaffected.
     pub spares_a_majority: bool,
 }
 
-/// A transaction that a follower of the changes was told of.
+/// A transaction that a follower received from the change feed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Read {
-    /// Which follower.
+pub struct FeedRead {
+    /// The follower's name.
     pub follower: String,
-    /// The node that told it.
+    /// The node that delivered it.
     pub node: String,
-    /// The transaction.
+    /// The transaction's revision.
     pub revision: String,
     /// Its changes: collection and id.
     pub changes: Vec<(String, String)>,
 }
 
-/// Something about messages.
+/// A publish/subscribe event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Signal {
+pub enum MessageEvent {
     /// A message was published.
     Published {
-        /// Its number.
+        /// The message's number.
         number: u64,
-        /// When it was begun.
+        /// When the request was sent.
         call: u64,
-        /// When the node had answered.
+        /// When the node responded.
         end: u64,
     },
-    /// A subscriber is there.
+    /// A subscriber was started.
     Subscribed {
-        /// Which.
+        /// The subscriber's name.
         subscriber: String,
     },
     /// A subscriber received a message.
     Received {
-        /// Which.
+        /// The subscriber's name.
         subscriber: String,
         /// The message's number.
         number: u64,
     },
 }
 
-/// A document of the ledger as a node showed it at the end.
+/// A ledger document, as read from a node at the end of the run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// The node.
@@ -190,41 +193,40 @@ pub struct Entry {
     pub id: String,
     /// The revision.
     pub revision: String,
-    /// What was written.
+    /// The value.
     pub value: i64,
 }
 
-/// What a node's log says of a group that was forced to go on in another life.
+/// A step of a group's forced failover, parsed from a node's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Turn {
-    /// It is to go on with this node's replica alone: with what that has, the life before has ended.
+pub enum Transition {
+    /// The group will continue from this node's replica, whose log marks the end of the old incarnation.
     Forced,
-    /// The other life has begun.
+    /// The new incarnation has started.
     Confirmed,
-    /// This node's replica of the life before is removed, with so many entries that the other life lacks.
+    /// This node removed its replica of the old incarnation.
     Lost {
-        /// How many.
+        /// The number of entries that the new incarnation lacks.
         entries: u64,
     },
 }
 
-impl Turn {
-    /// What a line of a node's log says, and of which life, if it is of that. No groups but those of databases are forced
-    /// here.
+impl Transition {
+    /// Parses a log line into a transition and its incarnation. Chaos runs only force database groups.
     #[must_use]
-    pub fn read(line: &str) -> Option<(Self, String)> {
+    pub fn parse(line: &str) -> Option<(Self, String)> {
         const LINES: [&str; 3] = [
             "the group is to go on with the replica of this node alone",
             "the group goes on in another life",
             "entries that only this node had are lost with its replica",
         ];
-        // Most lines are of something else, and others quote these.
-        LINES.iter().find(|said| line.contains(**said))?;
+        // Skip JSON parsing for most lines. Other lines may quote these messages, so compare exactly below.
+        LINES.iter().find(|known| line.contains(**known))?;
         let line: serde_json::Value = serde_json::from_str(line).ok()?;
         let message = line.get("message")?.as_str()?;
-        let said = LINES.iter().position(|said| *said == message)?;
-        let turn = match said {
+        let index = LINES.iter().position(|index| *index == message)?;
+        let transition = match index {
             0 => Self::Forced,
             1 => Self::Confirmed,
             _ => Self::Lost {
@@ -232,27 +234,28 @@ impl Turn {
             },
         };
         let incarnation = line.get("incarnation").and_then(serde_json::Value::as_str);
-        Some((turn, incarnation.unwrap_or_default().to_owned()))
+        Some((transition, incarnation.unwrap_or_default().to_owned()))
     }
 }
 
-/// What was seen of the lives of groups.
+/// A [`Transition`] observed on a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Life {
-    /// When the node said so.
+pub struct IncarnationEvent {
+    /// When the node logged it.
     pub at: u64,
     /// The node.
     pub node: String,
-    /// What it said.
-    pub turn: Turn,
-    /// Of which life; empty of what was lost.
+    /// The logged transition.
+    #[serde(rename = "turn")]
+    pub transition: Transition,
+    /// The incarnation. Empty for [`Transition::Lost`].
     pub incarnation: String,
 }
 
-/// Reads a file of a run.
+/// Reads one of a run's history files.
 ///
 /// # Errors
-/// When it cannot be read, with the line.
+/// If the file cannot be read or a line cannot be parsed.
 pub fn read<T: DeserializeOwned>(folder: &Path, name: &str) -> Result<Vec<T>, Failure> {
     let path = folder.join(name);
     let file = File::open(&path).map_err(|error| format!("{}: {error}", path.display()))?;
@@ -272,28 +275,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_tells_of_lives() {
+    fn parses_failover_log_lines() {
         let read = |message: &str, more: &str| {
             let line = format!(r#"{{"level":"WARN","message":"{message}","group":"1",{more}"target":"t"}}"#);
-            Turn::read(&line)
+            Transition::parse(&line)
         };
         let forced = "the group is to go on with the replica of this node alone";
         let of = |turn| Some((turn, "2/n1".to_owned()));
-        assert_eq!(read(forced, r#""incarnation":"2/n1","#), of(Turn::Forced));
+        assert_eq!(read(forced, r#""incarnation":"2/n1","#), of(Transition::Forced));
         let confirmed = "the group goes on in another life";
-        assert_eq!(read(confirmed, r#""incarnation":"2/n1","#), of(Turn::Confirmed));
+        assert_eq!(
+            read(confirmed, r#""incarnation":"2/n1","#),
+            of(Transition::Confirmed)
+        );
         let lost = "entries that only this node had are lost with its replica";
-        let entries = Some((Turn::Lost { entries: 4 }, String::new()));
+        let entries = Some((Transition::Lost { entries: 4 }, String::new()));
         assert_eq!(read(lost, r#""from":17,"entries":4,"#), entries);
         let quoted = format!(r#""error":"the replica has stopped: {confirmed}","#);
         assert_eq!(read("the storage failed", &quoted), None);
     }
 
     #[test]
-    fn is_written_as_the_checker_reads_it() {
+    fn operation_json_matches_checker_format() {
         let operation = Operation {
             client: 3,
-            door: Door::WebSocket,
+            protocol: Protocol::WebSocket,
             node: "n1".to_owned(),
             key: "documents/a".to_owned(),
             call: 1,

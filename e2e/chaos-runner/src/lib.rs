@@ -1,23 +1,23 @@
-//! Chaos tests: nodes as they are, each a process on a host of its own, with load from clients by every door while things go
-//! wrong; and what happened, written down and checked.
+//! Chaos tests. Real nodes run in separate network namespaces while clients use every protocol and a nemesis injects
+//! faults. The recorded history is checked afterwards.
 //!
-//! - [`plan`]: what is to go wrong, drawn from a seed beforehand; [`dice`]: chance
-//! - [`bed`]: hosts, wires, disks and clocks, and the nodes' processes on them
-//! - [`cluster`]: the nodes together; [`builds`]: which build each is; [`nemesis`]: carries out the plan
-//! - [`clients`]: the load; [`elsewhere`]: the same on a cluster that somebody else runs
-//! - [`history`]: what is written down; [`verify`]: what must hold of it; [`report`]: what is told of it
+//! - [`plan`]: the fault schedule, generated up front from a seed by [`rng`]
+//! - [`testbed`]: hosts, network, disks, clocks and node processes
+//! - [`cluster`]: the set of nodes; [`builds`]: the binary each node runs; [`nemesis`]: executes the plan
+//! - [`clients`]: the workload; [`external`]: the same workload against an externally managed cluster
+//! - [`history`]: the recorded data; [`verify`]: the checks on it; [`report`]: the summary
 //!
-//! `go/` has two programs of its own: `network`, the wires between the hosts, and `checker`, which looks for an order of the
-//! operations of each object, by porcupine. `clock/` is the library that makes wall clocks wrong.
+//! `go/` holds two programs: `network`, the network emulator, and `checker`, a linearizability checker built on
+//! Porcupine. `clock/` is the preload library that skews wall clocks.
 
-pub mod bed;
 pub mod builds;
 pub mod clients;
 pub mod cluster;
-pub mod dice;
-pub mod elsewhere;
+pub mod external;
 pub mod history;
 pub mod nemesis;
 pub mod plan;
 pub mod report;
+pub mod rng;
+pub mod testbed;
 pub mod verify;

@@ -1,4 +1,4 @@
-//! `pliant-chaos`, which `e2e/chaos` starts.
+//! `pliant-chaos`, the program behind `e2e/chaos`.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "it is a command")]
 
@@ -7,90 +7,91 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use chaos::bed::control::Mode;
-use chaos::bed::hosts::move_to;
-use chaos::bed::{PREFIX, sweep};
-use chaos::clients::record::Recorder;
+use chaos::clients::recorder::Recorder;
 use chaos::clients::writer::Writer;
-use chaos::clients::{Shared, followers, last, messages, probe};
-use chaos::cluster::{Cluster, Parts};
-use chaos::history::{DOORS, Life};
-use chaos::nemesis::{Interrupted, Nemesis, say};
-use chaos::plan::{Kind, Wishes, plan};
-use chaos::report::{Run, examine};
-use chaos::verify::serving::Promises;
+use chaos::clients::{Shared, final_reads, followers, messages, probe};
+use chaos::cluster::{Cluster, ClusterConfig};
+use chaos::history::{IncarnationEvent, PROTOCOLS};
+use chaos::nemesis::{Interrupted, Nemesis, progress};
+use chaos::plan::{Kind, PlanConfig, plan};
+use chaos::report::{Run, check_run};
+use chaos::testbed::control::Mode;
+use chaos::testbed::hosts::enter_namespace;
+use chaos::testbed::{PREFIX, cleanup};
+use chaos::verify::availability::Guarantees;
 use clap::Parser;
 use load::Failure;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-/// How long a majority may need until it acknowledges again.
-const WITH_A_MAJORITY: Duration = Duration::from_secs(15);
+/// The longest allowed gap between acknowledged writes while a majority is healthy.
+const MAJORITY_MAX_GAP: Duration = Duration::from_secs(15);
 
-/// Runs nodes on hosts of their own, lets things go wrong, and checks what clients have seen.
+/// Runs nodes on isolated hosts, injects faults, and checks the history that clients observed.
 #[derive(Debug, Parser)]
 #[command(name = "e2e/chaos")]
 struct Arguments {
-    /// For how long, such as 90s, 10m or 2h.
+    /// Duration of the run, such as 90s, 10m or 2h.
     #[arg(long = "for", value_name = "TIME", default_value = "10m", value_parser = duration)]
-    lasts: Duration,
-    /// Of what goes wrong, and what is asked; another each time, if not given.
+    duration: Duration,
+    /// Seed for the faults and the workload. Defaults to a new seed for each run.
     #[arg(long)]
     seed: Option<u64>,
-    /// How the cluster replicates: one-leader or quorum.
+    /// Replication mode: one-leader or quorum.
     #[arg(long, default_value = "one-leader")]
     mode: Mode,
-    /// How many nodes.
+    /// Number of nodes.
     #[arg(long, default_value_t = 3)]
     nodes: usize,
-    /// How many clients read and write, by all doors and at all nodes.
+    /// Number of reading and writing clients, spread over all protocols and nodes.
     #[arg(long, default_value_t = 6)]
     writers: u32,
-    /// What may go wrong: kill, stop, cut, slow, lossy, disk, clock, wipe, restart, and what the owner does: promote, switch,
-    /// drain. If not given, all that so many nodes survive.
+    /// Faults to inject: kill, stop, cut, slow, lossy, disk, clock, wipe, restart, and the admin operations promote,
+    /// switch and drain. Defaults to all that a cluster of this size survives.
     #[arg(long, value_delimiter = ',', value_name = "KIND,…")]
     faults: Option<Vec<Kind>>,
-    /// Nothing goes wrong: the nodes are restarted one after the other, and no operation may fail.
+    /// Perform rolling restarts instead of injecting faults. No operation may fail.
     #[arg(long, conflicts_with = "faults")]
     rolling: bool,
-    /// Another binary of pliant-node, which every second node begins as (with --rolling every node), until it is upgraded.
+    /// A second pliant-node binary. Every second node (with --rolling, every node) runs it until upgraded.
     #[arg(long, value_name = "PATH")]
     other_binary: Option<PathBuf>,
-    /// Each time a node is started it is this binary or the other one, by the dice, and nothing is upgraded for good.
+    /// Choose one of the two binaries at random on every node start, instead of upgrading.
     #[arg(long, requires = "other_binary", conflicts_with = "rolling")]
     mixed: bool,
-    /// What happens with one leader when it is gone: manual, nothing; automatic, others replace it, with what they have.
+    /// Failover policy in one-leader mode. With automatic, replicas replace a lost leader and may lose unreplicated
+    /// writes.
     #[arg(long, default_value = "manual")]
     failover: Failover,
-    /// How long every node may take to serve again after a fault.
+    /// Time limit for every node to serve again after a fault.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration)]
     recovery: Duration,
-    /// Mebibytes of each node's disk, which is in memory and takes what is used of it.
+    /// Size of each node's disk in MiB. Disks are tmpfs mounts and consume only the memory in use.
     #[arg(long, value_name = "MIB", default_value_t = 4096)]
     disk: u64,
-    /// Keeps what was written down, also of a run without a failure.
+    /// Keep the history even if the run passes.
     #[arg(long)]
     keep: bool,
-    /// Ends as when it is interrupted when the process of that id is gone.
+    /// Stop, as on an interrupt, when the process with this PID exits.
     #[arg(long = "while", value_name = "PID")]
     only_while: Option<u32>,
-    /// Prints what is to go wrong, and does nothing.
+    /// Print the fault schedule and exit.
     #[arg(long)]
     plan: bool,
-    /// Checks again what a run has kept in this folder, and does nothing else.
+    /// Check the history that an earlier run kept in this folder, and exit.
     #[arg(long, value_name = "FOLDER")]
     check: Option<PathBuf>,
-    /// The binary of pliant-node.
+    /// The pliant-node binary.
     #[arg(long, env = "PLIANT_CHAOS_PROGRAM", value_name = "PATH", hide_env = true)]
     program: PathBuf,
-    /// The checker.
+    /// The linearizability checker binary.
     #[arg(long, env = "PLIANT_CHAOS_CHECKER", value_name = "PATH", hide_env = true)]
     checker: PathBuf,
-    /// The wires.
+    /// The network emulator binary.
     #[arg(long, env = "PLIANT_CHAOS_NETWORK", value_name = "PATH", hide_env = true)]
     network: PathBuf,
-    /// The library of wrong clocks.
+    /// The preload library that skews clocks.
     #[arg(
         long,
         env = "PLIANT_CHAOS_CLOCK_LIBRARY",
@@ -100,10 +101,9 @@ struct Arguments {
     clock: PathBuf,
 }
 
-/// After how many seconds a leader is replaced that is gone: shorter than most faults last.
-const DELAY: u64 = 4;
+/// The automatic failover delay in seconds. Most faults last longer.
+const FAILOVER_DELAY_SECONDS: u64 = 4;
 
-/// What happens when the leader is gone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Failover {
     Manual,
@@ -125,18 +125,18 @@ fn duration(text: &str) -> Result<Duration, String> {
     {
         Some(seconds) if seconds > 0 => Ok(Duration::from_secs(seconds)),
         _ => Err(format!(
-            "the time {text:?} must be a whole number of s, m or h, such as 90s or 10m"
+            "invalid duration {text:?}: use a whole number with s, m or h, such as 90s or 10m"
         )),
     }
 }
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let done = match &arguments.check {
-        Some(folder) => conclude(folder, &arguments.checker),
+    let result = match &arguments.check {
+        Some(folder) => check_history(folder, &arguments.checker),
         None => run(&arguments),
     };
-    match done {
+    match result {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(failure) => {
@@ -146,22 +146,22 @@ fn main() -> ExitCode {
     }
 }
 
-/// Looks at a folder, and tells of it. Whether nothing is wrong.
-fn conclude(folder: &Path, checker: &Path) -> Result<bool, Failure> {
-    let (summary, failures) = examine(folder, checker)?;
+/// Checks the history in `folder` and prints the summary. Returns whether all checks passed.
+fn check_history(folder: &Path, checker: &Path) -> Result<bool, Failure> {
+    let (summary, failures) = check_run(folder, checker)?;
     for failure in &failures {
-        say(&format!("FAILURE {failure}"));
+        progress(&format!("FAILURE {failure}"));
     }
     println!("{}", serde_json::to_string(&summary)?);
     Ok(failures.is_empty())
 }
 
-fn wishes(arguments: &Arguments, seed: u64) -> Wishes {
+fn plan_config(arguments: &Arguments, seed: u64) -> PlanConfig {
     let nodes = 0..arguments.nodes;
     let all = || {
         let kinds = Kind::ALL.iter().map(|(_, kind)| *kind);
-        let kinds = kinds.filter(|kind| arguments.nodes >= kind.least_nodes());
-        // In quorum mode nobody leads all.
+        let kinds = kinds.filter(|kind| arguments.nodes >= kind.min_nodes());
+        // Quorum mode has no single leader to promote.
         let kinds = kinds.filter(|kind| arguments.mode == Mode::OneLeader || *kind != Kind::Promote);
         kinds.collect()
     };
@@ -172,18 +172,18 @@ fn wishes(arguments: &Arguments, seed: u64) -> Wishes {
         (Some(_), false) if arguments.nodes == 1 => vec![0],
         (Some(_), false) => nodes.skip(1).step_by(2).collect(),
     };
-    Wishes {
+    PlanConfig {
         seed,
-        lasts: arguments.lasts,
+        duration: arguments.duration,
         nodes: arguments.nodes,
         kinds: arguments.faults.clone().unwrap_or_else(all),
         is_rolling: arguments.rolling,
         to_upgrade,
-        fails_over: arguments.failover == Failover::Automatic,
+        auto_failover: arguments.failover == Failover::Automatic,
     }
 }
 
-/// Whether nothing is wrong.
+/// Returns whether all checks passed.
 fn run(arguments: &Arguments) -> Result<bool, Failure> {
     if !(1..=9).contains(&arguments.nodes) {
         return Err(format!("--nodes {} must be from 1 to 9", arguments.nodes).into());
@@ -191,42 +191,42 @@ fn run(arguments: &Arguments) -> Result<bool, Failure> {
     if arguments.mode == Mode::Quorum && arguments.nodes < 3 {
         return Err("--mode quorum needs at least --nodes 3".into());
     }
-    let fails_over = arguments.failover == Failover::Automatic;
-    if fails_over && (arguments.mode != Mode::OneLeader || arguments.nodes < 3) {
+    let auto_failover = arguments.failover == Failover::Automatic;
+    if auto_failover && (arguments.mode != Mode::OneLeader || arguments.nodes < 3) {
         return Err("--failover automatic needs --mode one-leader and at least --nodes 3".into());
     }
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?;
     let seed = arguments.seed.unwrap_or(now.as_millis() as u64 % 1_000_000_000);
-    let wishes = wishes(arguments, seed);
-    let rounds = plan(&wishes);
-    say(&format!(
+    let plan_config = plan_config(arguments, seed);
+    let rounds = plan(&plan_config);
+    progress(&format!(
         "seed {seed}, {} nodes, {}, {} rounds:",
         arguments.nodes,
         arguments.mode.name(),
         rounds.len()
     ));
-    rounds.iter().for_each(|round| say(&round.to_string()));
+    rounds.iter().for_each(|round| progress(&round.to_string()));
     if arguments.plan {
         return Ok(true);
     }
-    // Before anything is made: who is interrupted from here on removes what there is.
-    let listening = tokio::runtime::Builder::new_multi_thread()
+    // Install the signal handlers before creating anything, so that an interrupt always cleans up.
+    let signal_runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
         .build()?;
     let interrupted = {
-        let _entered = listening.enter();
+        let _entered = signal_runtime.enter();
         interrupted(arguments.only_while)?
     };
-    sweep::sweep()?;
+    cleanup::remove_leftovers()?;
     let folder = std::env::temp_dir().join(format!("{PREFIX}{}", std::process::id()));
     std::fs::create_dir_all(&folder)?;
-    let parts = Parts {
+    let cluster_config = ClusterConfig {
         nodes: arguments.nodes,
         mode: arguments.mode,
         program: arguments.program.clone(),
         other_program: arguments.other_binary.clone(),
-        others: wishes.to_upgrade.clone(),
+        others: plan_config.to_upgrade.clone(),
         mixed: arguments.mixed,
         network: arguments.network.clone(),
         clock: arguments.clock.clone(),
@@ -236,84 +236,85 @@ fn run(arguments: &Arguments) -> Result<bool, Failure> {
     };
     let task = Task {
         arguments,
-        wishes: &wishes,
+        plan_config: &plan_config,
         rounds: &rounds,
         interrupted,
     };
-    let done = under_load(&task, &parts);
-    let is_well = match done {
-        Ok(()) => conclude(&folder, &arguments.checker),
+    let result = record_history(&task, &cluster_config);
+    let passed = match result {
+        Ok(()) => check_history(&folder, &arguments.checker),
         Err(failure) => Err(failure),
     };
-    match is_well {
+    match passed {
         Ok(true) if !arguments.keep => std::fs::remove_dir_all(&folder)?,
-        _ => say(&format!("what was written down is in {}", folder.display())),
+        _ => progress(&format!("the history and logs are in {}", folder.display())),
     }
-    is_well
+    passed
 }
 
-/// What is to be done in a run.
+/// The inputs of a run.
 struct Task<'r> {
     arguments: &'r Arguments,
-    wishes: &'r Wishes,
+    plan_config: &'r PlanConfig,
     rounds: &'r [chaos::plan::Round],
-    /// Whether somebody wants it to end.
     interrupted: watch::Receiver<bool>,
 }
 
-/// Until the history is written.
-fn under_load(task: &Task<'_>, parts: &Parts) -> Result<(), Failure> {
-    let (arguments, wishes) = (task.arguments, task.wishes);
-    let mut cluster = Cluster::make(parts)?;
+/// Runs the cluster, the workload and the nemesis, and writes the history.
+fn record_history(task: &Task<'_>, cluster_config: &ClusterConfig) -> Result<(), Failure> {
+    let (arguments, plan_config) = (task.arguments, task.plan_config);
+    let mut cluster = Cluster::new(cluster_config)?;
     let host = cluster.clients()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .on_thread_start(move || {
-            // A client that is elsewhere reaches nobody, and that is seen.
-            if let Err(error) = move_to(&host) {
-                say(&format!("a thread is not on the clients' host: {error}"));
+            // Logging is enough: a client in the wrong namespace reaches no node, which fails the run.
+            if let Err(error) = enter_namespace(&host) {
+                progress(&format!(
+                    "cannot move a thread to the clients' network namespace: {error}"
+                ));
             }
         })
         .build()?;
-    let fails_over = arguments.failover == Failover::Automatic;
-    let promises = Promises {
+    let auto_failover = arguments.failover == Failover::Automatic;
+    let guarantees = Guarantees {
         recovery: arguments.recovery,
-        hearing: arguments.recovery + Duration::from_secs(30),
-        with_a_majority: (arguments.mode == Mode::Quorum && arguments.nodes > 2).then_some(WITH_A_MAJORITY),
-        always: arguments.rolling,
+        delivery: arguments.recovery + Duration::from_secs(30),
+        majority_gap: (arguments.mode == Mode::Quorum && arguments.nodes > 2).then_some(MAJORITY_MAX_GAP),
+        always_available: arguments.rolling,
     };
     let (state, _) = watch::channel(chaos::clients::State::default());
     let shared = Arc::new(Shared {
-        places: cluster.places(),
+        endpoints: cluster.endpoints(),
         token: cluster.token.clone(),
-        patience: Duration::from_secs(if arguments.rolling { 30 } else { 10 }),
-        recorder: Recorder::new(&parts.folder)?,
+        operation_timeout: Duration::from_secs(if arguments.rolling { 30 } else { 10 }),
+        recorder: Recorder::new(&cluster_config.folder)?,
         keys: chaos::clients::keys::Keys::default(),
-        heard: probe::Heard::default(),
+        last_contact: probe::LastContact::default(),
         state,
     });
-    let done = work(&runtime, &mut cluster, &shared, task, promises);
+    let result = run_workload(&runtime, &mut cluster, &shared, task, guarantees);
     runtime.shutdown_timeout(Duration::from_secs(3));
-    let (load, faults, is_whole) = match done {
+    let (load, faults, is_complete) = match result {
         Ok((load, faults)) => (load, faults, true),
         Err(failure) if failure.is::<Interrupted>() => return Err(failure),
-        // What there is of the history is checked all the same.
+        // The partial history is still checked.
         Err(failure) => {
             shared
                 .recorder
-                .failure(&format!("the run was given up: {failure}"));
+                .failure(&format!("the run was aborted: {failure}"));
             ((0, shared.recorder.now()), 0, false)
         }
     };
-    for wrong in cluster.shut_down() {
-        shared.recorder.failure(&wrong);
+    for problem in cluster.shut_down() {
+        shared.recorder.failure(&problem);
     }
-    for place in &shared.places {
-        for (moment, turn, incarnation) in place.turns() {
-            shared.recorder.life(&Life {
-                at: shared.recorder.at(moment),
-                node: place.name.clone(),
-                turn,
+    for endpoint in &shared.endpoints {
+        for (instant, transition, incarnation) in endpoint.transitions() {
+            shared.recorder.incarnation_event(&IncarnationEvent {
+                at: shared.recorder.at(instant),
+                node: endpoint.name.clone(),
+                transition,
                 incarnation,
             });
         }
@@ -321,91 +322,98 @@ fn under_load(task: &Task<'_>, parts: &Parts) -> Result<(), Failure> {
     shared.recorder.flush()?;
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let run = Run {
-        seed: wishes.seed,
-        nodes: shared.places.iter().map(|place| place.name.clone()).collect(),
+        seed: plan_config.seed,
+        nodes: shared
+            .endpoints
+            .iter()
+            .map(|endpoint| endpoint.name.clone())
+            .collect(),
         mode: arguments.mode.name().to_owned(),
         load,
         faults,
-        is_whole,
-        recovery_ms: millis(promises.recovery),
-        hearing_ms: millis(promises.hearing),
-        with_a_majority_ms: promises.with_a_majority.map(millis),
-        always: promises.always,
-        fails_over,
-        followers: followers::names(&DOORS),
+        is_complete,
+        recovery_ms: millis(guarantees.recovery),
+        delivery_ms: millis(guarantees.delivery),
+        majority_gap_ms: guarantees.majority_gap.map(millis),
+        always: guarantees.always_available,
+        fails_over: auto_failover,
+        followers: followers::names(&PROTOCOLS),
     };
-    run.keep(&parts.folder)
+    run.save(&cluster_config.folder)
 }
 
-/// Gives when the load was under way, and how many faults there were.
-fn work(
+/// Returns the start and end times of the workload, and the number of faults injected.
+fn run_workload(
     runtime: &Runtime,
     cluster: &mut Cluster,
     shared: &Arc<Shared>,
     task: &Task<'_>,
-    promises: Promises,
+    guarantees: Guarantees,
 ) -> Result<((u64, u64), usize), Failure> {
     runtime.block_on(async {
         for node in 0..cluster.len() {
             cluster.start(node)?;
-            serve(shared, node, promises.recovery, &task.interrupted).await?;
+            wait_until_serving(shared, node, guarantees.recovery, &task.interrupted).await?;
         }
         cluster.switch()?;
         if task.arguments.failover == Failover::Automatic {
-            cluster.fail_over_after(DELAY)?;
+            cluster.enable_auto_failover(FAILOVER_DELAY_SECONDS)?;
         }
         let mut nemesis = Nemesis {
             cluster,
             shared: Arc::clone(shared),
-            promises,
+            guarantees,
             interrupted: task.interrupted.clone(),
             began: Instant::now(),
-            lasts: task.wishes.lasts,
+            duration: task.plan_config.duration,
         };
         let begin = shared.recorder.now();
-        let listening = messages::subscribe(shared);
-        let following = followers::start(shared, &DOORS);
-        let publishing = tokio::spawn(messages::publish(Arc::clone(shared)));
-        let writing: Vec<_> = (0..task.arguments.writers)
+        let subscribers = messages::subscribe(shared);
+        let follower_tasks = followers::start(shared, &PROTOCOLS);
+        let publisher = tokio::spawn(messages::publish(Arc::clone(shared)));
+        let writers: Vec<_> = (0..task.arguments.writers)
             .map(|number| {
-                let place = number as usize;
-                let door = DOORS.get(place % DOORS.len()).copied().unwrap_or(DOORS[0]);
-                let node = place / DOORS.len();
-                tokio::spawn(Writer::new(shared, number, door, node, task.wishes.seed).run())
+                let index = number as usize;
+                let protocol = PROTOCOLS
+                    .get(index % PROTOCOLS.len())
+                    .copied()
+                    .unwrap_or(PROTOCOLS[0]);
+                let node = index / PROTOCOLS.len();
+                tokio::spawn(Writer::new(shared, number, protocol, node, task.plan_config.seed).run())
             })
             .collect();
         nemesis.begin().await?;
         let faults = nemesis.run(task.rounds).await?;
         let end = shared.recorder.now();
         shared.state.send_modify(|state| state.is_ending = true);
-        for task in writing.into_iter().chain([publishing]) {
+        for task in writers.into_iter().chain([publisher]) {
             task.await?;
         }
-        say("reading everything from every node");
+        progress("reading everything from every node");
         let mut interrupted = task.interrupted.clone();
         tokio::select! {
             read = read_all(shared) => read?,
             _ = interrupted.wait_for(|is| *is) => return Err(Interrupted.into()),
         }
-        // What was published last is on its way.
+        // Let the last published messages arrive.
         tokio::time::sleep(Duration::from_secs(2)).await;
         shared.state.send_modify(|state| state.is_over = true);
-        for task in listening.into_iter().chain(following) {
+        for task in subscribers.into_iter().chain(follower_tasks) {
             task.await?;
         }
         Ok(((begin, end), faults))
     })
 }
 
-/// Reads from every node what is there at the end.
+/// Reads the final state from every node.
 async fn read_all(shared: &Arc<Shared>) -> Result<(), Failure> {
-    last::objects(shared).await?;
+    final_reads::objects(shared).await?;
     let reading = Arc::clone(shared);
-    tokio::spawn(async move { last::ledger(&reading).await }).await?
+    tokio::spawn(async move { final_reads::ledger(&reading).await }).await?
 }
 
 /// Waits until a node serves for the first time.
-async fn serve(
+async fn wait_until_serving(
     shared: &Arc<Shared>,
     node: usize,
     limit: Duration,
@@ -418,7 +426,7 @@ async fn serve(
             return Ok(());
         };
         if began.elapsed() > limit {
-            return Err(format!("a node does not come up: {reason}; its log is kept").into());
+            return Err(format!("a node did not start: {reason}; see its log in the run's folder").into());
         }
         if *interrupted.borrow() {
             return Err(Interrupted.into());
@@ -427,33 +435,32 @@ async fn serve(
     }
 }
 
-/// Between two looks whether a process is there.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Whether somebody wants it to end, by SIGINT or SIGTERM, or because the process is gone for which it runs.
+/// Returns a flag that is set on SIGINT, on SIGTERM, or when the process `only_while` exits.
 fn interrupted(only_while: Option<u32>) -> Result<watch::Receiver<bool>, Failure> {
-    let (tell, interrupted) = watch::channel(false);
+    let (sender, interrupted) = watch::channel(false);
     let (mut int, mut term) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     tokio::spawn(async move {
         tokio::select! {
             _ = int.recv() => {}
             _ = term.recv() => {}
-            () = gone(only_while) => {}
+            () = wait_for_exit(only_while) => {}
         }
-        tell.send_replace(true);
-        // It is to be heard until the end.
-        tell.closed().await;
+        sender.send_replace(true);
+        // Keep the sender alive while there are receivers.
+        sender.closed().await;
     });
     Ok(interrupted)
 }
 
-/// Waits until a process is gone; without one, for ever.
-async fn gone(process: Option<u32>) {
+/// Waits until the process exits, or forever for `None`.
+async fn wait_for_exit(process: Option<u32>) {
     let Some(process) = process else {
         return std::future::pending().await;
     };
-    let place = Path::new("/proc").join(process.to_string());
-    while place.exists() {
-        tokio::time::sleep(LOOK).await;
+    let path = Path::new("/proc").join(process.to_string());
+    while path.exists() {
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Carries out the plan.
+//! Executes the fault schedule.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,48 +10,47 @@ use crate::clients::{Shared, probe};
 use crate::cluster::Cluster;
 use crate::history::Period;
 use crate::plan::{Fault, Round};
-use crate::verify::serving::Promises;
+use crate::verify::availability::Guarantees;
 
-/// Between two looks whether all is well again.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// After a process that had ended by itself was started again, and of how many in a round it is told.
-const RAISING: Duration = Duration::from_secs(1);
-const TOLD: usize = 3;
+/// The delay after restarting a crashed node.
+const RESTART_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_REPORTED_CRASHES: usize = 3;
 
-/// So many times as long as was promised is waited all the same, so that there is something to see.
-const PATIENCE: u32 = 3;
+/// The nemesis waits this multiple of a time limit, so that the report shows how late a recovery was.
+const TIMEOUT_FACTOR: u32 = 3;
 
-/// Somebody wanted it to end.
+/// The run was interrupted.
 #[derive(Debug)]
 pub struct Interrupted;
 
 impl std::fmt::Display for Interrupted {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("it was interrupted")
+        f.write_str("interrupted")
     }
 }
 
 impl std::error::Error for Interrupted {}
 
-/// What breaks things.
+/// The fault injector.
 pub struct Nemesis<'n> {
-    /// What is broken.
+    /// The cluster under test.
     pub cluster: &'n mut Cluster,
-    /// The clients.
+    /// The clients' shared state.
     pub shared: Arc<Shared>,
-    /// What they are promised.
-    pub promises: Promises,
-    /// Whether somebody wants it to end.
+    /// The availability guarantees to check.
+    pub guarantees: Guarantees,
+    /// Set when the run is interrupted.
     pub interrupted: watch::Receiver<bool>,
-    /// When the plan began.
+    /// The start of the schedule.
     pub began: Instant,
-    /// How long it may last.
-    pub lasts: Duration,
+    /// The maximum duration of the run.
+    pub duration: Duration,
 }
 
 impl Nemesis<'_> {
-    /// Waits, until somebody wants it to end.
+    /// Sleeps until `after` into the schedule. Fails on an interrupt.
     async fn sleep_until(&mut self, after: Duration) -> Result<(), Failure> {
         let left = after.saturating_sub(self.began.elapsed());
         tokio::select! {
@@ -60,166 +59,162 @@ impl Nemesis<'_> {
         }
     }
 
-    /// Waits until all is well for the first time.
+    /// Waits until the cluster is healthy for the first time.
     ///
     /// # Errors
-    /// When it does not come to that.
+    /// If it does not become healthy in time.
     pub async fn begin(&mut self) -> Result<(), Failure> {
         let period = Period {
-            what: "the start".to_owned(),
+            description: "startup".to_owned(),
             faults: 0,
             begin: 0,
             end: self.shared.recorder.now(),
             served: None,
-            heard: None,
+            delivered: None,
             spares_a_majority: false,
         };
         self.recover(period).await.map(drop)
     }
 
-    /// Carries out one round after the other, as long as there is time. Gives how many faults there were.
+    /// Executes the rounds that fit into the run. Returns the number of faults injected.
     ///
     /// # Errors
-    /// When something cannot be done, the nodes do not come back, or it was interrupted.
+    /// If a node cannot be started, the cluster does not recover, or the run is interrupted.
     pub async fn run(&mut self, rounds: &[Round]) -> Result<usize, Failure> {
         let mut faults = 0;
         for round in rounds {
             self.sleep_until(round.at).await?;
-            if self.began.elapsed() + round.lasts() > self.lasts {
+            if self.began.elapsed() + round.duration() > self.duration {
                 break;
             }
-            let what: Vec<_> = round.steps.iter().map(|step| step.fault.to_string()).collect();
+            let descriptions: Vec<_> = round.steps.iter().map(|step| step.fault.to_string()).collect();
             let begin = self.shared.recorder.now();
-            self.strike(round).await?;
+            self.run_round(round).await?;
             faults += round.steps.len();
             let period = Period {
-                what: what.join("; "),
+                description: descriptions.join("; "),
                 faults: round.steps.len(),
                 begin,
                 end: self.shared.recorder.now(),
                 served: None,
-                heard: None,
+                delivered: None,
                 spares_a_majority: round.spares_a_majority(self.cluster.len()),
             };
             let period = self.recover(period).await?;
-            self.tell(&period);
+            self.print_period(&period);
             self.shared.state.send_modify(|state| state.rounds += 1);
         }
-        self.sleep_until(self.lasts).await?;
+        self.sleep_until(self.duration).await?;
         Ok(faults)
     }
 
-    fn tell(&self, period: &Period) {
+    fn print_period(&self, period: &Period) {
         let seconds = |from: u64, to: u64| Duration::from_nanos(to.saturating_sub(from)).as_secs_f64();
-        let after = |well: Option<u64>| match well {
-            Some(well) => format!("{:.2} s", seconds(period.end, well)),
+        let after = |recovered: Option<u64>| match recovered {
+            Some(recovered) => format!("{:.2} s", seconds(period.end, recovered)),
             None => "never".to_owned(),
         };
-        say(&format!(
-            "[{:6.1} s] {}: {:.1} s, served after {}, heard after {}; {} operations so far",
+        progress(&format!(
+            "[{:6.1} s] {}: {:.1} s, serving after {}, delivering after {}; {} operations so far",
             seconds(0, period.begin),
-            period.what,
+            period.description,
             seconds(period.begin, period.end),
             after(period.served),
-            after(period.heard),
+            after(period.delivered),
             self.shared.recorder.count()
         ));
     }
 
-    fn fail(&self, said: &str) {
-        self.shared.recorder.failure(said);
-        say(said);
+    fn fail(&self, message: &str) {
+        self.shared.recorder.failure(message);
+        progress(message);
     }
 
-    /// Begins and ends the faults of a round, each at its time.
-    async fn strike(&mut self, round: &Round) -> Result<(), Failure> {
+    /// Injects and heals a round's faults on schedule.
+    async fn run_round(&mut self, round: &Round) -> Result<(), Failure> {
         let mut events: Vec<(Duration, bool, &Fault)> = Vec::new();
         for step in &round.steps {
             events.push((step.after, true, &step.fault));
-            events.push((step.after + step.lasts, false, &step.fault));
+            events.push((step.after + step.duration, false, &step.fault));
         }
         events.sort_by_key(|(at, begins, _)| (*at, *begins));
         let start = self.began.elapsed();
         for (at, begins, fault) in events {
             self.sleep_until(start + at).await?;
-            let done = match begins {
-                true => self.cluster.begin(fault),
-                false => self.cluster.end(fault),
+            let result = match begins {
+                true => self.cluster.inject(fault),
+                false => self.cluster.heal(fault),
             };
-            if let Err(error) = done {
+            if let Err(error) = result {
                 self.fail(&format!("{fault}: {error}"));
             }
         }
-        for said in self.cluster.raise()? {
-            self.fail(&said);
+        for message in self.cluster.restart_crashed()? {
+            self.fail(&message);
         }
         Ok(())
     }
 
-    /// Waits until every node serves, nothing is under way any more, and everybody has heard from its node.
+    /// Waits until every node serves, the cluster has settled, and every subscriber and follower receives data.
     async fn recover(&mut self, mut period: Period) -> Result<Period, Failure> {
-        let came = self.come_back(&mut period).await;
+        let result = self.wait_for_recovery(&mut period).await;
         self.shared.recorder.period(&period);
-        came.map(|()| period)
+        result.map(|()| period)
     }
 
-    async fn come_back(&mut self, period: &mut Period) -> Result<(), Failure> {
-        let (began, mut raised) = (Instant::now(), 0);
+    async fn wait_for_recovery(&mut self, period: &mut Period) -> Result<(), Failure> {
+        let (began, mut crashes) = (Instant::now(), 0);
         for node in 0..self.cluster.len() {
             loop {
                 let shared = Arc::clone(&self.shared);
-                // On a thread that is on the clients' host, as this one is not.
+                // Spawn the probe: only runtime threads are in the clients' network namespace.
                 let Err(reason) = tokio::spawn(async move { probe::serves(&shared, node).await }).await?
                 else {
                     break;
                 };
-                let reason = format!("a node does not serve: {reason}");
-                self.wait(began, self.promises.recovery, &reason).await?;
-                for said in self.cluster.raise()? {
-                    raised += 1;
-                    if raised <= TOLD {
-                        self.fail(&said);
+                let reason = format!("a node is not serving: {reason}");
+                self.wait(began, self.guarantees.recovery, &reason).await?;
+                for message in self.cluster.restart_crashed()? {
+                    crashes += 1;
+                    if crashes <= MAX_REPORTED_CRASHES {
+                        self.fail(&message);
                     }
-                    self.sleep_until(self.began.elapsed() + RAISING).await?;
+                    self.sleep_until(self.began.elapsed() + RESTART_BACKOFF).await?;
                 }
             }
         }
         period.served = Some(self.shared.recorder.now());
         while !self.cluster.is_settled() {
-            self.wait(
-                began,
-                self.promises.hearing,
-                "something is under way in the cluster",
-            )
-            .await?;
+            self.wait(began, self.guarantees.delivery, "the cluster has not settled")
+                .await?;
         }
         loop {
-            let deaf = self.shared.heard.deaf_since(period.end);
-            if deaf.is_empty() {
+            let stalled = self.shared.last_contact.stalled_since(period.end);
+            if stalled.is_empty() {
                 break;
             }
-            let reason = format!("nothing was heard by {}", deaf.join(", "));
-            self.wait(began, self.promises.hearing, &reason).await?;
+            let reason = format!("no data received by {}", stalled.join(", "));
+            self.wait(began, self.guarantees.delivery, &reason).await?;
         }
-        period.heard = Some(self.shared.recorder.now());
-        self.cluster.is_well();
+        period.delivered = Some(self.shared.recorder.now());
+        self.cluster.mark_recovered();
         Ok(())
     }
 
-    async fn wait(&mut self, began: Instant, promised: Duration, reason: &str) -> Result<(), Failure> {
-        if began.elapsed() > promised * PATIENCE {
+    async fn wait(&mut self, began: Instant, limit: Duration, reason: &str) -> Result<(), Failure> {
+        if began.elapsed() > limit * TIMEOUT_FACTOR {
             return Err(format!(
-                "{} s after the faults had ended, {reason}",
+                "{} s after the faults were healed: {reason}",
                 began.elapsed().as_secs()
             )
             .into());
         }
-        self.sleep_until(self.began.elapsed() + LOOK).await
+        self.sleep_until(self.began.elapsed() + POLL_INTERVAL).await
     }
 }
 
-/// Tells how it goes.
+/// Prints progress to stderr.
 #[allow(clippy::print_stderr, reason = "it is a command")]
-pub fn say(text: &str) {
+pub fn progress(text: &str) {
     eprintln!("{text}");
 }

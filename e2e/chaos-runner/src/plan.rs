@@ -1,18 +1,18 @@
-//! What is to go wrong, and when: drawn from a seed before anything begins.
+//! The fault schedule, generated from a seed before the run starts.
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::dice::Dice;
+use crate::rng::Rng;
 
-/// Who is on the wires.
+/// A host on the emulated network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Host {
-    /// The node of that place, from 0.
+    /// The node with this zero-based index.
     Node(usize),
-    /// All clients: they are on one host.
+    /// The host that all clients share.
     Clients,
 }
 
@@ -25,40 +25,40 @@ impl fmt::Display for Host {
     }
 }
 
-/// One direction between two hosts.
-pub type Way = (Host, Host);
+/// A directed link between two hosts.
+pub type Link = (Host, Host);
 
 /// The kinds of faults that can be chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// A process is killed, and started again.
+    /// Kills and restarts a process.
     Kill,
-    /// A process stands still.
+    /// Pauses a process.
     Stop,
-    /// Nothing passes some ways.
+    /// Drops all packets on some links.
     Cut,
-    /// All takes long on some ways.
+    /// Adds latency on some links.
     Slow,
-    /// Some is lost, and some comes twice, on some ways.
+    /// Drops and duplicates packets on some links.
     Lossy,
-    /// A disk is nearly or wholly full.
+    /// Fills a disk, nearly or completely.
     Disk,
-    /// A wall clock is stepped.
+    /// Steps a wall clock.
     Clock,
-    /// A node loses its disk and joins anew.
+    /// Wipes a node's disk. The node rejoins as a new member.
     Wipe,
-    /// A process is told to end, and started again.
+    /// Restarts a process gracefully.
     Restart,
-    /// The owner lets another node lead.
+    /// Promotes another node to leader.
     Promote,
-    /// The owner changes the mode, and back.
+    /// Switches the replication mode, and back.
     Switch,
-    /// The owner drains a node, and takes that back.
+    /// Drains a node, then undrains it.
     Drain,
 }
 
 impl Kind {
-    /// All of them, by their names.
+    /// All kinds, with their command-line names.
     pub const ALL: [(&'static str, Self); 12] = [
         ("kill", Self::Kill),
         ("stop", Self::Stop),
@@ -74,9 +74,9 @@ impl Kind {
         ("drain", Self::Drain),
     ];
 
-    /// How many nodes there must be for it to make sense.
+    /// The smallest cluster that supports this kind.
     #[must_use]
-    pub fn least_nodes(self) -> usize {
+    pub fn min_nodes(self) -> usize {
         match self {
             Self::Wipe | Self::Promote => 2,
             Self::Switch | Self::Drain => 3,
@@ -92,82 +92,82 @@ impl FromStr for Kind {
         let found = Self::ALL.iter().find(|(name, _)| *name == text);
         found.map(|(_, kind)| *kind).ok_or_else(|| {
             let names: Vec<_> = Self::ALL.iter().map(|(name, _)| *name).collect();
-            format!("the fault {text:?} must be one of {}", names.join(", "))
+            format!("unknown fault {text:?}: expected one of {}", names.join(", "))
         })
     }
 }
 
-/// Something that goes wrong, and is right again when its time is over.
+/// A fault, which is healed after its duration.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Fault {
-    /// SIGKILL; started again at the end.
+    /// SIGKILL, then a restart.
     Kill(usize),
-    /// SIGSTOP; SIGCONT at the end.
+    /// SIGSTOP, then SIGCONT.
     Stop(usize),
-    /// Nothing passes.
-    Cut(Vec<Way>),
-    /// Each packet takes so long and up to so much longer, and no more than so many bytes pass in a second (0: any).
+    /// Drops all packets on these links.
+    Cut(Vec<Link>),
+    /// Delays packets and optionally limits bandwidth.
     Slow {
-        /// Which ways.
-        ways: Vec<Way>,
-        /// Milliseconds.
+        /// The affected links.
+        links: Vec<Link>,
+        /// The base delay.
         delay_ms: u64,
-        /// Milliseconds at most on top.
+        /// The maximum additional delay.
         jitter_ms: u64,
-        /// Bytes.
+        /// The bandwidth limit, or 0 for none.
         bytes_per_second: u64,
     },
-    /// So many packets in a hundred are lost, and so many come twice.
+    /// Drops and duplicates packets.
     Lossy {
-        /// Which ways.
-        ways: Vec<Way>,
-        /// Percent.
+        /// The affected links.
+        links: Vec<Link>,
+        /// The percentage of packets dropped.
         loss: u64,
-        /// Percent.
-        repeat: u64,
+        /// The percentage of packets duplicated.
+        duplicate: u64,
     },
-    /// A disk with only so much room left: with nothing, writes fail in the middle; with a little, they are to be refused.
+    /// Limits free disk space. With almost none, writes fail midway. With a little, the node must reject them.
     Disk {
-        /// Whose.
+        /// The node's index.
         node: usize,
-        /// Bytes.
-        room: u64,
+        /// The remaining free space.
+        free_bytes: u64,
     },
-    /// A wall clock that goes wrong by so much, and right at the end.
+    /// Skews a wall clock.
     Clock {
-        /// Whose.
+        /// The node's index.
         node: usize,
-        /// Milliseconds, ahead or back.
+        /// The offset, which may be negative.
         step_ms: i64,
     },
-    /// SIGKILL, and the directory is removed; at the end it joins as a new node.
+    /// SIGKILL and removal of the data directory. The node then joins as a new member.
     Wipe(usize),
-    /// SIGTERM, and started again as soon as it has ended: as the binary that it was, or as the newer one.
+    /// SIGTERM, then an immediate restart.
     Restart {
-        /// Which.
+        /// The node's index.
         node: usize,
-        /// Whether to the newer one.
+        /// Whether the node restarts with the newer binary.
         upgrades: bool,
     },
-    /// It is to lead from now on, with one leader; in quorum mode nobody leads all.
+    /// Makes this node the leader. Applies to one-leader mode only.
     Promote(usize),
-    /// The other mode, and the first one again at the end.
+    /// Switches to the other mode, then back.
     Switch,
-    /// Others are to hold what it holds, until the end.
+    /// Drains this node, then undrains it.
     Drain(usize),
 }
 
 impl Fault {
-    /// The ways that it is about.
+    /// The affected links.
     #[must_use]
-    pub fn ways(&self) -> &[Way] {
+    pub fn links(&self) -> &[Link] {
         match self {
-            Self::Cut(ways) | Self::Slow { ways, .. } | Self::Lossy { ways, .. } => ways,
+            Self::Cut(links) | Self::Slow { links, .. } | Self::Lossy { links, .. } => links,
             _ => &[],
         }
     }
 
-    /// The node that it is about.
+    /// The affected node.
     #[must_use]
     pub fn node(&self) -> Option<usize> {
         match self {
@@ -185,9 +185,9 @@ impl fmt::Display for Fault {
         match self {
             Self::Kill(_) => write!(f, "kill {node}"),
             Self::Stop(_) => write!(f, "stop {node}"),
-            Self::Cut(ways) => write!(f, "cut {}", shown(ways)),
+            Self::Cut(links) => write!(f, "cut {}", format_links(links)),
             Self::Slow {
-                ways,
+                links,
                 delay_ms,
                 jitter_ms,
                 bytes_per_second,
@@ -195,7 +195,7 @@ impl fmt::Display for Fault {
                 write!(
                     f,
                     "slow {}: {delay_ms} to {} ms",
-                    shown(ways),
+                    format_links(links),
                     delay_ms + jitter_ms
                 )?;
                 match bytes_per_second {
@@ -203,10 +203,18 @@ impl fmt::Display for Fault {
                     bytes => write!(f, ", {} KiB/s", bytes / 1024),
                 }
             }
-            Self::Lossy { ways, loss, repeat } => {
-                write!(f, "lossy {}: {loss} % lost, {repeat} % twice", shown(ways))
+            Self::Lossy {
+                links,
+                loss,
+                duplicate,
+            } => {
+                write!(
+                    f,
+                    "lossy {}: {loss} % lost, {duplicate} % duplicated",
+                    format_links(links)
+                )
             }
-            Self::Disk { room, .. } => write!(f, "disk of {node}: {} KiB left", room / 1024),
+            Self::Disk { free_bytes, .. } => write!(f, "disk of {node}: {} KiB left", free_bytes / 1024),
             Self::Clock { step_ms, .. } => write!(f, "clock of {node}: {step_ms:+} ms"),
             Self::Wipe(_) => write!(f, "wipe {node}"),
             Self::Restart { upgrades: false, .. } => write!(f, "restart {node}"),
@@ -218,49 +226,49 @@ impl fmt::Display for Fault {
     }
 }
 
-fn shown(ways: &[Way]) -> String {
-    let ways: Vec<_> = ways.iter().map(|(from, to)| format!("{from}>{to}")).collect();
-    ways.join(" ")
+fn format_links(links: &[Link]) -> String {
+    let links: Vec<_> = links.iter().map(|(from, to)| format!("{from}>{to}")).collect();
+    links.join(" ")
 }
 
-/// A fault, and when in its round.
+/// A fault scheduled within a round.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Step {
-    /// After the round's begin.
+    /// The offset from the start of the round.
     pub after: Duration,
-    /// From then on.
-    pub lasts: Duration,
-    /// What.
+    /// How long the fault is active.
+    pub duration: Duration,
+    /// The fault.
     pub fault: Fault,
 }
 
-/// Faults that overlap, after which everything is right again until the next round.
+/// Overlapping faults. The cluster must recover before the next round.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Round {
-    /// When it begins at the earliest, after the start.
+    /// The earliest start, relative to the start of the run.
     pub at: Duration,
-    /// What happens.
+    /// The faults.
     pub steps: Vec<Step>,
 }
 
 impl Round {
     /// How long its faults last.
     #[must_use]
-    pub fn lasts(&self) -> Duration {
+    pub fn duration(&self) -> Duration {
         self.steps
             .iter()
-            .map(|step| step.after + step.lasts)
+            .map(|step| step.after + step.duration)
             .max()
             .unwrap_or_default()
     }
 
-    /// Whether a majority of the nodes goes on undisturbed, all connected with each other and with the clients.
+    /// Whether a majority of the nodes is unaffected and connected to each other and to the clients.
     #[must_use]
     pub fn spares_a_majority(&self, nodes: usize) -> bool {
         let faults = || self.steps.iter().map(|step| &step.fault);
-        let ways: BTreeSet<Way> = faults().flat_map(Fault::ways).copied().collect();
+        let links: BTreeSet<Link> = faults().flat_map(Fault::links).copied().collect();
         let hit: BTreeSet<usize> = faults().filter_map(Fault::node).collect();
-        let is_open = |a: Host, b: Host| !ways.contains(&(a, b)) && !ways.contains(&(b, a));
+        let is_open = |a: Host, b: Host| !links.contains(&(a, b)) && !links.contains(&(b, a));
         let is_spared = |set: u32| {
             let members: Vec<usize> = (0..nodes).filter(|node| set & (1 << node) != 0).collect();
             members.len() * 2 > nodes
@@ -278,203 +286,205 @@ impl fmt::Display for Round {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:6.1} s", self.at.as_secs_f64())?;
         for step in &self.steps {
-            let (after, lasts) = (step.after.as_secs_f64(), step.lasts.as_secs_f64());
-            write!(f, "  [+{after:.1} s for {lasts:.1} s] {}", step.fault)?;
+            let (after, duration) = (step.after.as_secs_f64(), step.duration.as_secs_f64());
+            write!(f, "  [+{after:.1} s for {duration:.1} s] {}", step.fault)?;
         }
         Ok(())
     }
 }
 
-/// What to draw a plan from.
+/// The parameters for generating a schedule.
 #[derive(Debug, Clone)]
-pub struct Wishes {
+pub struct PlanConfig {
     /// The seed.
     pub seed: u64,
-    /// How long it all lasts.
-    pub lasts: Duration,
-    /// How many nodes there are.
+    /// The duration of the run.
+    pub duration: Duration,
+    /// The number of nodes.
     pub nodes: usize,
-    /// What may go wrong.
+    /// The enabled kinds of faults.
     pub kinds: Vec<Kind>,
-    /// Whether nodes are only restarted, one after the other.
+    /// Whether the schedule consists of rolling restarts only.
     pub is_rolling: bool,
     /// Nodes that run another binary at first, and are upgraded one by one.
     pub to_upgrade: Vec<usize>,
-    /// Whether a leader is replaced that is away: then some are for long enough.
-    pub fails_over: bool,
+    /// Whether automatic failover is on. If so, some faults last long enough to trigger it.
+    pub auto_failover: bool,
 }
 
-/// Before the first round.
+/// The delay before the first round.
 const WARM_UP: Duration = Duration::from_secs(5);
-/// For all to be right again, and to stay so for a while.
-const REST: Duration = Duration::from_secs(6);
+/// The gap between rounds, for recovery and a stretch of healthy operation.
+const COOLDOWN: Duration = Duration::from_secs(6);
 
-/// What is to go wrong: rounds that are over in time, as many as there is time for.
+/// Generates as many rounds as fit into the run.
 #[must_use]
-pub fn plan(wishes: &Wishes) -> Vec<Round> {
-    let mut dice = Dice::new(wishes.seed, 1);
+pub fn plan(config: &PlanConfig) -> Vec<Round> {
+    let mut rng = Rng::new(config.seed, 1);
     let mut rounds: Vec<Round> = Vec::new();
     let mut at = WARM_UP;
     loop {
-        let steps = match wishes.is_rolling {
-            true => vec![restart(rounds.len(), wishes)],
-            false => steps(&mut dice, wishes),
+        let steps = match config.is_rolling {
+            true => vec![restart(rounds.len(), config)],
+            false => steps(&mut rng, config),
         };
         let round = Round { at, steps };
-        at += round.lasts() + REST;
-        if round.steps.is_empty() || at > wishes.lasts {
+        at += round.duration() + COOLDOWN;
+        if round.steps.is_empty() || at > config.duration {
             break;
         }
         rounds.push(round);
     }
-    if !wishes.is_rolling {
-        upgrade(&mut rounds, &wishes.to_upgrade);
+    if !config.is_rolling {
+        upgrade(&mut rounds, &config.to_upgrade);
     }
     rounds
 }
 
-/// How long a restart may take in the plan; it takes as long as it does.
-const RESTART: Duration = Duration::from_secs(3);
+/// The time budgeted for a restart. The real duration may differ.
+const RESTART_DURATION: Duration = Duration::from_secs(3);
 
-fn restart(number: usize, wishes: &Wishes) -> Step {
-    let node = number % wishes.nodes.max(1);
-    let upgrades = number < wishes.nodes && wishes.to_upgrade.contains(&node);
+fn restart(number: usize, config: &PlanConfig) -> Step {
+    let node = number % config.nodes.max(1);
+    let upgrades = number < config.nodes && config.to_upgrade.contains(&node);
     Step {
         after: Duration::ZERO,
-        lasts: RESTART,
+        duration: RESTART_DURATION,
         fault: Fault::Restart { node, upgrades },
     }
 }
 
-/// Puts upgrades in the place of rounds, spread over them.
+/// Replaces evenly spaced rounds with upgrades.
 fn upgrade(rounds: &mut [Round], nodes: &[usize]) {
     let count = rounds.len();
     for (number, node) in nodes.iter().enumerate() {
-        let place = count * (2 * number + 1) / (2 * nodes.len());
-        if let Some(round) = rounds.get_mut(place) {
+        let index = count * (2 * number + 1) / (2 * nodes.len());
+        if let Some(round) = rounds.get_mut(index) {
             let fault = Fault::Restart {
                 node: *node,
                 upgrades: true,
             };
             round.steps = vec![Step {
                 after: Duration::ZERO,
-                lasts: RESTART,
+                duration: RESTART_DURATION,
                 fault,
             }];
         }
     }
 }
 
-fn steps(dice: &mut Dice, wishes: &Wishes) -> Vec<Step> {
-    let Some(kind) = dice.pick(&wishes.kinds) else {
+fn steps(rng: &mut Rng, config: &PlanConfig) -> Vec<Step> {
+    let Some(kind) = rng.pick(&config.kinds) else {
         return Vec::new();
     };
-    let mut steps = vec![long_step(dice, kind, wishes)];
-    // What loses a disk strikes alone: two at once may take a majority of the copies.
-    let others: Vec<_> = wishes
+    let mut steps = vec![first_step(rng, kind, config)];
+    // A wipe never overlaps another fault: together they could take out a majority of the replicas.
+    let others: Vec<_> = config
         .kinds
         .iter()
         .copied()
         .filter(|kind| *kind != Kind::Wipe)
         .collect();
     if kind != Kind::Wipe
-        && dice.percent(30)
-        && let Some(other) = dice.pick(&others)
+        && rng.percent(30)
+        && let Some(other) = rng.pick(&others)
     {
-        let mut second = step(dice, other, wishes.nodes);
-        second.after = dice.millis(0, 3000);
-        // Two faults of one process or one way would undo each other.
-        let is_apart = steps.iter().all(|first| {
+        let mut second = step(rng, other, config.nodes);
+        second.after = rng.millis(0, 3000);
+        // Two faults on one process or link would undo each other.
+        let is_independent = steps.iter().all(|first| {
             let same_node = first.fault.node().is_some() && first.fault.node() == second.fault.node();
             let both_switch = first.fault == Fault::Switch && second.fault == Fault::Switch;
-            let same_way = first
+            let same_link = first
                 .fault
-                .ways()
+                .links()
                 .iter()
-                .any(|way| second.fault.ways().contains(way));
-            !same_node && !same_way && !both_switch
+                .any(|link| second.fault.links().contains(link));
+            !same_node && !same_link && !both_switch
         });
-        if is_apart {
+        if is_independent {
             steps.push(second);
         }
     }
-    // No quorum begins with a full disk, so the mode is switched back when there is room again.
+    // A switch to quorum mode cannot start with a full disk, so switch back after the disk is freed.
     let full = steps.iter().find(|step| matches!(step.fault, Fault::Disk { .. }));
-    if let Some(freed) = full.map(|full| full.after + full.lasts + Duration::from_millis(100))
+    if let Some(freed) = full.map(|full| full.after + full.duration + Duration::from_millis(100))
         && let Some(switch) = steps.iter_mut().find(|step| step.fault == Fault::Switch)
     {
-        switch.lasts = switch.lasts.max(freed.saturating_sub(switch.after));
+        switch.duration = switch.duration.max(freed.saturating_sub(switch.after));
     }
     steps
 }
 
-/// For a leader to be replaced it must be away for this long at least, and then some.
-const AWAY: (u64, u64) = (8000, 15_000);
+/// The range of outage durations, in milliseconds, that trigger automatic failover.
+const FAILOVER_OUTAGE_MS: (u64, u64) = (8000, 15_000);
 
-/// A first step, which at times lasts so long that a leader is replaced that it is about. Above all one that clients still
-/// reach, and nobody else: it acknowledges until its lease is over what nobody else has.
-fn long_step(dice: &mut Dice, kind: Kind, wishes: &Wishes) -> Step {
-    let mut step = step(dice, kind, wishes.nodes);
-    let takes_away = matches!(kind, Kind::Kill | Kind::Stop | Kind::Cut);
-    if wishes.fails_over && takes_away && dice.percent(60) {
-        step.lasts = dice.millis(AWAY.0, AWAY.1);
+/// Generates a round's first step, which may last long enough to trigger a failover. The key case is a leader that only
+/// clients can reach: it acknowledges unreplicated writes until its lease expires.
+fn first_step(rng: &mut Rng, kind: Kind, config: &PlanConfig) -> Step {
+    let mut step = step(rng, kind, config.nodes);
+    let causes_outage = matches!(kind, Kind::Kill | Kind::Stop | Kind::Cut);
+    if config.auto_failover && causes_outage && rng.percent(60) {
+        step.duration = rng.millis(FAILOVER_OUTAGE_MS.0, FAILOVER_OUTAGE_MS.1);
         if kind == Kind::Cut {
-            step.fault = Fault::Cut(apart(dice, wishes.nodes));
+            step.fault = Fault::Cut(isolate_node(rng, config.nodes));
         }
     }
     step
 }
 
-/// All ways between one node and the other nodes, in one direction or both.
-fn apart(dice: &mut Dice, nodes: usize) -> Vec<Way> {
-    let node = dice.below(nodes);
-    let (there, back) = match dice.below(4) {
+/// The links between one random node and all other nodes, in one direction or both.
+fn isolate_node(rng: &mut Rng, nodes: usize) -> Vec<Link> {
+    let node = rng.below(nodes);
+    let (outbound, inbound) = match rng.below(4) {
         0 => (true, false),
         1 => (false, true),
         _ => (true, true),
     };
     let others = (0..nodes).filter(|other| *other != node).map(Host::Node);
-    let ways = others.flat_map(|other| {
-        let away = there.then_some((Host::Node(node), other));
-        away.into_iter().chain(back.then_some((other, Host::Node(node))))
+    let links = others.flat_map(|other| {
+        let outgoing = outbound.then_some((Host::Node(node), other));
+        outgoing
+            .into_iter()
+            .chain(inbound.then_some((other, Host::Node(node))))
     });
-    let mut ways: Vec<_> = ways.collect();
-    ways.sort_unstable();
-    ways
+    let mut links: Vec<_> = links.collect();
+    links.sort_unstable();
+    links
 }
 
-fn step(dice: &mut Dice, kind: Kind, nodes: usize) -> Step {
-    let node = dice.below(nodes);
+fn step(rng: &mut Rng, kind: Kind, nodes: usize) -> Step {
+    let node = rng.below(nodes);
     let fault = match kind {
         Kind::Kill => Fault::Kill(node),
         Kind::Stop => Fault::Stop(node),
-        Kind::Cut => Fault::Cut(ways(dice, nodes)),
+        Kind::Cut => Fault::Cut(links(rng, nodes)),
         Kind::Slow => Fault::Slow {
-            ways: ways(dice, nodes),
-            delay_ms: 20 + dice.any() % 280,
-            jitter_ms: dice.any() % 100,
-            bytes_per_second: match dice.percent(40) {
-                true => 1024 * (32 + dice.any() % 480),
+            links: links(rng, nodes),
+            delay_ms: 20 + rng.next_u64() % 280,
+            jitter_ms: rng.next_u64() % 100,
+            bytes_per_second: match rng.percent(40) {
+                true => 1024 * (32 + rng.next_u64() % 480),
                 false => 0,
             },
         },
         Kind::Lossy => Fault::Lossy {
-            ways: ways(dice, nodes),
-            loss: 2 + dice.any() % 24,
-            repeat: dice.any() % 6,
+            links: links(rng, nodes),
+            loss: 2 + rng.next_u64() % 24,
+            duplicate: rng.next_u64() % 6,
         },
         Kind::Disk => Fault::Disk {
             node,
-            room: match dice.percent(70) {
+            free_bytes: match rng.percent(70) {
                 true => 24 << 20,
                 false => 64 << 10,
             },
         },
         Kind::Clock => {
-            let step = i64::try_from(dice.any() % 60_000).unwrap_or_default() + 1;
+            let step = i64::try_from(rng.next_u64() % 60_000).unwrap_or_default() + 1;
             Fault::Clock {
                 node,
-                step_ms: if dice.percent(50) { step } else { -step },
+                step_ms: if rng.percent(50) { step } else { -step },
             }
         }
         Kind::Wipe => Fault::Wipe(node),
@@ -486,29 +496,29 @@ fn step(dice: &mut Dice, kind: Kind, nodes: usize) -> Step {
         Kind::Switch => Fault::Switch,
         Kind::Drain => Fault::Drain(node),
     };
-    // Shorter than what anybody waits for, as well as longer.
-    let lasts = match kind {
-        Kind::Restart => RESTART,
-        Kind::Kill if dice.percent(40) => dice.millis(0, 300),
-        _ if dice.percent(30) => dice.millis(300, 2000),
-        _ => dice.millis(2000, 12_000),
+    // Mix durations below and above the system's timeouts.
+    let duration = match kind {
+        Kind::Restart => RESTART_DURATION,
+        Kind::Kill if rng.percent(40) => rng.millis(0, 300),
+        _ if rng.percent(30) => rng.millis(300, 2000),
+        _ => rng.millis(2000, 12_000),
     };
     Step {
         after: Duration::ZERO,
-        lasts,
+        duration,
         fault,
     }
 }
 
-/// Ways between two hosts, in one direction or both; of one host; or between two halves.
-fn ways(dice: &mut Dice, nodes: usize) -> Vec<Way> {
+/// Random links, in one direction or both: between two hosts, around one host, or between two halves.
+fn links(rng: &mut Rng, nodes: usize) -> Vec<Link> {
     let mut hosts: Vec<Host> = (0..nodes).map(Host::Node).collect();
     hosts.push(Host::Clients);
     for end in (1..hosts.len()).rev() {
-        hosts.swap(end, dice.below(end + 1));
+        hosts.swap(end, rng.below(end + 1));
     }
-    // Those on one side; the others are on the other. Of two hosts it is the same whichever shape is drawn.
-    let (side, other) = match (dice.below(4), hosts.len()) {
+    // Split the hosts into two sides. With few hosts, every shape is a single pair.
+    let (side, other) = match (rng.below(4), hosts.len()) {
         (2, count) if count > 3 => {
             let (side, other) = hosts.split_at(1);
             (side.to_vec(), other.to_vec())
@@ -522,18 +532,18 @@ fn ways(dice: &mut Dice, nodes: usize) -> Vec<Way> {
             hosts.iter().copied().skip(1).take(1).collect(),
         ),
     };
-    let is_one_way = dice.percent(40);
-    let mut ways = Vec::new();
+    let is_one_way = rng.percent(40);
+    let mut links = Vec::new();
     for a in &side {
         for b in &other {
-            ways.push((*a, *b));
+            links.push((*a, *b));
             if !is_one_way {
-                ways.push((*b, *a));
+                links.push((*b, *a));
             }
         }
     }
-    ways.sort_unstable();
-    ways
+    links.sort_unstable();
+    links
 }
 
 #[cfg(test)]
@@ -546,62 +556,62 @@ fn ways(dice: &mut Dice, nodes: usize) -> Vec<Way> {
 mod tests {
     use super::*;
 
-    fn wishes(nodes: usize, seed: u64) -> Wishes {
-        Wishes {
+    fn config(nodes: usize, seed: u64) -> PlanConfig {
+        PlanConfig {
             seed,
-            lasts: Duration::from_secs(600),
+            duration: Duration::from_secs(600),
             nodes,
             kinds: Kind::ALL.iter().map(|(_, kind)| *kind).collect(),
             is_rolling: false,
             to_upgrade: Vec::new(),
-            fails_over: false,
+            auto_failover: false,
         }
     }
 
     #[test]
-    fn a_seed_is_a_plan() {
-        assert_eq!(plan(&wishes(3, 7)), plan(&wishes(3, 7)));
-        assert_ne!(plan(&wishes(3, 7)), plan(&wishes(3, 8)));
+    fn seed_determines_plan() {
+        assert_eq!(plan(&config(3, 7)), plan(&config(3, 7)));
+        assert_ne!(plan(&config(3, 7)), plan(&config(3, 8)));
     }
 
     #[test]
-    fn rounds_follow_each_other_with_rest_and_end_in_time() {
+    fn rounds_have_cooldowns_and_fit_the_run() {
         for seed in 0..200 {
-            let rounds = plan(&wishes(3, seed));
+            let rounds = plan(&config(3, seed));
             assert!(rounds.len() > 20, "{}", rounds.len());
             for pair in rounds.windows(2) {
-                assert!(pair[0].at + pair[0].lasts() + REST <= pair[1].at);
+                assert!(pair[0].at + pair[0].duration() + COOLDOWN <= pair[1].at);
             }
             let last = rounds.last().unwrap();
-            assert!(last.at + last.lasts() + REST <= Duration::from_secs(600));
+            assert!(last.at + last.duration() + COOLDOWN <= Duration::from_secs(600));
         }
     }
 
     #[test]
-    fn every_kind_strikes_every_node_and_every_way() {
-        let (mut struck, mut ways) = (BTreeSet::new(), BTreeSet::new());
+    fn every_kind_hits_every_node_and_link() {
+        let (mut seen, mut links) = (BTreeSet::new(), BTreeSet::new());
         for seed in 0..50 {
-            for step in plan(&wishes(3, seed)).into_iter().flat_map(|round| round.steps) {
-                ways.extend(step.fault.ways().iter().copied());
+            for step in plan(&config(3, seed)).into_iter().flat_map(|round| round.steps) {
+                links.extend(step.fault.links().iter().copied());
                 let name = step.fault.to_string();
                 let name = name.split_whitespace().next().unwrap().to_owned();
-                struck.insert((name, step.fault.node()));
+                seen.insert((name, step.fault.node()));
             }
         }
-        assert_eq!(ways.len(), 12, "{ways:?}");
-        // Eight kinds at each of three nodes, three at ways, and the switch.
-        assert_eq!(struck.len(), 8 * 3 + 4, "{struck:?}");
+        assert_eq!(links.len(), 12, "{links:?}");
+        // Eight kinds on each of three nodes, three kinds on links, and the switch.
+        assert_eq!(seen.len(), 8 * 3 + 4, "{seen:?}");
     }
 
     #[test]
     fn faults_of_a_round_do_not_undo_each_other() {
         for seed in 0..300 {
-            for round in plan(&wishes(2, seed)) {
+            for round in plan(&config(2, seed)) {
                 let faults: Vec<_> = round.steps.iter().map(|step| &step.fault).collect();
                 if let [first, second] = faults.as_slice() {
                     assert!(!matches!(first, Fault::Wipe(_)) && !matches!(second, Fault::Wipe(_)));
                     assert!(first.node().is_none() || first.node() != second.node());
-                    assert!(first.ways().iter().all(|way| !second.ways().contains(way)));
+                    assert!(first.links().iter().all(|link| !second.links().contains(link)));
                 }
             }
         }
@@ -610,8 +620,8 @@ mod tests {
     #[test]
     fn one_node_has_one_link() {
         for seed in 0..50 {
-            for round in plan(&wishes(1, seed)) {
-                for (from, to) in round.steps.iter().flat_map(|step| step.fault.ways()) {
+            for round in plan(&config(1, seed)) {
+                for (from, to) in round.steps.iter().flat_map(|step| step.fault.links()) {
                     assert!(from != to && [*from, *to].contains(&Host::Clients));
                 }
             }
@@ -619,10 +629,10 @@ mod tests {
     }
 
     #[test]
-    fn upgrades_are_spread_and_each_is_there_once() {
-        let mut wishes = wishes(5, 3);
-        wishes.to_upgrade = vec![1, 3];
-        let upgraded: Vec<_> = plan(&wishes)
+    fn each_node_is_upgraded_once() {
+        let mut config = config(5, 3);
+        config.to_upgrade = vec![1, 3];
+        let upgraded: Vec<_> = plan(&config)
             .into_iter()
             .flat_map(|round| round.steps)
             .filter_map(|step| match step.fault {
@@ -634,30 +644,30 @@ mod tests {
     }
 
     #[test]
-    fn leaders_are_away_for_long_where_they_are_replaced() {
-        let (mut long, mut apart) = (0, 0);
+    fn auto_failover_plans_include_long_outages() {
+        let (mut long, mut isolated) = (0, 0);
         for seed in 0..50 {
-            let wishes = Wishes {
-                fails_over: true,
-                ..wishes(3, seed)
+            let config = PlanConfig {
+                auto_failover: true,
+                ..config(3, seed)
             };
-            for step in plan(&wishes).into_iter().flat_map(|round| round.steps) {
-                let is_long = step.lasts >= Duration::from_millis(AWAY.0);
+            for step in plan(&config).into_iter().flat_map(|round| round.steps) {
+                let is_long = step.duration >= Duration::from_millis(FAILOVER_OUTAGE_MS.0);
                 long += usize::from(is_long && matches!(step.fault, Fault::Kill(_) | Fault::Stop(_)));
                 let is_between_nodes =
-                    |way: &Way| matches!(way, (Host::Node(_), Host::Node(_))) && way.0 != way.1;
-                let ways = step.fault.ways();
-                apart += usize::from(is_long && ways.len() == 4 && ways.iter().all(is_between_nodes));
+                    |link: &Link| matches!(link, (Host::Node(_), Host::Node(_))) && link.0 != link.1;
+                let links = step.fault.links();
+                isolated += usize::from(is_long && links.len() == 4 && links.iter().all(is_between_nodes));
             }
         }
-        assert!(long > 50 && apart > 25, "{long}, {apart}");
+        assert!(long > 50 && isolated > 25, "{long}, {isolated}");
     }
 
     #[test]
     fn rolling_takes_each_node_in_turn() {
-        let mut wishes = wishes(3, 3);
-        (wishes.is_rolling, wishes.to_upgrade) = (true, vec![0, 1, 2]);
-        let rounds = plan(&wishes);
+        let mut config = config(3, 3);
+        (config.is_rolling, config.to_upgrade) = (true, vec![0, 1, 2]);
+        let rounds = plan(&config);
         assert!(rounds.len() > 10);
         for (number, round) in rounds.iter().enumerate() {
             let expected = Fault::Restart {
@@ -670,14 +680,14 @@ mod tests {
     }
 
     #[test]
-    fn tells_whether_a_majority_is_spared() {
+    fn detects_unaffected_majority() {
         let round = |faults: Vec<Fault>| Round {
             at: Duration::ZERO,
             steps: faults
                 .into_iter()
                 .map(|fault| Step {
                     after: Duration::ZERO,
-                    lasts: Duration::from_secs(1),
+                    duration: Duration::from_secs(1),
                     fault,
                 })
                 .collect(),
@@ -694,7 +704,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_kind_is_named() {
+    fn unknown_kind_error_lists_valid_kinds() {
         let error = "flood".parse::<Kind>().unwrap_err();
         assert!(
             error.contains("\"flood\"") && error.contains("kill, stop, cut"),

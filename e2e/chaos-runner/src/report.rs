@@ -1,4 +1,4 @@
-//! What came of a run.
+//! Checks a recorded run and summarizes it.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,19 +8,19 @@ use std::time::Duration;
 use load::Failure;
 use serde::{Deserialize, Serialize};
 
-use crate::bed::node::Place;
 use crate::history::{
-    ENTRIES, Entry, FAILURES, FEEDS, LIVES, Life, MESSAGES, OPERATIONS, Operation, Outcome, PERIODS, Period,
-    Read, Signal, read,
+    ENTRIES, Entry, FAILURES, FEEDS, FeedRead, INCARNATIONS, IncarnationEvent, MESSAGES, MessageEvent,
+    OPERATIONS, Operation, Outcome, PERIODS, Period, read,
 };
-use crate::verify::lives::{Losses, windows};
-use crate::verify::serving::Promises;
-use crate::verify::{feeds, ledger, messages, order, serving};
+use crate::testbed::node::Endpoint;
+use crate::verify::availability::Guarantees;
+use crate::verify::incarnations::{Losses, windows};
+use crate::verify::{availability, feeds, ledger, linearizability, messages};
 
 /// The file of [`Run`].
 const RUN: &str = "run.json";
 
-/// What a run was.
+/// The metadata of a run.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Run {
     /// The seed.
@@ -29,93 +29,96 @@ pub struct Run {
     pub nodes: Vec<String>,
     /// The mode's name.
     pub mode: String,
-    /// When the load was under way, in nanoseconds since the start.
+    /// The start and end of the workload, in nanoseconds since the start of the run.
     pub load: (u64, u64),
-    /// How many faults there were.
+    /// The number of faults injected.
     pub faults: usize,
-    /// Whether it was not given up; else nobody has read what is there at the end.
-    pub is_whole: bool,
-    /// What the clients were promised, in milliseconds.
+    /// Whether the run finished. An aborted run has no final reads.
+    #[serde(rename = "is_whole")]
+    pub is_complete: bool,
+    /// See [`Guarantees::recovery`].
     pub recovery_ms: u64,
-    /// As above.
-    pub hearing_ms: u64,
-    /// As above.
-    pub with_a_majority_ms: Option<u64>,
-    /// As above.
+    /// See [`Guarantees::delivery`].
+    #[serde(rename = "hearing_ms")]
+    pub delivery_ms: u64,
+    /// See [`Guarantees::majority_gap`].
+    #[serde(rename = "with_a_majority_ms")]
+    pub majority_gap_ms: Option<u64>,
+    /// See [`Guarantees::always_available`].
     pub always: bool,
-    /// Whether a leader is replaced that is gone, so that the last that it acknowledged may be lost.
+    /// Whether automatic failover was on, so that a leader's last acknowledged writes may be lost.
     #[serde(default)]
     pub fails_over: bool,
-    /// Who follows the changes.
+    /// The names of the feed followers.
     pub followers: Vec<String>,
 }
 
 impl Run {
-    fn promises(&self) -> Promises {
-        Promises {
+    fn guarantees(&self) -> Guarantees {
+        Guarantees {
             recovery: Duration::from_millis(self.recovery_ms),
-            hearing: Duration::from_millis(self.hearing_ms),
-            with_a_majority: self.with_a_majority_ms.map(Duration::from_millis),
-            always: self.always,
+            delivery: Duration::from_millis(self.delivery_ms),
+            majority_gap: self.majority_gap_ms.map(Duration::from_millis),
+            always_available: self.always,
         }
     }
 
-    /// One of a cluster that somebody else runs, where nobody knows what goes wrong.
+    /// The metadata for an externally managed cluster, whose faults are unknown.
     #[must_use]
-    pub fn elsewhere(places: &[Arc<Place>], load: (u64, u64), followers: Vec<String>) -> Self {
+    pub fn external(endpoints: &[Arc<Endpoint>], load: (u64, u64), followers: Vec<String>) -> Self {
         Self {
             seed: 0,
-            nodes: places.iter().map(|place| place.name.clone()).collect(),
+            nodes: endpoints.iter().map(|endpoint| endpoint.name.clone()).collect(),
             mode: "elsewhere".to_owned(),
             load,
             faults: 0,
-            is_whole: true,
+            is_complete: true,
             recovery_ms: 0,
-            hearing_ms: 0,
-            with_a_majority_ms: None,
+            delivery_ms: 0,
+            majority_gap_ms: None,
             always: false,
             fails_over: false,
             followers,
         }
     }
 
-    /// Keeps it with what was written down.
+    /// Saves the metadata next to the history.
     ///
     /// # Errors
-    /// When it cannot be written.
-    pub fn keep(&self, folder: &Path) -> Result<(), Failure> {
+    /// If the file cannot be written.
+    pub fn save(&self, folder: &Path) -> Result<(), Failure> {
         Ok(std::fs::write(
             folder.join(RUN),
             serde_json::to_vec_pretty(self)?,
         )?)
     }
 
-    /// The one of a folder.
+    /// Loads the metadata from a run's folder.
     ///
     /// # Errors
-    /// When there is none.
-    pub fn of(folder: &Path) -> Result<Self, Failure> {
+    /// If the file is missing or invalid.
+    pub fn load(folder: &Path) -> Result<Self, Failure> {
         let path = folder.join(RUN);
         let bytes = std::fs::read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
         Ok(serde_json::from_slice(&bytes)?)
     }
 }
 
-/// The last line.
+/// The summary, printed as the last line of output.
 #[derive(Debug, Clone, Serialize)]
 pub struct Summary {
     seed: u64,
     nodes: usize,
     mode: String,
     seconds: u64,
-    /// How many operations there were.
+    /// The number of operations.
     pub operations: usize,
     answered: usize,
     failed: usize,
     unknown: usize,
     faults: usize,
     failures: usize,
-    /// The longest time in which no write was acknowledged that somebody had asked for.
+    /// The longest interval without an acknowledged write.
     pub longest_unavailable_ms: u128,
     longest_recovery_ms: u64,
     objects: usize,
@@ -129,38 +132,38 @@ pub struct Summary {
     transactions: BTreeMap<String, usize>,
 }
 
-/// Looks at what was written down in a folder. Gives the summary, and what is wrong.
+/// Checks the history in `folder`. Returns the summary and the failures.
 ///
 /// # Errors
-/// When something cannot be read.
-pub fn examine(folder: &Path, checker: &Path) -> Result<(Summary, Vec<String>), Failure> {
-    let run = Run::of(folder)?;
+/// If the history cannot be read.
+pub fn check_run(folder: &Path, checker: &Path) -> Result<(Summary, Vec<String>), Failure> {
+    let run = Run::load(folder)?;
     let operations: Vec<Operation> = read(folder, OPERATIONS)?;
     let periods: Vec<Period> = read(folder, PERIODS)?;
-    let reads: Vec<Read> = read(folder, FEEDS)?;
-    let signals: Vec<Signal> = read(folder, MESSAGES)?;
+    let reads: Vec<FeedRead> = read(folder, FEEDS)?;
+    let events: Vec<MessageEvent> = read(folder, MESSAGES)?;
     let entries: Vec<Entry> = read(folder, ENTRIES)?;
     let mut failures: Vec<String> = read(folder, FAILURES)?;
     let windows = match run.fails_over {
-        true => windows(&read::<Life>(folder, LIVES)?, &periods),
+        true => windows(&read::<IncarnationEvent>(folder, INCARNATIONS)?, &periods),
         false => Vec::new(),
     };
     let failovers = windows.len();
-    let (losses, wrong) = Losses::of(&operations, &entries, windows);
-    if run.is_whole {
-        failures.extend(wrong);
+    let (losses, violations) = Losses::compute(&operations, &entries, windows);
+    if run.is_complete {
+        failures.extend(violations);
         failures.extend(ledger::check(&operations, &entries, &run.nodes, &losses));
         failures.extend(feeds::check(&operations, &reads, &run.followers, &losses));
     }
-    failures.extend(messages::check(&signals, &periods));
-    failures.extend(serving::check(&operations, &periods, &run.promises()));
-    let (order, illegal) = order::check(checker, folder, &losses.windows)?;
+    failures.extend(messages::check(&events, &periods));
+    failures.extend(availability::check(&operations, &periods, &run.guarantees()));
+    let (order, illegal) = linearizability::check(checker, folder, &losses.windows)?;
     failures.extend(illegal);
     let count = |wanted: &[Outcome]| {
-        let are = operations
+        let matching = operations
             .iter()
             .filter(|operation| wanted.contains(&operation.result));
-        are.count()
+        matching.count()
     };
     let mut transactions = BTreeMap::new();
     for read in &reads {
@@ -169,9 +172,9 @@ pub fn examine(folder: &Path, checker: &Path) -> Result<(Summary, Vec<String>), 
     let recoveries = periods
         .iter()
         .filter_map(|period| Some(period.served?.saturating_sub(period.end)));
-    let (begin, end) = match run.is_whole {
+    let (begin, end) = match run.is_complete {
         true => run.load,
-        // Who gave up cannot say when it was.
+        // An aborted run did not record the workload's time span.
         false => (
             operations
                 .iter()
@@ -196,16 +199,16 @@ pub fn examine(folder: &Path, checker: &Path) -> Result<(Summary, Vec<String>), 
         unknown: count(&[Outcome::Unknown]),
         faults: run.faults,
         failures: failures.len(),
-        longest_unavailable_ms: serving::longest_unavailable(&operations, begin, end)
+        longest_unavailable_ms: availability::longest_unavailable(&operations, begin, end)
             .0
             .as_millis(),
         longest_recovery_ms: recoveries.max().unwrap_or_default() / 1_000_000,
         objects: order.objects,
         largest_object: order.largest,
         ledger: entries.len(),
-        messages: signals
+        messages: events
             .iter()
-            .filter(|signal| matches!(signal, Signal::Published { .. }))
+            .filter(|event| matches!(event, MessageEvent::Published { .. }))
             .count(),
         failovers: run.fails_over.then_some(failovers),
         lost: run.fails_over.then_some(losses.ids.len()),

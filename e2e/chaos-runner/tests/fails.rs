@@ -1,4 +1,4 @@
-//! The harness can fail: a run in which one acknowledged write was lost is found out, by each of what looks for it.
+//! Tests the harness itself: every applicable check must detect a lost acknowledged write.
 
 #![allow(
     clippy::indexing_slicing,
@@ -12,10 +12,10 @@ use std::process::Command;
 
 use chaos::clients::followers;
 use chaos::history::{
-    Door, ENTRIES, Entry, FAILURES, FEEDS, Kind, LIVES, Life, MESSAGES, OPERATIONS, Operation, Outcome,
-    PERIODS, Period, Read, Turn,
+    ENTRIES, Entry, FAILURES, FEEDS, FeedRead, INCARNATIONS, IncarnationEvent, Kind, MESSAGES, OPERATIONS,
+    Operation, Outcome, PERIODS, Period, Protocol, Transition,
 };
-use chaos::report::{Run, examine};
+use chaos::report::{Run, check_run};
 use serde::Serialize;
 
 fn go(arguments: &[&str]) {
@@ -25,9 +25,9 @@ fn go(arguments: &[&str]) {
         .current_dir(folder)
         .output()
         .unwrap();
-    let said =
+    let text =
         String::from_utf8_lossy(&output.stderr).into_owned() + &String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "go {arguments:?}: {said}");
+    assert!(output.status.success(), "go {arguments:?}: {text}");
 }
 
 fn checker(folder: &Path) -> PathBuf {
@@ -52,7 +52,7 @@ fn write<T: Serialize>(folder: &Path, name: &str, values: &[T]) {
 fn operation(second: u64, kind: Kind, key: &str) -> Operation {
     Operation {
         client: 1,
-        door: Door::Quic,
+        protocol: Protocol::Quic,
         node: "n1".to_owned(),
         key: key.to_owned(),
         call: second * 1_000_000_000,
@@ -68,8 +68,8 @@ fn operation(second: u64, kind: Kind, key: &str) -> Operation {
     }
 }
 
-/// A run of three acknowledged writes; `lost` is whether the last node to be asked shows the last of each kind.
-fn run(folder: &Path, lost: bool) {
+/// Writes the history of a run with three acknowledged writes. With `lost`, the final reads do not see them.
+fn write_history(folder: &Path, lost: bool) {
     let put = Operation {
         value: 1,
         revision: "01".to_owned(),
@@ -110,21 +110,21 @@ fn run(folder: &Path, lost: bool) {
         ENTRIES,
         if lost { &[] } else { std::slice::from_ref(&entry) },
     );
-    let told = |follower: &String, revision: &str, collection: &str, id: &str| Read {
+    let feed_read = |follower: &String, revision: &str, collection: &str, id: &str| FeedRead {
         follower: follower.clone(),
         node: "n1".to_owned(),
         revision: revision.to_owned(),
         changes: vec![(collection.to_owned(), id.to_owned())],
     };
     let mut reads = Vec::new();
-    for follower in followers::names(&chaos::history::DOORS) {
-        reads.push(told(&follower, "01", "documents", "a"));
+    for follower in followers::names(&chaos::history::PROTOCOLS) {
+        reads.push(feed_read(&follower, "01", "documents", "a"));
         if !lost {
-            reads.push(told(&follower, "03", "ledger", "3-0"));
+            reads.push(feed_read(&follower, "03", "ledger", "3-0"));
         }
     }
     write(folder, FEEDS, &reads);
-    write(folder, PERIODS, &[start()]);
+    write(folder, PERIODS, &[startup_period()]);
     write::<u8>(folder, MESSAGES, &[]);
     write::<u8>(folder, FAILURES, &[]);
     let run = Run {
@@ -133,27 +133,27 @@ fn run(folder: &Path, lost: bool) {
         mode: "one-leader".to_owned(),
         load: (0, 6_000_000_000),
         faults: 0,
-        is_whole: true,
+        is_complete: true,
         recovery_ms: 1000,
-        hearing_ms: 1000,
-        with_a_majority_ms: None,
+        delivery_ms: 1000,
+        majority_gap_ms: None,
         always: true,
         fails_over: false,
-        followers: chaos::clients::followers::names(&chaos::history::DOORS),
+        followers: chaos::clients::followers::names(&chaos::history::PROTOCOLS),
     };
-    run.keep(folder).unwrap();
+    run.save(folder).unwrap();
 }
 
 #[test]
-fn a_lost_write_fails_a_run() {
+fn lost_write_fails_the_run() {
     let folder = tempfile::tempdir().unwrap();
     let checker = checker(folder.path());
-    run(folder.path(), false);
-    let (_, failures) = examine(folder.path(), &checker).unwrap();
+    write_history(folder.path(), false);
+    let (_, failures) = check_run(folder.path(), &checker).unwrap();
     assert_eq!(failures, Vec::<String>::new());
 
-    run(folder.path(), true);
-    let (_, failures) = examine(folder.path(), &checker).unwrap();
+    write_history(folder.path(), true);
+    let (_, failures) = check_run(folder.path(), &checker).unwrap();
     let found = |what: &str| failures.iter().filter(|failure| failure.contains(what)).count();
     assert_eq!(found("ledger: on n1 0 of 3-0 are there"), 1, "{failures:#?}");
     assert_eq!(
@@ -166,65 +166,68 @@ fn a_lost_write_fails_a_run() {
     assert_eq!(failures.len(), 6, "{failures:#?}");
 }
 
-fn start() -> Period {
+fn startup_period() -> Period {
     Period {
-        what: "the start".to_owned(),
+        description: "startup".to_owned(),
         faults: 0,
         begin: 0,
         end: 0,
         served: Some(0),
-        heard: Some(0),
+        delivered: Some(0),
         spares_a_majority: false,
     }
 }
 
-/// Tells that the group was forced at that second, by a round of faults that began a second before.
-fn fails_over(folder: &Path, second: u64) {
+/// Adds a forced failover at `second`, caused by a round of faults that began one second earlier.
+fn add_failover(folder: &Path, second: u64) {
     let round = Period {
-        what: "stop n1".to_owned(),
+        description: "stop n1".to_owned(),
         faults: 1,
         begin: (second - 1) * 1_000_000_000,
         end: (second + 1) * 1_000_000_000,
         served: Some((second + 1) * 1_000_000_000),
-        heard: Some((second + 1) * 1_000_000_000),
-        ..start()
+        delivered: Some((second + 1) * 1_000_000_000),
+        ..startup_period()
     };
-    write(folder, PERIODS, &[start(), round]);
-    let life = |at, turn| Life {
+    write(folder, PERIODS, &[startup_period(), round]);
+    let event = |at, transition| IncarnationEvent {
         at,
         node: "n2".to_owned(),
-        turn,
+        transition,
         incarnation: "i2 by n2".to_owned(),
     };
     let at = second * 1_000_000_000;
     write(
         folder,
-        LIVES,
-        &[life(at, Turn::Forced), life(at + 500_000_000, Turn::Confirmed)],
+        INCARNATIONS,
+        &[
+            event(at, Transition::Forced),
+            event(at + 500_000_000, Transition::Confirmed),
+        ],
     );
     let run = Run {
         fails_over: true,
-        followers: chaos::clients::followers::names(&chaos::history::DOORS),
-        ..Run::of(folder).unwrap()
+        followers: chaos::clients::followers::names(&chaos::history::PROTOCOLS),
+        ..Run::load(folder).unwrap()
     };
-    run.keep(folder).unwrap();
+    run.save(folder).unwrap();
 }
 
 #[test]
-fn what_a_failover_may_lose_does_not_fail_a_run_and_more_does() {
+fn only_writes_in_the_failover_window_may_be_lost() {
     let folder = tempfile::tempdir().unwrap();
     let checker = checker(folder.path());
-    run(folder.path(), true);
-    // All was written in the last seconds of the life that ended.
-    fails_over(folder.path(), 4);
-    let (summary, failures) = examine(folder.path(), &checker).unwrap();
+    write_history(folder.path(), true);
+    // All writes fall into the last seconds of the old incarnation.
+    add_failover(folder.path(), 4);
+    let (summary, failures) = check_run(folder.path(), &checker).unwrap();
     assert_eq!(failures, Vec::<String>::new());
     let summary = serde_json::to_string(&summary).unwrap();
     assert!(summary.contains(r#""failovers":1,"lost":1"#), "{summary}");
 
-    // All was written long before.
-    fails_over(folder.path(), 20);
-    let (_, failures) = examine(folder.path(), &checker).unwrap();
+    // All writes happened long before the failover.
+    add_failover(folder.path(), 20);
+    let (_, failures) = check_run(folder.path(), &checker).unwrap();
     for what in [
         "ledger: on n1 0 of 3-0",
         "a gap",
@@ -239,17 +242,17 @@ fn what_a_failover_may_lose_does_not_fail_a_run_and_more_does() {
 }
 
 #[test]
-fn a_history_that_cannot_be_read_fails_a_run() {
+fn unreadable_history_fails_the_run() {
     let folder = tempfile::tempdir().unwrap();
     let checker = checker(folder.path());
-    run(folder.path(), false);
+    write_history(folder.path(), false);
     std::fs::write(folder.path().join(OPERATIONS), "{\"client\":").unwrap();
-    let error = examine(folder.path(), &checker).unwrap_err().to_string();
+    let error = check_run(folder.path(), &checker).unwrap_err().to_string();
     assert!(error.contains("history.jsonl, line 1"), "{error}");
 }
 
 #[test]
-fn what_is_in_go_passes_its_own_tests() {
+fn go_programs_pass_their_tests() {
     go(&["vet", "./..."]);
     go(&["test", "./..."]);
 }

@@ -1,31 +1,30 @@
-//! What clusters of three nodes cost, by the core and its driver. Prints one JSON object a line for every figure.
+//! Benchmarks the consensus core and its driver on three nodes. Prints one JSON line per metric.
 //!
-//! - `cluster-bench idle`: many groups at rest, each node a process of its own on a real disk; then one is killed
-//! - `cluster-bench fsyncs`: 64 writers on 16 groups, the same
-//! - `cluster-bench throughput`: small commands to three nodes in one process, on stores in memory
-//! - `cluster-bench node …` is one of those processes
+//! - `cluster-bench idle`: many idle groups, with one process per node on a real disk; then kills each node in turn
+//! - `cluster-bench fsyncs`: 64 writers on 16 groups, with the same setup
+//! - `cluster-bench throughput`: small commands to three nodes in one process, on in-memory stores
+//! - `cluster-bench node …`: runs one node process
 //!
-//! From the environment: `CLUSTER_DIRECTORY`, `CLUSTER_ROUNDS`, `CLUSTER_IDLE_GROUPS`, `CLUSTER_IDLE_SECONDS` (of a round),
-//! `CLUSTER_WRITERS`, `CLUSTER_GROUPS`, `CLUSTER_MILLISECONDS` (of a round), `CLUSTER_IN_FLIGHT`, `CLUSTER_ENCODE` (whether
-//! envelopes go as bytes where nodes share a process).
+//! Environment: `CLUSTER_DIRECTORY`, `CLUSTER_ROUNDS`, `CLUSTER_IDLE_GROUPS`, `CLUSTER_IDLE_SECONDS` (per round),
+//! `CLUSTER_WRITERS`, `CLUSTER_GROUPS`, `CLUSTER_MILLISECONDS` (per round), `CLUSTER_IN_FLIGHT`, `CLUSTER_ENCODE`
+//! (whether in-process nodes serialize their envelopes).
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "it is a command")]
 
-mod figures;
 mod fsyncs;
 mod idle;
+mod metrics;
 mod node;
 mod processes;
 mod sockets;
 mod throughput;
-mod work;
+mod workload;
 
 use load::Failure;
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// How many nodes a cluster has.
 const NODES: usize = 3;
 
 fn main() -> Result<(), Failure> {
@@ -40,7 +39,7 @@ fn main() -> Result<(), Failure> {
     }
 }
 
-/// Where nodes have their data.
+/// Creates a temporary directory for the nodes' data.
 fn directory() -> Result<tempfile::TempDir, Failure> {
     let directory = std::env::var("CLUSTER_DIRECTORY").unwrap_or_else(|_| "/var/tmp".to_owned());
     let builder = tempfile::Builder::new()

@@ -1,4 +1,4 @@
-//! A node as a process: what it is to do comes as JSON lines, and so do the answers.
+//! A node process. It reads commands from stdin and writes reports to stdout, as JSON lines.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, Write, stdin, stdout};
@@ -19,64 +19,62 @@ use pliantdb_storage::store::RocksStore;
 use serde::{Deserialize, Serialize};
 
 use crate::sockets::{Sockets, listen};
-use crate::work::{Setting, database, is_written, settings};
+use crate::workload::{SetKey, database, is_written, settings};
 
-/// What a node is to do.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum Order {
-    /// Found a cluster.
-    Found,
-    /// Join that of the first node.
+pub enum NodeCommand {
+    /// Bootstrap a cluster.
+    #[serde(rename = "Found")]
+    Bootstrap,
+    /// Join the first node's cluster.
     Join,
-    /// Say how things are.
-    Look,
-    /// Make so many databases, each a group.
+    /// Only report the status.
+    #[serde(rename = "Look")]
+    Status,
+    /// Create this many databases, each with one group.
     Create(usize),
-    /// Become a quorum.
+    /// Switch to quorum mode.
     Switch,
-    /// Set keys of the groups that it leads.
+    /// Set keys in the groups that this node leads.
     Write {
-        /// So many writers there are in the cluster.
+        /// The number of writers across the cluster.
         writers: usize,
-        /// For so long.
         milliseconds: u64,
     },
 }
 
-/// What came of it.
+/// The result of a command, and the node's status.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Report {
-    /// Why it failed.
     pub failure: Option<String>,
-    /// Whether it was done; it is to be asked again, or of another, when not.
+    /// If false, the command must be retried, possibly on another node.
     pub is_done: bool,
-    /// How many nodes it knows.
     pub nodes: usize,
-    /// How many shards it knows.
+    /// The number of shards.
     pub groups: usize,
-    /// How many of all groups are as wanted.
+    /// The number of groups, including the meta group, that are in their desired state.
     pub settled: usize,
-    /// Whether the cluster is in quorum mode, and no switch is under way.
+    /// Whether the cluster is in quorum mode with no switch in progress.
     pub is_quorum: bool,
-    /// How many groups it leads, the meta group included.
+    /// The number of groups that this node leads, including the meta group.
     pub leads: usize,
-    /// Seconds of processor time so far.
+    /// Total CPU time in seconds.
     pub cpu: f64,
-    /// Bytes.
+    /// Resident memory in bytes.
     pub resident: u64,
-    /// Times that the log was synced so far.
+    /// Total log syncs.
     pub syncs: u64,
-    /// Batches of the log so far.
+    /// Total log batches.
     pub batches: u64,
-    /// Envelopes sent so far.
+    /// Total envelopes sent.
     pub sent: u64,
-    /// Steps of the node so far.
+    /// Total steps of the node.
     pub steps: u64,
-    /// How long each write took, in microseconds.
+    /// The latency of each write in microseconds.
     pub latencies: Vec<u32>,
 }
 
-/// Serves orders until there are no more; as the node that the directory has, if there is one.
+/// Executes commands until stdin closes. Reopens the node's existing data, if there is any.
 pub fn serve(index: usize, directory: &Path) -> Result<(), Failure> {
     let data = directory.join(index.to_string());
     let (log, state) = (data.join("log"), data.join("state"));
@@ -84,7 +82,7 @@ pub fn serve(index: usize, directory: &Path) -> Result<(), Failure> {
     for directory in [&log, &state] {
         std::fs::create_dir_all(directory)?;
     }
-    // A quarter of a gibibyte for each store, of which a quarter is the cache.
+    // 256 MiB per store, a quarter of which is cache.
     let plan = MemoryPlan::for_limit(256 << 20);
     let (log, state) = match is_new {
         true => (
@@ -110,8 +108,8 @@ pub fn serve(index: usize, directory: &Path) -> Result<(), Failure> {
     let receiver = handle.clone();
     listen(directory, index, move |envelope| receiver.receive(envelope))?;
     for line in stdin().lock().lines() {
-        let order: Order = serde_json::from_str(&line?)?;
-        let mut report = match obey(&handle, index, order) {
+        let command: NodeCommand = serde_json::from_str(&line?)?;
+        let mut report = match execute(&handle, index, command) {
             Ok(report) => report,
             Err(failure) => Report {
                 failure: Some(failure.to_string()),
@@ -127,21 +125,21 @@ pub fn serve(index: usize, directory: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-fn obey(handle: &Handle<RocksStore>, index: usize, order: Order) -> Result<Report, Failure> {
+fn execute(handle: &Handle<RocksStore>, index: usize, command: NodeCommand) -> Result<Report, Failure> {
     let mut report = Report {
         is_done: true,
         ..Report::default()
     };
-    match order {
-        Order::Found => handle.bootstrap(1, 0)??,
-        Order::Join => handle.join(index as u128, vec![Peer::Node(NodeId::new(1))])?,
-        Order::Look => {}
-        Order::Create(count) => report.is_done = create(handle, count)?,
-        Order::Switch => {
-            let answer = handle.request(NodeRequest::Change(MetaCommand::Switch { to: Mode::Quorum }))?;
-            report.is_done = matches!(answer, NodeResponse::Changed(Ok(_)));
+    match command {
+        NodeCommand::Bootstrap => handle.bootstrap(1, 0)??,
+        NodeCommand::Join => handle.join(index as u128, vec![Peer::Node(NodeId::new(1))])?,
+        NodeCommand::Status => {}
+        NodeCommand::Create(count) => report.is_done = create(handle, count)?,
+        NodeCommand::Switch => {
+            let response = handle.request(NodeRequest::Change(MetaCommand::Switch { to: Mode::Quorum }))?;
+            report.is_done = matches!(response, NodeResponse::Changed(Ok(_)));
         }
-        Order::Write {
+        NodeCommand::Write {
             writers,
             milliseconds,
         } => {
@@ -152,25 +150,25 @@ fn obey(handle: &Handle<RocksStore>, index: usize, order: Order) -> Result<Repor
     Ok(report)
 }
 
-/// Makes databases, as many at once as there may be.
+/// Creates `count` databases concurrently. Returns false if a request is rejected.
 fn create(handle: &Handle<RocksStore>, count: usize) -> Result<bool, Failure> {
     let slots = SlotCount::try_from(4)?;
-    let asks = (0..count).map(|number| {
+    let requests = (0..count).map(|number| {
         let name = database(number)?;
         Ok(handle.request_async(NodeRequest::Change(MetaCommand::CreateDatabase { name, slots })))
     });
-    let asks: Vec<_> = asks.collect::<Result<_, Failure>>()?;
-    for answer in futures::executor::block_on(futures::future::join_all(asks)) {
-        match answer? {
+    let requests: Vec<_> = requests.collect::<Result<_, Failure>>()?;
+    for response in futures::executor::block_on(futures::future::join_all(requests)) {
+        match response? {
             NodeResponse::Changed(Ok(_)) => {}
             NodeResponse::Refused(_) => return Ok(false),
-            answer => return Err(format!("unexpected: {answer:?}").into()),
+            response => return Err(format!("unexpected response: {response:?}").into()),
         }
     }
     Ok(true)
 }
 
-/// The shards that this node leads, by the number of their database.
+/// The shards that this node leads, by database number.
 fn led(handle: &Handle<RocksStore>) -> Result<BTreeMap<usize, GroupId>, Failure> {
     let led = handle.inspect(|node| {
         let meta = node.meta().into_iter();
@@ -185,7 +183,7 @@ fn led(handle: &Handle<RocksStore>) -> Result<BTreeMap<usize, GroupId>, Failure>
     Ok(led)
 }
 
-/// Lets those of all writers write whose groups are led here.
+/// Runs the writers whose groups this node leads.
 fn write(
     handle: &Handle<RocksStore>,
     led: &BTreeMap<usize, GroupId>,
@@ -193,16 +191,16 @@ fn write(
     time: Duration,
 ) -> Result<Vec<u32>, Failure> {
     let groups = handle.inspect(|node| node.meta().map_or(0, |meta| meta.groups().len() - 1))?;
-    let setting = Setting::new()?;
+    let set_key = SetKey::new()?;
     let end = Instant::now() + time;
     std::thread::scope(|scope| {
-        let here = (0..writers).filter_map(|writer| {
+        let local = (0..writers).filter_map(|writer| {
             let number = writer % groups.max(1);
             Some((writer, number, *led.get(&number)?))
         });
-        let threads: Vec<_> = here
+        let threads: Vec<_> = local
             .map(|(writer, number, group)| {
-                let setting = &setting;
+                let set_key = &set_key;
                 scope.spawn(move || {
                     let database = database(number)?;
                     let mut latencies = Vec::new();
@@ -213,12 +211,12 @@ fn write(
                             return Ok::<_, Failure>(latencies);
                         }
                         key += 1;
-                        let answer = handle.request(setting.ask(group, &database, key % 10_000)?)?;
-                        if is_written(&answer)? {
+                        let response = handle.request(set_key.request(group, &database, key % 10_000)?)?;
+                        if is_written(&response)? {
                             let micros = start.elapsed().as_micros();
                             latencies.push(u32::try_from(micros).unwrap_or(u32::MAX));
                         } else {
-                            // Another leads by now: nobody is to be asked here.
+                            // Leadership has moved, so back off.
                             std::thread::sleep(Duration::from_millis(10));
                         }
                     }
@@ -251,10 +249,10 @@ fn measure(handle: &Handle<RocksStore>, report: &mut Report) -> Result<(), Failu
     })?;
     (report.nodes, report.groups, report.settled) = (nodes, groups, settled);
     (report.is_quorum, report.leads) = (is_quorum, leads);
-    let process = Process::this();
+    let process = Process::current();
     (report.cpu, report.resident) = (process.cpu()?, process.resident()?);
-    let (log, turns) = (handle.log_counters(), handle.event_loop_counters());
+    let (log, loop_counters) = (handle.log_counters(), handle.event_loop_counters());
     (report.syncs, report.batches) = (log.syncs, log.batches);
-    (report.sent, report.steps) = (turns.sent, turns.steps);
+    (report.sent, report.steps) = (loop_counters.sent, loop_counters.steps);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! A cluster of which each node is a process.
+//! A cluster with one process per node.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -8,19 +8,17 @@ use std::time::{Duration, Instant};
 use load::Failure;
 
 use crate::NODES;
-use crate::node::{Order, Report};
+use crate::node::{NodeCommand, Report};
 
-/// How long anything is waited for.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The nodes.
 pub struct Processes {
     nodes: Vec<Option<Process>>,
 }
 
 struct Process {
     child: Child,
-    orders: Option<ChildStdin>,
+    stdin: Option<ChildStdin>,
     reports: BufReader<ChildStdout>,
 }
 
@@ -33,25 +31,25 @@ impl Process {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()?;
-        let orders = child.stdin.take();
-        let reports = BufReader::new(child.stdout.take().ok_or("it has no output")?);
+        let stdin = child.stdin.take();
+        let reports = BufReader::new(child.stdout.take().ok_or("the node process has no stdout")?);
         Ok(Self {
             child,
-            orders,
+            stdin,
             reports,
         })
     }
 
-    fn order(&mut self, order: &Order) -> Result<(), Failure> {
-        let orders = self.orders.as_mut().ok_or("it is finished")?;
-        orders.write_all(format!("{}\n", serde_json::to_string(order)?).as_bytes())?;
+    fn send(&mut self, command: &NodeCommand) -> Result<(), Failure> {
+        let stdin = self.stdin.as_mut().ok_or("the node's stdin is closed")?;
+        stdin.write_all(format!("{}\n", serde_json::to_string(command)?).as_bytes())?;
         Ok(())
     }
 
     fn report(&mut self) -> Result<Report, Failure> {
         let mut line = String::new();
         self.reports.read_line(&mut line)?;
-        let report: Report = serde_json::from_str(&line).map_err(|_| "a node ended without an answer")?;
+        let report: Report = serde_json::from_str(&line).map_err(|_| "a node exited without a report")?;
         match report.failure {
             Some(failure) => Err(failure.into()),
             None => Ok(report),
@@ -60,16 +58,16 @@ impl Process {
 }
 
 impl Processes {
-    /// Starts the nodes, which make one cluster of that many groups in quorum mode.
-    pub fn form(directory: &Path, groups: usize) -> Result<Self, Failure> {
+    /// Starts the nodes and bootstraps a quorum-mode cluster with `groups` groups.
+    pub fn bootstrap(directory: &Path, groups: usize) -> Result<Self, Failure> {
         let mut cluster = Self { nodes: Vec::new() };
         for index in 0..NODES {
             cluster.nodes.push(Some(Process::start(index, directory)?));
-            cluster.ask(
+            cluster.call(
                 index,
                 &match index {
-                    0 => Order::Found,
-                    _ => Order::Join,
+                    0 => NodeCommand::Bootstrap,
+                    _ => NodeCommand::Join,
                 },
             )?;
             cluster.wait(move |reports| {
@@ -78,9 +76,9 @@ impl Processes {
                     .all(|report| report.nodes == index + 1 && report.settled >= 1)
             })?;
         }
-        cluster.wait_done(&Order::Switch)?;
+        cluster.call_until_done(&NodeCommand::Switch)?;
         cluster.wait(|reports| reports.iter().all(|report| report.is_quorum))?;
-        cluster.wait_done(&Order::Create(groups))?;
+        cluster.call_until_done(&NodeCommand::Create(groups))?;
         cluster.wait(|reports| {
             let leads: usize = reports.iter().map(|report| report.leads).sum();
             let is_settled = |report: &Report| report.groups == groups && report.settled == groups + 1;
@@ -89,30 +87,30 @@ impl Processes {
         Ok(cluster)
     }
 
-    fn ask(&mut self, index: usize, order: &Order) -> Result<Report, Failure> {
+    fn call(&mut self, index: usize, command: &NodeCommand) -> Result<Report, Failure> {
         let node = self.nodes.get_mut(index).and_then(Option::as_mut);
-        let node = node.ok_or("that node is not there")?;
-        node.order(order)?;
+        let node = node.ok_or("that node is not running")?;
+        node.send(command)?;
         node.report()
     }
 
-    /// Gives an order to all at once; gives what they report.
-    pub fn all(&mut self, order: &Order) -> Result<Vec<Report>, Failure> {
+    /// Sends a command to all nodes concurrently, and returns their reports.
+    pub fn broadcast(&mut self, command: &NodeCommand) -> Result<Vec<Report>, Failure> {
         for node in self.nodes.iter_mut().flatten() {
-            node.order(order)?;
+            node.send(command)?;
         }
         self.nodes.iter_mut().flatten().map(Process::report).collect()
     }
 
-    /// Until something is so.
-    pub fn wait(&mut self, is_so: impl Fn(&[Report]) -> bool) -> Result<Duration, Failure> {
+    /// Polls until `condition` holds, and returns the elapsed time.
+    pub fn wait(&mut self, condition: impl Fn(&[Report]) -> bool) -> Result<Duration, Failure> {
         let began = Instant::now();
         loop {
-            let reports = self.all(&Order::Look)?;
-            if is_so(&reports) {
+            let reports = self.broadcast(&NodeCommand::Status)?;
+            if condition(&reports) {
                 return Ok(began.elapsed());
             }
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > TIMEOUT {
                 let reports: Vec<_> = reports
                     .into_iter()
                     .map(|report| Report {
@@ -120,27 +118,26 @@ impl Processes {
                         ..report
                     })
                     .collect();
-                return Err(format!("the cluster did not come to where it was to be: {reports:?}").into());
+                return Err(format!("timed out waiting for the cluster: {reports:?}").into());
             }
             std::thread::sleep(Duration::from_millis(20));
         }
     }
 
-    /// Gives an order to one after the other, until one has done it.
-    fn wait_done(&mut self, order: &Order) -> Result<(), Failure> {
+    /// Tries a command on each node in turn until one completes it.
+    fn call_until_done(&mut self, command: &NodeCommand) -> Result<(), Failure> {
         let began = Instant::now();
-        while began.elapsed() < PATIENCE {
+        while began.elapsed() < TIMEOUT {
             for index in 0..self.nodes.len() {
-                if self.ask(index, order)?.is_done {
+                if self.call(index, command)?.is_done {
                     return Ok(());
                 }
             }
             std::thread::sleep(Duration::from_millis(100));
         }
-        Err(format!("no node did {order:?}").into())
+        Err(format!("timed out: no node completed {command:?}").into())
     }
 
-    /// Ends a node as a crash would.
     pub fn kill(&mut self, index: usize) -> Result<(), Failure> {
         if let Some(mut node) = self.nodes.get_mut(index).and_then(Option::take) {
             node.child.kill()?;
@@ -149,7 +146,7 @@ impl Processes {
         Ok(())
     }
 
-    /// Starts a node again that was killed.
+    /// Restarts a killed node.
     pub fn start(&mut self, index: usize, directory: &Path) -> Result<(), Failure> {
         if let Some(node) = self.nodes.get_mut(index) {
             *node = Some(Process::start(index, directory)?);
@@ -157,17 +154,16 @@ impl Processes {
         Ok(())
     }
 
-    /// Their process ids.
-    pub fn ids(&self) -> Vec<u32> {
+    pub fn pids(&self) -> Vec<u32> {
         self.nodes.iter().flatten().map(|node| node.child.id()).collect()
     }
 }
 
 impl Drop for Process {
-    /// It ends when its orders do.
+    /// The node exits when its stdin closes.
     fn drop(&mut self) {
-        drop(self.orders.take());
-        // Nothing else can be done about it here.
+        drop(self.stdin.take());
+        // Best effort: `drop` cannot return errors.
         let _ = self.child.wait();
     }
 }

@@ -1,5 +1,5 @@
-//! Envelopes between processes of this machine, over Unix sockets: a length of four bytes, and an envelope as nodes encode
-//! it. A peer that cannot keep up loses envelopes, as on any network.
+//! A transport over Unix sockets. Each frame is a four-byte length and an envelope in the nodes' wire encoding.
+//! Envelopes to a slow peer are dropped, as on a real network.
 
 use std::collections::BTreeMap;
 use std::io::{BufReader, BufWriter, Read, Write};
@@ -15,21 +15,21 @@ use pliantdb_cluster_driver::Transport;
 
 use crate::NODES;
 
-/// So many envelopes may wait for a peer.
-const WAITING: usize = 4096;
-/// The most bytes of an envelope that is read.
+/// The capacity of each peer's send queue.
+const QUEUE_CAPACITY: usize = 4096;
+/// The maximum size of a received envelope.
 const MAX_BYTES: usize = 64 << 20;
 
-/// Who is where: nodes have joined one after the other, and joiners have their place as their token.
-fn place(peer: Peer) -> usize {
+/// Maps a peer to its index. Nodes join in order, and a joiner's token is its index.
+fn peer_index(peer: Peer) -> usize {
     match peer {
         Peer::Node(node) => node.get() as usize - 1,
         Peer::Joiner(token) => token as usize,
     }
 }
 
-fn path(directory: &Path, place: usize) -> PathBuf {
-    directory.join(format!("{place}.socket"))
+fn path(directory: &Path, index: usize) -> PathBuf {
+    directory.join(format!("{index}.socket"))
 }
 
 /// Sends to the sockets in a directory.
@@ -38,19 +38,19 @@ pub struct Sockets {
 }
 
 impl Sockets {
-    /// From the node at a place to all others.
-    pub fn start(directory: &Path, here: usize) -> Self {
-        let peers = (0..NODES).filter(|place| *place != here).map(|place| {
-            let (sender, envelopes) = sync_channel(WAITING);
-            let path = path(directory, place);
+    /// Connects the node with index `local` to all others.
+    pub fn start(directory: &Path, local: usize) -> Self {
+        let peers = (0..NODES).filter(|index| *index != local).map(|index| {
+            let (sender, envelopes) = sync_channel(QUEUE_CAPACITY);
+            let path = path(directory, index);
             thread::spawn(move || {
-                // A connection that breaks is made anew; what was on it is lost.
+                // Reconnect after an error. Envelopes in flight are lost.
                 loop {
                     let _ = send(&path, &envelopes);
                     thread::sleep(Duration::from_millis(20));
                 }
             });
-            (place, sender)
+            (index, sender)
         });
         Self {
             peers: peers.collect(),
@@ -60,8 +60,8 @@ impl Sockets {
 
 impl Transport for Sockets {
     fn send(&mut self, to: Peer, envelope: Envelope) {
-        if let Some(peer) = self.peers.get(&place(to)) {
-            // What finds no room is lost.
+        if let Some(peer) = self.peers.get(&peer_index(to)) {
+            // Drop the envelope if the queue is full.
             let _ = peer.try_send(envelope);
         }
     }
@@ -81,20 +81,20 @@ fn send(path: &Path, envelopes: &Receiver<Envelope>) -> Result<(), Failure> {
     }
 }
 
-/// Hands over what comes to the node at a place.
+/// Passes the envelopes that arrive for the node with index `local` to `receive`.
 pub fn listen(
     directory: &Path,
-    here: usize,
+    local: usize,
     receive: impl Fn(Envelope) + Clone + Send + 'static,
 ) -> Result<(), Failure> {
-    let path = path(directory, here);
-    // Of an earlier process.
+    let path = path(directory, local);
+    // Remove the socket of an earlier process.
     let _ = std::fs::remove_file(&path);
     let listener = UnixListener::bind(path)?;
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let receive = receive.clone();
-            // It ends with the connection.
+            // The thread exits when the connection closes.
             thread::spawn(move || drop(read(stream, receive)));
         }
     });
@@ -109,7 +109,7 @@ fn read(stream: UnixStream, receive: impl Fn(Envelope)) -> Result<(), Failure> {
         stream.read_exact(&mut length)?;
         let length = u32::from_be_bytes(length) as usize;
         if length > MAX_BYTES {
-            return Err("too long".into());
+            return Err("envelope too large".into());
         }
         bytes.resize(length, 0);
         stream.read_exact(&mut bytes)?;

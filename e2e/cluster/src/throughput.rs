@@ -1,4 +1,4 @@
-//! Small commands to three nodes in one process, on stores in memory.
+//! Measures the throughput of small commands on three nodes in one process, with in-memory stores.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use futures::executor::block_on;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use load::process::Process;
-use load::{Failure, number};
+use load::{Failure, env_number};
 use pliantdb_cluster::meta::MetaCommand;
 use pliantdb_cluster::node::{NodeRequest, NodeResponse};
 use pliantdb_cluster::wire::{Envelope, Peer};
@@ -19,22 +19,20 @@ use pliantdb_core::{DatabaseName, GroupId, SlotCount};
 use pliantdb_storage::store::MemoryStore;
 
 use crate::NODES;
-use crate::figures::{Goal, tell};
-use crate::work::{Setting, database, is_written, settings};
+use crate::metrics::{Goal, print_metric};
+use crate::workload::{SetKey, database, is_written, settings};
 
-/// How long anything is waited for.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 type Node = Handle<MemoryStore>;
 
-/// The nodes of this process.
 struct Cluster {
     drivers: Vec<Driver<MemoryStore>>,
     handles: Arc<Vec<OnceLock<Node>>>,
 }
 
 impl Cluster {
-    fn form(groups: usize, is_encoded: bool) -> Result<Self, Failure> {
+    fn bootstrap(groups: usize, is_encoded: bool) -> Result<Self, Failure> {
         let handles: Arc<Vec<OnceLock<Node>>> = Arc::new((0..NODES).map(|_| OnceLock::new()).collect());
         let mut cluster = Self {
             drivers: Vec::new(),
@@ -43,11 +41,11 @@ impl Cluster {
         for index in 0..NODES {
             let handles = Arc::clone(&cluster.handles);
             let send = move |to: Peer, envelope: Envelope| {
-                let place = match to {
+                let peer_index = match to {
                     Peer::Node(node) => node.get() as usize - 1,
                     Peer::Joiner(token) => token as usize,
                 };
-                let Some(to) = handles.get(place).and_then(OnceLock::get) else {
+                let Some(to) = handles.get(peer_index).and_then(OnceLock::get) else {
                     return;
                 };
                 match is_encoded {
@@ -62,7 +60,7 @@ impl Cluster {
             let (log, state) = (Arc::<MemoryStore>::default(), Arc::<MemoryStore>::default());
             let driver = Driver::open(settings(index), Options::default(), log, state, send, (), |_| {})?;
             let handle = driver.handle().clone();
-            cluster.handles.get(index).map(|place| place.set(handle.clone()));
+            cluster.handles.get(index).map(|cell| cell.set(handle.clone()));
             cluster.drivers.push(driver);
             match index {
                 0 => handle.bootstrap(1, 0)??,
@@ -94,13 +92,13 @@ impl Cluster {
 
     fn wait(
         &self,
-        is_so: impl Fn(&pliantdb_cluster::Node<MemoryStore>) -> bool + Clone + Send + 'static,
+        condition: impl Fn(&pliantdb_cluster::Node<MemoryStore>) -> bool + Clone + Send + 'static,
     ) -> Result<(), Failure> {
         let began = Instant::now();
         for driver in &self.drivers {
-            while !driver.handle().inspect(is_so.clone())? {
-                if began.elapsed() > PATIENCE {
-                    return Err("the cluster did not come to where it was to be".into());
+            while !driver.handle().inspect(condition.clone())? {
+                if began.elapsed() > TIMEOUT {
+                    return Err("timed out waiting for the cluster".into());
                 }
                 thread::sleep(Duration::from_millis(20));
             }
@@ -110,7 +108,7 @@ impl Cluster {
 
     fn change(&self, command: &MetaCommand) -> Result<(), Failure> {
         let began = Instant::now();
-        while began.elapsed() < PATIENCE {
+        while began.elapsed() < TIMEOUT {
             for driver in &self.drivers {
                 match driver.handle().request(NodeRequest::Change(command.clone()))? {
                     NodeResponse::Changed(Ok(_)) => return Ok(()),
@@ -120,14 +118,14 @@ impl Cluster {
             }
             thread::sleep(Duration::from_millis(100));
         }
-        Err("nobody leads".into())
+        Err("timed out waiting for a meta leader".into())
     }
 
-    /// The shards of each node that leads some.
+    /// The shards that each node leads. Nodes that lead none are omitted.
     fn led(&self) -> Result<BTreeMap<usize, Vec<(GroupId, DatabaseName)>>, Failure> {
         let mut led = BTreeMap::new();
         for (index, driver) in self.drivers.iter().enumerate() {
-            let here: Vec<(GroupId, DatabaseName)> = driver.handle().inspect(|node| {
+            let shards: Vec<(GroupId, DatabaseName)> = driver.handle().inspect(|node| {
                 let meta = node.meta().into_iter();
                 let groups = meta.flat_map(|meta| meta.groups());
                 let led = groups.filter_map(|(group, record)| {
@@ -136,8 +134,8 @@ impl Cluster {
                 });
                 led.collect()
             })?;
-            if !here.is_empty() {
-                led.insert(index, here);
+            if !shards.is_empty() {
+                led.insert(index, shards);
             }
         }
         Ok(led)
@@ -145,16 +143,16 @@ impl Cluster {
 }
 
 pub fn run() -> Result<(), Failure> {
-    let groups = usize::try_from(number("CLUSTER_GROUPS", 6)?)?;
-    let rounds = number("CLUSTER_ROUNDS", 5)?.max(1);
-    let time = Duration::from_millis(number("CLUSTER_MILLISECONDS", 5000)?);
-    let in_flight = usize::try_from(number("CLUSTER_IN_FLIGHT", 6000)?)?;
-    let is_encoded = number("CLUSTER_ENCODE", 0)? != 0;
-    let cluster = Cluster::form(groups, is_encoded)?;
+    let groups = usize::try_from(env_number("CLUSTER_GROUPS", 6)?)?;
+    let rounds = env_number("CLUSTER_ROUNDS", 5)?.max(1);
+    let time = Duration::from_millis(env_number("CLUSTER_MILLISECONDS", 5000)?);
+    let in_flight = usize::try_from(env_number("CLUSTER_IN_FLIGHT", 6000)?)?;
+    let is_encoded = env_number("CLUSTER_ENCODE", 0)? != 0;
+    let cluster = Cluster::bootstrap(groups, is_encoded)?;
     let led = cluster.led()?;
-    let each = in_flight / led.len().max(1);
+    let per_node = in_flight / led.len().max(1);
     eprintln!(
-        "throughput: leaders of {:?} groups",
+        "throughput: groups led per node {:?}",
         led.values().map(Vec::len).collect::<Vec<_>>()
     );
     let (written, refused) = (AtomicU64::new(0), AtomicU64::new(0));
@@ -167,12 +165,12 @@ pub fn run() -> Result<(), Failure> {
             let (written, refused, is_over, failure) = (&written, &refused, &is_over, &failure);
             scope.spawn(move || {
                 let Some(handle) = handle else { return };
-                if let Err(error) = write(handle, groups, each, written, refused, is_over) {
+                if let Err(error) = write(handle, groups, per_node, written, refused, is_over) {
                     failure.lock().map(|mut failure| failure.replace(error)).ok();
                 }
             });
         }
-        let process = Process::this();
+        let process = Process::current();
         thread::sleep(time / 5);
         for _ in 0..rounds {
             let (began, before) = (Instant::now(), written.load(Ordering::Relaxed));
@@ -199,16 +197,16 @@ pub fn run() -> Result<(), Failure> {
         written.load(Ordering::Relaxed),
         refused.load(Ordering::Relaxed)
     );
-    let name = |what| {
-        let how = if is_encoded { "_as_bytes" } else { "" };
-        format!("throughput_{groups}_groups{how}_{what}")
+    let name = |suffix| {
+        let encoding = if is_encoded { "_as_bytes" } else { "" };
+        format!("throughput_{groups}_groups{encoding}_{suffix}")
     };
-    tell(&name("commands_per_s"), &per_second, Goal::AtLeast(100_000.0));
-    tell(&name("cpu_us_per_command"), &micros, Goal::None);
+    print_metric(&name("commands_per_s"), &per_second, Goal::AtLeast(100_000.0));
+    print_metric(&name("cpu_us_per_command"), &micros, Goal::None);
     Ok(())
 }
 
-/// Keeps so many commands under way to one node.
+/// Keeps `in_flight` commands outstanding on one node.
 fn write(
     handle: &Node,
     groups: &[(GroupId, DatabaseName)],
@@ -217,26 +215,26 @@ fn write(
     refused: &AtomicU64,
     is_over: &AtomicBool,
 ) -> Result<(), Failure> {
-    let setting = Setting::new()?;
+    let set_key = SetKey::new()?;
     let mut number = 0;
     let mut next = || {
         number += 1;
         let (group, database) = groups.get(number % groups.len()).ok_or("no group")?;
-        let ask = setting.ask(*group, database, (number / groups.len()) as u64 % 1000)?;
-        Ok::<_, Failure>(handle.request_async(ask))
+        let request = set_key.request(*group, database, (number / groups.len()) as u64 % 1000)?;
+        Ok::<_, Failure>(handle.request_async(request))
     };
     block_on(async {
-        let mut under_way = FuturesUnordered::new();
+        let mut pending = FuturesUnordered::new();
         for _ in 0..in_flight {
-            under_way.push(next()?);
+            pending.push(next()?);
         }
-        while let Some(answer) = under_way.next().await {
-            match is_written(&answer?)? {
+        while let Some(response) = pending.next().await {
+            match is_written(&response?)? {
                 true => written.fetch_add(1, Ordering::Relaxed),
                 false => refused.fetch_add(1, Ordering::Relaxed),
             };
             if !is_over.load(Ordering::Relaxed) {
-                under_way.push(next()?);
+                pending.push(next()?);
             }
         }
         Ok(())

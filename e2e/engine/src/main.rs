@@ -1,22 +1,22 @@
-//! Sets PliantDB beside BonsaiDb and raw RocksDB, embedded, on the same disk: each job for one after the other, several
-//! rounds of it. Prints one JSON object a line for every figure.
+//! Compares embedded PliantDB with BonsaiDb and raw RocksDB on the same disk. Each job runs on every contender in turn,
+//! for several rounds. Prints one JSON line per metric.
 //!
-//! `e2e/bench engine` starts it with the path of BonsaiDb's program. From the environment: `ENGINE_ROUNDS`,
-//! `ENGINE_MILLISECONDS` (each timed run), `ENGINE_DOCUMENTS`, `ENGINE_DIRECTORY`.
+//! `e2e/bench engine` passes the path of the BonsaiDb contender. Environment: `ENGINE_ROUNDS`, `ENGINE_MILLISECONDS`
+//! (per timed run), `ENGINE_DOCUMENTS`, `ENGINE_DIRECTORY`.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "it is a command")]
 
 use std::path::{Path, PathBuf};
 
+use load::comparison::{Sample, Samples};
 use load::contender::{Contender, Program};
-use load::figures::{Figures, Sample};
-use load::job::{Answer, Job};
-use load::{Failure, number};
+use load::job::{Job, JobResult};
+use load::{Failure, env_number};
 
-/// Bytes that an insert stores, as benchmarks count them: the document without its id.
+/// The logical size of an insert: the document without its ID.
 const INSERT_BYTES: f64 = 256.0;
 
-/// A figure that is wanted.
+/// A comparison to report, with the target throughput ratio.
 struct Goal {
     job: &'static str,
     ours: &'static str,
@@ -37,7 +37,7 @@ const BONSAIDB: &str = "BonsaiDb 0.5";
 const ROCKSDB_ASYNC: &str = "raw RocksDB, tasks";
 const ROCKSDB_BLOCKING: &str = "raw RocksDB, threads";
 
-/// Each of our doors beside its peers.
+/// Each PliantDB API against its peers.
 const GOALS: [Goal; 18] = [
     goal("insert_64", "async", BONSAIDB, Some(25.0)),
     goal("insert_64", "async", ROCKSDB_ASYNC, Some(0.7)),
@@ -66,25 +66,25 @@ fn main() -> Result<(), Failure> {
             .ok_or("usage: engine-bench CONTENDER-BONSAIDB")?,
     );
     let programs = programs(bonsaidb)?;
-    let rounds = number("ENGINE_ROUNDS", 7)?.max(1);
-    let milliseconds = number("ENGINE_MILLISECONDS", 1000)?;
-    let documents = number("ENGINE_DOCUMENTS", 1_000_000)?;
+    let rounds = env_number("ENGINE_ROUNDS", 7)?.max(1);
+    let milliseconds = env_number("ENGINE_MILLISECONDS", 1000)?;
+    let documents = env_number("ENGINE_DOCUMENTS", 1_000_000)?;
     let directory = std::env::var("ENGINE_DIRECTORY").unwrap_or_else(|_| "/var/tmp".to_owned());
     let directory = tempfile::Builder::new()
         .prefix("pliantdb-engine-")
         .tempdir_in(&directory)?;
-    let mut figures = Figures::default();
-    play(
+    let mut samples = Samples::default();
+    run_jobs(
         &programs,
         directory.path(),
         rounds,
         milliseconds,
         documents,
-        &mut figures,
+        &mut samples,
     )?;
     for goal in &GOALS {
-        let wanted: Vec<_> = goal.ratio.map(|ratio| ("per_s", ratio)).into_iter().collect();
-        for line in figures.lines("engine", goal.job, goal.ours, goal.peer, &wanted) {
+        let targets: Vec<_> = goal.ratio.map(|ratio| ("per_s", ratio)).into_iter().collect();
+        for line in samples.lines("engine", goal.job, goal.ours, goal.peer, &targets) {
             println!("{line}");
         }
     }
@@ -96,11 +96,11 @@ fn main() -> Result<(), Failure> {
     Ok(())
 }
 
-/// What a process that may use 1 GiB takes at most while it fills a database with many small documents, and works on it.
-/// The goal is the cache of that plan and 150 MiB.
+/// Measures peak memory while a process with a 1 GiB limit loads and uses many small documents. The goal is the cache
+/// size of that memory plan plus 150 MiB.
 fn memory(allocator: &'static str, path: PathBuf, directory: &Path) -> Result<serde_json::Value, Failure> {
     const LIMIT: u64 = 1 << 30;
-    let documents = number("ENGINE_MEMORY_DOCUMENTS", 10_000_000)?;
+    let documents = env_number("ENGINE_MEMORY_DOCUMENTS", 10_000_000)?;
     let program = Program {
         name: allocator,
         path,
@@ -126,9 +126,9 @@ fn memory(allocator: &'static str, path: PathBuf, directory: &Path) -> Result<se
             },
         ),
     ] {
-        let answer = contender.work(job)?;
-        report(name, 0, &format!("PliantDB within 1 GiB, {allocator}"), &answer);
-        peak = answer.peak;
+        let result = contender.run(job)?;
+        report(name, 0, &format!("PliantDB within 1 GiB, {allocator}"), &result);
+        peak = result.peak;
     }
     drop(contender);
     std::fs::remove_dir_all(data)?;
@@ -140,10 +140,10 @@ fn memory(allocator: &'static str, path: PathBuf, directory: &Path) -> Result<se
     }))
 }
 
-/// Ours lie beside this program.
+/// The PliantDB and RocksDB contenders are in the same directory as this program.
 fn programs(bonsaidb: PathBuf) -> Result<[Program; 5], Failure> {
     let here = std::env::current_exe()?;
-    let here = here.parent().ok_or("this program is in no folder")?;
+    let here = here.parent().ok_or("the executable has no parent directory")?;
     let program = |name, path: &Path, arguments| Program {
         name,
         path: path.to_owned(),
@@ -159,14 +159,14 @@ fn programs(bonsaidb: PathBuf) -> Result<[Program; 5], Failure> {
     ])
 }
 
-/// Every job, each for every contender in turn, several rounds of it.
-fn play(
+/// Runs every job on every contender in turn, for several rounds.
+fn run_jobs(
     programs: &[Program],
     directory: &Path,
     rounds: u64,
     milliseconds: u64,
     documents: u64,
-    figures: &mut Figures,
+    samples: &mut Samples,
 ) -> Result<(), Failure> {
     let mut contenders = Vec::new();
     for (number, program) in programs.iter().enumerate() {
@@ -220,22 +220,22 @@ fn play(
         let is_insert = matches!(job, Job::Insert { .. });
         for round in 0..if is_load { 1 } else { rounds } {
             for (contender_name, contender) in &mut contenders {
-                // So that no sync waits for what another wrote.
+                // Flush the previous contender's dirty pages, so that they do not slow down this one's syncs.
                 std::process::Command::new("sync").status()?;
-                let answer = contender.work(job)?;
-                report(name, round, contender_name, &answer);
-                let Some(run) = answer.run else { continue };
-                let bytes = answer.disk_bytes as f64 / (run.all_operations as f64 * INSERT_BYTES);
-                // Counting slows it down a little, so it is done apart.
+                let result = contender.run(job)?;
+                report(name, round, contender_name, &result);
+                let Some(run) = result.run else { continue };
+                let bytes = result.disk_bytes as f64 / (run.all_operations as f64 * INSERT_BYTES);
+                // Counting syncs adds overhead, so it gets a separate run.
                 let syncs = match round == 0 && is_insert {
                     true => {
-                        let (answer, syncs) = contender.work_counting_syncs(job)?;
-                        let operations = answer.run.map_or(0, |run| run.all_operations);
+                        let (result, syncs) = contender.run_counting_syncs(job)?;
+                        let operations = result.run.map_or(0, |run| run.all_operations);
                         syncs.map(|syncs| 1000.0 * syncs as f64 / operations as f64)
                     }
                     false => None,
                 };
-                figures.add(
+                samples.add(
                     name,
                     contender_name,
                     round,
@@ -251,13 +251,13 @@ fn play(
     Ok(())
 }
 
-fn report(job: &str, round: u64, contender: &str, answer: &Answer) {
+fn report(job: &str, round: u64, contender: &str, result: &JobResult) {
     let mib = |bytes: u64| bytes >> 20;
-    let what = match (&answer.run, &answer.failure) {
+    let outcome = match (&result.run, &result.failure) {
         (_, Some(failure)) => failure.clone(),
-        (Some(run), _) => format!("{:.0} a second, p99 {:.0} us", run.per_second, run.p99),
+        (Some(run), _) => format!("{:.0}/s, p99 {:.0} us", run.per_second, run.p99),
         _ => "done".to_owned(),
     };
-    let (resident, peak) = (mib(answer.resident), mib(answer.peak));
-    eprintln!("{job}, round {round}, {contender}: {what}; {resident} MiB, {peak} at most");
+    let (resident, peak) = (mib(result.resident), mib(result.peak));
+    eprintln!("{job}, round {round}, {contender}: {outcome}; {resident} MiB resident, {peak} MiB peak");
 }

@@ -1,4 +1,4 @@
-//! Closed loops: each client starts its next operation when the one before is done.
+//! Closed-loop clients: each starts its next operation when the previous one completes.
 
 use std::future::Future;
 use std::thread;
@@ -8,42 +8,42 @@ use serde::{Deserialize, Serialize};
 
 use crate::Failure;
 
-/// How long clients run before it counts, as a part of the time that does.
-const WARM_UP: u32 = 5;
+/// The warm-up lasts the measured duration divided by this.
+const WARM_UP_DIVISOR: u32 = 5;
 
-/// After so many operations a task lets others have its thread.
-const YIELD: u64 = 16;
+/// A task yields after this many operations.
+const YIELD_INTERVAL: u64 = 16;
 
-/// What clients measured.
+/// The measurements of one run.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Run {
-    /// Operations that began and ended in the time that counts.
+    /// The operations that started and finished within the measured period.
     pub operations: u64,
-    /// All operations, warming up included.
+    /// All operations, including the warm-up.
     pub all_operations: u64,
-    /// Operations a second.
+    /// Operations per second.
     pub per_second: f64,
-    /// Half of them were done in so many microseconds.
+    /// The median latency in microseconds.
     pub p50: f64,
-    /// 99 % of them.
+    /// The 99th percentile latency in microseconds.
     pub p99: f64,
-    /// 99.9 % of them.
+    /// The 99.9th percentile latency in microseconds.
     pub p999: f64,
 }
 
-/// The time in which clients run.
+/// The measured period, which follows the warm-up.
 #[derive(Debug, Clone, Copy)]
 struct Window {
-    counts_from: Instant,
+    start: Instant,
     end: Instant,
 }
 
 impl Window {
     fn new(time: Duration) -> Self {
-        let counts_from = Instant::now() + time / WARM_UP;
+        let start = Instant::now() + time / WARM_UP_DIVISOR;
         Self {
-            counts_from,
-            end: counts_from + time,
+            start,
+            end: start + time,
         }
     }
 }
@@ -58,7 +58,7 @@ struct Latencies {
 impl Latencies {
     fn record(&mut self, window: Window, start: Instant, end: Instant) {
         self.all += 1;
-        if start >= window.counts_from && end <= window.end {
+        if start >= window.start && end <= window.end {
             let nanoseconds = end.duration_since(start).as_nanos();
             self.nanoseconds
                 .push(u32::try_from(nanoseconds).unwrap_or(u32::MAX));
@@ -66,10 +66,10 @@ impl Latencies {
     }
 }
 
-/// Runs clients on threads of their own. `client` makes the operation of the client of that number.
+/// Runs each client on its own thread. `client` builds the operation for a client number.
 ///
 /// # Errors
-/// The first failure of an operation.
+/// The first error of any operation.
 pub fn threads<C, O>(clients: usize, time: Duration, client: C) -> Result<Run, Failure>
 where
     C: Fn(usize) -> O,
@@ -98,13 +98,13 @@ where
         };
         clients.into_iter().map(join).collect::<Result<Vec<_>, Failure>>()
     })?;
-    sum(results, time)
+    summarize(results, time)
 }
 
-/// Runs clients as tasks of the runtime. `client` makes the operation of the client of that number.
+/// Runs each client as a Tokio task. `client` builds the operation for a client number.
 ///
 /// # Errors
-/// The first failure of an operation.
+/// The first error of any operation.
 pub async fn tasks<C, O, F>(clients: usize, time: Duration, client: C) -> Result<Run, Failure>
 where
     C: Fn(usize) -> O,
@@ -118,8 +118,8 @@ where
             tokio::spawn(async move {
                 let mut latencies = Latencies::default();
                 loop {
-                    // Or a task whose operations never wait would keep its thread from all others.
-                    if latencies.all.is_multiple_of(YIELD) {
+                    // Otherwise a task whose operations never suspend would starve the others.
+                    if latencies.all.is_multiple_of(YIELD_INTERVAL) {
                         tokio::task::yield_now().await;
                     }
                     let start = Instant::now();
@@ -136,21 +136,21 @@ where
     for client in clients {
         results.push(client.await??);
     }
-    sum(results, time)
+    summarize(results, time)
 }
 
-fn sum(clients: Vec<Latencies>, time: Duration) -> Result<Run, Failure> {
+fn summarize(clients: Vec<Latencies>, time: Duration) -> Result<Run, Failure> {
     let all_operations = clients.iter().map(|client| client.all).sum();
     let mut nanoseconds: Vec<u32> = clients
         .into_iter()
         .flat_map(|client| client.nanoseconds)
         .collect();
     if nanoseconds.is_empty() {
-        return Err(format!("no operation was done within {time:?}").into());
+        return Err(format!("no operation completed within {time:?}").into());
     }
     nanoseconds.sort_unstable();
-    let quantile = |part: f64| {
-        let at = (nanoseconds.len().saturating_sub(1)) as f64 * part;
+    let quantile = |fraction: f64| {
+        let at = (nanoseconds.len().saturating_sub(1)) as f64 * fraction;
         nanoseconds
             .get(at as usize)
             .map_or(f64::NAN, |value| f64::from(*value) / 1000.0)

@@ -1,32 +1,32 @@
-//! A contender as a process.
+//! Runs a contender process.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use crate::Failure;
-use crate::job::{Answer, Job};
+use crate::job::{Job, JobResult};
 
-/// A program that takes part.
+/// How to start a contender.
 #[derive(Debug, Clone)]
 pub struct Program {
-    /// What it is called in the figures.
+    /// Its name in the results.
     pub name: &'static str,
-    /// How it is started; the directory for its data comes first.
+    /// The executable. Its first argument is the data directory.
     pub path: std::path::PathBuf,
-    /// What follows.
+    /// The remaining arguments.
     pub arguments: &'static [&'static str],
 }
 
-/// One that runs.
+/// A running contender.
 pub struct Contender {
     process: Child,
     jobs: Option<ChildStdin>,
-    answers: BufReader<ChildStdout>,
+    results: BufReader<ChildStdout>,
 }
 
 impl Contender {
-    /// Starts it on a directory that is not there yet.
+    /// Starts `program` on a directory that does not exist yet.
     pub fn start(program: &Program, directory: &Path) -> Result<Self, Failure> {
         let mut process = Command::new(&program.path)
             .arg(directory)
@@ -36,31 +36,31 @@ impl Contender {
             .spawn()
             .map_err(|error| format!("cannot start {}: {error}", program.path.display()))?;
         let jobs = process.stdin.take();
-        let answers = process.stdout.take().ok_or("it has no output")?;
+        let results = process.stdout.take().ok_or("the contender has no stdout")?;
         Ok(Self {
             process,
             jobs,
-            answers: BufReader::new(answers),
+            results: BufReader::new(results),
         })
     }
 
-    /// Gives it a job and waits for the answer.
-    pub fn work(&mut self, job: Job) -> Result<Answer, Failure> {
+    /// Sends a job and waits for its result.
+    pub fn run(&mut self, job: Job) -> Result<JobResult, Failure> {
         let mut line = serde_json::to_string(&job)?;
         line.push('\n');
-        let jobs = self.jobs.as_mut().ok_or("it is finished")?;
+        let jobs = self.jobs.as_mut().ok_or("the contender's stdin is closed")?;
         jobs.write_all(line.as_bytes())?;
         line.clear();
-        self.answers.read_line(&mut line)?;
+        self.results.read_line(&mut line)?;
         if line.is_empty() {
-            return Err("it ended without an answer".into());
+            return Err("the contender exited without a result".into());
         }
         Ok(serde_json::from_str(&line)?)
     }
 
-    /// The same, and how often it synced meanwhile. `None` if that cannot be counted here: perf must be installed, and
-    /// one must be allowed to trace.
-    pub fn work_counting_syncs(&mut self, job: Job) -> Result<(Answer, Option<u64>), Failure> {
+    /// Like [`Self::run`], but also counts fsync calls. The count is `None` unless perf is installed and allowed to
+    /// trace.
+    pub fn run_counting_syncs(&mut self, job: Job) -> Result<(JobResult, Option<u64>), Failure> {
         let counter = Command::new("perf")
             .args([
                 "stat",
@@ -75,10 +75,10 @@ impl Contender {
             .stderr(Stdio::piped())
             .spawn();
         let Ok(counter) = counter else {
-            return Ok((self.work(job)?, None));
+            return Ok((self.run(job)?, None));
         };
         std::thread::sleep(std::time::Duration::from_millis(300));
-        let answer = self.work(job);
+        let result = self.run(job);
         Command::new("kill")
             .args(["-INT", &counter.id().to_string()])
             .status()?;
@@ -87,15 +87,15 @@ impl Contender {
             .lines()
             .map(|line| line.split(',').next()?.parse::<u64>().ok())
             .sum();
-        Ok((answer?, counts))
+        Ok((result?, counts))
     }
 }
 
 impl Drop for Contender {
-    /// It ends when its input does.
+    /// The contender exits when its stdin closes.
     fn drop(&mut self) {
         drop(self.jobs.take());
-        // Nothing else can be done about it here.
+        // Best effort: `drop` cannot return errors.
         let _ = self.process.wait();
     }
 }

@@ -1,4 +1,4 @@
-//! Jobs, answers, and the loop in which a contender serves them.
+//! Jobs, their results, and a contender's main loop.
 
 use std::io::{BufRead, Write, stdin, stdout};
 
@@ -8,68 +8,68 @@ use crate::Failure;
 use crate::clients::Run;
 use crate::process::Process;
 
-/// What a contender is to do.
+/// A job for a contender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Job {
-    /// Insert so many documents as fast as it goes, numbered from 0; they need be durable only at the end.
+    /// Bulk-load documents numbered from 0. They only need to be durable at the end.
     Load {
-        /// How many.
+        /// The number of documents.
         documents: u64,
     },
-    /// Insert documents of 256 bytes for a while, each durable before the client goes on.
+    /// Insert 256-byte documents. Each must be durable before its client continues.
     Insert {
-        /// How many clients at once.
+        /// The number of concurrent clients.
         clients: usize,
-        /// For how long.
+        /// The measured duration.
         milliseconds: u64,
     },
-    /// Read random documents of those loaded for a while.
+    /// Read random loaded documents.
     Get {
-        /// How many clients at once.
+        /// The number of concurrent clients.
         clients: usize,
-        /// For how long.
+        /// The measured duration.
         milliseconds: u64,
     },
-    /// Load documents that a view maps, 100 to a key.
+    /// Load documents that a view maps, 100 per key.
     LoadView {
-        /// How many.
+        /// The number of documents.
         documents: u64,
     },
-    /// Read the 100 rows of a random key of the view for a while.
+    /// Query the 100 rows of a random view key.
     View {
-        /// How many clients at once.
+        /// The number of concurrent clients.
         clients: usize,
-        /// For how long.
+        /// The measured duration.
         milliseconds: u64,
     },
-    /// Reduce the whole view for a while.
+    /// Reduce the whole view repeatedly.
     Reduce {
-        /// For how long.
+        /// The measured duration.
         milliseconds: u64,
     },
 }
 
-/// What became of a job.
+/// The result of a job.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Answer {
-    /// Why it failed, or could not be done.
+pub struct JobResult {
+    /// The error, if the job failed or is unsupported.
     pub failure: Option<String>,
-    /// Of jobs with clients.
+    /// The measurements, for jobs with clients.
     pub run: Option<Run>,
-    /// Bytes that the process sent to the disk meanwhile.
+    /// The bytes that the process wrote to disk during the job.
     pub disk_bytes: u64,
-    /// The resident set now, in bytes.
+    /// The current resident set size in bytes.
     pub resident: u64,
-    /// The largest resident set so far, in bytes.
+    /// The peak resident set size in bytes.
     pub peak: u64,
 }
 
-/// Serves jobs until the input ends. `work` gives `None` for jobs without clients.
+/// Executes jobs until stdin closes. `work` returns `None` for jobs without clients.
 ///
 /// # Errors
-/// When input, output or /proc fail; a failed job is an answer.
+/// If stdin, stdout or /proc fails. A failed job is reported in its result instead.
 pub fn serve(mut work: impl FnMut(Job) -> Result<Option<Run>, Failure>) -> Result<(), Failure> {
-    let process = Process::this();
+    let process = Process::current();
     for line in stdin().lock().lines() {
         let job = serde_json::from_str(&line?)?;
         let before = process.disk_bytes()?;
@@ -77,7 +77,7 @@ pub fn serve(mut work: impl FnMut(Job) -> Result<Option<Run>, Failure>) -> Resul
             Ok(run) => (run, None),
             Err(failure) => (None, Some(failure.to_string())),
         };
-        let answer = Answer {
+        let result = JobResult {
             failure,
             run,
             disk_bytes: process.disk_bytes()? - before,
@@ -85,7 +85,7 @@ pub fn serve(mut work: impl FnMut(Job) -> Result<Option<Run>, Failure>) -> Resul
             peak: process.peak()?,
         };
         let mut output = stdout().lock();
-        writeln!(output, "{}", serde_json::to_string(&answer)?)?;
+        writeln!(output, "{}", serde_json::to_string(&result)?)?;
         output.flush()?;
     }
     Ok(())

@@ -1,31 +1,31 @@
-//! What the benchmarks of e2e/bench share: a database that takes part is a program, a *contender*, which is told over
-//! its standard input what to do, one job a line, and answers on its standard output.
+//! Shared code for the benchmarks of `e2e/bench`. Each measured database runs as a *contender*: a program that reads
+//! one job per line from stdin and writes the result to stdout.
 //!
-//! - [`job`]: the jobs and answers, and how a contender serves them
-//! - [`clients`]: closed loops on threads or tasks, with their latencies
-//! - [`process`]: what a process has used and holds
-//! - [`contender`] and [`figures`]: for who sets them against each other
-//! - [`alone`]: figures without a peer
-//! - [`http`]: a client of HTTP/1.1 that costs next to nothing
-//! - [`pace`]: writes at set times, and how long they wait
+//! - [`job`]: jobs, results, and the contender's main loop
+//! - [`clients`]: closed-loop clients on threads or tasks, and their latencies
+//! - [`process`]: the resource usage of a process
+//! - [`contender`] and [`comparison`]: run contenders and compare their results
+//! - [`metric`]: results without a peer to compare with
+//! - [`http`]: a minimal HTTP/1.1 client
+//! - [`fixed_rate`]: writes on a fixed schedule, and their worst latency
 
-pub mod alone;
 pub mod clients;
+pub mod comparison;
 pub mod contender;
-pub mod figures;
+pub mod fixed_rate;
 pub mod http;
 pub mod job;
-pub mod pace;
+pub mod metric;
 pub mod process;
 
-/// Why a job failed.
+/// Any error.
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// A number from the environment.
+/// Reads a number from an environment variable.
 ///
 /// # Errors
-/// What is there is no number.
-pub fn number(variable: &str, default: u64) -> Result<u64, Failure> {
+/// If the variable is set but is not a number.
+pub fn env_number(variable: &str, default: u64) -> Result<u64, Failure> {
     match std::env::var(variable) {
         Ok(text) => text
             .parse()
@@ -34,7 +34,7 @@ pub fn number(variable: &str, default: u64) -> Result<u64, Failure> {
     }
 }
 
-/// SplitMix64: numbers that look random, the same in every run.
+/// SplitMix64, a deterministic pseudorandom generator.
 pub fn next_random(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9E37_79B9_7F4A_7C15);
     let mixed = (*state ^ (*state >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -42,7 +42,7 @@ pub fn next_random(state: &mut u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// A text of small letters, as long as is wanted, that differs with `number`.
+/// A pseudorandom string of `length` lowercase letters, seeded by `number`.
 #[must_use]
 pub fn text(number: u64, length: usize) -> String {
     let mut state = number;

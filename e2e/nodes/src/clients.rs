@@ -1,8 +1,8 @@
-//! Clients of PliantDB, each a closed loop: it asks again when it is answered.
+//! Closed-loop PliantDB clients.
 //!
-//! A write sets one of [`KEYS`] keys of the key-value store to a text of 256 bytes; a read reads one, linearizable, as is
-//! the default. By HTTP each client has a connection of its own, without TLS; by QUIC all share the client library's
-//! connections, which have TLS.
+//! A write sets one of [`KEYS`] keys in the key-value store to a 256-byte string. A read fetches one with the default,
+//! linearizable consistency. Each HTTP client has its own connection, without TLS. QUIC clients share the client
+//! library's connections, which use TLS.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,23 +14,19 @@ use load::{Failure, next_random, text};
 use pliantdb_client::{AsyncClient, AsyncRemoteDatabase, Connection, Options, StorageConnection};
 use tokio::sync::Mutex;
 
-/// How many keys there are.
 pub const KEYS: u64 = 20_000;
-/// How long a value is, its quotes included.
-pub const VALUE: usize = 256;
+/// The size of a value as JSON, including its quotes.
+pub const VALUE_BYTES: usize = 256;
 
-/// What clients do.
 #[derive(Clone, Copy)]
 pub enum Operation {
-    /// Set a key.
     Put,
-    /// Read a key.
     Get,
 }
 
-/// The text that a client writes, as JSON it has [`VALUE`] bytes.
+/// The string that a client writes. As JSON it has [`VALUE_BYTES`] bytes.
 fn value(client: usize) -> String {
-    text(client as u64, VALUE - 2)
+    text(client as u64, VALUE_BYTES - 2)
 }
 
 fn key(number: u64) -> String {
@@ -42,33 +38,27 @@ fn path(number: u64) -> String {
 }
 
 /// Sets every key once.
-///
-/// # Errors
-/// The first failure.
 pub async fn fill(address: SocketAddr) -> Result<(), Failure> {
     let clients = 64;
-    let mut filling = Vec::new();
+    let mut loaders = Vec::new();
     for client in 0..clients {
-        filling.push(tokio::spawn(async move {
+        loaders.push(tokio::spawn(async move {
             let mut connection = Http::open(address).await?;
             let body = format!("\"{}\"", value(client as usize));
             for number in (client..KEYS).step_by(clients as usize) {
-                connection.ask("PUT", &path(number), &body).await?;
+                connection.send("PUT", &path(number), &body).await?;
             }
             Ok::<_, Failure>(())
         }));
     }
-    for client in filling {
+    for client in loaders {
         client.await??;
     }
     Ok(())
 }
 
-/// Clients by HTTP, spread evenly over some nodes.
-///
-/// # Errors
-/// The first failure.
-pub async fn by_http(
+/// Runs HTTP clients, spread evenly over `addresses`.
+pub async fn run_http(
     addresses: &[SocketAddr],
     clients: usize,
     milliseconds: u64,
@@ -89,8 +79,8 @@ pub async fn by_http(
                 let connection = connection.ok_or("there is no connection")?;
                 let mut connection = connection.lock().await;
                 match operation {
-                    Operation::Put => connection.ask("PUT", &path, &body).await.map(drop),
-                    Operation::Get => connection.ask("GET", &path, "").await.map(drop),
+                    Operation::Put => connection.send("PUT", &path, &body).await.map(drop),
+                    Operation::Get => connection.send("GET", &path, "").await.map(drop),
                 }
             }
         }
@@ -98,20 +88,14 @@ pub async fn by_http(
     .await
 }
 
-/// The client library, by QUIC. It knows all nodes, and writes where the database is led.
-///
-/// # Errors
-/// When it cannot connect.
-pub async fn library(addresses: &str) -> Result<AsyncRemoteDatabase, Failure> {
+/// Connects the client library over QUIC. It knows all nodes and sends writes to the database's leader.
+pub async fn connect_library(addresses: &str) -> Result<AsyncRemoteDatabase, Failure> {
     let client = AsyncClient::connect(addresses, Options::default()).await?;
     Ok(client.database::<()>("default").await?)
 }
 
-/// Clients that share the client library.
-///
-/// # Errors
-/// The first failure.
-pub async fn by_library(
+/// Runs clients that share one library handle.
+pub async fn run_library(
     database: &AsyncRemoteDatabase,
     clients: usize,
     milliseconds: u64,
@@ -124,7 +108,7 @@ pub async fn by_library(
             let database = database.clone();
             let key = key(next_random(&mut state) % KEYS);
             let keys = database.key_value("bench");
-            let (put, got) = match operation {
+            let (put, get) = match operation {
                 Operation::Put => (Some(keys.set(&key, &value)), None),
                 Operation::Get => (None, Some(keys.get::<String>(&key))),
             };
@@ -132,8 +116,8 @@ pub async fn by_library(
                 if let Some(put) = put {
                     put.await?;
                 }
-                if let Some(got) = got {
-                    got.await?.ok_or("a key is not there")?;
+                if let Some(get) = get {
+                    get.await?.ok_or("a loaded key is missing")?;
                 }
                 Ok(())
             }

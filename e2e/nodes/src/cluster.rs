@@ -1,4 +1,4 @@
-//! A cluster of `pliant-node` processes on this machine.
+//! A local cluster of `pliant-node` processes.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
@@ -10,10 +10,8 @@ use load::process::Process;
 use serde_json::Value;
 use server_bench::node::Node;
 
-/// How long the cluster may take to come to rest.
-const PATIENCE: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How it acknowledges.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     OneLeader,
@@ -29,32 +27,29 @@ impl Mode {
     }
 }
 
-struct Place {
+struct Member {
     name: String,
     data: PathBuf,
-    /// Where other nodes find it.
+    /// The address for node-to-node traffic.
     listen: SocketAddr,
     node: Option<Node>,
 }
 
-/// Three or more nodes; they end when this is dropped.
+/// Three or more nodes. Dropping the cluster kills them.
 pub struct Cluster {
     program: PathBuf,
     directory: PathBuf,
-    places: Vec<Place>,
+    members: Vec<Member>,
 }
 
 impl Cluster {
-    /// Founds one in a directory that is not there yet.
-    ///
-    /// # Errors
-    /// When a node does not start, or the cluster does not come to rest.
-    pub fn form(program: &Path, directory: &Path, mode: Mode) -> Result<Self, Failure> {
+    /// Bootstraps a three-node cluster in a new directory, and waits until it has settled.
+    pub fn bootstrap(program: &Path, directory: &Path, mode: Mode) -> Result<Self, Failure> {
         std::fs::create_dir_all(directory)?;
         let mut cluster = Self {
             program: program.to_owned(),
             directory: directory.to_owned(),
-            places: Vec::new(),
+            members: Vec::new(),
         };
         for _ in 0..3 {
             cluster.add_node()?;
@@ -62,51 +57,50 @@ impl Cluster {
         if mode == Mode::Quorum {
             cluster.switch(mode)?;
         }
-        cluster.wait_until_at_rest()?;
+        cluster.wait_until_settled()?;
         Ok(cluster)
     }
 
     /// Starts the next node, `db-N`. The first bootstraps the cluster, and the others join it.
-    ///
-    /// # Errors
-    /// When the node does not start.
     pub fn add_node(&mut self) -> Result<(), Failure> {
-        let number = self.places.len() + 1;
+        let number = self.members.len() + 1;
         let name = format!("db-{number}");
         let token_file = self.directory.join(format!("token-{number}"));
-        let mut joining = Vec::new();
-        if let Some(first) = self.places.first() {
+        let mut join_arguments = Vec::new();
+        if let Some(first) = self.members.first() {
             let seed = first.listen.to_string();
-            let told: Value = serde_json::from_str(&self.control(&["join", "--name", &name])?)?;
-            std::fs::write(&token_file, told["token"].as_str().ok_or("there is no token")?)?;
-            joining = vec!["--join".to_owned(), seed];
-            joining.extend(["--join-token-file".to_owned(), token_file.display().to_string()]);
+            let output: Value = serde_json::from_str(&self.control(&["join", "--name", &name])?)?;
+            std::fs::write(
+                &token_file,
+                output["token"]
+                    .as_str()
+                    .ok_or("`cluster join` printed no token")?,
+            )?;
+            join_arguments = vec!["--join".to_owned(), seed];
+            join_arguments.extend(["--join-token-file".to_owned(), token_file.display().to_string()]);
         }
-        let mut place = Place {
+        let mut member = Member {
             data: self.directory.join(&name),
             name,
-            // A port that is free now, for others have to be told.
+            // Pick a free port up front, because other nodes need the address.
             listen: UdpSocket::bind("127.0.0.1:0")?.local_addr()?,
             node: None,
         };
-        place.start(&self.program, &joining)?;
-        self.places.push(place);
+        member.start(&self.program, &join_arguments)?;
+        self.members.push(member);
         Ok(())
     }
 
     /// The admin address of the first running node.
-    ///
-    /// # Errors
-    /// When no node runs.
     pub fn admin(&self) -> Result<SocketAddr, Failure> {
-        let node = self.places.iter().find_map(|place| place.node.as_ref());
-        Ok(node.ok_or("no node runs")?.admin)
+        let node = self.members.iter().find_map(|member| member.node.as_ref());
+        Ok(node.ok_or("no node is running")?.admin)
     }
 
-    /// Has `pliant-node cluster` do something, at any node that does it.
+    /// Runs `pliant-node cluster` against each node until one succeeds.
     fn control(&self, arguments: &[&str]) -> Result<String, Failure> {
-        let mut refused = Failure::from("no node is there");
-        for node in self.places.iter().filter_map(|place| place.node.as_ref()) {
+        let mut last_error = Failure::from("no node is running");
+        for node in self.members.iter().filter_map(|member| member.node.as_ref()) {
             let output = Command::new(&self.program)
                 .arg("cluster")
                 .args(arguments)
@@ -115,15 +109,12 @@ impl Cluster {
             if output.status.success() {
                 return Ok(String::from_utf8(output.stdout)?);
             }
-            refused = String::from_utf8_lossy(&output.stderr).into_owned().into();
+            last_error = String::from_utf8_lossy(&output.stderr).into_owned().into();
         }
-        Err(refused)
+        Err(last_error)
     }
 
-    /// Changes the mode, and waits until that is done.
-    ///
-    /// # Errors
-    /// When it is refused or takes too long.
+    /// Switches the mode and waits for completion.
     pub fn switch(&self, mode: Mode) -> Result<(), Failure> {
         self.control(&["switch", mode.argument()]).map(drop)
     }
@@ -132,91 +123,84 @@ impl Cluster {
         Ok(serde_json::from_str(&self.control(&["status"])?)?)
     }
 
-    /// Waits until all nodes are there, nothing is under way, and all have what the leader has.
-    ///
-    /// # Errors
-    /// When that does not happen.
-    pub fn wait_until_at_rest(&self) -> Result<(), Failure> {
+    /// Waits until no change is in progress and every node is reachable and caught up.
+    pub fn wait_until_settled(&self) -> Result<(), Failure> {
         let began = Instant::now();
         loop {
             let status = self.status()?;
-            let none = Vec::new();
-            let nodes = status["nodes"].as_array().unwrap_or(&none);
-            let is_well = |node: &Value| {
+            let empty = Vec::new();
+            let nodes = status["nodes"].as_array().unwrap_or(&empty);
+            let is_caught_up = |node: &Value| {
                 node["lag"].as_u64().is_some_and(|lag| lag < 100)
                     && node["silentSeconds"]
                         .as_f64()
                         .is_some_and(|seconds| seconds < 2.0)
             };
             let is_settled = status["switch"].is_null() && status["groups"] == status["settled"];
-            if is_settled && nodes.iter().all(is_well) {
+            if is_settled && nodes.iter().all(is_caught_up) {
                 return Ok(());
             }
-            if began.elapsed() > PATIENCE {
-                return Err(format!("the cluster does not come to rest: {status}").into());
+            if began.elapsed() > SETTLE_TIMEOUT {
+                return Err(format!("timed out waiting for the cluster to settle: {status}").into());
             }
             std::thread::sleep(Duration::from_millis(200));
         }
     }
 
-    /// The place of the node that leads the database `default`.
-    ///
-    /// # Errors
-    /// When nobody says.
+    /// The index of the node that leads the `default` database.
     pub fn leader(&self) -> Result<usize, Failure> {
         let status = self.status()?;
-        let none = Vec::new();
-        let databases = status["databases"].as_array().unwrap_or(&none);
+        let empty = Vec::new();
+        let databases = status["databases"].as_array().unwrap_or(&empty);
         let database = databases.iter().find(|database| database["name"] == "default");
-        let leader = database.ok_or("there is no database")?["leader"].clone();
-        let place = self.places.iter().position(|place| leader == place.name.as_str());
-        place.ok_or_else(|| format!("{leader} leads, which is not here").into())
+        let leader = database.ok_or("the status does not list the default database")?["leader"].clone();
+        let member = self
+            .members
+            .iter()
+            .position(|member| leader == member.name.as_str());
+        member.ok_or_else(|| format!("the leader {leader} is not one of the started nodes").into())
     }
 
-    /// Where the nodes that are there serve HTTP, with their places.
+    /// The index and HTTP address of each running node.
     pub fn http(&self) -> Vec<(usize, SocketAddr)> {
-        let nodes = self.places.iter().enumerate();
+        let nodes = self.members.iter().enumerate();
         nodes
-            .filter_map(|(number, place)| Some((number, place.node.as_ref()?.http)))
+            .filter_map(|(number, member)| Some((number, member.node.as_ref()?.http)))
             .collect()
     }
 
-    /// For clients by QUIC: the addresses of all.
+    /// The comma-separated QUIC URLs of all running nodes.
     pub fn quic(&self) -> String {
-        let nodes = self.places.iter().filter_map(|place| place.node.as_ref());
+        let nodes = self.members.iter().filter_map(|member| member.node.as_ref());
         nodes.map(|node| node.quic.as_str()).collect::<Vec<_>>().join(",")
     }
 
-    /// Seconds of processor time that all nodes have used.
+    /// The total CPU seconds of each running node.
     pub fn cpu(&self) -> Vec<f64> {
-        let nodes = self.places.iter().filter_map(|place| place.node.as_ref());
+        let nodes = self.members.iter().filter_map(|member| member.node.as_ref());
         nodes
-            .map(|node| Process::of(node.id()).cpu().unwrap_or(f64::NAN))
+            .map(|node| Process::with_pid(node.id()).cpu().unwrap_or(f64::NAN))
             .collect()
     }
 
-    /// Ends a node's process, as a crash would.
-    pub fn kill(&mut self, place: usize) {
-        if let Some(place) = self.places.get_mut(place) {
-            place.node = None;
+    pub fn kill(&mut self, index: usize) {
+        if let Some(member) = self.members.get_mut(index) {
+            member.node = None;
         }
     }
 
-    /// Starts a node again that was killed.
-    ///
-    /// # Errors
-    /// When it does not come up.
-    pub fn start(&mut self, place: usize) -> Result<(), Failure> {
-        let place = self.places.get_mut(place).ok_or("there is no such node")?;
-        place.start(&self.program, &[])
+    /// Restarts a killed node.
+    pub fn start(&mut self, index: usize) -> Result<(), Failure> {
+        let member = self.members.get_mut(index).ok_or("there is no such node")?;
+        member.start(&self.program, &[])
     }
 }
 
-impl Place {
-    fn start(&mut self, program: &Path, joining: &[String]) -> Result<(), Failure> {
+impl Member {
+    fn start(&mut self, program: &Path, join_arguments: &[String]) -> Result<(), Failure> {
         let listen = self.listen.to_string();
         let mut arguments = vec!["--nodes-listen", &listen, "--node-name", &self.name];
-        arguments.extend(joining.iter().map(String::as_str));
+        arguments.extend(join_arguments.iter().map(String::as_str));
         self.node = Some(Node::start(program, &self.data, &arguments)?);
         Ok(())
     }

@@ -1,5 +1,5 @@
-//! A cluster of three etcd processes on this machine, with TLS among themselves as ours has, and clients of it in another
-//! process (Go's, which share 15 connections).
+//! A local three-member etcd cluster, with peer TLS like PliantDB's. Its clients run in a separate Go process and share
+//! 15 connections.
 
 use std::fs::File;
 use std::net::TcpListener;
@@ -10,9 +10,9 @@ use load::Failure;
 use load::clients::Run;
 use load::process::Process;
 
-use crate::clients::{KEYS, VALUE};
+use crate::clients::{KEYS, VALUE_BYTES};
 
-/// Three members; they end when this is dropped.
+/// Three members. Dropping this kills them.
 pub struct Etcd {
     members: Vec<Child>,
     endpoints: String,
@@ -20,31 +20,28 @@ pub struct Etcd {
 }
 
 impl Etcd {
-    /// Starts them in a directory that is not there yet, and sets every key once.
-    ///
-    /// # Errors
-    /// When they do not come up.
+    /// Starts the members in a new directory, and sets every key once.
     pub fn start(program: &Path, load: &Path, directory: &Path) -> Result<Self, Failure> {
         std::fs::create_dir_all(directory)?;
         let url = |scheme: &str| {
             let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
             Ok::<_, Failure>(format!("{scheme}://{address}"))
         };
-        let mut places = Vec::new();
+        let mut urls = Vec::new();
         for number in 1..=3 {
-            places.push((format!("etcd-{number}"), url("http")?, url("https")?));
+            urls.push((format!("etcd-{number}"), url("http")?, url("https")?));
         }
-        let all: Vec<_> = places
+        let initial_cluster: Vec<_> = urls
             .iter()
             .map(|(name, _, peer)| format!("{name}={peer}"))
             .collect();
-        let endpoints: Vec<_> = places.iter().map(|(_, client, _)| client.as_str()).collect();
+        let endpoints: Vec<_> = urls.iter().map(|(_, client, _)| client.as_str()).collect();
         let mut etcd = Self {
             members: Vec::new(),
             endpoints: endpoints.join(","),
             load: load.to_owned(),
         };
-        for (name, client, peer) in &places {
+        for (name, client, peer) in &urls {
             let log = File::create(directory.join(format!("{name}.log")))?;
             let member = Command::new(program)
                 .args(["--name", name, "--data-dir"])
@@ -54,11 +51,11 @@ impl Etcd {
                 .arg("--peer-auto-tls")
                 .args([
                     "--initial-cluster",
-                    &all.join(","),
+                    &initial_cluster.join(","),
                     "--initial-cluster-state",
                     "new",
                 ])
-                // More than what is written here, for etcd keeps every revision.
+                // etcd keeps every revision, so raise the quota above the total written.
                 .args(["--quota-backend-bytes", "8589934592", "--log-level", "error"])
                 .stdin(Stdio::null())
                 .stdout(log.try_clone()?)
@@ -66,15 +63,15 @@ impl Etcd {
                 .spawn()?;
             etcd.members.push(member);
         }
-        // They answer when they have a leader.
-        etcd.ask(&["-operation", "fill"])?;
+        // This blocks until they have elected a leader.
+        etcd.run_load(&["-operation", "fill"])?;
         Ok(etcd)
     }
 
-    fn ask(&self, arguments: &[&str]) -> Result<String, Failure> {
+    fn run_load(&self, arguments: &[&str]) -> Result<String, Failure> {
         let output = Command::new(&self.load)
             .args(["-endpoints", &self.endpoints])
-            .args(["-keys", &KEYS.to_string(), "-size", &VALUE.to_string()])
+            .args(["-keys", &KEYS.to_string(), "-size", &VALUE_BYTES.to_string()])
             .args(arguments)
             .output()?;
         match output.status.success() {
@@ -83,10 +80,7 @@ impl Etcd {
         }
     }
 
-    /// Runs clients: `put` or `get` (linearizable), at the leader or spread over all members.
-    ///
-    /// # Errors
-    /// What the program says.
+    /// Runs `put` or linearizable `get` clients, against the leader or spread over all members.
     pub fn run(
         &self,
         operation: &str,
@@ -94,7 +88,7 @@ impl Etcd {
         milliseconds: u64,
         at_leader: bool,
     ) -> Result<Run, Failure> {
-        let told = self.ask(&[
+        let output = self.run_load(&[
             "-operation",
             operation,
             "-clients",
@@ -103,14 +97,14 @@ impl Etcd {
             &milliseconds.to_string(),
             &format!("-leader={at_leader}"),
         ])?;
-        Ok(serde_json::from_str(&told)?)
+        Ok(serde_json::from_str(&output)?)
     }
 
-    /// Seconds of processor time that all members have used.
+    /// The total CPU seconds of each member.
     pub fn cpu(&self) -> Vec<f64> {
         let members = self.members.iter();
         members
-            .map(|member| Process::of(member.id()).cpu().unwrap_or(f64::NAN))
+            .map(|member| Process::with_pid(member.id()).cpu().unwrap_or(f64::NAN))
             .collect()
     }
 }
@@ -118,7 +112,7 @@ impl Etcd {
 impl Drop for Etcd {
     fn drop(&mut self) {
         for member in &mut self.members {
-            // Nothing else can be done about it here.
+            // Best effort: `drop` cannot return errors.
             let _ = member.kill();
             let _ = member.wait();
         }

@@ -1,16 +1,16 @@
-//! How long writes wait when the node that leads a database in quorum mode is killed.
+//! Measures how long writes stall when a database's leader is killed in quorum mode.
 //!
-//! A few clients write all the while, each to the next node that is there when its own does not answer. What counts is
-//! the time from the end of the killed process to the first acknowledgement of a write that was sent after it.
+//! A few clients write continuously and move to the next node after an error. The result is the time from the leader's
+//! exit to the first acknowledgement of a write sent after it.
 
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use load::figures::{median, round, spread};
+use load::comparison::{median, round, spread};
 use load::http::Connection as Http;
-use load::{Failure, number};
+use load::{Failure, env_number};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::time::{sleep, timeout};
@@ -18,30 +18,25 @@ use tokio::time::{sleep, timeout};
 use crate::Programs;
 use crate::cluster::{Cluster, Mode};
 
-/// How many write.
 const CLIENTS: usize = 8;
-/// How long each rests between two writes: together they write some 400 times a second.
-const REST: Duration = Duration::from_millis(20);
-/// How long an answer is waited for.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// What is wanted of the slowest of a hundred, in seconds.
+/// The delay between a client's writes. Together, the clients write about 400 times per second.
+const WRITE_INTERVAL: Duration = Duration::from_millis(20);
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// The target for the 99th percentile, in seconds.
 const GOAL: f64 = 3.0;
 
 /// Runs all trials.
-///
-/// # Errors
-/// When a node does not start, or no write is acknowledged any more.
 pub fn run(runtime: &Runtime, programs: &Programs, directory: &Path) -> Result<Vec<String>, Failure> {
-    let trials = number("NODES_FAILOVERS", 50)?.max(1);
-    let mut cluster = Cluster::form(&programs.node, &directory.join("pliantdb"), Mode::Quorum)?;
+    let trials = env_number("NODES_FAILOVERS", 50)?.max(1);
+    let mut cluster = Cluster::bootstrap(&programs.node, &directory.join("pliantdb"), Mode::Quorum)?;
     let mut seconds = Vec::new();
     for trial in 0..trials {
         let leader = cluster.leader()?;
-        let took = runtime.block_on(one(&mut cluster, leader))?;
+        let took = runtime.block_on(run_trial(&mut cluster, leader))?;
         eprintln!("failover {trial}: {:.0} ms", took.as_secs_f64() * 1000.0);
         seconds.push(took.as_secs_f64());
         cluster.start(leader)?;
-        cluster.wait_until_at_rest()?;
+        cluster.wait_until_settled()?;
     }
     let mut sorted = seconds.clone();
     sorted.sort_by(f64::total_cmp);
@@ -61,13 +56,13 @@ pub fn run(runtime: &Runtime, programs: &Programs, directory: &Path) -> Result<V
     ])
 }
 
-async fn one(cluster: &mut Cluster, leader: usize) -> Result<Duration, Failure> {
-    let (told, mut acknowledged) = unbounded_channel();
+async fn run_trial(cluster: &mut Cluster, leader: usize) -> Result<Duration, Failure> {
+    let (acks, mut acknowledged) = unbounded_channel();
     let nodes: Arc<[SocketAddr]> = cluster.http().into_iter().map(|(_, address)| address).collect();
     let clients: Vec<_> = (0..CLIENTS)
-        .map(|client| tokio::spawn(write(client, Arc::clone(&nodes), told.clone())))
+        .map(|client| tokio::spawn(write(client, Arc::clone(&nodes), acks.clone())))
         .collect();
-    // So that the load is on when it happens, at any moment between two heartbeats.
+    // Let the load start, and kill at a random point between two heartbeats.
     let nanos = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)?
         .subsec_nanos();
@@ -76,21 +71,22 @@ async fn one(cluster: &mut Cluster, leader: usize) -> Result<Duration, Failure> 
     let killed = Instant::now();
     let first = async {
         loop {
-            let (sent, at): (Instant, Instant) = acknowledged.recv().await.ok_or("no client writes")?;
+            let (sent, at): (Instant, Instant) =
+                acknowledged.recv().await.ok_or("all clients have exited")?;
             if sent >= killed {
                 return Ok::<_, Failure>(at.duration_since(killed));
             }
         }
     };
-    let took = timeout(PATIENCE, first).await;
+    let took = timeout(TIMEOUT, first).await;
     for client in clients {
         client.abort();
     }
-    took.map_err(|_| format!("nothing was acknowledged within {PATIENCE:?}"))?
+    took.map_err(|_| format!("no write was acknowledged within {TIMEOUT:?}"))?
 }
 
-/// Writes time and again; tells when what was acknowledged was sent, and when that came.
-async fn write(client: usize, nodes: Arc<[SocketAddr]>, told: UnboundedSender<(Instant, Instant)>) {
+/// Writes in a loop, and reports the send time and acknowledgement time of each successful write.
+async fn write(client: usize, nodes: Arc<[SocketAddr]>, acks: UnboundedSender<(Instant, Instant)>) {
     let mut at = client;
     let path = format!("/v1/default/_kv/failover/k{client}");
     let mut connection = None;
@@ -103,15 +99,15 @@ async fn write(client: usize, nodes: Arc<[SocketAddr]>, told: UnboundedSender<(I
         }
         let sent = Instant::now();
         let is_done = match &mut connection {
-            Some(open) => open.ask("PUT", &path, "\"light\"").await.is_ok(),
+            Some(open) => open.send("PUT", &path, "\"light\"").await.is_ok(),
             None => false,
         };
         if is_done {
             // Fails only when the trial is over.
-            let _ = told.send((sent, Instant::now()));
+            let _ = acks.send((sent, Instant::now()));
         } else {
             (connection, at) = (None, at + 1);
         }
-        sleep(REST).await;
+        sleep(WRITE_INTERVAL).await;
     }
 }

@@ -1,12 +1,12 @@
-//! Clusters of three `pliant-node` processes, on this machine and disk: beside etcd and PostgreSQL with a synchronous
-//! replica, each job for one after the other and several rounds of it; beside a single node; and how long writes wait when
-//! a leader is killed or the mode changes. Prints one JSON object a line for every figure.
+//! Benchmarks local clusters of three `pliant-node` processes. It compares them with etcd, with PostgreSQL with a
+//! synchronous replica, and with a standalone node. It also measures write stalls during a failover or a mode switch.
+//! Prints one JSON line per metric.
 //!
-//! `e2e/bench nodes` starts it with the part and the programs. From the environment: `NODES_ROUNDS`, `NODES_MILLISECONDS`
-//! (each timed run), `NODES_FAILOVERS`, `NODES_SWITCHES`, `NODES_DIRECTORY`; and of jobs and contenders only those of
-//! `NODES_JOBS` and `NODES_CONTENDERS`, with commas between.
+//! `e2e/bench nodes` passes the part to run and the binaries. Environment: `NODES_ROUNDS`, `NODES_MILLISECONDS` (per
+//! timed run), `NODES_FAILOVERS`, `NODES_SWITCHES`, `NODES_DIRECTORY`, and the comma-separated filters `NODES_JOBS` and
+//! `NODES_CONTENDERS`.
 //!
-//! `e2e/bench rebalance` starts the part `rebalance`, and lists its variables.
+//! `e2e/bench rebalance` runs the part `rebalance`, and lists its variables.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "it is a command")]
 
@@ -26,7 +26,6 @@ use server_bench::postgres;
 const USAGE: &str = "usage: nodes-bench quorum|one-leader|failover|switch PLIANT-NODE ETCD ETCD-LOAD POSTGRES-PROGRAMS, \
      or nodes-bench rebalance PLIANT-NODE";
 
-/// The programs that take part.
 struct Programs {
     node: PathBuf,
     etcd: PathBuf,

@@ -1,4 +1,4 @@
-//! What the operator asks of the API server, as the API server logs it.
+//! Counts the operator's API requests in the API server's audit log.
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
@@ -7,36 +7,34 @@ use std::path::Path;
 use load::Failure;
 use serde_json::Value;
 
-/// The log, from where it was last read. It has what service accounts ask for, of which only the operator's asks anything.
+/// A cursor into the audit log. The log records only service accounts, and only the operator's is active.
 pub struct Audit {
     log: File,
-    /// The beginning of a line that is being written.
-    rest: String,
+    /// An incomplete last line.
+    partial_line: String,
 }
 
-/// How often something was asked, but for the lease.
+/// Request counts, excluding lease requests.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Calls {
-    /// What changes nothing.
     pub reads: f64,
-    /// What does.
     pub writes: f64,
 }
 
 impl Audit {
-    /// From now on.
+    /// Opens the log at its current end.
     pub fn open(path: &Path) -> Result<Self, Failure> {
         let mut log = File::open(path).map_err(|error| format!("{}: {error}", path.display()))?;
         log.seek(SeekFrom::End(0))?;
-        let rest = String::new();
-        Ok(Self { log, rest })
+        let partial_line = String::new();
+        Ok(Self { log, partial_line })
     }
 
-    /// What was asked since the last time.
+    /// Counts the requests since the previous call.
     pub fn take(&mut self) -> Result<Calls, Failure> {
-        let mut text = std::mem::take(&mut self.rest);
+        let mut text = std::mem::take(&mut self.partial_line);
         self.log.read_to_string(&mut text)?;
-        self.rest = text.split_off(text.rfind('\n').map_or(0, |end| end + 1));
+        self.partial_line = text.split_off(text.rfind('\n').map_or(0, |end| end + 1));
         let mut calls = Calls::default();
         for line in text.lines() {
             let request: Value = serde_json::from_str(line)?;

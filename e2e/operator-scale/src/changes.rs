@@ -1,4 +1,4 @@
-//! How soon the StatefulSets follow the specs, and what a change costs.
+//! Measures how quickly StatefulSets follow spec changes, and the cost of each change.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -12,44 +12,43 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::audit::Audit;
-use crate::figures::{Goal, quantile, tell};
 use crate::fleet::Fleet;
+use crate::metrics::{Goal, print_metric, quantile};
 use crate::operator::Operator;
 
-/// From one change to the next, when they come one after the other.
-const STEADILY: Duration = Duration::from_millis(500);
-/// How long a StatefulSet may take.
-const PATIENCE: Duration = Duration::from_secs(300);
+/// The interval between changes in the sequential rounds.
+const SEQUENTIAL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long to wait for a StatefulSet update.
+const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Changes all clusters, again and again.
+/// Repeatedly changes the spec of every cluster.
 pub struct Changes<'a> {
     fleet: &'a Fleet,
-    sightings: mpsc::UnboundedReceiver<Sighting>,
+    observations: mpsc::UnboundedReceiver<Observation>,
     version: u32,
 }
 
-/// A StatefulSet as it was seen.
-struct Sighting {
+/// A StatefulSet update seen by the watch.
+struct Observation {
     name: String,
     version: String,
     at: Instant,
 }
 
 impl<'a> Changes<'a> {
-    /// None yet.
     pub fn new(client: Client, fleet: &'a Fleet) -> Self {
-        let (sender, sightings) = mpsc::unbounded_channel();
+        let (sender, observations) = mpsc::unbounded_channel();
         tokio::spawn(watch(client, sender));
         Self {
             fleet,
-            sightings,
+            observations,
             version: 0,
         }
     }
 
-    /// Measures some rounds: in each all are changed one after the other, and then all at once.
+    /// Runs `rounds` rounds of sequential changes, then as many of simultaneous changes.
     pub async fn run(&mut self, operator: &Operator, audit: &mut Audit, rounds: u64) -> Result<(), Failure> {
-        for (how, spacing) in [("steadily", STEADILY), ("all_at_once", Duration::ZERO)] {
+        for (pattern, spacing) in [("steadily", SEQUENTIAL_INTERVAL), ("all_at_once", Duration::ZERO)] {
             let (mut p50, mut p99) = (Vec::new(), Vec::new());
             let (mut reads, mut writes, mut reconciliations) = (Vec::new(), Vec::new(), Vec::new());
             for _ in 0..rounds {
@@ -64,26 +63,27 @@ impl<'a> Changes<'a> {
                 writes.push(calls.writes / changes);
                 reconciliations.push((operator.reconciliations().await? - before) / changes);
             }
-            let tell =
-                |what: &str, rounds: &[f64]| tell(&format!("changed_{how}_{what}"), rounds, Goal::None);
-            tell("ms_to_the_statefulset_p50", &p50);
-            tell("ms_to_the_statefulset_p99", &p99);
-            tell("api_reads_each", &reads);
-            tell("api_writes_each", &writes);
-            tell("reconciliations_each", &reconciliations);
+            let print = |suffix: &str, rounds: &[f64]| {
+                print_metric(&format!("changed_{pattern}_{suffix}"), rounds, Goal::None)
+            };
+            print("ms_to_the_statefulset_p50", &p50);
+            print("ms_to_the_statefulset_p99", &p99);
+            print("api_reads_each", &reads);
+            print("api_writes_each", &writes);
+            print("reconciliations_each", &reconciliations);
         }
         Ok(())
     }
 
-    /// Has all clusters run another version. Gives the milliseconds from each change of a spec to that of the StatefulSet, in
-    /// order.
+    /// Sets a new version on every cluster. Returns the sorted delays from spec change to StatefulSet update, in
+    /// milliseconds.
     async fn change_all(&mut self, spacing: Duration) -> Result<Vec<f64>, Failure> {
         self.version += 1;
         let (fleet, version) = (self.fleet, &self.version.to_string());
-        let changes = (0..fleet.size).zip(0..).map(|(number, place)| async move {
-            sleep(spacing * place).await;
+        let changes = (0..fleet.size).zip(0..).map(|(number, position)| async move {
+            sleep(spacing * position).await;
             let began = Instant::now();
-            fleet.want(number, version).await?;
+            fleet.apply(number, version).await?;
             Ok::<_, Failure>((Fleet::name(number), began))
         });
         let began: Vec<_> = stream::iter(changes)
@@ -92,11 +92,12 @@ impl<'a> Changes<'a> {
             .await?;
         let mut seen = HashMap::new();
         while seen.len() < fleet.size {
-            let sighting = timeout(PATIENCE, self.sightings.recv()).await;
-            let sighting = sighting.map_err(|_| "StatefulSets do not follow their specs")?;
-            let sighting = sighting.ok_or("StatefulSets are not watched any more")?;
-            if sighting.version == *version {
-                seen.entry(sighting.name).or_insert(sighting.at);
+            let observation = timeout(TIMEOUT, self.observations.recv()).await;
+            let observation =
+                observation.map_err(|_| "timed out waiting for the StatefulSets to follow their specs")?;
+            let observation = observation.ok_or("the StatefulSet watch has ended")?;
+            if observation.version == *version {
+                seen.entry(observation.name).or_insert(observation.at);
             }
         }
         let took = began
@@ -108,25 +109,25 @@ impl<'a> Changes<'a> {
     }
 }
 
-/// Tells of every StatefulSet that comes or changes, as long as somebody listens.
-async fn watch(client: Client, sender: mpsc::UnboundedSender<Sighting>) {
+/// Reports every created or changed StatefulSet until the receiver is dropped.
+async fn watch(client: Client, sender: mpsc::UnboundedSender<Observation>) {
     let sets = watcher(Api::<StatefulSet>::all(client), watcher::Config::default());
     let mut sets = std::pin::pin!(sets.default_backoff().applied_objects());
     while let Some(set) = sets.next().await {
-        // A watch that breaks off begins again by itself.
+        // The watcher recovers from errors by itself.
         let Ok(set) = set else { continue };
-        let sighting = Sighting {
+        let observation = Observation {
             name: set.name_any(),
             version: version(&set).unwrap_or_default(),
             at: Instant::now(),
         };
-        if sender.send(sighting).is_err() {
+        if sender.send(observation).is_err() {
             return;
         }
     }
 }
 
-/// The version that the pods of a StatefulSet are to run.
+/// The version in a StatefulSet's pod template.
 fn version(set: &StatefulSet) -> Option<String> {
     let pods = set.spec.as_ref()?.template.metadata.as_ref()?;
     pods.labels.as_ref()?.get("app.kubernetes.io/version").cloned()

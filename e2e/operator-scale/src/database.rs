@@ -1,10 +1,11 @@
-//! A database cluster, as far as the operator can tell: who takes part and who leads. Whatever it is told is done at once.
+//! A fake database cluster with only the state that the operator observes: members and leader. Every request takes
+//! effect immediately.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use pliantdb_core::admin::{ClusterStatus, Failover, FailoverPolicy, Mode, NodeState, NodeStatus, Role};
 
-/// A cluster with one leader.
+/// A cluster in one-leader mode.
 pub struct Database {
     number: usize,
     members: Mutex<Members>,
@@ -17,25 +18,23 @@ struct Members {
 }
 
 impl Database {
-    /// One without nodes.
     pub fn new(number: usize) -> Self {
         let members = Mutex::default();
         Self { number, members }
     }
 
-    /// Takes a node in. The first leads.
+    /// Adds a node. The first becomes the leader.
     pub fn admit(&self, node: &str) {
         let mut members = self.lock();
         members.leader.get_or_insert_with(|| node.to_owned());
         members.names.push(node.to_owned());
     }
 
-    /// Lets a node lead.
     pub fn promote(&self, node: Option<String>) {
         self.lock().leader = node;
     }
 
-    /// What a node says; `None` while it is no part of the cluster.
+    /// The status that `node` reports, or `None` if it is not a member yet.
     pub fn status(&self, node: &str) -> Option<ClusterStatus> {
         let members = self.lock();
         members

@@ -1,31 +1,30 @@
-//! What the operator costs with many databases, and how soon it follows their specs. Prints one JSON object a line for every
-//! figure.
+//! Measures the operator's resource usage with many clusters, and how quickly it reacts to spec changes. Prints one
+//! JSON line per metric.
 //!
-//! API server, controllers and scheduler are real, and so is the operator, a process of this machine. What is below them is
-//! played here: the Kubernetes node, on which no pod really runs, and the database nodes, as far as the operator speaks with
-//! them.
+//! The API server, controllers and scheduler are real, and the operator runs as a local process. The kubelet and the
+//! database nodes' admin API are faked, so no pod really runs.
 //!
-//! `e2e/bench operator-scale` starts it with all that it needs. From the environment: `SCALE_CLUSTERS`, `SCALE_ROUNDS` (of
-//! changes), `SCALE_REST_SECONDS`.
+//! `e2e/bench operator-scale` sets everything up. Environment: `SCALE_CLUSTERS`, `SCALE_ROUNDS` (of spec changes),
+//! `SCALE_REST_SECONDS`.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "it is a command")]
 
 mod audit;
 mod changes;
 mod database;
-mod figures;
 mod fleet;
-mod machine;
+mod idle;
+mod kubelet;
+mod metrics;
 mod network;
 mod nodes;
 mod operator;
-mod rest;
 mod restart;
 
 use std::path::Path;
 
 use kube::Client;
-use load::{Failure, number};
+use load::{Failure, env_number};
 
 use audit::Audit;
 use changes::Changes;
@@ -34,7 +33,7 @@ use network::Network;
 use nodes::Nodes;
 use operator::Operator;
 
-const USAGE: &str = "usage: operator-scale OPERATOR ITS-KUBECONFIG AUDIT-LOG NETWORK";
+const USAGE: &str = "usage: operator-scale OPERATOR OPERATOR-KUBECONFIG AUDIT-LOG NETWORK";
 
 #[tokio::main]
 async fn main() -> Result<(), Failure> {
@@ -46,10 +45,10 @@ async fn main() -> Result<(), Failure> {
     let client = Client::try_default().await?;
     let nodes = Nodes::new(client.clone(), network);
     let start = || Operator::start(program.as_ref(), kubeconfig.as_ref(), network);
-    // Whoever plays the nodes ends only when it fails.
+    // The fake kubelet returns only on failure.
     tokio::select! {
         measured = measure(client.clone(), start, log.as_ref()) => measured,
-        failed = machine::run(&client, &nodes) => failed.map(|never| match never {}),
+        failed = kubelet::run(&client, &nodes) => failed.map(|never| match never {}),
     }
 }
 
@@ -60,13 +59,18 @@ async fn measure(
 ) -> Result<(), Failure> {
     let operator = start()?;
     let mut audit = Audit::open(log)?;
-    let clusters = number("SCALE_CLUSTERS", 200)?;
+    let clusters = env_number("SCALE_CLUSTERS", 200)?;
     let fleet = Fleet::create(client.clone(), usize::try_from(clusters)?).await?;
     let mut changes = Changes::new(client, &fleet);
     changes
-        .run(&operator, &mut audit, number("SCALE_ROUNDS", 3)?)
+        .run(&operator, &mut audit, env_number("SCALE_ROUNDS", 3)?)
         .await?;
-    rest::run(&operator, &mut audit, number("SCALE_REST_SECONDS", rest::CYCLE)?).await?;
+    idle::run(
+        &operator,
+        &mut audit,
+        env_number("SCALE_REST_SECONDS", idle::RESYNC_SECONDS)?,
+    )
+    .await?;
     drop(operator);
     restart::run(&start()?, clusters).await
 }

@@ -1,25 +1,24 @@
-//! Addresses that this machine answers by itself, as if pods had them.
+//! Local addresses that stand in for pod IPs.
 //!
-//! None of 127.0.0.0/8 would do: Kubernetes takes no such address into an EndpointSlice, and would try again and again.
+//! They cannot be in 127.0.0.0/8: Kubernetes rejects those in an EndpointSlice and would retry forever.
 
 use std::net::Ipv4Addr;
 
-/// 256 addresses.
+/// A /24 network.
 #[derive(Debug, Clone, Copy)]
 pub struct Network(Ipv4Addr);
 
 impl Network {
-    /// Those that begin like this one.
+    /// The network that contains `first`.
     pub fn new(first: Ipv4Addr) -> Self {
         Self(first)
     }
 
-    /// The one of the operator.
     pub fn operator(self) -> Ipv4Addr {
         self.address(0)
     }
 
-    /// The one of a database node, counted from 0; `None` when there are not so many.
+    /// The address of the database node with this zero-based number, or `None` if the network is full.
     pub fn node(self, number: usize) -> Option<Ipv4Addr> {
         Some(self.address(u8::try_from(number + 1).ok()?))
     }

@@ -1,4 +1,4 @@
-//! The database nodes: each answers at the address of its pod as the admin listener of `pliant-node` does.
+//! Fake database nodes. Each serves the admin API of `pliant-node` at its pod's address.
 
 use std::collections::HashMap;
 use std::io;
@@ -32,50 +32,49 @@ use crate::network::Network;
 /// The port of the admin listener.
 const PORT: u16 = 6483;
 
-/// All nodes that have ever been started.
+/// Every node that has been started.
 pub struct Nodes {
     client: Client,
     network: Network,
-    known: Mutex<Known>,
+    registry: Mutex<Registry>,
 }
 
 #[derive(Default)]
-struct Known {
-    /// By the names of their pods.
+struct Registry {
+    /// Keyed by pod name.
     nodes: HashMap<String, Ipv4Addr>,
-    /// By the names of their PliantClusters.
+    /// Keyed by PliantCluster name.
     databases: HashMap<String, Arc<Database>>,
 }
 
-/// One of them.
 struct Node {
     name: String,
     database: Arc<Database>,
 }
 
 impl Nodes {
-    /// None yet.
     pub fn new(client: Client, network: Network) -> Self {
-        let known = Mutex::default();
+        let registry = Mutex::default();
         Self {
             client,
             network,
-            known,
+            registry,
         }
     }
 
-    /// Where the node of a pod is reached. It stays when the pod goes, as its volume does, and the next pod of the name has it.
+    /// Starts the node for a pod and returns its address. Like a volume, the node outlives the pod, and the next pod
+    /// with that name reuses it.
     pub async fn start(&self, pod: &Pod) -> Result<Ipv4Addr, Failure> {
         let name = pod.name_any();
-        let mut known = self.known.lock().await;
-        if let Some(address) = known.nodes.get(&name) {
+        let mut registry = self.registry.lock().await;
+        if let Some(address) = registry.nodes.get(&name) {
             return Ok(*address);
         }
         let cluster = pod.labels().get("app.kubernetes.io/instance");
         let cluster = cluster.ok_or_else(|| format!("{name} belongs to no cluster"))?;
         let address = self
             .network
-            .node(known.nodes.len())
+            .node(registry.nodes.len())
             .ok_or("there are more nodes than addresses")?;
         let listener = TlsListener {
             tcp: TcpListener::bind((address, PORT)).await?,
@@ -83,8 +82,8 @@ impl Nodes {
                 .certificate(&pod.namespace().unwrap_or_default(), cluster)
                 .await?,
         };
-        let number = known.databases.len();
-        let database = known
+        let number = registry.databases.len();
+        let database = registry
             .databases
             .entry(cluster.clone())
             .or_insert_with(|| Arc::new(Database::new(number)));
@@ -94,21 +93,21 @@ impl Nodes {
         };
         let routes = Router::new()
             .route("/admin/v1/cluster", get(status))
-            .route("/admin/v1/cluster/formation", post(form))
+            .route("/admin/v1/cluster/formation", post(bootstrap))
             .route("/admin/v1/cluster/promote", post(promote))
             .with_state(Arc::new(node));
         tokio::spawn(async { axum::serve(listener, routes).await });
-        known.nodes.insert(name, address);
+        registry.nodes.insert(name, address);
         Ok(address)
     }
 
-    /// The certificate that the operator has issued to the nodes of a cluster.
+    /// A TLS acceptor with the certificate that the operator issued for the cluster's nodes.
     async fn certificate(&self, namespace: &str, cluster: &str) -> Result<TlsAcceptor, Failure> {
         let secrets = Api::<Secret>::namespaced(self.client.clone(), namespace);
         let secret = secrets.get(&format!("{cluster}-nodes-tls")).await?;
         let value = |key: &str| Some(secret.data.as_ref()?.get(key)?.0.as_slice());
-        let chain = CertificateDer::pem_slice_iter(value("tls.crt").ok_or("there is no certificate")?);
-        let key = PrivateKeyDer::from_pem_slice(value("tls.key").ok_or("there is no key")?)?;
+        let chain = CertificateDer::pem_slice_iter(value("tls.crt").ok_or("the Secret has no tls.crt")?);
+        let key = PrivateKeyDer::from_pem_slice(value("tls.key").ok_or("the Secret has no tls.key")?)?;
         let config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_no_client_auth()
@@ -128,7 +127,7 @@ async fn status(State(node): State<Arc<Node>>) -> Response {
     }
 }
 
-async fn form(State(node): State<Arc<Node>>) -> StatusCode {
+async fn bootstrap(State(node): State<Arc<Node>>) -> StatusCode {
     node.database.admit(&node.name);
     StatusCode::ACCEPTED
 }
@@ -139,7 +138,7 @@ async fn promote(State(node): State<Arc<Node>>, body: Bytes) -> Result<Json<Star
     Ok(Json(StartedSwitch { switch: None }))
 }
 
-/// Takes connections one after the other: only the operator comes.
+/// Performs handshakes one at a time, which suffices because the operator is the only client.
 struct TlsListener {
     tcp: TcpListener,
     tls: TlsAcceptor,
@@ -152,7 +151,7 @@ impl Listener for TlsListener {
     async fn accept(&mut self) -> (Self::Io, Self::Addr) {
         loop {
             let (stream, from) = Listener::accept(&mut self.tcp).await;
-            // Whoever hangs up comes again.
+            // After a failed handshake, the operator retries.
             if let Ok(stream) = self.tls.accept(stream).await {
                 return (stream, from);
             }

@@ -1,4 +1,4 @@
-//! The operator as a process.
+//! The operator process.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -10,19 +10,19 @@ use load::process::Process;
 
 use crate::network::Network;
 
-/// The port of its metrics.
+/// The metrics port.
 const PORT: u16 = 8080;
-/// How often it has reconciled a PliantCluster, by how that ended.
+/// The counter of reconciliations, labelled by result.
 const RECONCILIATIONS: &str = "pliant_operator_reconciliations_total";
 
-/// One that runs; it ends when this is dropped.
+/// A running operator. Dropping it kills the process.
 pub struct Operator {
     process: Child,
     address: Ipv4Addr,
 }
 
 impl Operator {
-    /// Starts it. What goes wrong it logs to the standard error.
+    /// Starts the operator, which logs warnings and errors to stderr.
     pub fn start(program: &Path, kubeconfig: &Path, network: Network) -> Result<Self, Failure> {
         let address = network.operator();
         let process = Command::new(program)
@@ -36,15 +36,14 @@ impl Operator {
         Ok(Self { process, address })
     }
 
-    /// What it has used and holds.
     pub fn process(&self) -> Process {
-        Process::of(self.process.id())
+        Process::with_pid(self.process.id())
     }
 
-    /// How often it has reconciled, by its own account.
+    /// The total number of reconciliations, from the operator's metrics.
     pub async fn reconciliations(&self) -> Result<f64, Failure> {
         let mut connection = Connection::open(SocketAddr::from((self.address, PORT))).await?;
-        let text = str::from_utf8(connection.ask("GET", "/metrics", "").await?)?;
+        let text = str::from_utf8(connection.send("GET", "/metrics", "").await?)?;
         let counts = text.lines().filter(|line| line.starts_with(RECONCILIATIONS));
         let counts = counts.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
         Ok(counts.sum())
@@ -53,7 +52,7 @@ impl Operator {
 
 impl Drop for Operator {
     fn drop(&mut self) {
-        // Nothing else can be done about it here.
+        // Best effort: `drop` cannot return errors.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

@@ -1,27 +1,27 @@
-//! What an operator costs that finds all clusters there when it starts.
+//! Measures the memory of an operator that starts with all clusters already present.
 
 use std::time::Duration;
 
 use load::Failure;
 use tokio::time::{sleep, timeout};
 
-use crate::figures::tell_memory;
+use crate::metrics::print_memory;
 use crate::operator::Operator;
 
-/// For the lease of the one before to run out, and for a look at each cluster.
-const PATIENCE: Duration = Duration::from_secs(300);
+/// Enough for the previous operator's lease to expire and for one reconciliation per cluster.
+const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Measures until it has reconciled as often as there are clusters.
+/// Waits for as many reconciliations as there are clusters, then prints the peak memory.
 pub async fn run(operator: &Operator, clusters: u64) -> Result<(), Failure> {
-    let looking = async {
-        // At first it does not listen.
+    let reconciled = async {
+        // The metrics listener is not up at first.
         while operator.reconciliations().await.unwrap_or(0.0) < clusters as f64 {
             sleep(Duration::from_secs(1)).await;
         }
     };
-    timeout(PATIENCE, looking)
-        .await
-        .map_err(|_| format!("a new operator has not looked at {clusters} clusters within {PATIENCE:?}"))?;
-    tell_memory("restarted_largest_rss_mib", operator.process().peak()?);
+    timeout(TIMEOUT, reconciled).await.map_err(|_| {
+        format!("the restarted operator did not reconcile {clusters} clusters within {TIMEOUT:?}")
+    })?;
+    print_memory("restarted_largest_rss_mib", operator.process().peak()?);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Clients by QUIC and WebSocket, which use everything.
+//! QUIC and WebSocket clients that use every feature.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,42 +11,40 @@ use pliantdb_client::{
 use tokio::task::JoinHandle;
 
 use crate::schema::{ByGroup, ByNumber, Echo, Soak, THINGS, Thing, group, id};
-use crate::work::Work;
+use crate::workload::Workload;
 
-/// How many tasks change and read documents, by each door.
-const DOCUMENTS: usize = 4;
-/// Between the steps of one.
-const PAUSE: Duration = Duration::from_millis(2);
-/// Between those that are dear.
-const LONG_PAUSE: Duration = Duration::from_millis(100);
+/// The number of document tasks per protocol.
+const DOCUMENT_TASKS: usize = 4;
+const INTERVAL: Duration = Duration::from_millis(2);
+/// The interval for expensive steps.
+const LONG_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Starts them.
-pub fn start(work: &Arc<Work>, running: &mut Vec<JoinHandle<()>>) {
+pub fn start(work: &Arc<Workload>, running: &mut Vec<JoinHandle<()>>) {
     for url in work.urls.clone() {
-        let (clients, again) = (Arc::clone(work), url.clone());
+        let (clients, client_url) = (Arc::clone(work), url.clone());
         running.push(tokio::spawn(async move {
-            if let Err(failure) = use_all(&clients, &again).await {
-                clients.failed("client", &failure);
+            if let Err(failure) = run_client(&clients, &client_url).await {
+                clients.record_failure("client", &failure);
             }
         }));
         let work = Arc::clone(work);
         running.push(tokio::spawn(async move {
-            work.repeat("come and go", PAUSE, |dice| come_and_go(&url, dice))
+            work.repeat("come and go", INTERVAL, |random| short_connection(&url, random))
                 .await;
         }));
     }
 }
 
-/// One connection, and what goes on over it at once.
-async fn use_all(work: &Arc<Work>, url: &str) -> Result<(), Failure> {
+/// Runs all kinds of steps concurrently over one connection.
+async fn run_client(work: &Arc<Workload>, url: &str) -> Result<(), Failure> {
     let client = AsyncClient::connect(url, Options::default()).await?;
     let database = &client.database::<Soak>("default").await?;
     let documents = async {
-        let tasks: Vec<_> = (0..DOCUMENTS)
+        let tasks: Vec<_> = (0..DOCUMENT_TASKS)
             .map(|_| {
                 let (work, database) = (Arc::clone(work), database.clone());
                 tokio::spawn(async move {
-                    work.repeat("documents", PAUSE, |dice| documents(&database, dice))
+                    work.repeat("documents", INTERVAL, |random| documents(&database, random))
                         .await;
                 })
             })
@@ -57,19 +55,23 @@ async fn use_all(work: &Arc<Work>, url: &str) -> Result<(), Failure> {
     };
     tokio::join!(
         documents,
-        work.repeat("views", PAUSE, |dice| views(database, dice)),
-        work.repeat("keys", PAUSE, |dice| keys(database, dice)),
-        work.repeat("messages", PAUSE, |dice| messages(database, dice)),
-        work.repeat("changes", PAUSE, |_| changes(database)),
-        work.repeat("snapshots", LONG_PAUSE, |dice| snapshots(database, dice)),
-        work.repeat("api", PAUSE, |dice| api(database, dice)),
-        work.repeat("mistakes", LONG_PAUSE, |dice| mistakes(database, dice)),
-        work.repeat("databases", 20 * LONG_PAUSE, |dice| databases(&client, dice)),
+        work.repeat("views", INTERVAL, |random| views(database, random)),
+        work.repeat("keys", INTERVAL, |random| keys(database, random)),
+        work.repeat("messages", INTERVAL, |random| messages(database, random)),
+        work.repeat("changes", INTERVAL, |_| changes(database)),
+        work.repeat("snapshots", LONG_INTERVAL, |random| snapshots(database, random)),
+        work.repeat("api", INTERVAL, |random| api(database, random)),
+        work.repeat("mistakes", LONG_INTERVAL, |random| invalid_requests(
+            database, random
+        )),
+        work.repeat("databases", 20 * LONG_INTERVAL, |random| databases(
+            &client, random
+        )),
     );
     Ok(())
 }
 
-/// Others change the same documents at the same time.
+/// Ignores rejections, because other clients change the same documents concurrently.
 fn unless_rejected<T>(result: Result<T, Error>) -> Result<(), Error> {
     match result {
         Ok(_) | Err(Error::Rejected(_)) => Ok(()),
@@ -77,11 +79,11 @@ fn unless_rejected<T>(result: Result<T, Error>) -> Result<(), Error> {
     }
 }
 
-async fn documents(database: &AsyncRemoteDatabase, dice: u64) -> Result<(), Failure> {
+async fn documents(database: &AsyncRemoteDatabase, random: u64) -> Result<(), Failure> {
     let things = database.collection::<Thing>();
-    let (number, version) = ((dice >> 8) % THINGS, dice >> 24);
+    let (number, version) = ((random >> 8) % THINGS, random >> 24);
     let several = (0..50).map(|step| (number + step * 7) % THINGS);
-    match dice % 9 {
+    match random % 9 {
         0 => drop(things.get(&id(number)).await?),
         1 => drop(things.get_multiple(&several.map(id).collect::<Vec<_>>()).await?),
         2 => drop(things.list().after(&id(number)).limit(50).all().await?),
@@ -112,9 +114,9 @@ async fn documents(database: &AsyncRemoteDatabase, dice: u64) -> Result<(), Fail
     Ok(())
 }
 
-async fn views(database: &AsyncRemoteDatabase, dice: u64) -> Result<(), Failure> {
-    let (name, number) = (group(dice >> 8), (dice >> 8) % THINGS);
-    match dice % 6 {
+async fn views(database: &AsyncRemoteDatabase, random: u64) -> Result<(), Failure> {
+    let (name, number) = (group(random >> 8), (random >> 8) % THINGS);
+    match random % 6 {
         0 => drop(database.view::<ByGroup>().key(&name).limit(20).query().await?),
         1 => drop(database.view::<ByGroup>().key(&name).reduce().await?),
         2 => drop(database.view::<ByGroup>().reduce_grouped().await?),
@@ -128,28 +130,28 @@ async fn views(database: &AsyncRemoteDatabase, dice: u64) -> Result<(), Failure>
     Ok(())
 }
 
-async fn keys(database: &AsyncRemoteDatabase, dice: u64) -> Result<(), Failure> {
+async fn keys(database: &AsyncRemoteDatabase, random: u64) -> Result<(), Failure> {
     let keys = database.key_value("soak");
-    let key = format!("key-{}", (dice >> 8) % 200);
-    match dice % 6 {
-        0 => drop(keys.set(&key, &load::text(dice, 200)).await?),
-        1 => drop(keys.set_for(&key, &dice, Duration::from_millis(500)).await?),
+    let key = format!("key-{}", (random >> 8) % 200);
+    match random % 6 {
+        0 => drop(keys.set(&key, &load::text(random, 200)).await?),
+        1 => drop(keys.set_for(&key, &random, Duration::from_millis(500)).await?),
         2 => drop(keys.get::<serde_json::Value>(&key).await?),
-        3 => drop(keys.increment(&format!("number-{}", dice % 20), 1).await?),
+        3 => drop(keys.increment(&format!("number-{}", random % 20), 1).await?),
         4 => drop(keys.delete(&key).await?),
         _ => drop(keys.list().limit(50).all::<serde_json::Value>().await?),
     }
     Ok(())
 }
 
-async fn messages(database: &AsyncRemoteDatabase, dice: u64) -> Result<(), Failure> {
-    let topic = format!("soak.client.{dice}");
+async fn messages(database: &AsyncRemoteDatabase, random: u64) -> Result<(), Failure> {
+    let topic = format!("soak.client.{random}");
     let subscription = database.subscribe(&[&topic, "soak.nobody.*"]).await?;
     for number in 0..3_u64 {
         database.publish(&topic, &number).await?;
         let received = subscription.receive().await?.payload.read::<u64>()?;
         if received != number {
-            return Err(format!("message {number} was sent, and {received} received").into());
+            return Err(format!("sent message {number}, but received {received}").into());
         }
     }
     Ok(())
@@ -164,34 +166,34 @@ async fn changes(database: &AsyncRemoteDatabase) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn snapshots(database: &AsyncRemoteDatabase, dice: u64) -> Result<(), Failure> {
+async fn snapshots(database: &AsyncRemoteDatabase, random: u64) -> Result<(), Failure> {
     let snapshot = database.snapshot().await?;
     let before = snapshot.collection::<Thing>().list().count().await?;
-    tokio::time::sleep(Duration::from_millis(dice % 50)).await;
+    tokio::time::sleep(Duration::from_millis(random % 50)).await;
     let after = snapshot.view::<ByGroup>().reduce().await?;
-    drop(snapshot.collection::<Thing>().get(&id(dice % THINGS)).await?);
+    drop(snapshot.collection::<Thing>().get(&id(random % THINGS)).await?);
     match before == after {
         true => Ok(()),
-        false => Err(format!("a snapshot has {before} documents, and {after} in its view").into()),
+        false => Err(format!("a snapshot has {before} documents, but its view counts {after}").into()),
     }
 }
 
-async fn api(database: &AsyncRemoteDatabase, dice: u64) -> Result<(), Failure> {
-    let text = load::text(dice, usize::try_from(dice % 1000)?);
+async fn api(database: &AsyncRemoteDatabase, random: u64) -> Result<(), Failure> {
+    let text = load::text(random, usize::try_from(random % 1000)?);
     match database.call(&Echo { text: text.clone() }).await? {
-        Ok(answer) if answer == text => Ok(()),
+        Ok(response) if response == text => Ok(()),
         Err(_) if text.is_empty() => Ok(()),
-        answer => Err(format!("{text:?} was answered with {answer:?}").into()),
+        response => Err(format!("the echo of {text:?} was {response:?}").into()),
     }
 }
 
-/// What must be refused, each question by itself.
-async fn mistakes(database: &AsyncRemoteDatabase, dice: u64) -> Result<(), Failure> {
+/// Sends one invalid request, which the server must reject.
+async fn invalid_requests(database: &AsyncRemoteDatabase, random: u64) -> Result<(), Failure> {
     use pliantdb_client::protocol::{Credentials, Secret, ServerRequest};
     let client = database.client();
-    let refused = match dice % 4 {
+    let result = match random % 4 {
         0 => {
-            let name = format!("nothing-{}", dice % 1000);
+            let name = format!("nothing-{}", random % 1000);
             client.database::<()>(&name).await.map(drop)
         }
         1 => {
@@ -199,20 +201,20 @@ async fn mistakes(database: &AsyncRemoteDatabase, dice: u64) -> Result<(), Failu
                 collection: "things".parse()?,
                 listing: pliantdb_client::Listing::default(),
             };
-            let ask = ServerRequest::RequestAt {
-                snapshot: u64::MAX - dice % 1000,
+            let call = ServerRequest::RequestAt {
+                snapshot: u64::MAX - random % 1000,
                 request,
             };
-            client.request(ask).await.map(drop)
+            client.request(call).await.map(drop)
         }
         2 => {
-            let at = things_of_another(dice);
-            database.collection::<Thing>().update(&at).await.map(drop)
+            let stale = stale_thing(random);
+            database.collection::<Thing>().update(&stale).await.map(drop)
         }
         _ => {
             let credentials = Some(Credentials::Password {
-                user: format!("user-{}", dice % 5),
-                password: Secret::new(format!("wrong {dice}")),
+                user: format!("user-{}", random % 5),
+                password: Secret::new(format!("wrong {random}")),
             });
             let options = Options {
                 credentials,
@@ -223,39 +225,39 @@ async fn mistakes(database: &AsyncRemoteDatabase, dice: u64) -> Result<(), Failu
             AsyncClient::connect(&url, options).await.map(drop)
         }
     };
-    match refused {
+    match result {
         Err(_) => Ok(()),
-        Ok(()) => Err(format!("mistake {} was taken", dice % 4).into()),
+        Ok(()) => Err(format!("invalid request {} was accepted", random % 4).into()),
     }
 }
 
-/// A document that was changed since.
-fn things_of_another(dice: u64) -> pliantdb_client::Stored<Thing> {
+/// A document with an outdated revision.
+fn stale_thing(random: u64) -> pliantdb_client::Stored<Thing> {
     pliantdb_client::Stored {
-        id: id(dice % THINGS),
+        id: id(random % THINGS),
         revision: pliantdb_client::Revision::at(pliantdb_client::Timestamp::default()),
-        contents: Thing::new(dice % THINGS, dice),
+        contents: Thing::new(random % THINGS, random),
     }
 }
 
-async fn databases(client: &AsyncClient, dice: u64) -> Result<(), Failure> {
-    let name = format!("soak-{}", dice % 100_000_000);
+async fn databases(client: &AsyncClient, random: u64) -> Result<(), Failure> {
+    let name = format!("soak-{}", random % 100_000_000);
     let database = client.create_database::<Soak>(&name).await?;
     database
         .collection::<Thing>()
-        .insert(Thing::new(100, dice))
+        .insert(Thing::new(100, random))
         .await?;
     database.view::<ByGroup>().reduce().await?;
     client.databases().await?;
     Ok(client.delete_database(&name).await?)
 }
 
-/// A connection for one question.
-async fn come_and_go(url: &str, dice: u64) -> Result<(), Failure> {
+/// Opens a connection for a single request.
+async fn short_connection(url: &str, random: u64) -> Result<(), Failure> {
     let client = AsyncClient::connect(url, Options::default()).await?;
     let database = client.database::<()>("default").await?;
-    match dice % 3 {
-        0 => drop(database.collection::<Thing>().get(&id(dice % THINGS)).await?),
+    match random % 3 {
+        0 => drop(database.collection::<Thing>().get(&id(random % THINGS)).await?),
         1 => drop(database.subscribe(&["soak.**"]).await?),
         _ => drop(database.snapshot().await?),
     }

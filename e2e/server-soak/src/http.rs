@@ -1,4 +1,4 @@
-//! Clients by HTTP.
+//! HTTP clients.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,44 +12,41 @@ use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 
 use crate::schema::{THINGS, Thing, group, id};
-use crate::work::Work;
+use crate::workload::Workload;
 
-/// How many keep their connections.
-const KEPT: usize = 4;
-/// Between the steps of one.
-const PAUSE: Duration = Duration::from_millis(2);
+const KEEP_ALIVE_CLIENTS: usize = 4;
+const INTERVAL: Duration = Duration::from_millis(2);
 
-/// Starts them.
-pub fn start(work: &Arc<Work>, running: &mut Vec<JoinHandle<()>>) {
-    for _ in 0..KEPT {
+pub fn start(work: &Arc<Workload>, running: &mut Vec<JoinHandle<()>>) {
+    for _ in 0..KEEP_ALIVE_CLIENTS {
         let work = Arc::clone(work);
         running.push(tokio::spawn(async move {
             let connection = match Connection::open(work.http).await {
                 Ok(connection) => Arc::new(Mutex::new(connection)),
-                Err(failure) => return work.failed("http", &failure),
+                Err(failure) => return work.record_failure("http", &failure),
             };
-            let step = |dice| {
+            let step = |random| {
                 let connection = Arc::clone(&connection);
-                async move { kept(&mut *connection.lock().await, dice).await }
+                async move { random_request(&mut *connection.lock().await, random).await }
             };
-            work.repeat("http", PAUSE, step).await;
+            work.repeat("http", INTERVAL, step).await;
         }));
     }
     let (events, feeds) = (Arc::clone(work), Arc::clone(work));
     running.push(tokio::spawn(async move {
         events
-            .repeat("http events", PAUSE, |dice| messages(events.http, dice))
+            .repeat("http events", INTERVAL, |random| messages(events.http, random))
             .await;
     }));
     running.push(tokio::spawn(async move {
-        feeds.repeat("http feed", PAUSE, |_| feed(feeds.http)).await;
+        feeds.repeat("http feed", INTERVAL, |_| feed(feeds.http)).await;
     }));
 }
 
-async fn kept(connection: &mut Connection, dice: u64) -> Result<(), Failure> {
-    let (number, version) = ((dice >> 8) % THINGS, dice >> 24);
+async fn random_request(connection: &mut Connection, random: u64) -> Result<(), Failure> {
+    let (number, version) = ((random >> 8) % THINGS, random >> 24);
     let thing = || serde_json::to_string(&Thing::new(number, version));
-    let (method, path, body) = match dice % 12 {
+    let (method, path, body) = match random % 12 {
         0 | 1 => ("PUT", format!("/v1/default/things/{}", id(number)), thing()?),
         2 => (
             "GET",
@@ -87,41 +84,41 @@ async fn kept(connection: &mut Connection, dice: u64) -> Result<(), Failure> {
         10 => ("POST", "/api/echo".to_owned(), "{\"text\": \"here\"}".to_owned()),
         _ => ("GET", "/openapi.json".to_owned(), String::new()),
     };
-    connection.ask(method, &path, &body).await.map(drop)
+    connection.send(method, &path, &body).await.map(drop)
 }
 
-/// Reads what an answer has until `sign` is in it.
-pub async fn read_until(stream: &mut TcpStream, sign: &str) -> Result<String, Failure> {
-    let mut answer = Vec::new();
+/// Reads the response until it contains `marker`.
+pub async fn read_until(stream: &mut TcpStream, marker: &str) -> Result<String, Failure> {
+    let mut response = Vec::new();
     loop {
-        let text = String::from_utf8_lossy(&answer);
-        if text.contains(sign) {
+        let text = String::from_utf8_lossy(&response);
+        if text.contains(marker) {
             return Ok(text.into_owned());
         }
-        if stream.read_buf(&mut answer).await? == 0 {
+        if stream.read_buf(&mut response).await? == 0 {
             return Err(format!(
-                "the answer ended without {sign:?}: {}",
-                String::from_utf8_lossy(&answer)
+                "the response ended without {marker:?}: {}",
+                String::from_utf8_lossy(&response)
             )
             .into());
         }
     }
 }
 
-/// Subscribes, hears one message and goes.
-async fn messages(address: SocketAddr, dice: u64) -> Result<(), Failure> {
-    let topic = format!("soak.events.{dice}");
+/// Subscribes, receives one message and disconnects.
+async fn messages(address: SocketAddr, random: u64) -> Result<(), Failure> {
+    let topic = format!("soak.events.{random}");
     let mut stream = TcpStream::connect(address).await?;
     let request = format!("GET /v1/default/_subscribe?topic={topic} HTTP/1.1\r\nHost: localhost\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
     read_until(&mut stream, "\r\n\r\n").await?;
     let mut connection = Connection::open(address).await?;
     let path = format!("/v1/default/_topics/{topic}");
-    connection.ask("POST", &path, &dice.to_string()).await?;
+    connection.send("POST", &path, &random.to_string()).await?;
     read_until(&mut stream, "data: ").await.map(drop)
 }
 
-/// Follows the changes until the first, and goes.
+/// Follows the change feed until the first change, and disconnects.
 async fn feed(address: SocketAddr) -> Result<(), Failure> {
     let mut stream = TcpStream::connect(address).await?;
     let request =

@@ -1,23 +1,23 @@
-//! A server under load of every kind for a while: does it give back what it takes?
+//! A soak test that checks the server for resource leaks under a mixed workload. `e2e/soak-server` starts it.
 //!
-//! `e2e/soak-server` starts it. A node runs in a process of its own, with a schema, views and an API, which `pliant-node`
-//! has none of; else it is the same. Clients come by every door, use everything, do it wrong, hang and vanish, while they
-//! overwrite a fixed set of documents and keys. Meanwhile the node's memory is watched, and after the last of them has gone
-//! what it holds still. The last line says what was found; the exit status is 1 when it is not as it should be.
+//! The node runs in its own process. It equals `pliant-node`, plus a schema, views and an API. Clients use every
+//! protocol and feature on a fixed set of documents and keys, and some send invalid input, hang or vanish. The test
+//! tracks the node's memory, and checks what it still holds after all clients have left. The last output line is the
+//! result. The exit status is 1 if the test fails.
 //!
 //! - `schema`: the documents, views and API; `node`: the server
-//! - `work`: what runs at once; `clients`, `http`, `rude`: what each of it does
-//! - `watch`: what is looked at, and what is found
+//! - `workload`: runs the clients in `clients`, `http` and `misbehavior`
+//! - `monitor`: the measurements and the result
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "it is a command")]
 
 mod clients;
 mod http;
+mod misbehavior;
+mod monitor;
 mod node;
-mod rude;
 mod schema;
-mod watch;
-mod work;
+mod workload;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use load::Failure;
 
-/// As `pliant-node` has it.
+/// The same allocator as in `pliant-node`.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
@@ -34,13 +34,13 @@ const USAGE: &str = "usage: server-soak [--for 10m]   (s, m or h)";
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let done = match arguments.as_slice() {
+    let result = match arguments.as_slice() {
         ["node", directory] => node::serve(Path::new(directory)).map(|()| true),
         [] => soak(Duration::from_secs(600)),
         ["--for", time] => duration(time).and_then(soak),
         _ => Err(USAGE.into()),
     };
-    match done {
+    match result {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(failure) => {
@@ -64,11 +64,11 @@ fn duration(text: &str) -> Result<Duration, Failure> {
         .and_then(|number| number.checked_mul(unit))
     {
         Some(seconds) if seconds >= 20 => Ok(Duration::from_secs(seconds)),
-        _ => Err(format!("--for {text} must be 20s or more, such as 90s, 10m or 2h").into()),
+        _ => Err(format!("invalid --for {text}: use 20s or more, such as 90s, 10m or 2h").into()),
     }
 }
 
-/// Whether all was as it should be.
+/// Returns whether the test passed.
 fn soak(time: Duration) -> Result<bool, Failure> {
     let directory = std::env::var("SERVER_DIRECTORY").unwrap_or_else(|_| "/var/tmp".to_owned());
     let directory = tempfile::Builder::new()
@@ -76,27 +76,27 @@ fn soak(time: Duration) -> Result<bool, Failure> {
         .tempdir_in(directory)?;
     let mut node = node::Node::start(&directory.path().join("data"))?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    let (work, watched) = runtime.block_on(async {
-        work::prepare(&node).await?;
-        let before = watch::Held::at_rest(&node).await?;
-        let work = work::Work::new(&node, time);
-        let running = work::start(&work);
-        let samples = watch::watch(&node, &work, time).await?;
-        running.end().await;
-        let after = watch::Held::after(&node, &before).await?;
+    let (workload, measurements) = runtime.block_on(async {
+        workload::prepare(&node).await?;
+        let before = monitor::Resources::at_rest(&node).await?;
+        let workload = workload::Workload::new(&node, time);
+        let running = workload::start(&workload);
+        let samples = monitor::sample_until_done(&node, &workload, time).await?;
+        running.join().await;
+        let after = monitor::Resources::after(&node, &before).await?;
         Ok::<_, Failure>((
-            work,
-            watch::Watched {
+            workload,
+            monitor::Measurements {
                 samples,
                 before,
                 after,
             },
         ))
     })?;
-    // What clients left running must not keep the node from ending.
+    // Leftover client tasks must not block the node's shutdown.
     runtime.shutdown_background();
-    let ended = node.end();
-    let report = watch::Report::of(time, &work, &watched, ended.err());
+    let stopped = node.shut_down();
+    let report = monitor::Report::new(time, &workload, &measurements, stopped.err());
     println!("{}", report.line());
     Ok(report.is_passed())
 }

@@ -1,4 +1,4 @@
-//! The server, in a process of its own.
+//! The server, in a separate process.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::SocketAddr;
@@ -14,13 +14,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::schema::{Echo, Soak};
 
-/// What it may use, so that the store's cache (a quarter) is soon full and grows no more.
-const MEMORY: u64 = 256 << 20;
+/// A low memory limit, so that the store's cache (a quarter of it) fills early and stops growing.
+const MEMORY_LIMIT: u64 = 256 << 20;
 
-/// How long changes are kept: after that, what is stored grows no more.
-const CHANGES: Duration = Duration::from_secs(30);
+/// A short change retention, so that the stored data stops growing.
+const CHANGE_RETENTION: Duration = Duration::from_secs(30);
 
-/// Where it listens.
 #[derive(Serialize, Deserialize)]
 struct Listening {
     http: SocketAddr,
@@ -29,21 +28,21 @@ struct Listening {
     fingerprint: String,
 }
 
-/// Serves until the standard input ends.
+/// Serves until stdin closes.
 pub fn serve(directory: &Path) -> Result<(), Failure> {
-    let any = || Some("127.0.0.1:0".to_owned());
+    let any_port = || Some("127.0.0.1:0".to_owned());
     let inputs = Inputs {
         data: Some(directory.to_owned()),
-        listen: any(),
-        quic_listen: any(),
-        admin_listen: any(),
-        // As it is by default where there is so much memory.
+        listen: any_port(),
+        quic_listen: any_port(),
+        admin_listen: any_port(),
+        // The default for this memory limit.
         max_body_size: Some("8Mi".parse()?),
         ..Inputs::default()
     };
     let settings = Settings::load(inputs, None)?;
     pliantdb_server::logging::start(LogFormat::Text, LogLevel::Warn);
-    // As pliant-node has it.
+    // The same settings as in pliant-node.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .max_blocking_threads(64)
@@ -52,11 +51,11 @@ pub fn serve(directory: &Path) -> Result<(), Failure> {
         let server = Server::builder(settings)
             .schema::<Soak>()
             .api(|_, echo: Echo| match echo.text.is_empty() {
-                true => Err("there is nothing to say".to_owned()),
+                true => Err("the text is empty".to_owned()),
                 false => Ok(echo.text),
             })
-            .memory_limit(MEMORY)
-            .change_retention(CHANGES)
+            .memory_limit(MEMORY_LIMIT)
+            .change_retention(CHANGE_RETENTION)
             .start()
             .await?;
         let addresses = server.addresses();
@@ -70,7 +69,7 @@ pub fn serve(directory: &Path) -> Result<(), Failure> {
         std::io::stdout().flush()?;
         let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
         std::thread::spawn(move || {
-            // It ends with its parent too.
+            // stdin also closes when the parent exits.
             let _ = std::io::stdin().read_to_end(&mut Vec::new());
             drop(stop);
         });
@@ -83,22 +82,20 @@ pub fn serve(directory: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A node that serves on free ports of this machine; it ends when this is dropped.
+/// A node that listens on free local ports. Dropping it kills the process.
 pub struct Node {
     process: Child,
-    until: Option<ChildStdin>,
-    /// HTTP.
+    stdin: Option<ChildStdin>,
     pub http: SocketAddr,
-    /// QUIC.
     pub quic: SocketAddr,
-    /// Metrics.
+    /// The address that serves the metrics.
     pub admin: SocketAddr,
-    /// The addresses for clients, by QUIC and WebSocket.
+    /// The QUIC and WebSocket URLs.
     pub urls: [String; 2],
 }
 
 impl Node {
-    /// Starts one on a directory that is not there yet.
+    /// Starts a node on a new directory.
     pub fn start(directory: &Path) -> Result<Self, Failure> {
         let mut process = Command::new(std::env::current_exe()?)
             .arg("node")
@@ -106,14 +103,15 @@ impl Node {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()?;
-        let until = process.stdin.take();
+        let stdin = process.stdin.take();
         let mut line = String::new();
-        BufReader::new(process.stdout.take().ok_or("the node has no output")?).read_line(&mut line)?;
+        BufReader::new(process.stdout.take().ok_or("the node process has no stdout")?)
+            .read_line(&mut line)?;
         let listening: Listening =
             serde_json::from_str(&line).map_err(|error| format!("the node did not start: {error}"))?;
         Ok(Self {
             process,
-            until,
+            stdin,
             http: listening.http,
             quic: listening.quic,
             admin: listening.admin,
@@ -127,28 +125,24 @@ impl Node {
         })
     }
 
-    /// What it uses.
     pub fn process(&self) -> Process {
-        Process::of(self.process.id())
+        Process::with_pid(self.process.id())
     }
 
-    /// Tells it to stop, and waits until it has.
-    ///
-    /// # Errors
-    /// When it does not end as it should.
-    pub fn end(&mut self) -> Result<(), Failure> {
-        drop(self.until.take());
+    /// Stops the node gracefully. Fails if it exits with an error.
+    pub fn shut_down(&mut self) -> Result<(), Failure> {
+        drop(self.stdin.take());
         let status = self.process.wait()?;
         match status.success() {
             true => Ok(()),
-            false => Err(format!("the node ended with {status}").into()),
+            false => Err(format!("the node exited with {status}").into()),
         }
     }
 }
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // Nothing else can be done about it here.
+        // Best effort: `drop` cannot return errors.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

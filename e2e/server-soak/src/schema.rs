@@ -1,13 +1,12 @@
-//! What the node serves.
+//! The schema that the node serves.
 
 use pliantdb_client::{Api, Collection, DocumentId, Emit, Map, Reduce, Schema, View};
 use serde::{Deserialize, Serialize};
 
-/// How many documents there are, more or less: some are deleted at any moment.
+/// The number of documents. A few are deleted at any given time.
 pub const THINGS: u64 = 2000;
-/// How many groups they are in.
 pub const GROUPS: u64 = 20;
-/// How many of them are large: too large for the lane of a connection by QUIC.
+/// The number of documents that are too large for the lane of a QUIC connection.
 pub const LARGE: u64 = 20;
 
 #[derive(Schema)]
@@ -22,16 +21,15 @@ pub struct Thing {
     pub text: String,
 }
 
-/// The id of a document.
 pub fn id(number: u64) -> DocumentId {
-    // It is of the form of one.
+    // The string is always a valid ID.
     format!("thing-{number:05}")
         .parse()
         .unwrap_or_else(|_| unreachable!())
 }
 
 impl Thing {
-    /// The document of that number, with other contents for another `version`.
+    /// The document with this number. Its contents depend on `version`.
     pub fn new(number: u64, version: u64) -> Self {
         let length = match number < LARGE {
             true => 150_000,
@@ -45,12 +43,11 @@ impl Thing {
     }
 }
 
-/// A group's name.
 pub fn group(number: u64) -> String {
     format!("group-{:02}", number % GROUPS)
 }
 
-/// How many are in a group: lazy.
+/// A lazy view that counts the documents in each group.
 #[derive(View)]
 #[view(collection = Thing, name = "by-group", key = String, value = u64, reduce)]
 pub struct ByGroup;
@@ -67,7 +64,7 @@ impl Reduce for ByGroup {
     }
 }
 
-/// By number: eager.
+/// An eager view by number.
 #[derive(View)]
 #[view(collection = Thing, name = "by-number", key = u64, policy = eager)]
 pub struct ByNumber;
@@ -78,7 +75,7 @@ impl Map for ByNumber {
     }
 }
 
-/// Says what it was told.
+/// Returns its input.
 #[derive(Debug, Serialize, Deserialize, Api)]
 #[api(name = "echo", response = String, error = String)]
 pub struct Echo {

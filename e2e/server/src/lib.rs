@@ -1,4 +1,4 @@
-//! What the contenders of `e2e/bench server` share, and those of `e2e/bench nodes` use too.
+//! Code shared by the contenders of `e2e/bench server` and `e2e/bench nodes`.
 //!
 //! - [`node`]: a `pliant-node` process
 //! - [`postgres`]: a PostgreSQL server

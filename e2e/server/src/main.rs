@@ -1,23 +1,23 @@
-//! Sets `pliant-node` beside BonsaiDb's server (by QUIC) and PostgreSQL (by HTTP against its own protocol), on the same
-//! machine and disk: each job for one after the other, several rounds of it. Prints one JSON object a line for every
-//! figure.
+//! Compares `pliant-node` with BonsaiDb's server (both over QUIC) and with PostgreSQL (HTTP against its native
+//! protocol), on the same machine and disk. Each job runs on every contender in turn, for several rounds. Prints one
+//! JSON line per metric.
 //!
-//! `e2e/bench server` starts it with the paths of the peers' programs. From the environment: `SERVER_ROUNDS`,
-//! `SERVER_MILLISECONDS` (each timed run), `SERVER_DOCUMENTS`, `SERVER_DIRECTORY`.
+//! `e2e/bench server` passes the paths of the binaries. Environment: `SERVER_ROUNDS`, `SERVER_MILLISECONDS` (per timed
+//! run), `SERVER_DOCUMENTS`, `SERVER_DIRECTORY`.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "it is a command")]
 
 use std::path::{Path, PathBuf};
 
+use load::comparison::{Sample, Samples};
 use load::contender::{Contender, Program};
-use load::figures::{Figures, Sample};
-use load::job::{Answer, Job};
-use load::{Failure, number};
+use load::job::{Job, JobResult};
+use load::{Failure, env_number};
 
 const BONSAIDB: &str = "BonsaiDb 0.5 server";
 const POSTGRES: &str = "PostgreSQL 15";
 
-/// Job, ours, peer, and the ratio that is wanted.
+/// The job, the PliantDB contender, the peer, and the target throughput ratio.
 const GOALS: [(&str, &str, &str, f64); 4] = [
     ("insert_64", "quic", BONSAIDB, 20.0),
     ("get_64", "quic", BONSAIDB, 2.5),
@@ -31,7 +31,10 @@ fn main() -> Result<(), Failure> {
     let (node, bonsaidb, postgres) = (argument(1)?, argument(2)?, argument(3)?);
     let directory = server_bench::postgres::directory("SERVER_DIRECTORY", "pliantdb-server-")?;
     let here = std::env::current_exe()?;
-    let here = here.parent().ok_or("this program is in no folder")?.to_owned();
+    let here = here
+        .parent()
+        .ok_or("the executable has no parent directory")?
+        .to_owned();
     let contender = |name, program: PathBuf, arguments: Vec<String>| {
         let arguments: Vec<&'static str> = arguments.into_iter().map(|text| &*text.leak()).collect();
         Program {
@@ -54,20 +57,20 @@ fn main() -> Result<(), Failure> {
         ),
         contender(POSTGRES, here.join("contender-postgres"), vec![postgres]),
     ];
-    let figures = play(&programs, directory.path())?;
+    let samples = run_jobs(&programs, directory.path())?;
     for (job, ours, peer, goal) in GOALS {
-        for line in figures.lines("server", job, ours, peer, &[("per_s", goal)]) {
+        for line in samples.lines("server", job, ours, peer, &[("per_s", goal)]) {
             println!("{line}");
         }
     }
     Ok(())
 }
 
-/// Every job, each for every contender in turn, several rounds of it.
-fn play(programs: &[Program], directory: &Path) -> Result<Figures, Failure> {
-    let rounds = number("SERVER_ROUNDS", 5)?.max(1);
-    let milliseconds = number("SERVER_MILLISECONDS", 3000)?;
-    let documents = number("SERVER_DOCUMENTS", 100_000)?;
+/// Runs every job on every contender in turn, for several rounds.
+fn run_jobs(programs: &[Program], directory: &Path) -> Result<Samples, Failure> {
+    let rounds = env_number("SERVER_ROUNDS", 5)?.max(1);
+    let milliseconds = env_number("SERVER_MILLISECONDS", 3000)?;
+    let documents = env_number("SERVER_DOCUMENTS", 100_000)?;
     let mut contenders = Vec::new();
     for (number, program) in programs.iter().enumerate() {
         contenders.push((
@@ -76,7 +79,7 @@ fn play(programs: &[Program], directory: &Path) -> Result<Figures, Failure> {
         ));
     }
     let clients = 64;
-    let mut figures = Figures::default();
+    let mut samples = Samples::default();
     for (name, job) in [
         ("load", Job::Load { documents }),
         (
@@ -96,29 +99,29 @@ fn play(programs: &[Program], directory: &Path) -> Result<Figures, Failure> {
     ] {
         for round in 0..if name == "load" { 1 } else { rounds } {
             for (contender_name, contender) in &mut contenders {
-                // So that no sync waits for what another wrote.
+                // Flush the previous contender's dirty pages, so that they do not slow down this one's syncs.
                 std::process::Command::new("sync").status()?;
-                let answer = contender.work(job)?;
-                report(name, round, contender_name, &answer);
-                if let Some(run) = answer.run {
+                let result = contender.run(job)?;
+                report(name, round, contender_name, &result);
+                if let Some(run) = result.run {
                     let sample = Sample {
                         run,
                         bytes_per_byte: None,
                         syncs_per_1000: None,
                     };
-                    figures.add(name, contender_name, round, sample);
+                    samples.add(name, contender_name, round, sample);
                 }
             }
         }
     }
-    Ok(figures)
+    Ok(samples)
 }
 
-fn report(job: &str, round: u64, contender: &str, answer: &Answer) {
-    let what = match (&answer.run, &answer.failure) {
+fn report(job: &str, round: u64, contender: &str, result: &JobResult) {
+    let outcome = match (&result.run, &result.failure) {
         (_, Some(failure)) => failure.clone(),
-        (Some(run), _) => format!("{:.0} a second, p99 {:.0} us", run.per_second, run.p99),
+        (Some(run), _) => format!("{:.0}/s, p99 {:.0} us", run.per_second, run.p99),
         _ => "done".to_owned(),
     };
-    eprintln!("{job}, round {round}, {contender}: {what}");
+    eprintln!("{job}, round {round}, {contender}: {outcome}");
 }

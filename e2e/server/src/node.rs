@@ -7,22 +7,22 @@ use std::process::{Child, Command, Stdio};
 
 use load::Failure;
 
-/// A node that serves on free ports of this machine; it ends when this is dropped.
+/// A node that listens on free local ports. Dropping it kills the process.
 pub struct Node {
     process: Child,
-    /// HTTP.
+    /// The HTTP address.
     pub http: SocketAddr,
-    /// Where it is administered.
+    /// The admin address.
     pub admin: SocketAddr,
-    /// The address for QUIC clients.
+    /// The QUIC URL.
     pub quic: String,
 }
 
 impl Node {
-    /// Starts one.
+    /// Starts a node and waits until it listens.
     ///
     /// # Errors
-    /// When it does not come up.
+    /// If it fails to start.
     pub fn start(program: &Path, data: &Path, arguments: &[&str]) -> Result<Self, Failure> {
         let mut process = Command::new(program)
             .args(["serve", "--log-format", "json", "--data"])
@@ -40,7 +40,7 @@ impl Node {
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
             .spawn()?;
-        let log = process.stderr.take().ok_or("it has no log")?;
+        let log = process.stderr.take().ok_or("the node process has no stderr")?;
         let mut lines = BufReader::new(log).lines();
         let listening = loop {
             let line = lines.next().ok_or("the node did not start")??;
@@ -49,7 +49,7 @@ impl Node {
                 break line;
             }
         };
-        // What it logs later is read, or it would wait for a reader.
+        // Drain the rest of the log, or the node would block on the pipe.
         std::thread::spawn(move || lines.for_each(drop));
         let text = |key: &str| listening[key].as_str().unwrap_or_default().to_owned();
         Ok(Self {
@@ -64,7 +64,7 @@ impl Node {
         })
     }
 
-    /// Its process id.
+    /// The PID.
     #[must_use]
     pub fn id(&self) -> u32 {
         self.process.id()
@@ -73,7 +73,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // Nothing else can be done about it here.
+        // Best effort: `drop` cannot return errors.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

@@ -1,4 +1,4 @@
-//! A PostgreSQL server on loopback, and what pgbench measures of it.
+//! A PostgreSQL server on loopback, measured with pgbench.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -12,14 +12,14 @@ use tempfile::TempDir;
 pub const TABLE: &str =
     "CREATE TABLE docs (id bigint PRIMARY KEY, body jsonb NOT NULL); CREATE SEQUENCE ids CACHE 50;";
 
-/// A script for pgbench: one row of some 270 bytes.
+/// A pgbench script that inserts one row of about 270 bytes.
 pub const INSERT: &str = "INSERT INTO docs (id, body) VALUES (nextval('ids'), :doc::jsonb);\n";
 
-/// A directory for all that takes part, where the variable says, or on a disk. PostgreSQL, which runs as another user, may
-/// look into it.
+/// Creates a temporary directory for all contenders, under `$variable` or /var/tmp. It is world-readable because
+/// PostgreSQL runs as another user.
 ///
 /// # Errors
-/// What the system says.
+/// If the directory cannot be created.
 pub fn directory(variable: &str, prefix: &str) -> Result<TempDir, Failure> {
     let folder = std::env::var(variable).unwrap_or_else(|_| "/var/tmp".to_owned());
     let directory = tempfile::Builder::new().prefix(prefix).tempdir_in(&folder)?;
@@ -27,21 +27,21 @@ pub fn directory(variable: &str, prefix: &str) -> Result<TempDir, Failure> {
     Ok(directory)
 }
 
-/// A server, with a replica perhaps; they end when this is dropped.
+/// A server with an optional replica. Dropping it stops both.
 pub struct Postgres {
     directory: PathBuf,
     programs: PathBuf,
     port: u16,
     is_root: bool,
-    /// The directories of its servers; the first is the one that takes writes.
+    /// The servers' data directories. The first is the primary's.
     servers: Vec<PathBuf>,
 }
 
 impl Postgres {
-    /// Starts one in a directory that is not there yet, by the programs in that folder.
+    /// Starts a server in a new directory, using the binaries in `programs`.
     ///
     /// # Errors
-    /// What the program that failed says.
+    /// If a PostgreSQL command fails.
     pub fn start(directory: PathBuf, programs: PathBuf) -> Result<Self, Failure> {
         let id = Command::new("id").arg("-u").output()?;
         let mut postgres = Self {
@@ -67,12 +67,12 @@ impl Postgres {
         Ok(postgres)
     }
 
-    /// Gives it a replica that has every commit on its disk before it is acknowledged. They speak by TLS, with each other only.
+    /// Adds a replica that flushes every commit before the primary acknowledges it. Only replication uses TLS.
     ///
     /// # Errors
-    /// What the program that failed says, or that the replica does not follow.
+    /// If a PostgreSQL command fails, or the replica does not become synchronous.
     pub fn add_synchronous_replica(&mut self) -> Result<(), Failure> {
-        self.certify()?;
+        self.enable_tls()?;
         let data = self.directory.join("replica");
         let primary = format!(
             "host=127.0.0.1 port={} user=postgres application_name=replica sslmode=require",
@@ -86,11 +86,11 @@ impl Postgres {
         self.serve(data, free_port()?)?;
         self.sql("ALTER SYSTEM SET synchronous_standby_names = 'replica'; SELECT pg_reload_conf()")?;
         let state = "SELECT sync_state, ssl FROM pg_stat_replication JOIN pg_stat_ssl USING (pid)";
-        self.await_answer(state, "sync|t", "the replica does not follow")
+        self.wait_for_result(state, "sync|t", "the replica did not become synchronous")
     }
 
-    /// Gives the first server a certificate, and lets it speak by TLS with whoever wants that.
-    fn certify(&self) -> Result<(), Failure> {
+    /// Gives the primary a certificate and enables optional TLS.
+    fn enable_tls(&self) -> Result<(), Failure> {
         let data = self.directory.join("data");
         let certified = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
         for (file, content) in [
@@ -105,13 +105,13 @@ impl Postgres {
             }
         }
         self.sql("ALTER SYSTEM SET ssl = on; SELECT pg_reload_conf()")?;
-        self.await_answer("SHOW ssl", "on", "PostgreSQL does not take its certificate")
+        self.wait_for_result("SHOW ssl", "on", "PostgreSQL did not enable TLS")
     }
 
-    /// Asks until the answer is this one, for ten seconds.
-    fn await_answer(&self, query: &str, wanted: &str, failure: &str) -> Result<(), Failure> {
+    /// Polls `query` for up to ten seconds until it returns `expected`.
+    fn wait_for_result(&self, query: &str, expected: &str, failure: &str) -> Result<(), Failure> {
         for _ in 0..100 {
-            if self.ask(query)?.trim() == wanted {
+            if self.run_query(query)?.trim() == expected {
                 return Ok(());
             }
             std::thread::sleep(Duration::from_millis(100));
@@ -119,7 +119,7 @@ impl Postgres {
         Err(failure.into())
     }
 
-    /// Starts a server on what is in a directory.
+    /// Starts a server on an existing data directory.
     fn serve(&mut self, data: PathBuf, port: u16) -> Result<(), Failure> {
         let settings = format!(
             "-c listen_addresses=127.0.0.1 -c unix_socket_directories={} -c port={port} -c max_connections=300 \
@@ -152,7 +152,7 @@ impl Postgres {
         };
         command
             .env("PGSSLMODE", "disable")
-            // It may be another user's.
+            // The inherited home directory may belong to another user.
             .env("HOME", &self.directory)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -161,12 +161,12 @@ impl Postgres {
         command
     }
 
-    /// Carries out statements, one after the other.
+    /// Executes semicolon-separated statements.
     ///
     /// # Errors
-    /// What the server says.
+    /// If a statement fails.
     pub fn sql(&self, text: &str) -> Result<(), Failure> {
-        // One statement after the other: VACUUM cannot be in a transaction.
+        // Send them one at a time, because VACUUM cannot run inside a transaction.
         for statement in text.split(';').filter(|statement| !statement.trim().is_empty()) {
             run(self
                 .program("psql")
@@ -176,8 +176,7 @@ impl Postgres {
         Ok(())
     }
 
-    /// What a query answers, as text.
-    fn ask(&self, query: &str) -> Result<String, Failure> {
+    fn run_query(&self, query: &str) -> Result<String, Failure> {
         let mut command = self.program("psql");
         command.args(self.connection()).args(["-qAtc", query, "postgres"]);
         let output = command.stdout(Stdio::piped()).output()?;
@@ -192,10 +191,10 @@ impl Postgres {
         ["-h", "127.0.0.1", "-p", &port, "-U", "postgres"].map(str::to_owned)
     }
 
-    /// Runs a script with so many clients, each with a connection of its own.
+    /// Runs a pgbench script with one connection per client.
     ///
     /// # Errors
-    /// What pgbench says.
+    /// If pgbench fails.
     pub fn bench(&self, script: &str, clients: usize, milliseconds: u64) -> Result<Run, Failure> {
         let seconds = (milliseconds / 1000).max(1);
         let file = self.directory.join("script.sql");
@@ -230,8 +229,8 @@ impl Postgres {
             );
         }
         microseconds.sort_unstable();
-        let quantile = |part: f64| {
-            let at = (microseconds.len().saturating_sub(1)) as f64 * part;
+        let quantile = |fraction: f64| {
+            let at = (microseconds.len().saturating_sub(1)) as f64 * fraction;
             microseconds
                 .get(at as usize)
                 .map_or(f64::NAN, |value| *value as f64)
@@ -239,7 +238,7 @@ impl Postgres {
         Ok(Run {
             operations: microseconds.len() as u64,
             all_operations: microseconds.len() as u64,
-            per_second: per_second.ok_or("pgbench told no rate")?,
+            per_second: per_second.ok_or("pgbench printed no tps")?,
             p50: quantile(0.5),
             p99: quantile(0.99),
             p999: quantile(0.999),
@@ -264,7 +263,7 @@ impl Postgres {
 impl Drop for Postgres {
     fn drop(&mut self) {
         for data in self.servers.iter().rev() {
-            // Nothing else can be done about it here.
+            // Best effort: `drop` cannot return errors.
             let _ = self
                 .program("pg_ctl")
                 .arg("-D")
@@ -275,7 +274,7 @@ impl Drop for Postgres {
     }
 }
 
-/// A port that is free now: PostgreSQL cannot choose one itself.
+/// Picks a free port, because PostgreSQL cannot choose one itself.
 fn free_port() -> Result<u16, Failure> {
     Ok(std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
 }

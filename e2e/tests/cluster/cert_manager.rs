@@ -1,14 +1,14 @@
-//! cert-manager issues the certificates. It has to be installed: docs/testing.md says how to run this.
+//! Certificates from cert-manager, which must be installed. docs/testing.md explains how to run this test.
 
 use std::process::Command;
 use std::time::Duration;
 
-use e2e::{CALM, Database, Namespace, run, wait_for};
+use e2e::{Database, Namespace, TESTBED_LOCK, run, wait_for};
 use serde_json::{Value, json};
 
-use crate::certificates::value;
+use crate::certificates::secret_value;
 
-/// An authority of the namespace's own, and an issuer of that name that uses it.
+/// Creates a self-signed CA in the namespace, and an Issuer called `name` that uses it.
 fn issuer(namespace: &Namespace, name: &str) {
     let object = |kind: &str, name: &str, spec: Value| {
         let metadata = json!({"name": name});
@@ -28,8 +28,8 @@ fn issuer(namespace: &Namespace, name: &str) {
 
 #[test]
 #[ignore = "needs cert-manager"]
-fn cert_manager_issues_for_clients_and_nodes() {
-    let _calm = CALM.read();
+fn cert_manager_issues_client_and_node_certificates() {
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("cert-manager");
     issuer(&namespace, "internal");
     let tls = |names: &[&str]| {
@@ -47,9 +47,10 @@ fn cert_manager_issues_for_clients_and_nodes() {
     let (address, token) = (database.address(), database.token());
     let folder = tempfile::tempdir().expect("a folder");
     let authority = folder.path().join("ca.crt");
-    std::fs::write(&authority, value(&namespace, "internal", "tls.crt")).expect("written");
-    let is_there = |name: &str| {
-        let answer = || {
+    std::fs::write(&authority, secret_value(&namespace, "internal", "tls.crt"))
+        .expect("the CA file is written");
+    let await_certificate_for = |name: &str| {
+        let request = || {
             run(Command::new("curl")
                 .args(["--silent", "--show-error", "--fail-with-body", "--max-time", "5"])
                 .arg("--cacert")
@@ -58,16 +59,18 @@ fn cert_manager_issues_for_clients_and_nodes() {
                 .args(["--header", &format!("Authorization: Bearer {token}")])
                 .arg(format!("https://{name}:6480/v1/default/things")))
         };
-        wait_for(name, Duration::from_secs(180), answer, |answer| answer.success);
+        wait_for(name, Duration::from_secs(180), request, |response| {
+            response.success
+        });
     };
-    is_there("db.example.test");
+    await_certificate_for("db.example.test");
     namespace
         .patch(
             "db",
             &json!({"spec": {"tls": tls(&["db.example.test", "other.example.test"])}}),
         )
         .ok();
-    is_there("other.example.test");
+    await_certificate_for("other.example.test");
     database
         .namespace
         .await_condition("db", "Degraded", "False", "AsExpected");

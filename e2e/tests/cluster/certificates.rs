@@ -1,18 +1,18 @@
-//! Certificates are replaced while clients go on.
+//! Certificate rotation under client load.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use e2e::{CALM, Database, Load, Namespace, run, wait_for};
+use e2e::{Database, Load, Namespace, TESTBED_LOCK, run, wait_for};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 
 const NODES: [&str; 3] = ["db-0", "db-1", "db-2"];
-/// What clients are shown, and what nodes show each other and the operator.
+/// The certificate for clients, and the one that nodes present to each other and to the operator.
 const SECRETS: [&str; 2] = ["db-tls", "db-nodes-tls"];
 
-/// What a Secret has under a key; nothing, while there is no such Secret.
-pub fn value(namespace: &Namespace, secret: &str, key: &str) -> String {
+/// A Secret's value for `key`. Empty if the Secret does not exist.
+pub fn secret_value(namespace: &Namespace, secret: &str, key: &str) -> String {
     let template = format!(r#"go-template={{{{index .data "{key}" | base64decode}}}}"#);
     namespace
         .kubectl(&["get", "secret", secret, "-o", &template])
@@ -20,20 +20,20 @@ pub fn value(namespace: &Namespace, secret: &str, key: &str) -> String {
 }
 
 #[test]
-fn new_certificates_are_taken_up_without_a_restart_and_no_request_fails() {
-    let _calm = CALM.read();
+fn certificates_rotate_without_restart_or_failed_request() {
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("certificates");
     let tls = json!({"nodes": 3, "tls": {"issuer": "SelfManaged"}});
     namespace.apply(&Database::manifest("db", &tls)).ok();
     namespace.await_condition("db", "Ready", "True", "NodesReady");
     namespace.await_condition("db", "Progressing", "False", "UpToDate");
 
-    let value = |secret: &str, key: &str| value(&namespace, secret, key);
+    let value = |secret: &str, key: &str| secret_value(&namespace, secret, key);
     let folder = tempfile::tempdir().expect("a folder");
     let authority = folder.path().join("ca.crt");
-    std::fs::write(&authority, value("db-tls", "ca.crt")).expect("written");
+    std::fs::write(&authority, value("db-tls", "ca.crt")).expect("the CA file is written");
     let token = value("db-admin", "token");
-    // By a name that the certificates have, and this host cannot look up.
+    // Use a host name from the certificate. This host cannot resolve it, hence `--resolve`.
     let curl = |name: &str, port: u16, address: &str, path: &str| {
         let host = format!("{name}.{}.svc", namespace.name());
         let mut curl = Command::new("curl");
@@ -56,19 +56,19 @@ fn new_certificates_are_taken_up_without_a_restart_and_no_request_fails() {
     };
     let service = database.address();
     wait_for(
-        "an answer through the Service",
+        "a response through the Service",
         Duration::from_secs(30),
         || run(&mut count("db", &service, "first/_increment")),
-        |answer| answer.success,
+        |response| response.success,
     );
 
-    // One client asks five times a second by one connection, and ends when a request fails.
-    let mut patient = count("db", &service, "patient/_increment#[1-100000]");
-    patient
+    // One client sends five requests per second over one connection, and exits if one fails.
+    let mut long_lived = count("db", &service, "patient/_increment#[1-100000]");
+    long_lived
         .args(["--fail-early", "--rate", "5/s", "--output", "/dev/null"])
         .args(["--write-out", "%{stderr}%{num_connects} "])
         .stderr(Stdio::piped());
-    let mut patient = patient.spawn().expect("curl");
+    let mut long_lived = long_lived.spawn().expect("curl");
 
     let pods = || {
         NODES.map(|node| {
@@ -82,7 +82,7 @@ fn new_certificates_are_taken_up_without_a_restart_and_no_request_fails() {
     namespace
         .kubectl(&[&["delete", "secret"], &SECRETS[..]].concat())
         .ok();
-    // Something that concerns nobody, so that the operator looks at once and not within ten minutes.
+    // An irrelevant annotation triggers a reconciliation without waiting up to ten minutes for the resync.
     namespace
         .kubectl(&["annotate", "pod", "db-0", "example.test/looked=at"])
         .ok();
@@ -96,7 +96,7 @@ fn new_certificates_are_taken_up_without_a_restart_and_no_request_fails() {
         },
     );
 
-    // Others make a connection for each request, and see the certificates.
+    // These clients connect anew for each request, so they see the current certificates.
     let addresses = NODES.map(|node| {
         let pod = namespace.get("pod", node);
         pod["status"]["podIP"].as_str().expect("an address").to_string()
@@ -106,64 +106,64 @@ fn new_certificates_are_taken_up_without_a_restart_and_no_request_fails() {
         "the new certificates at every node",
         Duration::from_secs(180),
         || {
-            let mut are_shown = true;
+            let mut are_presented = true;
             for (node, address) in NODES.iter().zip(&addresses) {
                 let name = format!("{node}.db-nodes");
-                let shown = ["--write-out", "%{certs}"];
-                let answer = run(count(&name, address, "others/_increment").args(shown)).ok();
+                let print_certs = ["--write-out", "%{certs}"];
+                let response = run(count(&name, address, "others/_increment").args(print_certs)).ok();
                 counted += 1;
                 let expected = format!(r#"{{"value":{counted}}}"#);
-                assert!(answer.starts_with(&expected), "not {expected}: {answer}");
-                let admin = run(curl(&name, 6483, address, "healthz").args(shown)).ok();
-                are_shown &= answer.contains(new[0].trim()) && admin.contains(new[1].trim());
+                assert!(response.starts_with(&expected), "not {expected}: {response}");
+                let admin = run(curl(&name, 6483, address, "healthz").args(print_certs)).ok();
+                are_presented &= response.contains(new[0].trim()) && admin.contains(new[1].trim());
             }
-            are_shown
+            are_presented
         },
-        |are_shown| *are_shown,
+        |are_presented| *are_presented,
     );
     assert_eq!(pods(), before, "no node was restarted");
-    patient.kill().expect("an end");
-    let output = patient.wait_with_output().expect("its output");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), None, "it ended by itself: {said}");
-    let mut connections = said.split_whitespace();
+    long_lived.kill().expect("curl is killed");
+    let output = long_lived.wait_with_output().expect("its output");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), None, "curl exited early: {stderr}");
+    let mut connections = stderr.split_whitespace();
     assert!(
         connections.next() == Some("1") && connections.all(|new| new == "0"),
-        "one connection for all requests: {said}"
+        "one connection for all requests: {stderr}"
     );
 }
 
 #[test]
-fn another_authority_takes_the_place_of_one_whose_key_has_leaked() {
-    let _calm = CALM.read();
+fn leaked_ca_is_replaced_without_downtime() {
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("authority");
     let database = Database::create(&namespace, "db", &json!({"nodes": 3}));
     let load = Load::on(&database);
     let (secret, mounted) = ("db-nodes-tls", "/etc/pliantdb/nodes");
     let trusted = |authorities: &str| authorities.matches("BEGIN CERTIFICATE").count();
-    let in_secret = |key: &str| value(&namespace, secret, key);
-    // Something that concerns nobody, so that the operator looks at once and not within ten minutes.
-    let look = |why: &str| {
-        let note = format!("example.test/looked={why}");
+    let in_secret = |key: &str| secret_value(&namespace, secret, key);
+    // An irrelevant annotation triggers a reconciliation without waiting up to ten minutes for the resync.
+    let trigger_reconcile = |reason: &str| {
+        let note = format!("example.test/looked={reason}");
         namespace
             .kubectl(&["annotate", "pod", "db-0", &note, "--overwrite"])
             .ok();
     };
-    // The kubelets bring it to the pods by and by, and the nodes look at it every five seconds.
-    let reaches_the_nodes = |key: &str| {
+    // The kubelets update the mounted Secret eventually, and the nodes reload it every five seconds.
+    let await_mounted = |key: &str| {
         let wanted = in_secret(key);
-        let held =
+        let mounted_value =
             |node| std::fs::read_to_string(database.path(node, &format!("{mounted}/{key}"))).expect("a file");
         wait_for(
             &format!("the new {key} at every node"),
             Duration::from_secs(180),
-            || NODES.map(|node| held(node) == wanted),
-            |are_there| *are_there == [true; 3],
+            || NODES.map(|node| mounted_value(node) == wanted),
+            |are_updated| *are_updated == [true; 3],
         );
         std::thread::sleep(Duration::from_secs(10));
     };
-    // The operator gives everybody ten minutes for that: these are over by the word of the Secret.
-    let ten_minutes_pass = |why: &str| {
+    // The operator waits ten minutes between steps. Backdate the Secret's annotation to skip the wait.
+    let skip_wait = |reason: &str| {
         let since = Timestamp::now() - SignedDuration::from_mins(11);
         let note = format!(
             "pliantdb.dev/unchanged-since={}",
@@ -172,47 +172,51 @@ fn another_authority_takes_the_place_of_one_whose_key_has_leaked() {
         namespace
             .kubectl(&["annotate", "secret", secret, &note, "--overwrite"])
             .ok();
-        look(why);
+        trigger_reconcile(reason);
     };
 
-    let (leaked, shown) = (in_secret("ca.crt"), in_secret("tls.crt"));
+    let (leaked, old_certificate) = (in_secret("ca.crt"), in_secret("tls.crt"));
     namespace.kubectl(&["delete", "secret", "db-authority"]).ok();
-    look("deleted");
-    let patience = Duration::from_secs(60);
+    trigger_reconcile("deleted");
+    let timeout = Duration::from_secs(60);
     wait_for(
-        "both authorities",
-        patience,
+        "both CAs",
+        timeout,
         || in_secret("ca.crt"),
         |both| trusted(both) == 2,
     );
-    assert_eq!(in_secret("tls.crt"), shown, "nobody would take another yet");
-    reaches_the_nodes("ca.crt");
-    ten_minutes_pass("trusted");
+    assert_eq!(
+        in_secret("tls.crt"),
+        old_certificate,
+        "the certificate must not change before the new CA is trusted"
+    );
+    await_mounted("ca.crt");
+    skip_wait("trusted");
     wait_for(
-        "a certificate by the new one",
-        patience,
+        "a certificate from the new CA",
+        timeout,
         || in_secret("tls.crt"),
-        |new| *new != shown,
+        |new| *new != old_certificate,
     );
-    reaches_the_nodes("tls.crt");
-    ten_minutes_pass("shown");
+    await_mounted("tls.crt");
+    skip_wait("shown");
     wait_for(
-        "the new authority alone",
-        patience,
+        "only the new CA",
+        timeout,
         || in_secret("ca.crt"),
-        |left| trusted(left) == 1 && *left != leaked,
+        |remaining| trusted(remaining) == 1 && *remaining != leaked,
     );
-    reaches_the_nodes("ca.crt");
+    await_mounted("ca.crt");
 
-    // Connections that are there stay; this one makes new ones, and others to it.
-    let another = || namespace.get("pod", "db-2");
-    let old = another()["metadata"]["uid"].clone();
+    // Existing connections stay open, so restart a node to force new handshakes in both directions.
+    let get_pod = || namespace.get("pod", "db-2");
+    let old = get_pod()["metadata"]["uid"].clone();
     namespace.kubectl(&["delete", "pod", "db-2"]).ok();
-    wait_for("another db-2", 2 * patience, another, |pod| {
+    wait_for("db-2 to be recreated", 2 * timeout, get_pod, |pod| {
         pod["metadata"]["uid"] != old && pod["status"]["containerStatuses"][0]["ready"] == true
     });
     database.await_ready();
-    let came = load.end();
-    println!("another authority: {came:?}");
-    came.without_a_stop();
+    let summary = load.end();
+    println!("CA rotation: {summary:?}");
+    summary.assert_no_stall();
 }

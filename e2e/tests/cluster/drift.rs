@@ -1,15 +1,15 @@
-//! What others change or take away comes back.
+//! The operator reverts changes to its objects and recreates deleted ones.
 
 use std::time::Duration;
 
-use e2e::{CALM, Database, Namespace, wait_for};
+use e2e::{Database, Namespace, TESTBED_LOCK, wait_for};
 use serde_json::json;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
-fn what_is_deleted_is_made_again() {
-    let _calm = CALM.read();
+fn deleted_objects_are_recreated() {
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("deleted");
     let database = Database::create(&namespace, "db", &json!({}));
     let document = json!({"kept": true});
@@ -32,8 +32,8 @@ fn what_is_deleted_is_made_again() {
         let before = namespace.get(kind, name)["metadata"]["uid"].clone();
         namespace.kubectl(&["delete", kind, name]).ok();
         wait_for(
-            &format!("another {kind} {name}"),
-            LIMIT,
+            &format!("{kind} {name} to be recreated"),
+            TIMEOUT,
             || namespace.get(kind, name)["metadata"]["uid"].clone(),
             |uid| !uid.is_null() && *uid != before,
         );
@@ -43,8 +43,8 @@ fn what_is_deleted_is_made_again() {
 }
 
 #[test]
-fn what_is_changed_is_changed_back() {
-    let _calm = CALM.read();
+fn modified_objects_are_reverted() {
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("changed");
     let database = Database::create(&namespace, "db", &json!({}));
     namespace
@@ -52,7 +52,7 @@ fn what_is_changed_is_changed_back() {
         .ok();
     wait_for(
         "one replica",
-        LIMIT,
+        TIMEOUT,
         || namespace.get("statefulset", "db")["spec"]["replicas"].clone(),
         |replicas| *replicas == 1,
     );
@@ -66,7 +66,7 @@ fn what_is_changed_is_changed_back() {
         .ok();
     wait_for(
         "the label",
-        LIMIT,
+        TIMEOUT,
         || namespace.get("service", "db")["metadata"]["labels"]["app.kubernetes.io/instance"].clone(),
         |label| *label == "db",
     );
@@ -74,8 +74,8 @@ fn what_is_changed_is_changed_back() {
 }
 
 #[test]
-fn pods_of_others_are_neither_counted_nor_touched() {
-    let _calm = CALM.read();
+fn foreign_pods_are_ignored() {
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("strays");
     let database = Database::create(&namespace, "db", &json!({}));
     let labels = namespace.get("pod", "db-0")["metadata"]["labels"].clone();

@@ -1,13 +1,13 @@
-//! `kubectl explain` reads well.
+//! `kubectl explain` documents the fields.
 
-use e2e::{Bed, CALM};
+use e2e::{TESTBED_LOCK, Testbed};
 
 #[test]
 fn every_field_is_explained() {
-    let _calm = CALM.read();
-    let whole = Bed::kubectl(&["explain", "pliantcluster"]).ok();
+    let _shared = TESTBED_LOCK.read();
+    let whole = Testbed::kubectl(&["explain", "pliantcluster"]).ok();
     assert!(whole.contains("A PliantDB database."), "{whole}");
-    let spec = Bed::kubectl(&["explain", "pliantcluster.spec"]).ok();
+    let spec = Testbed::kubectl(&["explain", "pliantcluster.spec"]).ok();
     for field in [
         "nodes",
         "version",
@@ -24,9 +24,9 @@ fn every_field_is_explained() {
         let after = spec[at + 1..].lines().nth(1).unwrap_or_default();
         assert!(after.trim().len() > 20, "{field} is not explained:\n{spec}");
     }
-    let size = Bed::kubectl(&["explain", "pliantcluster.spec.storage.size"]).ok();
+    let size = Testbed::kubectl(&["explain", "pliantcluster.spec.storage.size"]).ok();
     assert!(size.contains("such as 10Gi"), "{size}");
-    let retention = Bed::kubectl(&["explain", "pliantcluster.spec.storage.retention"]).ok();
+    let retention = Testbed::kubectl(&["explain", "pliantcluster.spec.storage.retention"]).ok();
     assert!(
         retention.contains("ENUM:\n    Retain\n    Delete\n"),
         "{retention}"

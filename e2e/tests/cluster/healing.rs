@@ -1,36 +1,36 @@
-//! Nodes that lose their volumes, and leaders that are gone.
+//! Recovery from lost volumes and lost leaders.
 
 use std::time::Duration;
 
-use e2e::{Bed, CALM, Database, Load, Namespace, run, wait_for};
+use e2e::{Database, Load, Namespace, TESTBED_LOCK, Testbed, run, wait_for};
 use serde_json::json;
 
-/// Takes a node's volume away, as when its disk is broken.
+/// Deletes a node's PVC and pod, as after a disk failure.
 fn lose_volume(namespace: &Namespace, pod: &str) {
-    let claim = format!("data-{pod}");
-    namespace.kubectl(&["delete", "pvc", &claim, "--wait=false"]).ok();
+    let pvc = format!("data-{pod}");
+    namespace.kubectl(&["delete", "pvc", &pvc, "--wait=false"]).ok();
     namespace.kubectl(&["delete", "pod", pod, "--wait=false"]).ok();
 }
 
-/// Kills a node, which fails from then on whenever it is started.
-fn keep_crashing(database: &Database<'_>, pod: &str) {
+/// Corrupts a node's data directory and kills it, so that it crash-loops.
+fn cause_crash_loop(database: &Database<'_>, pod: &str) {
     let format = database.path(pod, "/var/lib/pliantdb/data/FORMAT");
-    std::fs::write(format, "nonsense").expect("written");
+    std::fs::write(format, "nonsense").expect("the file is overwritten");
     database.kill(pod);
 }
 
 #[test]
-fn a_lost_volume_heals_by_itself_in_a_quorum() {
-    heals_by_itself("Quorum", "db-0");
+fn lost_volume_heals_in_quorum_mode() {
+    check_volume_loss_heals("Quorum", "db-0");
 }
 
 #[test]
-fn a_lost_replica_of_one_leader_heals_by_itself() {
-    heals_by_itself("OneLeader", "db-2");
+fn lost_replica_volume_heals_in_one_leader_mode() {
+    check_volume_loss_heals("OneLeader", "db-2");
 }
 
-fn heals_by_itself(mode: &str, lost: &str) {
-    let _calm = CALM.read();
+fn check_volume_loss_heals(mode: &str, lost: &str) {
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new(&format!("healing-{}", mode.to_lowercase()));
     let database = Database::create(&namespace, "db", &json!({"nodes": 3, "mode": mode}));
     namespace.await_condition("db", "ModeReached", "True", "AsWanted");
@@ -39,15 +39,15 @@ fn heals_by_itself(mode: &str, lost: &str) {
     namespace.await_event("ReplacingNode");
     database.await_members(3, Duration::from_secs(120));
     database.await_ready();
-    let came = load.end();
-    println!("a volume lost: {came:?}");
-    came.without_a_stop();
+    let summary = load.end();
+    println!("volume loss: {summary:?}");
+    summary.assert_no_stall();
     assert!(database.await_equal_replicas("ledger") > 0);
 }
 
 #[test]
-fn a_lost_leader_is_explained_and_replaced_by_its_owner() {
-    let _calm = CALM.read();
+fn lost_leader_is_reported_and_replaced_by_forced_promotion() {
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("lost-leader");
     let database = Database::create(&namespace, "db", &json!({"nodes": 3}));
     let document = json!({"name": "Ada"});
@@ -85,25 +85,25 @@ fn a_lost_leader_is_explained_and_replaced_by_its_owner() {
 }
 
 #[test]
-fn no_empty_database_takes_the_place_of_one_that_was_lost() {
-    let _calm = CALM.read();
+fn lost_database_is_not_replaced_by_an_empty_one() {
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("lost");
     let database = Database::create(&namespace, "db", &json!({}));
     database.put("ada", &json!({"name": "Ada"}));
     lose_volume(&namespace, "db-0");
     namespace.await_condition("db", "Degraded", "True", "DataLost");
-    assert!(!database.curl(&[], "default/things").success, "nobody answers");
+    assert!(!database.curl(&[], "default/things").success, "no node may serve");
 }
 
 #[test]
-fn a_leader_that_keeps_crashing_is_replaced_when_its_owner_accepts_that_it_may_come_up() {
-    let _calm = CALM.read();
+fn crash_looping_leader_is_replaced_with_accept_split_brain() {
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("crashing");
     let database = Database::create(&namespace, "db", &json!({"nodes": 3}));
     let document = json!({"name": "Ada"});
     database.put("ada", &document);
     database.await_replica("db-1", "ada");
-    keep_crashing(&database, "db-0");
+    cause_crash_loop(&database, "db-0");
     let promotion = json!({"request": "r1", "node": "db-1", "force": "AcceptSplitBrain"});
     namespace
         .patch("db", &json!({"spec": {"promotion": promotion}}))
@@ -121,22 +121,22 @@ fn a_leader_that_keeps_crashing_is_replaced_when_its_owner_accepts_that_it_may_c
 }
 
 #[test]
-fn of_two_nodes_the_replica_takes_the_place_of_the_leader_as_the_condition_advises() {
-    let _calm = CALM.read();
+fn two_node_cluster_fails_over_with_the_suggested_command() {
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("pair");
     let database = Database::create(&namespace, "db", &json!({"nodes": 2}));
     let document = json!({"name": "Ada"});
     database.put("ada", &document);
     database.await_replica("db-1", "ada");
-    keep_crashing(&database, "db-0");
+    cause_crash_loop(&database, "db-0");
     let advice = "pliant promote db db-1 --force --accept-split-brain";
     wait_for(
-        "advice",
+        "a condition that suggests the promotion",
         Duration::from_secs(120),
         || namespace.condition("db", "Degraded"),
         |(_, reason, message)| reason == "LeaderSilent" && message.contains(advice),
     );
-    run(Bed::command("kubectl")
+    run(Testbed::command("kubectl")
         .args(advice.split(' '))
         .args(["--yes", "--namespace", namespace.name()]))
     .ok();

@@ -1,35 +1,35 @@
-//! The operator and its databases on a real Kubernetes, as users meet them: kubectl, helm and curl.
-//! Run by `e2e/test cluster`.
+//! Tests the operator and its databases on a real Kubernetes cluster, through kubectl, helm and curl. Run by `e2e/test
+//! cluster`.
 #![allow(clippy::expect_used, clippy::print_stdout)]
 
-mod alone;
-mod anywhere;
-mod away;
+mod a_exclusive;
+mod any_node;
 mod cert_manager;
 mod certificates;
 mod control_plane;
-mod doors;
+mod custom_image;
 mod drift;
-mod editing;
 mod explain;
-mod failing;
-mod groups;
 mod healing;
-mod moments;
+mod idle;
+mod maintenance_windows;
+mod mode_switch;
 mod namespaces;
+mod node_groups;
+mod node_outages;
 mod pod_additions;
 mod pod_admission;
-mod programs;
+mod protocols;
 mod quickstart;
 mod rebalancing;
-mod refusals;
-mod rest;
 mod restarts;
 mod retention;
-mod rolling;
+mod rolling_updates;
 mod scaling;
 mod secrets;
+mod snapshots;
+mod spec_changes;
+mod startup_failures;
 mod survival;
-mod switching;
+mod validation;
 mod volumes;
-mod windows;

@@ -1,22 +1,22 @@
-//! A namespace goes with all that is in it, whatever is under way there.
+//! Deleting a namespace removes everything in it, even during an operation.
 
 use std::time::Duration;
 
-use e2e::{Bed, CALM, Database, Namespace, wait_for};
+use e2e::{Database, Namespace, TESTBED_LOCK, Testbed, wait_for};
 use serde_json::{Value, json};
 
-/// kubectl about the operator's pods.
+/// Runs kubectl on the operator's pods.
 fn operator(arguments: &[&str]) -> String {
     let pods = [
         "-n",
-        Bed::OPERATOR_NAMESPACE,
+        Testbed::OPERATOR_NAMESPACE,
         "-l",
         "app.kubernetes.io/component=operator",
     ];
-    Bed::kubectl(&[arguments, &pods].concat()).ok()
+    Testbed::kubectl(&[arguments, &pods].concat()).ok()
 }
 
-/// The operator's pods, without those that are about to end, and how often each was started again.
+/// The UID and restart count of each operator pod that is not terminating.
 fn restarts() -> Vec<(Value, Value)> {
     let pods: Value = serde_json::from_str(&operator(&["get", "pods", "-o", "json"])).expect("JSON");
     let pods = pods["items"].as_array().into_iter().flatten();
@@ -29,32 +29,32 @@ fn restarts() -> Vec<(Value, Value)> {
 }
 
 #[test]
-fn a_namespace_goes_amid_a_change_and_leaves_nothing() {
-    let _calm = CALM.read();
-    let (going, staying) = (Namespace::new("going"), Namespace::new("staying"));
-    Database::create(&going, "db", &json!({}));
+fn namespace_deletion_during_a_change_leaves_nothing() {
+    let _shared = TESTBED_LOCK.read();
+    let (deleted, surviving) = (Namespace::new("going"), Namespace::new("staying"));
+    Database::create(&deleted, "db", &json!({}));
     let before = restarts();
-    going
+    deleted
         .patch("db", &json!({"spec": {"nodes": 3, "mode": "Quorum"}}))
         .ok();
-    going.await_event("JoiningNode");
-    Bed::kubectl(&["delete", "namespace", going.name(), "--timeout=90s"]).ok();
+    deleted.await_event("JoiningNode");
+    Testbed::kubectl(&["delete", "namespace", deleted.name(), "--timeout=90s"]).ok();
     let volumes = format!(
         r#"jsonpath={{.items[?(@.spec.claimRef.namespace=="{}")].metadata.name}}"#,
-        going.name()
+        deleted.name()
     );
     wait_for(
-        "the end of its volumes",
+        "its PersistentVolumes to be deleted",
         Duration::from_secs(30),
-        || Bed::kubectl(&["get", "persistentvolumes", "-o", &volumes]).ok(),
+        || Testbed::kubectl(&["get", "persistentvolumes", "-o", &volumes]).ok(),
         String::is_empty,
     );
 
-    // The operator goes on with others.
-    staying
+    // The operator keeps reconciling other namespaces.
+    surviving
         .apply(&Database::manifest("db", &json!({"paused": true})))
         .ok();
-    staying.await_condition("db", "Progressing", "False", "Paused");
+    surviving.await_condition("db", "Progressing", "False", "Paused");
     assert_eq!(restarts(), before);
     let log = operator(&["logs", "--tail=-1"]);
     let panics: Vec<&str> = log.lines().filter(|line| line.contains("panicked")).collect();

@@ -1,13 +1,13 @@
 //! Sidecars, init containers and volumes of `spec.podTemplate`.
 
-use e2e::{CALM, Database, Namespace};
+use e2e::{Database, Namespace, TESTBED_LOCK};
 use serde_json::json;
 
 const BUSYBOX: &str = "docker.io/pliantdb/busybox:1";
 
 #[test]
 fn sidecar_shares_a_volume_and_a_failed_mount_is_reported() {
-    let _calm = CALM.read();
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("sidecar");
     let shared = json!({"name": "shared", "mountPath": "/shared"});
     let template = json!({

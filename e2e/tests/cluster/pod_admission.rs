@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use e2e::{CALM, Database, Namespace, wait_for};
+use e2e::{Database, Namespace, TESTBED_LOCK, wait_for};
 use serde_json::json;
 
 #[test]
 fn unknown_priority_class_keeps_the_running_pod_and_is_reported() {
-    let _calm = CALM.read();
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("priority");
     let database = Database::create(&namespace, "db", &json!({}));
     let before = database.pod_uid();
@@ -28,15 +28,18 @@ fn unknown_priority_class_keeps_the_running_pod_and_is_reported() {
 
 #[test]
 fn quota_refusal_is_reported_and_a_full_quota_still_allows_restarts() {
-    let _calm = CALM.read();
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("cpu-quota");
     namespace
         .kubectl(&["create", "quota", "cpu", "--hard=limits.cpu=1"])
         .ok();
     let quota = || namespace.get("quota", "cpu");
-    wait_for("the quota to count", Duration::from_secs(120), quota, |quota| {
-        quota["status"]["used"].is_object()
-    });
+    wait_for(
+        "the quota to take effect",
+        Duration::from_secs(120),
+        quota,
+        |quota| quota["status"]["used"].is_object(),
+    );
     namespace.apply(&Database::manifest("db", &json!({}))).ok();
     let message = namespace.await_condition("db", "Degraded", "True", "NodesFailing");
     assert!(

@@ -1,15 +1,15 @@
-//! What `e2e/up` leaves, and the manifests that users start from.
+//! The quickstart database that `e2e/up` creates, and the example manifests.
 
 use std::process::Command;
 
-use e2e::{Bed, CALM, Database, Load, Namespace, SampleData, run, run_with_input};
+use e2e::{Database, Load, Namespace, SampleData, TESTBED_LOCK, Testbed, run, run_with_input};
 use serde_json::json;
 
 #[test]
-fn the_quickstart_database_is_ready_and_switches_modes_and_rebalances_while_clients_write() {
-    let _calm = CALM.read();
-    let shown = Bed::kubectl(&["get", "pliantcluster", "quickstart"]).ok();
-    let mut lines = shown
+fn quickstart_switches_modes_and_rebalances_under_load() {
+    let _shared = TESTBED_LOCK.read();
+    let table = Testbed::kubectl(&["get", "pliantcluster", "quickstart"]).ok();
+    let mut lines = table
         .lines()
         .map(|line| line.split_whitespace().collect::<Vec<_>>());
     assert_eq!(
@@ -22,7 +22,7 @@ fn the_quickstart_database_is_ready_and_switches_modes_and_rebalances_while_clie
     );
     for name in ["plc", "pliant"] {
         assert!(
-            Bed::kubectl(&["get", name]).ok().contains("quickstart"),
+            Testbed::kubectl(&["get", name]).ok().contains("quickstart"),
             "kubectl get {name}"
         );
     }
@@ -43,9 +43,9 @@ fn the_quickstart_database_is_ready_and_switches_modes_and_rebalances_while_clie
         }
     }
     database.await_ready();
-    let came = load.end();
-    println!("the quickstart database became a quorum and back: {came:?}");
-    came.without_a_stop();
+    let summary = load.end();
+    println!("quickstart switched to quorum mode and back: {summary:?}");
+    summary.assert_no_stall();
 }
 
 /// Adds a fourth node, waits until it has its share of the data, and removes it again.
@@ -66,33 +66,33 @@ fn rebalance(cluster: &Database<'_>) {
 
 #[test]
 fn every_manifest_is_accepted_by_the_api_server() {
-    let _calm = CALM.read();
-    let folder = Bed::root().join("manifests");
+    let _shared = TESTBED_LOCK.read();
+    let folder = Testbed::root().join("manifests");
     for entry in std::fs::read_dir(folder).expect("the folder manifests") {
         let path = entry.expect("an entry").path();
-        // A folder is for kustomize.
-        let with = if path.is_dir() { "-k" } else { "-f" };
+        // A folder is a kustomization.
+        let flag = if path.is_dir() { "-k" } else { "-f" };
         let path = path.to_str().expect("a path in UTF-8");
-        let strictly = [
+        let strict_dry_run = [
             "--server-side",
             "--force-conflicts",
             "--dry-run=server",
             "--validate=strict",
         ];
-        Bed::kubectl(&[&["apply"], &strictly[..], &[with, path]].concat()).ok();
+        Testbed::kubectl(&[&["apply"], &strict_dry_run[..], &[flag, path]].concat()).ok();
     }
 }
 
 #[test]
-fn everything_in_the_chart_is_accepted_by_the_api_server_without_a_warning() {
-    let _calm = CALM.read();
+fn chart_is_accepted_by_the_api_server_without_warnings() {
+    let _shared = TESTBED_LOCK.read();
     for values in ["replicas=2", "watchNamespace=default"] {
-        let rendered = run(Bed::command("helm")
+        let rendered = run(Testbed::command("helm")
             .args(["template", "again"])
-            .arg(Bed::root().join("helm/pliant-operator"))
-            .args(["--namespace", Bed::OPERATOR_NAMESPACE, "--set", values]))
+            .arg(Testbed::root().join("helm/pliant-operator"))
+            .args(["--namespace", Testbed::OPERATOR_NAMESPACE, "--set", values]))
         .ok();
-        let mut apply: Command = Bed::command("kubectl");
+        let mut apply: Command = Testbed::command("kubectl");
         apply.args([
             "apply",
             "--server-side",

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use e2e::{CALM, Database, Load, Namespace, SampleData, wait_for};
+use e2e::{Database, Load, Namespace, SampleData, TESTBED_LOCK, wait_for};
 use serde_json::{Value, json};
 
 #[test]
 fn scale_out_is_balanced_after_approval_and_scale_in_needs_none() {
-    let _calm = CALM.read();
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("rebalancing");
     let spec = json!({"nodes": 3, "mode": "Quorum", "rebalance": {"approval": "Manual"}});
     let cluster = Database::create(&namespace, "db", &spec);
@@ -115,7 +115,7 @@ fn await_reason(namespace: &Namespace, name: &str, type_: &str, reason: &str) ->
 
 #[test]
 fn placement_rules_move_replicas_and_impossible_changes_are_refused() {
-    let _calm = CALM.read();
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("placement");
     let delete = |name| {
         namespace
@@ -190,7 +190,7 @@ fn placement_rules_move_replicas_and_impossible_changes_are_refused() {
 
 #[test]
 fn invalid_settings_are_rejected_and_a_database_waits_for_the_apply_version() {
-    let _calm = CALM.read();
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("apply-version");
     for (field, value) in [
         ("bandwidth", json!("0")),

@@ -1,12 +1,12 @@
-//! Nodes come and go as the spec says, and the data with them.
+//! Scaling adds and removes nodes, and moves the data accordingly.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use e2e::{CALM, Database, Load, Namespace, wait_for};
+use e2e::{Database, Load, Namespace, TESTBED_LOCK, wait_for};
 use serde_json::{Value, json};
 
-/// Asks for so many nodes, and waits until they and no others take part.
+/// Scales the cluster, and waits until exactly the expected nodes are active.
 #[track_caller]
 fn scale(database: &Database<'_>, replicas: usize) {
     let wanted = format!("--replicas={replicas}");
@@ -14,7 +14,7 @@ fn scale(database: &Database<'_>, replicas: usize) {
     namespace.kubectl(&["scale", "pliantcluster/db", &wanted]).ok();
     let names: Vec<String> = (0..replicas).map(|node| format!("db-{node}")).collect();
     wait_for(
-        &format!("{replicas} nodes that take part"),
+        &format!("{replicas} active members"),
         Duration::from_secs(180),
         || (database.members("Active"), namespace.names("pods")),
         |(members, pods)| *members == names && pods.len() == replicas,
@@ -23,8 +23,8 @@ fn scale(database: &Database<'_>, replicas: usize) {
 }
 
 #[test]
-fn nodes_come_and_go_under_load() {
-    let _calm = CALM.read();
+fn scales_out_and_in_under_load() {
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("scaling");
     let database = Database::create(&namespace, "db", &json!({}));
     let document = json!({"name": "Ada"});
@@ -36,36 +36,36 @@ fn nodes_come_and_go_under_load() {
     scale(3);
     let volumes = || namespace.names("pvc");
     wait_for(
-        "the volumes of those that left to go",
+        "the PVCs of removed nodes to be deleted",
         Duration::from_secs(60),
         volumes,
-        |left| left.len() == 3,
+        |remaining| remaining.len() == 3,
     );
-    // One that comes back begins anew.
+    // A node that is added again starts empty.
     scale(4);
     scale(2);
-    let came = load.end();
-    println!("scaled 1, 3, 5, 3, 4, 2: {came:?}");
-    came.without_a_stop();
+    let summary = load.end();
+    println!("scaled 1, 3, 5, 3, 4, 2: {summary:?}");
+    summary.assert_no_stall();
     database.await_document("ada", &document);
 }
 
 #[test]
-fn voters_of_a_quorum_hand_over_what_they_hold_before_they_leave() {
-    let _calm = CALM.read();
+fn scale_in_moves_replicas_before_removing_voters() {
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("draining");
     let database = Database::create(&namespace, "db", &json!({"nodes": 5, "mode": "Quorum"}));
     namespace.await_condition("db", "ModeReached", "True", "AsWanted");
-    // So many databases that each node votes in some.
+    // Enough databases for every node to be a voter of some.
     let names = ["a", "b", "c", "d", "e"];
     for name in names {
-        // For as long as a node tries, which may yet have to learn who leads.
+        // Wait out the node's own retries, since it may not know the leader yet.
         let put = |json, path: &str| database.curl(&["--max-time", "30", "-X", "PUT", "--json", json], path);
         put("{}", name).ok();
         put("1", &format!("{name}/things/one")).ok();
     }
     let voters = || {
-        let databases = database.account()["databases"].clone();
+        let databases = database.cluster_status()["databases"].clone();
         let databases = databases.as_array().cloned().unwrap_or_default();
         let voters = databases
             .iter()
@@ -83,23 +83,26 @@ fn voters_of_a_quorum_hand_over_what_they_hold_before_they_leave() {
         let read = database.curl(&[], &format!("{name}/things/one"));
         assert_eq!(read.ok(), "1");
     }
-    let came = load.end();
-    println!("two of five that voted have left: {came:?}");
-    came.without_a_stop();
+    let summary = load.end();
+    println!("scaled in from five voters to three: {summary:?}");
+    summary.assert_no_stall();
 }
 
 #[test]
-fn a_service_that_cannot_be_made_keeps_no_node_from_joining() {
-    let _calm = CALM.read();
+fn failing_service_does_not_block_joins() {
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("quota");
     let database = Database::create(&namespace, "db", &json!({}));
     namespace
         .kubectl(&["create", "quota", "none", "--hard=services.loadbalancers=0"])
         .ok();
     let quota = || namespace.get("quota", "none");
-    wait_for("the quota to count", Duration::from_secs(120), quota, |quota| {
-        quota["status"]["used"].is_object()
-    });
+    wait_for(
+        "the quota to take effect",
+        Duration::from_secs(120),
+        quota,
+        |quota| quota["status"]["used"].is_object(),
+    );
     let services = json!({"spec": {"services": {"any": {"type": "LoadBalancer"}}}});
     namespace.patch("db", &services).ok();
     namespace.await_condition("db", "Degraded", "True", "Refused");
@@ -114,8 +117,8 @@ fn a_service_that_cannot_be_made_keeps_no_node_from_joining() {
     namespace.await_condition("db", "Degraded", "False", "AsExpected");
     database.await_ready();
 
-    // Nor does one that is held while it is deleted.
-    let hold = |finalizers: Value| {
+    // A Service that a finalizer keeps terminating does not block joins either.
+    let set_finalizers = |finalizers: Value| {
         let patch = json!({"metadata": {"finalizers": finalizers}}).to_string();
         let service = [
             "patch",
@@ -127,17 +130,20 @@ fn a_service_that_cannot_be_made_keeps_no_node_from_joining() {
         ];
         namespace.kubectl(&service).ok();
     };
-    hold(json!(["example.test/held"]));
+    set_finalizers(json!(["example.test/held"]));
     namespace
         .kubectl(&["delete", "service", "db-replicas", "--wait=false"])
         .ok();
     namespace.patch("db", &json!({"spec": {"nodes": 3}})).ok();
     database.await_members(3, Duration::from_secs(120));
     namespace.await_condition("db", "Progressing", "True", "Waiting");
-    hold(json!([]));
+    set_finalizers(json!([]));
     let service = || namespace.get("service", "db-replicas");
-    wait_for("another Service", Duration::from_secs(60), service, |service| {
-        service["metadata"]["deletionTimestamp"].is_null() && service.is_object()
-    });
+    wait_for(
+        "the Service to be recreated",
+        Duration::from_secs(60),
+        service,
+        |service| service["metadata"]["deletionTimestamp"].is_null() && service.is_object(),
+    );
     database.await_ready();
 }

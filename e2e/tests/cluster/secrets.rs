@@ -1,9 +1,9 @@
-//! The administrator's token lets its holder in, nobody else, and is printed nowhere.
+//! The admin token is required for access, and never appears in logs or objects.
 
 use std::process::Command;
 use std::time::Duration;
 
-use e2e::{Bed, CALM, Database, Namespace, run, wait_for};
+use e2e::{Database, Namespace, TESTBED_LOCK, Testbed, run, wait_for};
 use serde_json::json;
 
 fn token(namespace: &Namespace) -> String {
@@ -19,8 +19,8 @@ fn token(namespace: &Namespace) -> String {
 }
 
 #[test]
-fn the_token_is_needed_and_never_printed() {
-    let _calm = CALM.read();
+fn token_is_required_and_never_printed() {
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("token");
     let database = Database::create(&namespace, "db", &json!({}));
     database.put("one", &json!(1));
@@ -49,7 +49,15 @@ fn the_token_is_needed_and_never_printed() {
     assert_eq!(token.len(), 64);
     let selector = "app.kubernetes.io/component=operator";
     let everything = [
-        Bed::kubectl(&["-n", Bed::OPERATOR_NAMESPACE, "logs", "-l", selector, "--tail=-1"]).ok(),
+        Testbed::kubectl(&[
+            "-n",
+            Testbed::OPERATOR_NAMESPACE,
+            "logs",
+            "-l",
+            selector,
+            "--tail=-1",
+        ])
+        .ok(),
         namespace.kubectl(&["logs", "db-0"]).ok(),
         namespace
             .kubectl(&["get", "plc,pods,sts,configmaps,events", "-o", "yaml"])
@@ -57,13 +65,13 @@ fn the_token_is_needed_and_never_printed() {
     ];
     for text in everything {
         assert!(!text.is_empty());
-        assert!(!text.contains(&token), "the token is printed");
+        assert!(!text.contains(&token), "the token has leaked");
     }
 }
 
 #[test]
-fn a_new_token_is_taken_up_without_a_restart() {
-    let _calm = CALM.read();
+fn new_token_takes_effect_without_a_restart() {
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("new-token");
     let database = Database::create(&namespace, "db", &json!({}));
     database.put("one", &json!(1));
@@ -73,17 +81,17 @@ fn a_new_token_is_taken_up_without_a_restart() {
     namespace
         .kubectl(&["patch", "secret", "db-admin", "-p", &patch])
         .ok();
-    // The kubelet brings a changed Secret into the pod about once a minute.
+    // The kubelet syncs a changed Secret into the pod about once a minute.
     wait_for(
-        "the new token to be taken",
+        "the new token to be accepted",
         Duration::from_secs(180),
         || database.curl(&[], "default/things/one"),
-        |answer| answer.success,
+        |response| response.success,
     );
     assert_eq!(database.pod_uid(), before.0);
     assert_ne!(
         token(&namespace),
         before.1,
-        "the operator leaves the owner's token as it is"
+        "the operator must not overwrite the user's token"
     );
 }

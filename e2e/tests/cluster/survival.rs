@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use e2e::{CALM, Database, Namespace, wait_for};
+use e2e::{Database, Namespace, TESTBED_LOCK, wait_for};
 use serde_json::json;
 
 #[test]
 fn a_document_survives_the_deletion_of_the_pod() {
-    let _calm = CALM.read();
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("pod-deletion");
     let database = Database::create(&namespace, "db", &json!({}));
     let document = json!({"name": "Ada", "born": 1815});
@@ -20,13 +20,13 @@ fn a_document_survives_the_deletion_of_the_pod() {
 }
 
 #[test]
-fn a_document_survives_kill_minus_nine() {
-    let _calm = CALM.read();
+fn a_document_survives_sigkill() {
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("kill");
     let database = Database::create(&namespace, "db", &json!({}));
     for round in 1..=3 {
         let document = json!({"round": round});
-        // At the pod: its Service may yet drop it for a moment, for it has just restarted.
+        // Write to the pod directly: after a restart, the Service may briefly drop it.
         let put = ["-X", "PUT", "--json", &document.to_string()];
         database
             .curl_at("db-0", &put, &format!("default/things/round-{round}"))

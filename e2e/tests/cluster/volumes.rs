@@ -1,8 +1,8 @@
-//! Volumes grow where their storage class lets them, and never shrink.
+//! Volumes grow if their StorageClass allows it, and never shrink.
 
 use std::time::Duration;
 
-use e2e::{CALM, Database, Namespace, wait_for};
+use e2e::{Database, Namespace, TESTBED_LOCK, wait_for};
 use serde_json::{Value, json};
 
 fn size(size: &str) -> Value {
@@ -11,9 +11,9 @@ fn size(size: &str) -> Value {
 
 #[test]
 fn a_volume_grows_without_a_restart() {
-    let _calm = CALM.read();
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("growing");
-    // With Delete, the volume hangs on the StatefulSet, which is made anew here.
+    // With the Delete policy the StatefulSet owns the PVC, which must survive the StatefulSet's recreation.
     let storage =
         json!({"storage": {"size": "256Mi", "storageClassName": "expandable", "retention": "Delete"}});
     let database = Database::create(&namespace, "db", &storage);
@@ -29,8 +29,8 @@ fn a_volume_grows_without_a_restart() {
     );
     database.await_ready();
     let set = namespace.get("statefulset", "db");
-    let claim = &set["spec"]["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"];
-    assert_eq!(*claim, "512Mi", "later nodes get the new size");
+    let template_size = &set["spec"]["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"];
+    assert_eq!(*template_size, "512Mi", "later nodes get the new size");
     assert_eq!(database.pod_uid(), before, "the node was not restarted");
     database.await_document("one", &document);
 
@@ -42,17 +42,17 @@ fn a_volume_grows_without_a_restart() {
 }
 
 #[test]
-fn a_volume_that_was_restored_by_hand_is_used_and_grows() {
-    let _calm = CALM.read();
+fn manually_restored_volume_is_used_and_grows() {
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("restored");
-    let claim = json!({
+    let pvc = json!({
         "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data-db-0"},
         "spec": {
             "accessModes": ["ReadWriteOnce"], "storageClassName": "expandable",
             "resources": {"requests": {"storage": "256Mi"}}
         }
     });
-    namespace.apply(&claim).ok();
+    namespace.apply(&pvc).ok();
     let storage = json!({"storage": {"size": "256Mi", "storageClassName": "expandable"}});
     Database::create(&namespace, "db", &storage);
     assert_eq!(namespace.names("pvc"), ["data-db-0"]);
@@ -66,8 +66,8 @@ fn a_volume_that_was_restored_by_hand_is_used_and_grows() {
 }
 
 #[test]
-fn a_class_that_cannot_expand_is_told_and_the_size_can_be_set_back() {
-    let _calm = CALM.read();
+fn unsupported_expansion_is_reported_and_can_be_reverted() {
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("not-growing");
     let database = Database::create(&namespace, "db", &json!({}));
     let before = database.pod_uid();
@@ -95,8 +95,8 @@ fn a_class_that_cannot_expand_is_told_and_the_size_can_be_set_back() {
 }
 
 #[test]
-fn the_storage_class_stays() {
-    let _calm = CALM.read();
+fn storage_class_is_immutable() {
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("class");
     namespace.apply(&Database::manifest("db", &json!({}))).ok();
     let change = json!({"spec": {"storage": {"storageClassName": "expandable"}}});
@@ -109,23 +109,20 @@ fn the_storage_class_stays() {
 
 #[test]
 fn mistyped_size_is_reported_and_can_be_reverted() {
-    let _calm = CALM.read();
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("mistyped");
     let storage = json!({"storage": {"size": "256Mi", "storageClassName": "expandable"}});
     let database = Database::create(&namespace, "db", &storage);
     let before = database.pod_uid();
-    let claim = || namespace.get("pvc", "data-db-0");
+    let pvc = || namespace.get("pvc", "data-db-0");
     let await_size = |pointer: &str, size: &str| {
-        let read = || claim().pointer(pointer).cloned().unwrap_or_default();
+        let read = || pvc().pointer(pointer).cloned().unwrap_or_default();
         wait_for(pointer, Duration::from_secs(90), read, |found| *found == size);
     };
     let request = "/spec/resources/requests/storage";
     // The testbed resizes only volumes with this annotation.
     let provisioned_by = "pv.kubernetes.io/provisioned-by";
-    let volume = claim()["spec"]["volumeName"]
-        .as_str()
-        .expect("a volume")
-        .to_owned();
+    let volume = pvc()["spec"]["volumeName"].as_str().expect("a volume").to_owned();
     namespace
         .kubectl(&["annotate", "pv", &volume, &format!("{provisioned_by}-")])
         .ok();
@@ -163,21 +160,19 @@ fn mistyped_size_is_reported_and_can_be_reverted() {
 
 #[test]
 fn node_group_has_its_own_size_and_keeps_its_class() {
-    let _calm = CALM.read();
+    let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("group-storage");
     let groups = |storage: Value| json!({"nodeGroups": [{"name": "big", "nodes": 1, "storage": storage}]});
     let own = json!({"size": "300Mi", "storageClassName": "expandable"});
     namespace.apply(&Database::manifest("db", &groups(own))).ok();
-    let claim = wait_for(
+    let pvc = wait_for(
         "an annotated PVC",
         Duration::from_secs(60),
         || namespace.get("pvc", "data-db-big-0"),
-        |claim| {
-            claim["metadata"]["annotations"]["argocd.argoproj.io/sync-options"] == "Prune=false,Delete=false"
-        },
+        |pvc| pvc["metadata"]["annotations"]["argocd.argoproj.io/sync-options"] == "Prune=false,Delete=false",
     );
-    assert_eq!(claim["spec"]["resources"]["requests"]["storage"], "300Mi");
-    assert_eq!(claim["spec"]["storageClassName"], "expandable");
+    assert_eq!(pvc["spec"]["resources"]["requests"]["storage"], "300Mi");
+    assert_eq!(pvc["spec"]["storageClassName"], "expandable");
     let refused = namespace
         .patch("db", &json!({"spec": groups(json!({"size": "300Mi"}))}))
         .refused();

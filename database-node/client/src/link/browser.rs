@@ -6,7 +6,7 @@ use pliantdb_core::protocol::WEBSOCKET_PROTOCOL;
 use tokio::sync::{mpsc, oneshot};
 use ws_stream_wasm::{WsMessage, WsMeta};
 
-use super::{Link, WAITING, unreachable};
+use super::{Link, QUEUE_CAPACITY, unreachable};
 use crate::address::{Address, Transport};
 use crate::runtime::spawn;
 
@@ -28,8 +28,8 @@ pub(super) async fn connect(address: &Address) -> Result<Link, Error> {
         Transport::WebSocketTls | Transport::Quic => "wss",
     };
     let url = format!("{scheme}://{}:{}{}", address.host, address.port, address.path);
-    let (send, mut outgoing) = mpsc::channel::<Vec<u8>>(WAITING);
-    let (arrived, receive) = mpsc::channel(WAITING);
+    let (send, mut outgoing) = mpsc::channel::<Vec<u8>>(QUEUE_CAPACITY);
+    let (arrived, receive) = mpsc::channel(QUEUE_CAPACITY);
     let (connected, is_connected) = oneshot::channel();
     spawn(async move {
         let socket = match WsMeta::connect(&url, vec![WEBSOCKET_PROTOCOL]).await {

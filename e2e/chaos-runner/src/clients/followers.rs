@@ -1,4 +1,5 @@
-//! Follow the changes, by each door: on one node until a round is over or something fails, then from there on at the next.
+//! Change feed followers, one per protocol. After each round or error, a follower resumes from its cursor on the next
+//! node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,91 +10,89 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::Shared;
-use super::ask::DATABASE;
+use super::command::DATABASE;
 use super::http::{self, Connection};
 use super::remote;
-use crate::history::{Door, Read};
+use crate::history::{FeedRead, Protocol};
 
-/// So many transactions at once.
-const PAGE: usize = 500;
-/// How long a node waits for a change.
+/// Transactions per page.
+const PAGE_SIZE: usize = 500;
+/// The long-poll duration.
 const WAIT: Duration = Duration::from_secs(1);
-/// How long a page may take in all.
-const PATIENCE: Duration = Duration::from_secs(8);
-/// After a failure.
-const PAUSE: Duration = Duration::from_millis(100);
+const PAGE_TIMEOUT: Duration = Duration::from_secs(8);
+const BACKOFF: Duration = Duration::from_millis(100);
 
-/// The names of the followers by these doors.
+/// The names of the followers for these protocols.
 #[must_use]
-pub fn names(doors: &[Door]) -> Vec<String> {
-    doors.iter().map(|door| name(*door)).collect()
+pub fn names(protocols: &[Protocol]) -> Vec<String> {
+    protocols.iter().map(|protocol| name(*protocol)).collect()
 }
 
-fn name(door: Door) -> String {
-    format!("follower by {door:?}")
+fn name(protocol: Protocol) -> String {
+    format!("follower by {protocol:?}")
 }
 
-/// Starts one by each of these doors; it ends when it has read all that there is when all is over.
-pub fn start(shared: &Arc<Shared>, doors: &[Door]) -> Vec<JoinHandle<()>> {
-    let start = |(number, door): (usize, &Door)| {
-        shared.heard.expect(&name(*door));
-        tokio::spawn(follow(Arc::clone(shared), *door, number))
+/// Starts one follower per protocol. Each exits once the run is over and it has read the whole feed.
+pub fn start(shared: &Arc<Shared>, protocols: &[Protocol]) -> Vec<JoinHandle<()>> {
+    let start = |(number, protocol): (usize, &Protocol)| {
+        shared.last_contact.register(&name(*protocol));
+        tokio::spawn(follow(Arc::clone(shared), *protocol, number))
     };
-    doors.iter().enumerate().map(start).collect()
+    protocols.iter().enumerate().map(start).collect()
 }
 
-async fn follow(shared: Arc<Shared>, door: Door, first: usize) {
-    let (name, mut node, mut cursor, mut failures) = (name(door), first, None, 0);
+async fn follow(shared: Arc<Shared>, protocol: Protocol, first: usize) {
+    let (name, mut node, mut cursor, mut failures) = (name(protocol), first, None, 0);
     loop {
         let rounds = shared.state.borrow().rounds;
-        match at_node(&shared, door, &name, node, rounds, &mut cursor).await {
+        match follow_node(&shared, protocol, &name, node, rounds, &mut cursor).await {
             Ok(true) => return,
             Ok(false) => failures = 0,
             Err(error) => {
                 failures += 1;
                 let is_over = shared.state.borrow().is_over;
-                // An expired cursor is a gap that the node admits.
+                // An expired cursor means that the node reports a gap.
                 if error.to_string().contains("no longer kept") || is_over && failures > 50 {
                     return shared
                         .recorder
-                        .failure(&format!("feed: {name} could not go on: {error}"));
+                        .failure(&format!("feed: {name} could not resume: {error}"));
                 }
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(BACKOFF).await;
             }
         }
         node += 1;
     }
 }
 
-/// Follows at one node until the rounds that are over are more than those. Whether there is nothing more to come.
-async fn at_node(
+/// Follows one node until more than `rounds` rounds have completed. Returns true at the final end of the feed.
+async fn follow_node(
     shared: &Arc<Shared>,
-    door: Door,
+    protocol: Protocol,
     name: &str,
     node: usize,
     rounds: usize,
     cursor: &mut Option<FeedCursor>,
 ) -> Result<bool, Failure> {
-    let place = Arc::clone(shared.place(node).ok_or("there is no node")?);
-    let mut source = match door {
-        Door::Http => Source::Http(Connection::open(place.http(), &shared.token).await?),
-        _ => Source::Remote(Box::new(remote::connect(shared, door, node).await?)),
+    let endpoint = Arc::clone(shared.endpoint(node).ok_or("no such node")?);
+    let mut source = match protocol {
+        Protocol::Http => Source::Http(Connection::open(endpoint.http(), &shared.token).await?),
+        _ => Source::Remote(Box::new(remote::connect(shared, protocol, node).await?)),
     };
     loop {
-        let (is_over, asked) = (shared.state.borrow().is_over, shared.recorder.now());
-        let page = timeout(PATIENCE, source.page(*cursor)).await??;
-        shared.heard.note(name, asked);
-        let is_all = page.transactions.is_empty();
+        let (is_over, requested_at) = (shared.state.borrow().is_over, shared.recorder.now());
+        let page = timeout(PAGE_TIMEOUT, source.page(*cursor)).await??;
+        shared.last_contact.record(name, requested_at);
+        let is_caught_up = page.transactions.is_empty();
         for (revision, changes) in page.transactions {
-            shared.recorder.read(&Read {
+            shared.recorder.feed_read(&FeedRead {
                 follower: name.to_owned(),
-                node: place.name.clone(),
+                node: endpoint.name.clone(),
                 revision,
                 changes,
             });
         }
         *cursor = Some(page.next);
-        if is_all && is_over {
+        if is_caught_up && is_over {
             return Ok(true);
         }
         if shared.state.borrow().rounds > rounds {
@@ -103,7 +102,7 @@ async fn at_node(
 }
 
 struct Page {
-    /// Revisions, with collections and ids.
+    /// Each transaction's revision, and the collection and ID of its changes.
     transactions: Vec<(String, Vec<(String, String)>)>,
     next: FeedCursor,
 }
@@ -120,11 +119,11 @@ impl Source {
             Self::Remote(database) => {
                 let request = Request::Changes {
                     from: cursor.map_or(FeedStart::Oldest, FeedStart::After),
-                    limit: PAGE,
+                    limit: PAGE_SIZE,
                     wait: WAIT,
                 };
                 let Response::Changes(page) = database.execute(request).await? else {
-                    return Err("the node answered with something else than changes".into());
+                    return Err("unexpected response to a changes request".into());
                 };
                 let changes = |transaction: &pliantdb_client::CommittedTransaction| {
                     let changes = transaction.changes.iter();
@@ -151,7 +150,7 @@ impl Source {
 
 async fn http_page(connection: &mut Connection, cursor: Option<FeedCursor>) -> Result<Page, Failure> {
     #[derive(serde::Deserialize)]
-    struct Answer {
+    struct PageBody {
         next: String,
         transactions: Vec<Transaction>,
     }
@@ -167,11 +166,11 @@ async fn http_page(connection: &mut Connection, cursor: Option<FeedCursor>) -> R
     }
     let from = cursor.map_or_else(String::new, |cursor| format!("&after={cursor}"));
     let path = format!(
-        "/v1/{DATABASE}/_changes?limit={PAGE}&wait={}s{from}",
+        "/v1/{DATABASE}/_changes?limit={PAGE_SIZE}&wait={}s{from}",
         WAIT.as_secs()
     );
-    let response = connection.ask(&http::Request::get(path)).await?;
-    let answer: Answer = match response.status {
+    let response = connection.round_trip(&http::Request::get(path)).await?;
+    let body: PageBody = match response.status {
         200 => serde_json::from_slice(&response.body)?,
         status => return Err(format!("{status}: {}", String::from_utf8_lossy(&response.body)).into()),
     };
@@ -179,11 +178,11 @@ async fn http_page(connection: &mut Connection, cursor: Option<FeedCursor>) -> R
         let changes = changes.into_iter();
         changes.map(|change| (change.collection, change.id)).collect()
     };
-    let transactions = answer.transactions.into_iter();
+    let transactions = body.transactions.into_iter();
     Ok(Page {
         transactions: transactions
             .map(|transaction| (transaction.revision, changes(transaction.changes)))
             .collect(),
-        next: answer.next.parse()?,
+        next: body.next.parse()?,
     })
 }

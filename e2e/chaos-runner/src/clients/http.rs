@@ -1,4 +1,4 @@
-//! A client by HTTP/1.1, which asks again, also other nodes, with the same `Idempotency-Key`.
+//! An HTTP/1.1 client that retries across nodes with the same `Idempotency-Key`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,28 +12,25 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::Shared;
-use super::ask::{Answer, Ask, DATABASE, DOCUMENTS, LEDGER, NUMBERS, Trouble, When};
+use super::command::{Command, CommandError, Condition, DATABASE, DOCUMENTS, LEDGER, NUMBERS, Reply};
 
-/// How long a connection may take.
-const CONNECTING: Duration = Duration::from_secs(1);
-/// How long an answer is waited for before it is asked again.
-const ATTEMPT: Duration = Duration::from_secs(3);
-/// Between two attempts.
-const PAUSE: Duration = Duration::from_millis(50);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
+const BACKOFF: Duration = Duration::from_millis(50);
 
-/// What is sent.
+/// An HTTP request.
 #[derive(Debug, Clone, Default)]
 pub struct Request {
     /// The method.
     pub method: &'static str,
-    /// The path and what is behind the `?`.
+    /// The path and query.
     pub path: String,
     /// The value of If-Match.
     pub if_match: Option<String>,
-    /// Whether nothing must be there.
+    /// Whether to send `If-None-Match: *`.
     pub if_absent: bool,
     /// The value of Idempotency-Key.
-    pub once: Option<String>,
+    pub idempotency_key: Option<String>,
     /// A JSON value, if any.
     pub body: String,
 }
@@ -47,13 +44,13 @@ impl Request {
         }
     }
 
-    /// To read something.
+    /// A GET request.
     #[must_use]
     pub fn get(path: String) -> Self {
         Self::new("GET", path)
     }
 
-    /// To have something done.
+    /// A POST request.
     #[must_use]
     pub fn post(path: String, body: String) -> Self {
         Self {
@@ -63,7 +60,7 @@ impl Request {
     }
 }
 
-/// What is answered.
+/// An HTTP response.
 #[derive(Debug, Clone)]
 pub struct Response {
     /// The status.
@@ -75,13 +72,13 @@ pub struct Response {
 }
 
 impl Response {
-    /// The body as JSON; null, if it is none.
+    /// The body as JSON, or null if it is not JSON.
     #[must_use]
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_default()
     }
 
-    /// The end of a problem's type, and its detail.
+    /// The last segment of the problem type, and the detail.
     fn problem(&self) -> (String, String) {
         let json = self.json();
         let text = |name: &str| {
@@ -96,7 +93,7 @@ impl Response {
     }
 }
 
-/// A connection that is kept.
+/// A keep-alive connection.
 pub struct Connection {
     stream: TcpStream,
     host: String,
@@ -107,9 +104,9 @@ impl Connection {
     /// Connects.
     ///
     /// # Errors
-    /// When nobody is there.
+    /// If the node is unreachable.
     pub async fn open(address: SocketAddr, token: &str) -> Result<Self, Failure> {
-        let stream = timeout(CONNECTING, TcpStream::connect(address)).await??;
+        let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
         stream.set_nodelay(true)?;
         Ok(Self {
             stream,
@@ -118,20 +115,20 @@ impl Connection {
         })
     }
 
-    /// Asks, and gives the answer.
+    /// Sends a request and reads the response.
     ///
     /// # Errors
-    /// When the connection is lost before; then the request may have been carried out.
-    pub async fn ask(&mut self, request: &Request) -> Result<Response, Failure> {
+    /// If the connection is lost. The request may still have been applied.
+    pub async fn round_trip(&mut self, request: &Request) -> Result<Response, Failure> {
         self.send(request, "application/json").await?;
-        let mut answer = Vec::with_capacity(1024);
+        let mut buffer = Vec::with_capacity(1024);
         let head = loop {
-            if let Some(end) = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n") {
+            if let Some(end) = buffer.windows(4).position(|bytes| bytes == b"\r\n\r\n") {
                 break end + 4;
             }
-            self.more(&mut answer).await?;
+            self.read_more(&mut buffer).await?;
         };
-        let text = str::from_utf8(answer.get(..head).unwrap_or_default())?;
+        let text = str::from_utf8(buffer.get(..head).unwrap_or_default())?;
         let header = |wanted: &str| {
             text.lines().find_map(|line| {
                 let (name, value) = line.split_once(':')?;
@@ -141,21 +138,21 @@ impl Connection {
         let status = text
             .split_whitespace()
             .nth(1)
-            .ok_or("the answer has no status")?
+            .ok_or("the response has no status")?
             .parse()?;
         let tag = header("etag").map(|tag| tag.trim_matches('"').to_owned());
         let length = header("content-length").map_or(Ok(0), |length| length.parse::<usize>())?;
-        while answer.len() < head + length {
-            self.more(&mut answer).await?;
+        while buffer.len() < head + length {
+            self.read_more(&mut buffer).await?;
         }
-        let body = answer.get(head..head + length).unwrap_or_default().to_vec();
+        let body = buffer.get(head..head + length).unwrap_or_default().to_vec();
         Ok(Response { status, tag, body })
     }
 
-    /// Sends a request whose answer never ends; gives what it is read from.
+    /// Sends a request for an event stream, and returns the socket to read it from.
     ///
     /// # Errors
-    /// When the connection is lost.
+    /// If the connection is lost.
     pub async fn listen(mut self, request: &Request) -> Result<TcpStream, Failure> {
         self.send(request, "text/event-stream").await?;
         Ok(self.stream)
@@ -172,8 +169,8 @@ impl Connection {
         if request.if_absent {
             text.push_str("If-None-Match: *\r\n");
         }
-        if let Some(once) = &request.once {
-            text.push_str(&format!("Idempotency-Key: {once}\r\n"));
+        if let Some(idempotency_key) = &request.idempotency_key {
+            text.push_str(&format!("Idempotency-Key: {idempotency_key}\r\n"));
         }
         if !request.body.is_empty() {
             let length = request.body.len();
@@ -186,49 +183,49 @@ impl Connection {
         Ok(self.stream.write_all(text.as_bytes()).await?)
     }
 
-    async fn more(&mut self, answer: &mut Vec<u8>) -> Result<(), Failure> {
-        match self.stream.read_buf(answer).await? {
+    async fn read_more(&mut self, buffer: &mut Vec<u8>) -> Result<(), Failure> {
+        match self.stream.read_buf(buffer).await? {
             0 => Err("the node closed the connection".into()),
             _ => Ok(()),
         }
     }
 }
 
-/// An id for a write, by which it is made once.
+/// Generates an idempotency key for a write.
 ///
 /// # Errors
-/// When the system has no random numbers.
+/// If the system clock is out of range.
 pub fn request_id() -> Result<RequestId, Failure> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis();
-    // Uncommon enough: drawn for each process and thread by the standard library, with a count.
+    // Unique enough: `RandomState` has a random seed per thread, plus a counter.
     use std::hash::{BuildHasher, RandomState};
     let random =
         u128::from(RandomState::new().hash_one(0)) << 64 | u128::from(RandomState::new().hash_one(1));
     Ok(RequestId::new(u64::try_from(now)?, random))
 }
 
-/// A client.
+/// A retrying HTTP client.
 pub struct HttpClient {
     shared: Arc<Shared>,
     node: usize,
-    /// Whether it asks this node only.
+    /// Whether retries stay on the same node.
     is_pinned: bool,
     connection: Option<Connection>,
 }
 
-/// What an attempt came to.
+/// The result of one attempt.
 enum Attempt {
-    Answer(Answer),
-    /// It was not done, and never will be.
+    Reply(Reply),
+    /// Not applied, and a retry would not help.
     Failed(String),
-    /// It was not done; it may be asked again.
-    NotYet(String),
-    /// Nobody knows.
+    /// Not applied, and safe to retry.
+    Retryable(String),
+    /// May have been applied.
     Unknown(String),
 }
 
 impl HttpClient {
-    /// One that begins at a node.
+    /// Creates a client that tries `node` first.
     #[must_use]
     pub fn new(shared: Arc<Shared>, node: usize) -> Self {
         Self {
@@ -239,7 +236,7 @@ impl HttpClient {
         }
     }
 
-    /// One that asks this node only.
+    /// Creates a client that only uses `node`.
     #[must_use]
     pub fn pinned(shared: Arc<Shared>, node: usize) -> Self {
         Self {
@@ -248,28 +245,28 @@ impl HttpClient {
         }
     }
 
-    /// The node that is asked.
+    /// The index of the current target node.
     #[must_use]
     pub fn node(&self) -> usize {
-        self.node % self.shared.places.len().max(1)
+        self.node % self.shared.endpoints.len().max(1)
     }
 
-    /// Asks, for as long as the clients' patience lasts, one node after the other unless it is pinned to one.
+    /// Executes a command, retrying until the operation timeout. Each retry uses the next node, unless pinned.
     ///
     /// # Errors
-    /// [`Trouble`].
-    pub async fn ask(&mut self, ask: &Ask) -> Result<Answer, Trouble> {
+    /// If the command gets no reply.
+    pub async fn execute(&mut self, command: &Command) -> Result<Reply, CommandError> {
         let began = Instant::now();
-        let request = request(ask).map_err(|error| Trouble::Failed(error.to_string()))?;
-        let is_write = ask.kind().is_write();
-        // Why it may have been done.
+        let request = request(command).map_err(|error| CommandError::Failed(error.to_string()))?;
+        let is_write = command.kind().is_write();
+        // Set once any attempt may have been applied.
         let mut unknown = None;
         loop {
-            let left = self.shared.patience.saturating_sub(began.elapsed());
-            let reason = match self.attempt(ask, &request, left.min(ATTEMPT)).await {
-                Attempt::Answer(answer) => return Ok(answer),
-                Attempt::Failed(reason) => return Err(trouble(unknown, reason)),
-                Attempt::NotYet(reason) => reason,
+            let left = self.shared.operation_timeout.saturating_sub(began.elapsed());
+            let reason = match self.attempt(command, &request, left.min(ATTEMPT_TIMEOUT)).await {
+                Attempt::Reply(reply) => return Ok(reply),
+                Attempt::Failed(reason) => return Err(final_error(unknown, reason)),
+                Attempt::Retryable(reason) => reason,
                 Attempt::Unknown(reason) => {
                     if is_write {
                         unknown = Some(reason.clone());
@@ -281,62 +278,62 @@ impl HttpClient {
             if !self.is_pinned {
                 self.node += 1;
             }
-            if began.elapsed() + PAUSE >= self.shared.patience {
-                return Err(trouble(unknown, reason));
+            if began.elapsed() + BACKOFF >= self.shared.operation_timeout {
+                return Err(final_error(unknown, reason));
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(BACKOFF).await;
         }
     }
 
-    async fn attempt(&mut self, ask: &Ask, request: &Request, patience: Duration) -> Attempt {
+    async fn attempt(&mut self, command: &Command, request: &Request, limit: Duration) -> Attempt {
         let connection = match self.connection.take() {
             Some(connection) => connection,
             None => {
-                let Some(place) = self.shared.place(self.node) else {
-                    return Attempt::Failed("there is no node".to_owned());
+                let Some(endpoint) = self.shared.endpoint(self.node) else {
+                    return Attempt::Failed("no such node".to_owned());
                 };
-                match Connection::open(place.http(), &self.shared.token).await {
+                match Connection::open(endpoint.http(), &self.shared.token).await {
                     Ok(connection) => connection,
-                    Err(error) => return Attempt::NotYet(format!("connecting: {error}")),
+                    Err(error) => return Attempt::Retryable(format!("connecting: {error}")),
                 }
             }
         };
         let connection = self.connection.insert(connection);
-        match timeout(patience, connection.ask(request)).await {
-            Ok(Ok(response)) => understand(ask, &response),
+        match timeout(limit, connection.round_trip(request)).await {
+            Ok(Ok(response)) => classify(command, &response),
             Ok(Err(error)) => Attempt::Unknown(error.to_string()),
-            Err(_) => Attempt::Unknown("there was no answer in time".to_owned()),
+            Err(_) => Attempt::Unknown("the request timed out".to_owned()),
         }
     }
 }
 
-fn trouble(unknown: Option<String>, last: String) -> Trouble {
+fn final_error(unknown: Option<String>, last: String) -> CommandError {
     match unknown {
-        Some(reason) => Trouble::Unknown(format!("{reason}; at last: {last}")),
-        None => Trouble::Failed(last),
+        Some(reason) => CommandError::Unknown(format!("{reason}; last error: {last}")),
+        None => CommandError::Failed(last),
     }
 }
 
-fn request(ask: &Ask) -> Result<Request, Failure> {
+fn request(command: &Command) -> Result<Request, Failure> {
     let document = |id: &str| format!("/v1/{DATABASE}/{DOCUMENTS}/{id}");
     let number = |key: &str| format!("/v1/{DATABASE}/_kv/{NUMBERS}/{key}");
-    let mut request = match ask {
-        Ask::Get { id } => Request::get(document(id)),
-        Ask::Put { id, value, .. } => Request {
+    let mut request = match command {
+        Command::Get { id } => Request::get(document(id)),
+        Command::Put { id, value, .. } => Request {
             body: json!({ "value": value }).to_string(),
             ..Request::new("PUT", document(id))
         },
-        Ask::Delete { id, .. } => Request::new("DELETE", document(id)),
-        Ask::Read { key } => Request::get(number(key)),
-        Ask::Set { key, value } => Request {
+        Command::Delete { id, .. } => Request::new("DELETE", document(id)),
+        Command::Read { key } => Request::get(number(key)),
+        Command::Set { key, value } => Request {
             body: value.to_string(),
             ..Request::new("PUT", number(key))
         },
-        Ask::Add { key, by } => {
+        Command::Add { key, by } => {
             let path = format!("{}/_increment", number(key));
             Request::post(path, json!({ "by": by }).to_string())
         }
-        Ask::Append { ids, value } => {
+        Command::Append { ids, value } => {
             let change = |id: &String| {
                 let body = json!({ "value": value });
                 json!({ "insert": { "collection": LEDGER, "id": id, "body": body } })
@@ -348,67 +345,67 @@ fn request(ask: &Ask) -> Result<Request, Failure> {
             )
         }
     };
-    if let Ask::Put { when, .. } | Ask::Delete { when, .. } = ask {
-        match when {
-            When::Always => {}
-            When::Absent => request.if_absent = true,
-            When::At(revision) => request.if_match = Some(revision.clone()),
+    if let Command::Put { condition, .. } | Command::Delete { condition, .. } = command {
+        match condition {
+            Condition::Always => {}
+            Condition::Absent => request.if_absent = true,
+            Condition::At(revision) => request.if_match = Some(revision.clone()),
         }
     }
-    if ask.kind().is_write() {
-        request.once = Some(request_id()?.to_string());
+    if command.kind().is_write() {
+        request.idempotency_key = Some(request_id()?.to_string());
     }
     Ok(request)
 }
 
-/// What a response means: `docs/http-api.md`.
-fn understand(ask: &Ask, response: &Response) -> Attempt {
+/// Classifies a response according to `docs/http-api.md`.
+fn classify(command: &Command, response: &Response) -> Attempt {
     let (kind, detail) = match response.status {
         200..300 => (String::new(), String::new()),
         _ => response.problem(),
     };
     let reason = || format!("{} {kind}: {detail}", response.status);
-    match (response.status, kind.as_str(), ask) {
-        (200..300, ..) => match answer(ask, response) {
-            Some(answer) => Attempt::Answer(answer),
+    match (response.status, kind.as_str(), command) {
+        (200..300, ..) => match parse_reply(command, response) {
+            Some(reply) => Attempt::Reply(reply),
             None => {
                 let body = String::from_utf8_lossy(&response.body);
                 Attempt::Unknown(format!("{} with an unexpected body: {body}", response.status))
             }
         },
-        (404, "unknown-document", Ask::Get { .. }) => Attempt::Answer(Answer::Document(None)),
-        (404, "unknown-key", Ask::Read { .. }) => Attempt::Answer(Answer::Number(None)),
-        (404, "unknown-document", Ask::Delete { .. }) => Attempt::Answer(Answer::Missing),
+        (404, "unknown-document", Command::Get { .. }) => Attempt::Reply(Reply::Document(None)),
+        (404, "unknown-key", Command::Read { .. }) => Attempt::Reply(Reply::Number(None)),
+        (404, "unknown-document", Command::Delete { .. }) => Attempt::Reply(Reply::Missing),
         (412, "precondition-failed", _) => {
             let current = response.json();
             let current = current
                 .get("currentRevision")
                 .and_then(Value::as_str)
                 .map(str::to_owned);
-            Attempt::Answer(Answer::Conflict(current))
+            Attempt::Reply(Reply::Conflict(current))
         }
-        (503, "busy" | "shutting-down", _) | (504, "timed-out", _) => Attempt::NotYet(reason()),
-        // It changed nothing now, but may have before.
+        (503, "busy" | "shutting-down", _) | (504, "timed-out", _) => Attempt::Retryable(reason()),
+        // This attempt changed nothing, but an earlier one may have.
         (_, "unknown-outcome" | "request-expired", _) => Attempt::Unknown(reason()),
         (507, ..) | (400..500, ..) => Attempt::Failed(reason()),
         _ => Attempt::Unknown(reason()),
     }
 }
 
-fn answer(ask: &Ask, response: &Response) -> Option<Answer> {
+fn parse_reply(command: &Command, response: &Response) -> Option<Reply> {
     let json = response.json();
     let revision = |json: &Value| Some(json.get("revision")?.as_str()?.to_owned());
-    Some(match ask {
-        Ask::Get { .. } => {
+    Some(match command {
+        Command::Get { .. } => {
             let value = json.get("value")?.as_i64()?;
-            Answer::Document(Some((response.tag.clone()?, value)))
+            Reply::Document(Some((response.tag.clone()?, value)))
         }
-        Ask::Put { .. } => Answer::Written(revision(&json)?),
-        Ask::Delete { .. } => Answer::Deleted,
-        Ask::Read { .. } => Answer::Number(Some(json.as_i64()?)),
-        Ask::Set { .. } => Answer::Done,
-        Ask::Add { .. } => Answer::Number(Some(json.get("value")?.as_i64()?)),
-        Ask::Append { .. } => Answer::Written(revision(json.get("outcomes")?.get(0)?)?),
+        Command::Put { .. } => Reply::Written(revision(&json)?),
+        Command::Delete { .. } => Reply::Deleted,
+        Command::Read { .. } => Reply::Number(Some(json.as_i64()?)),
+        Command::Set { .. } => Reply::Done,
+        Command::Add { .. } => Reply::Number(Some(json.get("value")?.as_i64()?)),
+        Command::Append { .. } => Reply::Written(revision(json.get("outcomes")?.get(0)?)?),
     })
 }
 
@@ -425,50 +422,51 @@ mod tests {
         }
     }
 
-    fn get() -> Ask {
-        Ask::Get { id: "a".to_owned() }
+    fn get() -> Command {
+        Command::Get { id: "a".to_owned() }
     }
 
-    fn put() -> Ask {
-        Ask::Put {
+    fn put() -> Command {
+        Command::Put {
             id: "a".to_owned(),
             value: 7,
-            when: When::Always,
+            condition: Condition::Always,
         }
     }
 
     #[test]
-    fn answers_are_understood() {
-        let answered = |ask: &Ask, status, body: &str| match understand(ask, &response(status, body)) {
-            Attempt::Answer(answer) => answer,
-            _ => panic!("{ask:?} has no answer in {status} {body}"),
-        };
+    fn parses_replies() {
+        let reply_to =
+            |command: &Command, status, body: &str| match classify(command, &response(status, body)) {
+                Attempt::Reply(reply) => reply,
+                _ => panic!("{command:?} got no reply from {status} {body}"),
+            };
         assert_eq!(
-            answered(&get(), 200, r#"{"value":7}"#),
-            Answer::Document(Some(("r1".to_owned(), 7)))
+            reply_to(&get(), 200, r#"{"value":7}"#),
+            Reply::Document(Some(("r1".to_owned(), 7)))
         );
         let none = r#"{"type":"https://pliantdb.dev/problems/unknown-document"}"#;
-        assert_eq!(answered(&get(), 404, none), Answer::Document(None));
+        assert_eq!(reply_to(&get(), 404, none), Reply::Document(None));
         assert_eq!(
-            answered(&put(), 201, r#"{"id":"a","revision":"r2"}"#),
-            Answer::Written("r2".to_owned())
+            reply_to(&put(), 201, r#"{"id":"a","revision":"r2"}"#),
+            Reply::Written("r2".to_owned())
         );
         let conflict = r#"{"type":"x/precondition-failed","currentRevision":"r3"}"#;
         assert_eq!(
-            answered(&put(), 412, conflict),
-            Answer::Conflict(Some("r3".to_owned()))
+            reply_to(&put(), 412, conflict),
+            Reply::Conflict(Some("r3".to_owned()))
         );
         let conflict = r#"{"type":"x/precondition-failed","currentRevision":null}"#;
-        assert_eq!(answered(&put(), 412, conflict), Answer::Conflict(None));
+        assert_eq!(reply_to(&put(), 412, conflict), Reply::Conflict(None));
     }
 
     #[test]
-    fn what_may_have_been_done_is_told_from_what_was_not() {
+    fn distinguishes_unknown_from_failed_outcomes() {
         let attempt = |status, kind: &str| {
             let body = format!(r#"{{"type":"https://pliantdb.dev/problems/{kind}"}}"#);
-            understand(&put(), &response(status, &body))
+            classify(&put(), &response(status, &body))
         };
-        assert!(matches!(attempt(503, "busy"), Attempt::NotYet(_)));
+        assert!(matches!(attempt(503, "busy"), Attempt::Retryable(_)));
         assert!(matches!(attempt(507, "disk-full"), Attempt::Failed(_)));
         assert!(matches!(attempt(404, "unknown-database"), Attempt::Failed(_)));
         assert!(matches!(attempt(409, "request-expired"), Attempt::Unknown(_)));
@@ -480,16 +478,20 @@ mod tests {
             assert!(matches!(attempt(status, kind), Attempt::Unknown(_)));
         }
         assert!(matches!(
-            trouble(Some("lost".to_owned()), "507".to_owned()),
-            Trouble::Unknown(_)
+            final_error(Some("lost".to_owned()), "507".to_owned()),
+            CommandError::Unknown(_)
         ));
-        assert!(matches!(trouble(None, "507".to_owned()), Trouble::Failed(_)));
+        assert!(matches!(
+            final_error(None, "507".to_owned()),
+            CommandError::Failed(_)
+        ));
     }
 
     #[test]
-    fn writes_are_made_once_and_each_by_an_id_of_its_own() {
-        let once = |ask: &Ask| request(ask).ok().and_then(|request| request.once);
-        assert_eq!(once(&get()), None);
-        assert!(once(&put()).is_some() && once(&put()) != once(&put()));
+    fn each_write_gets_a_unique_idempotency_key() {
+        let idempotency_key =
+            |command: &Command| request(command).ok().and_then(|request| request.idempotency_key);
+        assert_eq!(idempotency_key(&get()), None);
+        assert!(idempotency_key(&put()).is_some() && idempotency_key(&put()) != idempotency_key(&put()));
     }
 }

@@ -1,48 +1,48 @@
-//! Which objects are worked on at the moment.
+//! The current working set.
 //!
-//! The search for an order grows fast with the operations of one object, above all with those whose outcome is unknown. So
-//! objects are given up after a while: most soon, a few late, so that there are also those that live through many faults.
+//! The cost of a linearizability check grows quickly with the operations per object, especially those with unknown
+//! outcomes. Objects are therefore rotated out: most soon, and a few late so that they see many faults.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::dice::Dice;
+use crate::rng::Rng;
 
-/// So many operations in all until there are new objects.
-const SOON: u64 = 1000;
-/// For a few of them.
-const LATE: u64 = 10_000;
-/// As much as one whose outcome is unknown counts.
-const UNKNOWN: u64 = 40;
-/// Documents, and numbers, at once.
+/// The total number of operations after which short-lived objects are replaced.
+const SHORT_LIFETIME: u64 = 1000;
+/// The same for long-lived objects.
+const LONG_LIFETIME: u64 = 10_000;
+/// An operation with an unknown outcome counts as this many.
+const UNKNOWN_WEIGHT: u64 = 40;
+/// The number of short-lived documents and numbers in use at a time.
 const DOCUMENTS: usize = 8;
 const NUMBERS: usize = 3;
 
-/// The objects.
+/// Chooses the objects to operate on.
 #[derive(Debug, Default)]
 pub struct Keys(AtomicU64);
 
 impl Keys {
-    /// An operation is over.
+    /// Counts a finished operation.
     pub fn count(&self, is_unknown: bool) {
-        let by = if is_unknown { UNKNOWN } else { 1 };
+        let by = if is_unknown { UNKNOWN_WEIGHT } else { 1 };
         self.0.fetch_add(by, Ordering::Relaxed);
     }
 
-    /// A document to work on.
-    pub fn document(&self, dice: &mut Dice) -> String {
-        self.draw(dice, DOCUMENTS, 2)
+    /// Picks a document ID.
+    pub fn document(&self, rng: &mut Rng) -> String {
+        self.draw(rng, DOCUMENTS, 2)
     }
 
-    /// A number to work on.
-    pub fn number(&self, dice: &mut Dice) -> String {
-        self.draw(dice, NUMBERS, 1)
+    /// Picks a number's key.
+    pub fn number(&self, rng: &mut Rng) -> String {
+        self.draw(rng, NUMBERS, 1)
     }
 
-    fn draw(&self, dice: &mut Dice, soon: usize, late: usize) -> String {
+    fn draw(&self, rng: &mut Rng, short_lived: usize, long_lived: usize) -> String {
         let count = self.0.load(Ordering::Relaxed);
-        match dice.percent(10) {
-            true => format!("late-{}-{}", count / LATE, dice.below(late)),
-            false => format!("soon-{}-{}", count / SOON, dice.below(soon)),
+        match rng.percent(10) {
+            true => format!("late-{}-{}", count / LONG_LIFETIME, rng.below(long_lived)),
+            false => format!("soon-{}-{}", count / SHORT_LIFETIME, rng.below(short_lived)),
         }
     }
 }
@@ -52,16 +52,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn objects_are_given_up_after_a_while() {
-        let (keys, mut dice) = (Keys::default(), Dice::new(1, 1));
+    fn objects_are_rotated_out() {
+        let (keys, mut rng) = (Keys::default(), Rng::new(1, 1));
         let mut drawn = std::collections::BTreeMap::<String, usize>::new();
         for _ in 0..20_000 {
-            *drawn.entry(keys.document(&mut dice)).or_default() += 1;
+            *drawn.entry(keys.document(&mut rng)).or_default() += 1;
             keys.count(false);
         }
         assert_eq!(drawn.len(), 20 * DOCUMENTS + 2 * 2);
         assert!(drawn.values().all(|count| *count < 700), "{drawn:?}");
-        (0..SOON / UNKNOWN).for_each(|_| keys.count(true));
-        assert!(!drawn.contains_key(&keys.document(&mut dice)));
+        (0..SHORT_LIFETIME / UNKNOWN_WEIGHT).for_each(|_| keys.count(true));
+        assert!(!drawn.contains_key(&keys.document(&mut rng)));
     }
 }

@@ -1,4 +1,4 @@
-//! Publishes messages, and subscribes to them on each node by each door.
+//! Publishes messages, and subscribes to them on every node over every protocol.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,19 +11,17 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::Shared;
-use super::ask::DATABASE;
+use super::command::DATABASE;
 use super::http::{self, Connection};
 use super::remote;
-use crate::history::{DOORS, Door, Signal};
+use crate::history::{MessageEvent, PROTOCOLS, Protocol};
 
-/// The topic.
 const TOPIC: &str = "chaos.messages";
-/// Between two messages.
-const PAUSE: Duration = Duration::from_millis(50);
-/// How long publishing one may take.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// How long a subscriber waits for a message until it looks whether its connection is as it should be.
-const SILENCE: Duration = Duration::from_secs(5);
+/// The delay between messages, and between reconnects.
+const INTERVAL: Duration = Duration::from_millis(50);
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a subscriber waits for a message before it checks its connection.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Serialize, Deserialize)]
 struct Payload {
@@ -32,21 +30,23 @@ struct Payload {
     at: u64,
 }
 
-/// Starts subscribers, on every node by every door, which end when the run is over.
+/// Starts a subscriber for each node and protocol. They exit when the run is over.
 pub fn subscribe(shared: &Arc<Shared>) -> Vec<JoinHandle<()>> {
     let mut running = Vec::new();
-    for node in 0..shared.places.len() {
-        for door in DOORS {
-            let Some(place) = shared.place(node) else { continue };
-            let subscriber = format!("{door:?} at {}", place.name);
-            shared.heard.expect(&subscriber);
-            shared.recorder.signal(&Signal::Subscribed {
+    for node in 0..shared.endpoints.len() {
+        for protocol in PROTOCOLS {
+            let Some(endpoint) = shared.endpoint(node) else {
+                continue;
+            };
+            let subscriber = format!("{protocol:?} at {}", endpoint.name);
+            shared.last_contact.register(&subscriber);
+            shared.recorder.message_event(&MessageEvent::Subscribed {
                 subscriber: subscriber.clone(),
             });
             let shared = Arc::clone(shared);
             running.push(tokio::spawn(async move {
                 tokio::select! {
-                    () = listen(&shared, door, node, &subscriber) => {}
+                    () = listen(&shared, protocol, node, &subscriber) => {}
                     () = shared.over() => {}
                 }
             }));
@@ -55,37 +55,37 @@ pub fn subscribe(shared: &Arc<Shared>) -> Vec<JoinHandle<()>> {
     running
 }
 
-/// Subscribes for ever, over one connection after the other.
-async fn listen(shared: &Shared, door: Door, node: usize, subscriber: &str) {
+/// Subscribes forever, reconnecting after errors.
+async fn listen(shared: &Shared, protocol: Protocol, node: usize, subscriber: &str) {
     loop {
-        // Why it ended is seen by what is missed.
-        let _ = match door {
-            Door::Http => by_http(shared, node, subscriber).await,
-            _ => by_client(shared, door, node, subscriber).await,
+        // Ignore the error: the checks detect any missed messages.
+        let _ = match protocol {
+            Protocol::Http => listen_http(shared, node, subscriber).await,
+            _ => listen_remote(shared, protocol, node, subscriber).await,
         };
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(INTERVAL).await;
     }
 }
 
 fn received(shared: &Shared, subscriber: &str, payload: &Payload) {
-    shared.recorder.signal(&Signal::Received {
+    shared.recorder.message_event(&MessageEvent::Received {
         subscriber: subscriber.to_owned(),
         number: payload.number,
     });
-    shared.heard.note(subscriber, payload.at);
+    shared.last_contact.record(subscriber, payload.at);
 }
 
-async fn by_http(shared: &Shared, node: usize, subscriber: &str) -> Result<(), Failure> {
+async fn listen_http(shared: &Shared, node: usize, subscriber: &str) -> Result<(), Failure> {
     #[derive(Deserialize)]
     struct Event {
         payload: Payload,
     }
-    let place = shared.place(node).ok_or("there is no node")?;
-    let connection = Connection::open(place.http(), &shared.token).await?;
+    let endpoint = shared.endpoint(node).ok_or("no such node")?;
+    let connection = Connection::open(endpoint.http(), &shared.token).await?;
     let path = format!("/v1/{DATABASE}/_subscribe?topic={TOPIC}");
     let mut lines = BufReader::new(connection.listen(&http::Request::get(path)).await?).lines();
-    // A browser does the same when it is told so often that there is somebody.
-    while let Some(line) = timeout(SILENCE, lines.next_line()).await?? {
+    // Messages are published continuously, so reconnect after a long silence.
+    while let Some(line) = timeout(IDLE_TIMEOUT, lines.next_line()).await?? {
         if let Some(data) = line.strip_prefix("data: ")
             && let Ok(event) = serde_json::from_str::<Event>(data)
         {
@@ -95,75 +95,83 @@ async fn by_http(shared: &Shared, node: usize, subscriber: &str) -> Result<(), F
     Ok(())
 }
 
-/// The client goes on over another connection by itself; only when the node has another certificate it must be made anew.
-async fn by_client(shared: &Shared, door: Door, node: usize, subscriber: &str) -> Result<(), Failure> {
-    let place = shared.place(node).ok_or("there is no node")?;
-    let address = place.quic();
-    let database = remote::connect(shared, door, node).await?;
+/// The Rust client reconnects by itself. It only has to be recreated when the node's certificate changes.
+async fn listen_remote(
+    shared: &Shared,
+    protocol: Protocol,
+    node: usize,
+    subscriber: &str,
+) -> Result<(), Failure> {
+    let endpoint = shared.endpoint(node).ok_or("no such node")?;
+    let address = endpoint.quic();
+    let database = remote::connect(shared, protocol, node).await?;
     let subscription = database.subscribe(&[TOPIC]).await?;
     loop {
-        match timeout(SILENCE, subscription.receive()).await {
+        match timeout(IDLE_TIMEOUT, subscription.receive()).await {
             Ok(Ok(message)) => received(shared, subscriber, &message.payload.read()?),
             Ok(Err(Error::Lagged(_))) => {}
             Ok(Err(error)) => return Err(error.into()),
-            Err(_) if place.quic() != address => return Ok(()),
+            Err(_) if endpoint.quic() != address => return Ok(()),
             Err(_) => {}
         }
     }
 }
 
-/// Publishes until the load is to end, at one node after the other and by one door after the other.
+/// Publishes until the workload ends, rotating through nodes and protocols.
 pub async fn publish(shared: Arc<Shared>) {
     let mut databases: Vec<Option<AsyncRemoteDatabase>> = Vec::new();
-    databases.resize_with(shared.places.len() * DOORS.len(), || None);
+    databases.resize_with(shared.endpoints.len() * PROTOCOLS.len(), || None);
     let mut number = 0;
     while !shared.is_ending() {
-        for (place, database) in databases.iter_mut().enumerate() {
-            let (node, door) = (place / DOORS.len(), DOORS.get(place % DOORS.len()).copied());
+        for (index, database) in databases.iter_mut().enumerate() {
+            let (node, protocol) = (
+                index / PROTOCOLS.len(),
+                PROTOCOLS.get(index % PROTOCOLS.len()).copied(),
+            );
             let call = shared.recorder.now();
             let payload = Payload { number, at: call };
             let sent = async {
-                match door {
-                    None | Some(Door::Http) => by_post(&shared, node, &payload).await,
-                    Some(door) => by_request(&shared, door, node, &payload, database).await,
+                match protocol {
+                    None | Some(Protocol::Http) => publish_http(&shared, node, &payload).await,
+                    Some(protocol) => publish_remote(&shared, protocol, node, &payload, database).await,
                 }
             };
-            match timeout(PATIENCE, sent).await {
-                Ok(Ok(())) => shared.recorder.signal(&Signal::Published {
+            match timeout(PUBLISH_TIMEOUT, sent).await {
+                Ok(Ok(())) => shared.recorder.message_event(&MessageEvent::Published {
                     number,
                     call,
                     end: shared.recorder.now(),
                 }),
-                // Nobody knows who has it, and it must not be sent again.
+                // The message may have been delivered, so it must not be resent.
                 Ok(Err(_)) | Err(_) => *database = None,
             }
             number += 1;
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(INTERVAL).await;
         }
     }
 }
 
-async fn by_post(shared: &Shared, node: usize, payload: &Payload) -> Result<(), Failure> {
-    let place = shared.place(node).ok_or("there is no node")?;
-    let mut connection = Connection::open(place.http(), &shared.token).await?;
+async fn publish_http(shared: &Shared, node: usize, payload: &Payload) -> Result<(), Failure> {
+    let endpoint = shared.endpoint(node).ok_or("no such node")?;
+    let mut connection = Connection::open(endpoint.http(), &shared.token).await?;
     let path = format!("/v1/{DATABASE}/_topics/{TOPIC}");
     let request = http::Request::post(path, serde_json::to_string(payload)?);
-    match connection.ask(&request).await?.status {
+    match connection.round_trip(&request).await?.status {
         200..300 => Ok(()),
         status => Err(format!("{status}").into()),
     }
 }
 
-async fn by_request(
+async fn publish_remote(
     shared: &Shared,
-    door: Door,
+    protocol: Protocol,
     node: usize,
     payload: &Payload,
     database: &mut Option<AsyncRemoteDatabase>,
 ) -> Result<(), Failure> {
     let database = match database {
         Some(database) => database,
-        None => database.insert(remote::connect(shared, door, node).await?),
+        None => database.insert(remote::connect(shared, protocol, node).await?),
     };
     let message = Message {
         topic: TOPIC.parse()?,

@@ -1,76 +1,76 @@
-//! Clients by every door, and what they do.
+//! The workload, over every protocol.
 //!
-//! - [`ask`]: what is asked and answered, whichever the door
-//! - [`http`], [`remote`]: the doors: HTTP; WebSocket and QUIC by the Rust client
-//! - [`record`]: writes down what happens
-//! - [`keys`]: which objects are worked on at the moment
+//! - [`command`]: protocol-independent commands and replies
+//! - [`http`], [`remote`]: the HTTP client, and the Rust client for WebSocket and QUIC
+//! - [`recorder`]: records the history
+//! - [`keys`]: the current working set
 //! - [`writer`]: reads and writes
-//! - [`followers`], [`messages`]: follow the changes, publish and subscribe
-//! - [`probe`]: whether a node serves; who has heard from its node
-//! - [`last`]: what every node shows at the end
+//! - [`followers`], [`messages`]: change feed followers, and publish/subscribe
+//! - [`probe`]: health checks for nodes, subscribers and followers
+//! - [`final_reads`]: reads the final state from every node
 
-pub mod ask;
+pub mod command;
+pub mod final_reads;
 pub mod followers;
 pub mod http;
 pub mod keys;
-pub mod last;
 pub mod messages;
 pub mod probe;
-pub mod record;
+pub mod recorder;
 pub mod remote;
 pub mod writer;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::bed::node::Place;
-use record::Recorder;
+use crate::testbed::node::Endpoint;
+use recorder::Recorder;
 
-/// What all clients share.
+/// The state that all clients share.
 pub struct Shared {
     /// The nodes.
-    pub places: Vec<Arc<Place>>,
+    pub endpoints: Vec<Arc<Endpoint>>,
     /// The administrator's token.
     pub token: String,
-    /// How long an operation is tried.
-    pub patience: Duration,
-    /// Where all is written down.
+    /// How long a client retries an operation.
+    pub operation_timeout: Duration,
+    /// The history recorder.
     pub recorder: Recorder,
-    /// What is worked on.
+    /// The current working set.
     pub keys: keys::Keys,
-    /// Who has heard from its node, and when.
-    pub heard: probe::Heard,
-    /// The last round that is over, counted from 1; and whether the load is to end.
+    /// When each subscriber and follower last received data.
+    pub last_contact: probe::LastContact,
+    /// The progress of the run.
     pub state: tokio::sync::watch::Sender<State>,
 }
 
-/// How far the run is.
+/// The progress of a run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct State {
-    /// Rounds that are over.
+    /// The number of completed rounds.
     pub rounds: usize,
-    /// Nobody writes any more.
+    /// Whether writers and the publisher must stop.
     pub is_ending: bool,
-    /// Nobody listens any more.
+    /// Whether subscribers and followers must stop.
     pub is_over: bool,
 }
 
 impl Shared {
-    /// Whether nobody writes any more.
+    /// Whether writers and the publisher must stop.
     #[must_use]
     pub fn is_ending(&self) -> bool {
         self.state.borrow().is_ending
     }
 
-    /// A node by its place, counted round.
+    /// The endpoint at `index`, modulo the number of nodes.
     #[must_use]
-    pub fn place(&self, index: usize) -> Option<&Arc<Place>> {
-        self.places.get(index % self.places.len().max(1))
+    pub fn endpoint(&self, index: usize) -> Option<&Arc<Endpoint>> {
+        self.endpoints.get(index % self.endpoints.len().max(1))
     }
 
-    /// Waits until nobody listens any more.
+    /// Waits until subscribers and followers must stop.
     pub async fn over(&self) {
-        // Fails only when the sender, which this holds, is gone.
+        // Cannot fail, because `self` owns the sender.
         let _ = self.state.subscribe().wait_for(|state| state.is_over).await;
     }
 }

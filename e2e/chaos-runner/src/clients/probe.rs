@@ -1,4 +1,4 @@
-//! Whether a node serves, and who has heard from its node.
+//! Health checks for nodes, subscribers and followers.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -8,21 +8,21 @@ use load::Failure;
 use tokio::time::timeout;
 
 use super::Shared;
-use super::ask::DATABASE;
+use super::command::DATABASE;
 use super::http::{Connection, Request};
 
-/// How long a write and a read may take.
-const PATIENCE: Duration = Duration::from_secs(3);
+/// The limit for the write and the read together.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Writes and reads a document at a node.
+/// Writes and reads a document on a node.
 ///
 /// # Errors
-/// Why it does not serve.
+/// If the node is not serving.
 pub async fn serves(shared: &Shared, node: usize) -> Result<(), Failure> {
-    let place = shared.place(node).ok_or("there is no node")?;
-    let path = format!("/v1/{DATABASE}/probes/{}", place.name);
-    let asked = async {
-        let mut connection = Connection::open(place.http(), &shared.token).await?;
+    let endpoint = shared.endpoint(node).ok_or("no such node")?;
+    let path = format!("/v1/{DATABASE}/probes/{}", endpoint.name);
+    let probe = async {
+        let mut connection = Connection::open(endpoint.http(), &shared.token).await?;
         let write = Request {
             method: "PUT",
             path: path.clone(),
@@ -30,43 +30,44 @@ pub async fn serves(shared: &Shared, node: usize) -> Result<(), Failure> {
             ..Request::default()
         };
         for request in [write, Request::get(path)] {
-            let response = connection.ask(&request).await?;
+            let response = connection.round_trip(&request).await?;
             if !(200..300).contains(&response.status) {
                 let body = String::from_utf8_lossy(&response.body);
-                return Err(format!("{} answered {}: {body}", place.name, response.status).into());
+                return Err(format!("{} responded {}: {body}", endpoint.name, response.status).into());
             }
         }
         Ok::<_, Failure>(())
     };
-    timeout(PATIENCE, asked).await?
+    timeout(PROBE_TIMEOUT, probe).await?
 }
 
-/// Who has heard from its node, and when that was said or asked, in nanoseconds since the start.
+/// For each subscriber and follower, when the latest data it received was published or requested, in nanoseconds since
+/// the start.
 #[derive(Debug, Default)]
-pub struct Heard(Mutex<BTreeMap<String, u64>>);
+pub struct LastContact(Mutex<BTreeMap<String, u64>>);
 
-impl Heard {
+impl LastContact {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Somebody is there who wants to hear.
-    pub fn expect(&self, name: &str) {
+    /// Registers a subscriber or follower.
+    pub fn register(&self, name: &str) {
         self.lock().entry(name.to_owned()).or_default();
     }
 
-    /// Somebody has heard what was said at that time.
-    pub fn note(&self, name: &str, at: u64) {
-        let mut heard = self.lock();
-        let last = heard.entry(name.to_owned()).or_default();
+    /// Records that `name` received data that was published or requested at `at`.
+    pub fn record(&self, name: &str, at: u64) {
+        let mut contacts = self.lock();
+        let last = contacts.entry(name.to_owned()).or_default();
         *last = at.max(*last);
     }
 
-    /// Who has not heard anything that was said since then.
+    /// The subscribers and followers that have received no data from `time` or later.
     #[must_use]
-    pub fn deaf_since(&self, time: u64) -> Vec<String> {
-        let heard = self.lock();
-        let deaf = heard.iter().filter(|(_, last)| **last < time);
-        deaf.map(|(name, _)| name.clone()).collect()
+    pub fn stalled_since(&self, time: u64) -> Vec<String> {
+        let contacts = self.lock();
+        let stalled = contacts.iter().filter(|(_, last)| **last < time);
+        stalled.map(|(name, _)| name.clone()).collect()
     }
 }

@@ -1,5 +1,5 @@
-//! A client by WebSocket or QUIC: the Rust client, which makes its connection anew and asks again by itself. When it gives
-//! up, the next is of another node.
+//! A WebSocket or QUIC client. The Rust client reconnects and retries by itself. When it gives up, this wrapper moves
+//! to the next node.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,73 +12,71 @@ use pliantdb_client::{
 use serde_json::json;
 
 use super::Shared;
-use super::ask::{Answer, Ask, DATABASE, DOCUMENTS, LEDGER, NUMBERS, Trouble, When};
-use crate::history::Door;
+use super::command::{Command, CommandError, Condition, DATABASE, DOCUMENTS, LEDGER, NUMBERS, Reply};
+use crate::history::Protocol;
 
-/// How long connecting may take.
-const CONNECTING: Duration = Duration::from_secs(2);
-/// Between two attempts of what was not done.
-const PAUSE: Duration = Duration::from_millis(50);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const BACKOFF: Duration = Duration::from_millis(50);
 
-/// Connects to a node by that door, and opens the database.
+/// Connects to a node over `protocol` and opens the database.
 ///
 /// # Errors
 /// Any [`Error`].
-pub async fn connect(shared: &Shared, door: Door, node: usize) -> Result<AsyncRemoteDatabase, Error> {
-    let place = shared
-        .place(node)
-        .ok_or_else(|| Error::Invalid("there is no node".to_owned()))?;
+pub async fn connect(shared: &Shared, protocol: Protocol, node: usize) -> Result<AsyncRemoteDatabase, Error> {
+    let endpoint = shared
+        .endpoint(node)
+        .ok_or_else(|| Error::Invalid("no such node".to_owned()))?;
     let options = Options {
         credentials: Some(Credentials::Token(Secret::new(shared.token.clone()))),
-        connect_timeout: CONNECTING,
-        answer_timeout: Some(shared.patience),
-        // What each node answers is what is looked at.
+        connect_timeout: CONNECT_TIMEOUT,
+        answer_timeout: Some(shared.operation_timeout),
+        // Disable node discovery, so that the history shows the responses of this node.
         finds_nodes: false,
         ..Options::default()
     };
-    let address = match door {
-        Door::Quic => place.quic(),
-        Door::Http | Door::WebSocket => place.websocket(),
+    let address = match protocol {
+        Protocol::Quic => endpoint.quic(),
+        Protocol::Http | Protocol::WebSocket => endpoint.websocket(),
     };
     let client = AsyncClient::connect(&address, options).await?;
     client.database::<()>(DATABASE).await
 }
 
-/// A client.
+/// A Rust client that rotates through the nodes.
 pub struct RemoteClient {
     shared: Arc<Shared>,
-    door: Door,
+    protocol: Protocol,
     node: usize,
     database: Option<AsyncRemoteDatabase>,
 }
 
 impl RemoteClient {
-    /// One that begins at a node.
+    /// Creates a client that tries `node` first.
     #[must_use]
-    pub fn new(shared: Arc<Shared>, door: Door, node: usize) -> Self {
+    pub fn new(shared: Arc<Shared>, protocol: Protocol, node: usize) -> Self {
         Self {
             shared,
-            door,
+            protocol,
             node,
             database: None,
         }
     }
 
-    /// The node that is asked.
+    /// The index of the current target node.
     #[must_use]
     pub fn node(&self) -> usize {
-        self.node % self.shared.places.len().max(1)
+        self.node % self.shared.endpoints.len().max(1)
     }
 
-    /// The database over a connection that is there; another node's, if it has none.
+    /// Returns the database handle, connecting if necessary.
     ///
     /// # Errors
-    /// Why the last node could not be reached.
+    /// If the node is unreachable. The next call tries the next node.
     pub async fn database(&mut self) -> Result<AsyncRemoteDatabase, Error> {
         if let Some(database) = &self.database {
             return Ok(database.clone());
         }
-        match connect(&self.shared, self.door, self.node).await {
+        match connect(&self.shared, self.protocol, self.node).await {
             Ok(database) => Ok(self.database.insert(database).clone()),
             Err(error) => {
                 self.node += 1;
@@ -87,48 +85,49 @@ impl RemoteClient {
         }
     }
 
-    /// Goes to the next node.
-    pub fn leave(&mut self) {
+    /// Disconnects and moves to the next node.
+    pub fn next_node(&mut self) {
         self.database = None;
         self.node += 1;
     }
 
-    /// Asks. The client asks again by itself; what it says was not done, this asks again as long as patience lasts.
+    /// Executes a command. Beyond the Rust client's own retries, definite failures are retried until the operation
+    /// timeout.
     ///
     /// # Errors
-    /// [`Trouble`].
-    pub async fn ask(&mut self, ask: &Ask) -> Result<Answer, Trouble> {
+    /// If the command gets no reply.
+    pub async fn execute(&mut self, command: &Command) -> Result<Reply, CommandError> {
         let began = Instant::now();
-        let request = request(ask).map_err(|error| Trouble::Failed(error.to_string()))?;
-        // The client has a limit of its own; one that hangs all the same is found out.
-        let limit = self.shared.patience * 2 + Duration::from_secs(5);
+        let request = request(command).map_err(|error| CommandError::Failed(error.to_string()))?;
+        // The client has its own timeout. This outer one detects a hung client.
+        let limit = self.shared.operation_timeout * 2 + Duration::from_secs(5);
         loop {
-            let asked = async {
+            let attempt = async {
                 let database = self.database().await?;
                 database.execute(request.clone()).await
             };
-            let result = match tokio::time::timeout(limit, asked).await {
-                Ok(result) => understand(ask, result),
-                Err(_) => Err(Trouble::Unknown(format!("the client hung for {limit:?}"))),
+            let result = match tokio::time::timeout(limit, attempt).await {
+                Ok(result) => classify(command, result),
+                Err(_) => Err(CommandError::Unknown(format!("the client hung for {limit:?}"))),
             };
-            let not_done = match result {
-                Ok(answer) => return Ok(answer),
-                Err(Trouble::Failed(reason)) => reason,
+            let last_error = match result {
+                Ok(reply) => return Ok(reply),
+                Err(CommandError::Failed(reason)) => reason,
                 Err(unknown) => {
-                    self.leave();
+                    self.next_node();
                     return Err(unknown);
                 }
             };
-            self.leave();
-            if began.elapsed() + PAUSE >= self.shared.patience {
-                return Err(Trouble::Failed(not_done));
+            self.next_node();
+            if began.elapsed() + BACKOFF >= self.shared.operation_timeout {
+                return Err(CommandError::Failed(last_error));
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(BACKOFF).await;
         }
     }
 }
 
-fn request(ask: &Ask) -> Result<Request, Error> {
+fn request(command: &Command) -> Result<Request, Error> {
     let body = |value: i64| Body::of(&json!({ "value": value })).map_err(Error::invalid);
     let document = |action| {
         Ok::<_, Error>(Request::Transact(vec![Change {
@@ -143,25 +142,25 @@ fn request(ask: &Ask) -> Result<Request, Error> {
             action,
         })
     };
-    match ask {
-        Ask::Get { id } => Ok(Request::Get {
+    match command {
+        Command::Get { id } => Ok(Request::Get {
             collection: DOCUMENTS.parse().map_err(Error::invalid)?,
             ids: vec![id.parse().map_err(Error::invalid)?],
         }),
-        Ask::Put { id, value, when } => document(ChangeAction::Put {
+        Command::Put { id, value, condition } => document(ChangeAction::Put {
             id: id.parse().map_err(Error::invalid)?,
             body: body(*value)?,
-            precondition: precondition(when)?,
+            precondition: precondition(condition)?,
         }),
-        Ask::Delete { id, when } => document(ChangeAction::Delete {
+        Command::Delete { id, condition } => document(ChangeAction::Delete {
             id: id.parse().map_err(Error::invalid)?,
-            precondition: precondition(when)?,
+            precondition: precondition(condition)?,
         }),
-        Ask::Read { key } => Ok(Request::GetKey {
+        Command::Read { key } => Ok(Request::GetKey {
             namespace: NUMBERS.parse().map_err(Error::invalid)?,
             key: key.parse().map_err(Error::invalid)?,
         }),
-        Ask::Set { key, value } => {
+        Command::Set { key, value } => {
             let action = KeyAction::Set {
                 value: Number::from(*value).to_json(),
                 expiry: Expiry::Never,
@@ -169,11 +168,11 @@ fn request(ask: &Ask) -> Result<Request, Error> {
             };
             number(key, action)
         }
-        Ask::Add { key, by } => {
+        Command::Add { key, by } => {
             let by = Number::from(*by);
             number(key, KeyAction::Increment { by })
         }
-        Ask::Append { ids, value } => {
+        Command::Append { ids, value } => {
             let changes = ids.iter().map(|id| {
                 Ok::<_, Error>(Change {
                     collection: LEDGER.parse().map_err(Error::invalid)?,
@@ -188,74 +187,74 @@ fn request(ask: &Ask) -> Result<Request, Error> {
     }
 }
 
-fn precondition(when: &When) -> Result<Precondition, Error> {
-    Ok(match when {
-        When::Always => Precondition::None,
-        When::Absent => Precondition::Absent,
-        When::At(revision) => Precondition::Revision(revision.parse().map_err(Error::invalid)?),
+fn precondition(condition: &Condition) -> Result<Precondition, Error> {
+    Ok(match condition {
+        Condition::Always => Precondition::None,
+        Condition::Absent => Precondition::Absent,
+        Condition::At(revision) => Precondition::Revision(revision.parse().map_err(Error::invalid)?),
     })
 }
 
-/// What a result means.
-fn understand(ask: &Ask, result: Result<Response, Error>) -> Result<Answer, Trouble> {
+/// Classifies a result as a reply, a definite failure or an unknown outcome.
+fn classify(command: &Command, result: Result<Response, Error>) -> Result<Reply, CommandError> {
     let error = match result {
         Ok(response) => {
-            let unexpected = || Trouble::Unknown(format!("an unexpected answer: {response:?}"));
-            return answer(&response).ok_or_else(unexpected);
+            let unexpected = || CommandError::Unknown(format!("unexpected response: {response:?}"));
+            return parse_reply(&response).ok_or_else(unexpected);
         }
         Err(error) => error,
     };
     if let Error::Rejected(rejection) = &error {
         match rejection {
             Rejection::PreconditionFailed { current, .. } => {
-                return Ok(Answer::Conflict(current.map(|revision| revision.to_string())));
+                return Ok(Reply::Conflict(current.map(|revision| revision.to_string())));
             }
-            Rejection::UnknownDocument { .. } if matches!(ask, Ask::Delete { .. }) => {
-                return Ok(Answer::Missing);
+            Rejection::UnknownDocument { .. } if matches!(command, Command::Delete { .. }) => {
+                return Ok(Reply::Missing);
             }
             _ => {}
         }
     }
-    let may_be_done = matches!(
+    let may_be_applied = matches!(
         &error,
         Error::TimedOut
             | Error::Disconnected(_)
             | Error::UnknownOutcome(_)
             | Error::Storage(_)
             | Error::Corrupt(_)
-            // It changed nothing now, but may have before.
+            // This attempt changed nothing, but an earlier one may have.
             | Error::Rejected(Rejection::RequestExpired { .. })
     );
-    match may_be_done && ask.kind().is_write() {
-        true => Err(Trouble::Unknown(error.to_string())),
-        false => Err(Trouble::Failed(error.to_string())),
+    match may_be_applied && command.kind().is_write() {
+        true => Err(CommandError::Unknown(error.to_string())),
+        false => Err(CommandError::Failed(error.to_string())),
     }
 }
 
-fn answer(response: &Response) -> Option<Answer> {
+fn parse_reply(response: &Response) -> Option<Reply> {
     let number = |body: &Body| match Number::from_json(body.as_str()) {
         Some(Number::Integer(number)) => Some(number),
         _ => None,
     };
     Some(match response {
         Response::Documents(documents) => match documents.first() {
-            None => Answer::Document(None),
+            None => Reply::Document(None),
             Some(document) => {
                 let contents: serde_json::Value = document.body.read().ok()?;
-                Answer::Document(Some((
+                Reply::Document(Some((
                     document.revision.to_string(),
                     contents.get("value")?.as_i64()?,
                 )))
             }
         },
         Response::Transacted(outcomes) => match outcomes.first()? {
-            ChangeOutcome::Written { revision, .. } => Answer::Written(revision.to_string()),
-            ChangeOutcome::Deleted => Answer::Deleted,
+            ChangeOutcome::Written { revision, .. } => Reply::Written(revision.to_string()),
+            ChangeOutcome::Deleted => Reply::Deleted,
             ChangeOutcome::Checked => return None,
         },
-        Response::Value(None) => Answer::Number(None),
-        Response::Value(Some(body)) => Answer::Number(Some(number(body)?)),
-        Response::Key(outcome) => Answer::Number(outcome.current.as_ref().and_then(number)),
+        Response::Value(None) => Reply::Number(None),
+        Response::Value(Some(body)) => Reply::Number(Some(number(body)?)),
+        Response::Key(outcome) => Reply::Number(outcome.current.as_ref().and_then(number)),
         _ => return None,
     })
 }
@@ -264,48 +263,54 @@ fn answer(response: &Response) -> Option<Answer> {
 mod tests {
     use super::*;
 
-    fn put() -> Ask {
-        Ask::Put {
+    fn put() -> Command {
+        Command::Put {
             id: "a".to_owned(),
             value: 7,
-            when: When::Always,
+            condition: Condition::Always,
         }
     }
 
     #[test]
-    fn what_may_have_been_done_is_told_from_what_was_not() {
-        let trouble = |ask: &Ask, error| understand(ask, Err(error));
-        let get = Ask::Get { id: "a".to_owned() };
+    fn distinguishes_unknown_from_failed_outcomes() {
+        let classify_error = |command: &Command, error| classify(command, Err(error));
+        let get = Command::Get { id: "a".to_owned() };
         assert!(matches!(
-            trouble(&put(), Error::TimedOut),
-            Err(Trouble::Unknown(_))
+            classify_error(&put(), Error::TimedOut),
+            Err(CommandError::Unknown(_))
         ));
-        assert!(matches!(trouble(&get, Error::TimedOut), Err(Trouble::Failed(_))));
+        assert!(matches!(
+            classify_error(&get, Error::TimedOut),
+            Err(CommandError::Failed(_))
+        ));
         for error in [Error::Busy, Error::Closed, Error::Unreachable("gone".to_owned())] {
-            assert!(matches!(trouble(&put(), error), Err(Trouble::Failed(_))));
+            assert!(matches!(
+                classify_error(&put(), error),
+                Err(CommandError::Failed(_))
+            ));
         }
     }
 
     #[test]
-    fn every_question_can_be_asked() {
+    fn every_command_converts_to_a_request() {
         let (id, key) = ("a".to_owned(), "a".to_owned());
         let ids = vec!["a".to_owned(), "b".to_owned()];
-        for ask in [
+        for command in [
             put(),
-            Ask::Get { id: id.clone() },
-            Ask::Delete {
+            Command::Get { id: id.clone() },
+            Command::Delete {
                 id,
-                when: When::At("01a1fc69ce4f0000".to_owned()),
+                condition: Condition::At("01a1fc69ce4f0000".to_owned()),
             },
-            Ask::Read { key: key.clone() },
-            Ask::Set {
+            Command::Read { key: key.clone() },
+            Command::Set {
                 key: key.clone(),
                 value: 1,
             },
-            Ask::Add { key, by: 1 },
-            Ask::Append { ids, value: 7 },
+            Command::Add { key, by: 1 },
+            Command::Append { ids, value: 7 },
         ] {
-            assert!(request(&ask).is_ok(), "{ask:?}");
+            assert!(request(&command).is_ok(), "{command:?}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A client that reads and writes, one operation after the other, and writes down each.
+//! A client that executes and records one operation at a time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,121 +6,121 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use super::Shared;
-use super::ask::{Answer, Ask, Client, Trouble, When};
+use super::command::{Client, Command, CommandError, Condition, Reply};
 use super::http::HttpClient;
-use crate::dice::Dice;
-use crate::history::{Door, Kind, Operation, Outcome};
+use crate::history::{Kind, Operation, Outcome, Protocol};
+use crate::rng::Rng;
 
-/// Between two operations, at most.
-const PAUSE_MS: u64 = 40;
+/// The maximum delay between operations.
+const MAX_DELAY_MS: u64 = 40;
 
-/// Each write of a document has a number of its own.
-static NEXT: AtomicI64 = AtomicI64::new(1);
+/// Gives each write a unique value.
+static NEXT_VALUE: AtomicI64 = AtomicI64::new(1);
 
-/// A writer.
+/// A client that reads and writes.
 pub struct Writer {
     shared: Arc<Shared>,
     number: u32,
-    door: Door,
-    dice: Dice,
+    protocol: Protocol,
+    rng: Rng,
     client: Client,
-    /// The last revision that it knows of each document.
+    /// The last revision that this client saw of each document.
     revisions: BTreeMap<String, String>,
 }
 
 impl Writer {
-    /// One that begins at a node.
+    /// Creates a writer that tries `node` first.
     #[must_use]
-    pub fn new(shared: &Arc<Shared>, number: u32, door: Door, node: usize, seed: u64) -> Self {
+    pub fn new(shared: &Arc<Shared>, number: u32, protocol: Protocol, node: usize, seed: u64) -> Self {
         Self {
             shared: Arc::clone(shared),
             number,
-            door,
-            dice: Dice::new(seed, 1000 + u64::from(number)),
-            client: Client::new(shared, door, node),
+            protocol,
+            rng: Rng::new(seed, 1000 + u64::from(number)),
+            client: Client::new(shared, protocol, node),
             revisions: BTreeMap::new(),
         }
     }
 
-    /// One by HTTP that asks one node only.
+    /// Creates an HTTP writer that only uses `node`.
     #[must_use]
     pub fn pinned(shared: &Arc<Shared>, number: u32, node: usize) -> Self {
         Self {
             client: Client::Http(HttpClient::pinned(Arc::clone(shared), node)),
-            ..Self::new(shared, number, Door::Http, node, 0)
+            ..Self::new(shared, number, Protocol::Http, node, 0)
         }
     }
 
-    /// Works until the load is to end.
+    /// Runs random commands until the workload ends.
     pub async fn run(mut self) {
         while !self.shared.is_ending() {
-            let ask = self.draw();
-            self.step(&ask).await;
-            tokio::time::sleep(Duration::from_millis(self.dice.any() % PAUSE_MS)).await;
+            let command = self.random_command();
+            self.step(&command).await;
+            tokio::time::sleep(Duration::from_millis(self.rng.next_u64() % MAX_DELAY_MS)).await;
         }
     }
 
-    fn draw(&mut self) -> Ask {
-        let value = NEXT.fetch_add(1, Ordering::Relaxed);
-        let dice = &mut self.dice;
-        let choice = dice.below(100);
-        let id = self.shared.keys.document(dice);
-        let key = self.shared.keys.number(dice);
+    fn random_command(&mut self) -> Command {
+        let value = NEXT_VALUE.fetch_add(1, Ordering::Relaxed);
+        let rng = &mut self.rng;
+        let choice = rng.below(100);
+        let id = self.shared.keys.document(rng);
+        let key = self.shared.keys.number(rng);
         let known = match self.revisions.get(&id) {
-            Some(revision) => When::At(revision.clone()),
-            None => When::Absent,
+            Some(revision) => Condition::At(revision.clone()),
+            None => Condition::Absent,
         };
         match choice {
-            0..25 => Ask::Get { id },
-            25..42 => Ask::Put {
+            0..25 => Command::Get { id },
+            25..42 => Command::Put {
                 id,
                 value,
-                when: When::Always,
+                condition: Condition::Always,
             },
-            42..60 => Ask::Put {
+            42..60 => Command::Put {
                 id,
                 value,
-                when: known,
+                condition: known,
             },
-            60..64 => Ask::Put {
+            60..64 => Command::Put {
                 id,
                 value,
-                when: When::Absent,
+                condition: Condition::Absent,
             },
-            64..68 if known != When::Absent => Ask::Delete { id, when: known },
-            64..71 => Ask::Delete {
+            64..68 if known != Condition::Absent => Command::Delete { id, condition: known },
+            64..71 => Command::Delete {
                 id,
-                when: When::Always,
+                condition: Condition::Always,
             },
-            71..77 => Ask::Read { key },
-            77..79 => Ask::Set {
+            71..77 => Command::Read { key },
+            77..79 => Command::Set {
                 key,
                 value: value * 1000,
             },
-            79..89 => Ask::Add { key, by: 1 },
+            79..89 => Command::Add { key, by: 1 },
             _ => {
-                let count = 1 + dice.below(2);
+                let count = 1 + rng.below(2);
                 let ids = (0..count).map(|number| format!("{value}-{number}")).collect();
-                Ask::Append { ids, value }
+                Command::Append { ids, value }
             }
         }
     }
 
-    /// Asks, and writes down what came of it.
-    pub async fn step(&mut self, ask: &Ask) {
+    /// Executes a command and records the result.
+    pub async fn step(&mut self, command: &Command) {
         let call = self.shared.recorder.now();
-        let answer = self.client.ask(ask).await;
+        let reply = self.client.execute(command).await;
         let mut operation = Operation {
             client: self.number,
-            door: self.door,
+            protocol: self.protocol,
             node: self
                 .shared
-                .place(self.client.node())
-                .map_or_else(String::new, |place| place.name.clone()),
+                .endpoint(self.client.node())
+                .map_or_else(String::new, |endpoint| endpoint.name.clone()),
             key: String::new(),
             call,
             end: Some(self.shared.recorder.now()),
-            kind: ask.kind(),
+            kind: command.kind(),
             value: 0,
             when: String::new(),
             result: Outcome::Ok,
@@ -129,8 +129,8 @@ impl Writer {
             ids: Vec::new(),
             reason: String::new(),
         };
-        describe(ask, self.number, &mut operation);
-        conclude(answer, &mut operation);
+        describe(command, self.number, &mut operation);
+        set_result(reply, &mut operation);
         self.remember(&operation);
         self.shared.keys.count(operation.result == Outcome::Unknown);
         self.shared.recorder.operation(&operation);
@@ -147,61 +147,63 @@ impl Writer {
             (Kind::Get | Kind::Put, "") | (Kind::Delete, _) => drop(self.revisions.remove(id)),
             (_, revision) => drop(self.revisions.insert(id.to_owned(), revision.to_owned())),
         }
-        // Of objects that were given up nothing need be known.
+        // Bound the map, since most entries belong to objects that were rotated out.
         if self.revisions.len() > 100 {
             self.revisions.clear();
         }
     }
 }
 
-/// What was asked.
-fn describe(ask: &Ask, client: u32, operation: &mut Operation) {
-    match ask {
-        Ask::Get { id } => operation.key = format!("documents/{id}"),
-        Ask::Put { id, value, when } => {
+/// Fills in the operation's inputs.
+fn describe(command: &Command, client: u32, operation: &mut Operation) {
+    match command {
+        Command::Get { id } => operation.key = format!("documents/{id}"),
+        Command::Put { id, value, condition } => {
             operation.key = format!("documents/{id}");
             operation.value = *value;
-            operation.when = shown(when);
+            operation.when = format_condition(condition);
         }
-        Ask::Delete { id, when } => {
+        Command::Delete { id, condition } => {
             operation.key = format!("documents/{id}");
-            operation.when = shown(when);
+            operation.when = format_condition(condition);
         }
-        Ask::Read { key } => operation.key = format!("numbers/{key}"),
-        Ask::Set { key, value } | Ask::Add { key, by: value } => {
+        Command::Read { key } => operation.key = format!("numbers/{key}"),
+        Command::Set { key, value } | Command::Add { key, by: value } => {
             operation.key = format!("numbers/{key}");
             operation.value = *value;
         }
-        Ask::Append { ids, value } => {
+        Command::Append { ids, value } => {
             operation.key = format!("ledger/{client}");
             (operation.ids, operation.value) = (ids.clone(), *value);
         }
     }
 }
 
-fn shown(when: &When) -> String {
-    match when {
-        When::Always => String::new(),
-        When::Absent => "absent".to_owned(),
-        When::At(revision) => revision.clone(),
+fn format_condition(condition: &Condition) -> String {
+    match condition {
+        Condition::Always => String::new(),
+        Condition::Absent => "absent".to_owned(),
+        Condition::At(revision) => revision.clone(),
     }
 }
 
-/// What came of it.
-fn conclude(answer: Result<Answer, Trouble>, operation: &mut Operation) {
-    match answer {
-        Ok(Answer::Document(Some((revision, value)))) => {
+/// Fills in the operation's result.
+fn set_result(reply: Result<Reply, CommandError>, operation: &mut Operation) {
+    match reply {
+        Ok(Reply::Document(Some((revision, value)))) => {
             (operation.revision, operation.found) = (revision, Some(value));
         }
-        Ok(Answer::Document(None) | Answer::Deleted | Answer::Done) => {}
-        Ok(Answer::Written(revision)) => operation.revision = revision,
-        Ok(Answer::Missing) => operation.result = Outcome::Missing,
-        Ok(Answer::Conflict(current)) => {
+        Ok(Reply::Document(None) | Reply::Deleted | Reply::Done) => {}
+        Ok(Reply::Written(revision)) => operation.revision = revision,
+        Ok(Reply::Missing) => operation.result = Outcome::Missing,
+        Ok(Reply::Conflict(current)) => {
             operation.result = Outcome::Conflict;
             operation.revision = current.unwrap_or_default();
         }
-        Ok(Answer::Number(found)) => operation.found = found,
-        Err(Trouble::Unknown(reason)) => (operation.result, operation.reason) = (Outcome::Unknown, reason),
-        Err(Trouble::Failed(reason)) => (operation.result, operation.reason) = (Outcome::Failed, reason),
+        Ok(Reply::Number(found)) => operation.found = found,
+        Err(CommandError::Unknown(reason)) => {
+            (operation.result, operation.reason) = (Outcome::Unknown, reason)
+        }
+        Err(CommandError::Failed(reason)) => (operation.result, operation.reason) = (Outcome::Failed, reason),
     }
 }

@@ -1,60 +1,63 @@
-//! Whoever follows the changes, on one node after the other, misses none and hears of none twice.
+//! Checks that followers receive every change exactly once, even when they move between nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::lives::Losses;
-use super::{Failures, parts};
-use crate::history::{Kind, Operation, Outcome, Read};
+use super::incarnations::Losses;
+use super::{Failures, split_key};
+use crate::history::{FeedRead, Kind, Operation, Outcome};
 
-/// The collections that are written to by what is recorded.
+/// The collections that recorded operations write to.
 const COLLECTIONS: [&str; 2] = ["documents", "ledger"];
 
-/// What is wrong with what the followers were told. They need not have been told of what may be lost.
+/// Returns the violations in the followers' feeds. Writes that a failover may have lost are allowed to be missing.
 #[must_use]
 pub fn check(
     operations: &[Operation],
-    reads: &[Read],
+    reads: &[FeedRead],
     followers: &[String],
     losses: &Losses<'_>,
 ) -> Vec<String> {
     let mut failures = Failures::default();
-    let mut told: BTreeMap<&str, Vec<&Read>> = BTreeMap::new();
+    let mut received: BTreeMap<&str, Vec<&FeedRead>> = BTreeMap::new();
     for read in reads {
-        told.entry(&read.follower).or_default().push(read);
+        received.entry(&read.follower).or_default().push(read);
     }
     for follower in followers {
-        let reads = told.get(follower.as_str()).map(Vec::as_slice).unwrap_or_default();
+        let reads = received
+            .get(follower.as_str())
+            .map(Vec::as_slice)
+            .unwrap_or_default();
         for pair in reads.windows(2) {
             if let [before, next] = pair
                 && next.revision <= before.revision
             {
                 failures.add(|| {
                     format!(
-                        "feed: {follower} was told of {} by {} after {} by {}",
+                        "feed: {follower} received {} from {} after {} from {}",
                         next.revision, next.node, before.revision, before.node
                     )
                 });
             }
         }
-        missed(operations, reads, follower, losses, &mut failures);
-        made_up(operations, reads, follower, losses, &mut failures);
+        check_gaps(operations, reads, follower, losses, &mut failures);
+        check_phantoms(operations, reads, follower, losses, &mut failures);
     }
-    failures.told("feed")
+    failures.into_messages("feed")
 }
 
 /// The documents that a write changes.
 fn changed(operation: &Operation) -> Vec<(&str, &str)> {
     match operation.kind {
         Kind::Append => operation.ids.iter().map(|id| ("ledger", id.as_str())).collect(),
-        Kind::Put | Kind::Delete => vec![parts(operation)],
+        Kind::Put | Kind::Delete => vec![split_key(operation)],
         _ => Vec::new(),
     }
 }
 
-/// Acknowledged writes that a follower was not told of, each whole in its transaction.
-fn missed(
+/// Reports acknowledged writes that the follower did not receive in full within one transaction.
+fn check_gaps(
     operations: &[Operation],
-    reads: &[&Read],
+    reads: &[&FeedRead],
     follower: &str,
     losses: &Losses<'_>,
     failures: &mut Failures,
@@ -70,14 +73,15 @@ fn missed(
     let acknowledged = operations
         .iter()
         .filter(|operation| operation.result == Outcome::Ok && !operation.revision.is_empty());
-    let are_kept = acknowledged.filter(|operation| operation.kind.is_write() && !losses.may_be(operation));
-    for write in are_kept {
-        let told = transactions.get(write.revision.as_str());
+    let durable =
+        acknowledged.filter(|operation| operation.kind.is_write() && !losses.may_be_lost(operation));
+    for write in durable {
+        let received = transactions.get(write.revision.as_str());
         for (collection, id) in changed(write) {
-            if !told.is_some_and(|told| told.contains(&(collection, id))) {
+            if !received.is_some_and(|received| received.contains(&(collection, id))) {
                 failures.add(|| {
                     format!(
-                        "feed: {follower} was not told of {collection}/{id} at {}: a gap",
+                        "feed: {follower} did not receive {collection}/{id} at {}: a gap",
                         write.revision
                     )
                 });
@@ -86,32 +90,32 @@ fn missed(
     }
 }
 
-/// Changes that a follower was told of, and nobody made: more of a document than may have been.
-fn made_up(
+/// Reports documents for which the follower received more changes than clients can have made.
+fn check_phantoms(
     operations: &[Operation],
-    reads: &[&Read],
+    reads: &[&FeedRead],
     follower: &str,
     losses: &Losses<'_>,
     failures: &mut Failures,
 ) {
-    let mut made: BTreeMap<(&str, &str), i64> = BTreeMap::new();
-    let may_be_made = |operation: &&Operation| matches!(operation.result, Outcome::Ok | Outcome::Unknown);
-    for write in operations.iter().filter(may_be_made) {
-        // One that was lost with the memory of its request is made again when its client asks again.
-        let times = if losses.touches(write) { 2 } else { 1 };
+    let mut applied: BTreeMap<(&str, &str), i64> = BTreeMap::new();
+    let may_be_applied = |operation: &&Operation| matches!(operation.result, Outcome::Ok | Outcome::Unknown);
+    for write in operations.iter().filter(may_be_applied) {
+        // A failover can lose a write together with its idempotency record, so a retry applies it again.
+        let times = if losses.overlaps(write) { 2 } else { 1 };
         for document in changed(write) {
-            *made.entry(document).or_default() += times;
+            *applied.entry(document).or_default() += times;
         }
     }
     for (collection, id) in reads.iter().flat_map(|read| &read.changes) {
         if !COLLECTIONS.contains(&collection.as_str()) {
             continue;
         }
-        let left = made.entry((collection, id)).or_default();
-        *left -= 1;
-        if *left == -1 {
+        let remaining = applied.entry((collection, id)).or_default();
+        *remaining -= 1;
+        if *remaining == -1 {
             failures.add(|| {
-                format!("feed: {follower} was told of more changes of {collection}/{id} than were made")
+                format!("feed: {follower} received more changes of {collection}/{id} than were made")
             });
         }
     }
@@ -120,7 +124,7 @@ fn made_up(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verify::examples::operation;
+    use crate::verify::fixtures::operation;
 
     fn put(id: &str, revision: &str, result: Outcome) -> Operation {
         let mut put = operation(Kind::Put, &format!("documents/{id}"), (1, 2), result);
@@ -128,9 +132,9 @@ mod tests {
         put
     }
 
-    fn read(revision: &str, ids: &[&str]) -> Read {
+    fn read(revision: &str, ids: &[&str]) -> FeedRead {
         let change = |id: &&str| ("documents".to_owned(), (*id).to_owned());
-        Read {
+        FeedRead {
             follower: "http".to_owned(),
             node: "n1".to_owned(),
             revision: revision.to_owned(),
@@ -138,20 +142,20 @@ mod tests {
         }
     }
 
-    fn found(operations: &[Operation], reads: &[Read]) -> String {
+    fn violations(operations: &[Operation], reads: &[FeedRead]) -> String {
         check(operations, reads, &["http".to_owned()], &Losses::default()).join("\n")
     }
 
     #[test]
-    fn every_write_once_is_right() {
+    fn accepts_each_write_once() {
         let writes = [
             put("a", "1", Outcome::Ok),
             put("a", "2", Outcome::Ok),
             put("b", "", Outcome::Unknown),
         ];
-        assert_eq!(found(&writes, &[read("1", &["a"]), read("2", &["a"])]), "");
+        assert_eq!(violations(&writes, &[read("1", &["a"]), read("2", &["a"])]), "");
         assert_eq!(
-            found(
+            violations(
                 &writes,
                 &[read("1", &["a"]), read("2", &["a"]), read("3", &["b"])]
             ),
@@ -160,36 +164,36 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_is_found() {
+    fn detects_gap() {
         let writes = [put("a", "1", Outcome::Ok), put("a", "2", Outcome::Ok)];
-        assert!(found(&writes, &[read("1", &["a"])]).contains("documents/a at 2: a gap"));
-        assert!(found(&writes, &[]).contains("documents/a at 1: a gap"));
+        assert!(violations(&writes, &[read("1", &["a"])]).contains("documents/a at 2: a gap"));
+        assert!(violations(&writes, &[]).contains("documents/a at 1: a gap"));
     }
 
     #[test]
-    fn a_double_is_found() {
+    fn detects_duplicate_and_reordering() {
         let writes = [put("a", "1", Outcome::Ok), put("b", "2", Outcome::Ok)];
         let twice = [read("1", &["a"]), read("1", &["a"]), read("2", &["b"])];
-        assert!(found(&writes, &twice).contains("was told of 1 by n1 after 1"));
+        assert!(violations(&writes, &twice).contains("was told of 1 by n1 after 1"));
         let back = [read("2", &["b"]), read("1", &["a"])];
-        assert!(found(&writes, &back).contains("was told of 1 by n1 after 2"));
+        assert!(violations(&writes, &back).contains("was told of 1 by n1 after 2"));
     }
 
     #[test]
-    fn what_nobody_made_is_found() {
+    fn detects_phantom_change() {
         let writes = [put("a", "1", Outcome::Ok), put("b", "", Outcome::Failed)];
         let reads = [read("1", &["a"]), read("2", &["b"])];
-        assert!(found(&writes, &reads).contains("more changes of documents/b than were made"));
+        assert!(violations(&writes, &reads).contains("more changes of documents/b than were made"));
     }
 
     #[test]
-    fn half_a_transaction_is_a_gap() {
+    fn partial_transaction_is_a_gap() {
         let mut append = operation(Kind::Append, "ledger/1", (1, 2), Outcome::Ok);
         (append.ids, append.revision) = (vec!["x".to_owned(), "y".to_owned()], "1".to_owned());
-        let half = Read {
+        let half = FeedRead {
             changes: vec![("ledger".to_owned(), "x".to_owned())],
             ..read("1", &[])
         };
-        assert!(found(&[append], &[half]).contains("ledger/y at 1: a gap"));
+        assert!(violations(&[append], &[half]).contains("ledger/y at 1: a gap"));
     }
 }

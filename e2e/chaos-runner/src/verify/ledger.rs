@@ -1,15 +1,14 @@
-//! Nothing that was acknowledged is lost, and nothing is there by half.
+//! Checks that acknowledged writes are durable and that transactions are atomic.
 //!
-//! Documents of the ledger are written once, one or two in a transaction, and never again. At the end they are read from
-//! every node.
+//! Each ledger document is written once, one or two per transaction. At the end, the ledger is read from every node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Failures;
-use super::lives::Losses;
+use super::incarnations::Losses;
 use crate::history::{Entry, Kind, Operation, Outcome};
 
-/// What is wrong with the ledger as the nodes showed it at the end, but for what may be lost.
+/// Returns the violations in the nodes' final ledgers, ignoring the allowed `losses`.
 #[must_use]
 pub fn check(
     operations: &[Operation],
@@ -18,9 +17,9 @@ pub fn check(
     losses: &Losses<'_>,
 ) -> Vec<String> {
     let mut failures = Failures::default();
-    let mut known: BTreeMap<&str, BTreeMap<&str, &Entry>> = BTreeMap::new();
+    let mut by_node: BTreeMap<&str, BTreeMap<&str, &Entry>> = BTreeMap::new();
     for entry in entries {
-        known.entry(&entry.node).or_default().insert(&entry.id, entry);
+        by_node.entry(&entry.node).or_default().insert(&entry.id, entry);
     }
     let none = BTreeMap::new();
     let appends = || {
@@ -28,25 +27,25 @@ pub fn check(
             .iter()
             .filter(|operation| operation.kind == Kind::Append)
     };
-    let asked: BTreeSet<&str> = appends()
+    let attempted: BTreeSet<&str> = appends()
         .flat_map(|append| &append.ids)
         .map(String::as_str)
         .collect();
     for node in nodes {
-        let there = known.get(node.as_str()).unwrap_or(&none);
-        for append in appends().filter(|append| !losses.may_be(append)) {
-            if let Some(wrong) = wrong(append, there) {
-                failures.add(|| format!("ledger: on {node} {wrong}"));
+        let present = by_node.get(node.as_str()).unwrap_or(&none);
+        for append in appends().filter(|append| !losses.may_be_lost(append)) {
+            if let Some(violation) = violation(append, present) {
+                failures.add(|| format!("ledger: on {node}: {violation}"));
             }
         }
-        for id in there.keys().filter(|id| !asked.contains(*id)) {
-            failures.add(|| format!("ledger: on {node} there is {id}, which nobody wrote"));
+        for id in present.keys().filter(|id| !attempted.contains(*id)) {
+            failures.add(|| format!("ledger: {node} has {id}, which no client wrote"));
         }
     }
-    // What nobody knows must be the same everywhere all the same.
+    // All nodes must agree, even on writes with an unknown outcome.
     if let Some((first, others)) = nodes.split_first() {
         let ids = |node: &String| -> BTreeSet<&str> {
-            known
+            by_node
                 .get(node.as_str())
                 .unwrap_or(&none)
                 .keys()
@@ -56,18 +55,18 @@ pub fn check(
         let expected = ids(first);
         for node in others {
             for id in expected.symmetric_difference(&ids(node)) {
-                failures.add(|| format!("ledger: {id} is on one of {first} and {node} only"));
+                failures.add(|| format!("ledger: {id} exists on only one of {first} and {node}"));
             }
         }
     }
-    failures.told("ledger")
+    failures.into_messages("ledger")
 }
 
-fn wrong(append: &Operation, there: &BTreeMap<&str, &Entry>) -> Option<String> {
+fn violation(append: &Operation, present: &BTreeMap<&str, &Entry>) -> Option<String> {
     let found: Vec<&Entry> = append
         .ids
         .iter()
-        .filter_map(|id| there.get(id.as_str()).copied())
+        .filter_map(|id| present.get(id.as_str()).copied())
         .collect();
     let ids = append.ids.join(" and ");
     if let Some(other) = found.iter().find(|entry| entry.value != append.value) {
@@ -79,7 +78,7 @@ fn wrong(append: &Operation, there: &BTreeMap<&str, &Entry>) -> Option<String> {
     if append.result == Outcome::Ok {
         if found.len() < append.ids.len() {
             return Some(format!(
-                "{} of {ids} are there, which client {} wrote at {} and was told so at {} s: a lost write",
+                "{} of {ids} exist, but client {} wrote them at {} and got an acknowledgement at {} s: a lost write",
                 found.len(),
                 append.client,
                 append.revision,
@@ -95,9 +94,9 @@ fn wrong(append: &Operation, there: &BTreeMap<&str, &Entry>) -> Option<String> {
     match (found.as_slice(), append.result) {
         ([], _) => None,
         (_, Outcome::Unknown) if found.len() == append.ids.len() => None,
-        (_, Outcome::Unknown) => Some(format!("{} of {ids} are there: half a transaction", found.len())),
+        (_, Outcome::Unknown) => Some(format!("{} of {ids} exist: half a transaction", found.len())),
         _ => Some(format!(
-            "{ids} are there, of which the client was told that they were not written"
+            "{ids} exist, but were reported to the client as not written"
         )),
     }
 }
@@ -105,7 +104,7 @@ fn wrong(append: &Operation, there: &BTreeMap<&str, &Entry>) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verify::examples::operation;
+    use crate::verify::fixtures::operation;
 
     fn append(ids: &[&str], result: Outcome) -> Operation {
         let mut append = operation(Kind::Append, "ledger/1", (1, 2), result);
@@ -124,10 +123,10 @@ mod tests {
         ids.iter().map(entry).collect()
     }
 
-    fn on_one(append: Operation, there: &[&str]) -> String {
+    fn check_single_node(append: Operation, present: &[&str]) -> String {
         check(
             &[append],
-            &entries("n1", there),
+            &entries("n1", present),
             &["n1".to_owned()],
             &Losses::default(),
         )
@@ -135,9 +134,12 @@ mod tests {
     }
 
     #[test]
-    fn one_lost_write_is_found() {
-        assert_eq!(on_one(append(&["a", "b"], Outcome::Ok), &["a", "b"]), "");
-        let found = on_one(append(&["a", "b"], Outcome::Ok), &["a"]);
+    fn detects_lost_write() {
+        assert_eq!(
+            check_single_node(append(&["a", "b"], Outcome::Ok), &["a", "b"]),
+            ""
+        );
+        let found = check_single_node(append(&["a", "b"], Outcome::Ok), &["a"]);
         assert!(
             found.contains("1 of a and b") && found.contains("a lost write"),
             "{found}"
@@ -145,21 +147,28 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_knows_is_there_or_not_but_not_by_half() {
-        assert_eq!(on_one(append(&["a", "b"], Outcome::Unknown), &["a", "b"]), "");
-        assert_eq!(on_one(append(&["a", "b"], Outcome::Unknown), &[]), "");
-        assert!(on_one(append(&["a", "b"], Outcome::Unknown), &["b"]).contains("half a transaction"));
+    fn unknown_outcome_must_be_atomic() {
+        assert_eq!(
+            check_single_node(append(&["a", "b"], Outcome::Unknown), &["a", "b"]),
+            ""
+        );
+        assert_eq!(check_single_node(append(&["a", "b"], Outcome::Unknown), &[]), "");
+        assert!(
+            check_single_node(append(&["a", "b"], Outcome::Unknown), &["b"]).contains("half a transaction")
+        );
     }
 
     #[test]
-    fn what_failed_or_nobody_asked_for_is_not_there() {
-        assert_eq!(on_one(append(&["a"], Outcome::Failed), &[]), "");
-        assert!(on_one(append(&["a"], Outcome::Failed), &["a"]).contains("not written"));
-        assert!(on_one(append(&["a"], Outcome::Ok), &["a", "z"]).contains("z, which nobody wrote"));
+    fn detects_failed_or_phantom_write() {
+        assert_eq!(check_single_node(append(&["a"], Outcome::Failed), &[]), "");
+        assert!(check_single_node(append(&["a"], Outcome::Failed), &["a"]).contains("not written"));
+        assert!(
+            check_single_node(append(&["a"], Outcome::Ok), &["a", "z"]).contains("z, which nobody wrote")
+        );
     }
 
     #[test]
-    fn every_node_has_the_same() {
+    fn detects_diverged_nodes() {
         let nodes = ["n1".to_owned(), "n2".to_owned()];
         let entries = [entries("n1", &["a"]), entries("n2", &[])].concat();
         let found = check(
@@ -173,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_document_is_found() {
+    fn detects_changed_document() {
         let mut entries = entries("n1", &["a"]);
         entries
             .iter_mut()

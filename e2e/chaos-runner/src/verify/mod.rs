@@ -1,76 +1,77 @@
-//! What must hold of a run, looked at when it is over: of what was written down only, so that it can be looked at again.
+//! The checks on a finished run. They use only the recorded history, so they can be repeated.
 //!
-//! - [`lives`]: what may be lost when a leader is replaced that is gone
-//! - [`ledger`]: nothing that was acknowledged is lost, nothing is there by half
-//! - [`feeds`]: whoever follows the changes misses none and hears of none twice
-//! - [`messages`]: whoever subscribes gets what is published while nothing is wrong
-//! - [`serving`]: the cluster serves again in time, and while nothing is wrong
-//! - [`order`]: each object is as if there were one copy, which the checker tells
+//! - [`incarnations`]: which writes a forced failover may lose
+//! - [`ledger`]: acknowledged writes are durable, and transactions are atomic
+//! - [`feeds`]: followers receive every change exactly once
+//! - [`messages`]: subscribers receive every message that is published while the cluster is healthy
+//! - [`availability`]: the cluster recovers in time, and serves while it is healthy
+//! - [`linearizability`]: each object behaves like a single copy
 
+pub mod availability;
 pub mod feeds;
+pub mod incarnations;
 pub mod ledger;
-pub mod lives;
+pub mod linearizability;
 pub mod messages;
-pub mod order;
-pub mod serving;
 
 use crate::history::{Operation, Period};
 
-/// So many failures of a kind are told; of the others, how many there are.
-const TOLD: usize = 10;
+/// The number of failures listed per check. The rest are only counted.
+const MAX_LISTED: usize = 10;
 
 /// Failures of one kind.
 #[derive(Debug, Default)]
 pub struct Failures {
-    told: Vec<String>,
-    untold: usize,
+    listed: Vec<String>,
+    omitted: usize,
 }
 
 impl Failures {
     fn add(&mut self, failure: impl FnOnce() -> String) {
-        match self.told.len() < TOLD {
-            true => self.told.push(failure()),
-            false => self.untold += 1,
+        match self.listed.len() < MAX_LISTED {
+            true => self.listed.push(failure()),
+            false => self.omitted += 1,
         }
     }
 
-    /// The failures; at last how many more there are.
+    /// The listed failures, followed by the number of omitted ones.
     #[must_use]
-    pub fn told(mut self, kind: &str) -> Vec<String> {
-        if self.untold > 0 {
-            self.told
-                .push(format!("{kind}: {} more failures like these", self.untold));
+    pub fn into_messages(mut self, kind: &str) -> Vec<String> {
+        if self.omitted > 0 {
+            self.listed
+                .push(format!("{kind}: {} more failures like these", self.omitted));
         }
-        self.told
+        self.listed
     }
 }
 
-/// The times in which nothing was wrong and all was well again: from then to the next round.
-fn calm(periods: &[Period]) -> Vec<(u64, u64)> {
+/// The intervals from each recovery to the start of the next round.
+fn healthy_intervals(periods: &[Period]) -> Vec<(u64, u64)> {
     let ends = periods
         .iter()
         .skip(1)
         .map(|period| period.begin)
         .chain([u64::MAX]);
-    let calm = periods.iter().zip(ends);
-    calm.filter_map(|(period, end)| Some((period.heard?, end)))
+    let healthy_intervals = periods.iter().zip(ends);
+    healthy_intervals
+        .filter_map(|(period, end)| Some((period.delivered?, end)))
         .collect()
 }
 
 /// The collection and id of a key.
-fn parts(operation: &Operation) -> (&str, &str) {
+fn split_key(operation: &Operation) -> (&str, &str) {
     operation.key.split_once('/').unwrap_or(("", &operation.key))
 }
 
 #[cfg(test)]
-mod examples {
-    use crate::history::{Door, Kind, Operation, Outcome, Period};
+mod fixtures {
+    use crate::history::{Kind, Operation, Outcome, Period, Protocol};
 
-    /// Something that a client did from one second to another.
+    /// An operation that spans `seconds`.
     pub fn operation(kind: Kind, key: &str, seconds: (u64, u64), result: Outcome) -> Operation {
         Operation {
             client: 1,
-            door: Door::Http,
+            protocol: Protocol::Http,
             node: "n1".to_owned(),
             key: key.to_owned(),
             call: seconds.0 * 1_000_000_000,
@@ -86,16 +87,16 @@ mod examples {
         }
     }
 
-    /// Faults from one second to another, and all well at a third.
-    pub fn period(begin: u64, end: u64, well: u64) -> Period {
+    /// A round of faults. All times are in seconds.
+    pub fn period(begin: u64, end: u64, recovered: u64) -> Period {
         let second = 1_000_000_000;
         Period {
-            what: "kill n1".to_owned(),
+            description: "kill n1".to_owned(),
             faults: 1,
             begin: begin * second,
             end: end * second,
-            served: Some(well * second),
-            heard: Some(well * second),
+            served: Some(recovered * second),
+            delivered: Some(recovered * second),
             spares_a_majority: true,
         }
     }

@@ -1,5 +1,5 @@
-//! PliantDB, embedded, through its typed interface. Arguments: a directory that is not there yet, `async` or `blocking`,
-//! and how many bytes of memory the process may use, if not what it finds.
+//! Embedded PliantDB through its typed API. Arguments: a new directory, `async` or `blocking`, and an optional memory
+//! limit in bytes.
 
 use std::time::Duration;
 
@@ -19,8 +19,8 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// How many documents share a key of the view.
 const ROWS: u64 = 100;
-/// How many go into one transaction when loading.
-const TRANSACTION: u64 = 1000;
+/// Documents per transaction during loading.
+const BATCH_SIZE: u64 = 1000;
 
 #[derive(Schema)]
 #[schema(name = "bench", collections = [Plain, Member])]
@@ -58,15 +58,14 @@ impl Reduce for ByGroup {
     }
 }
 
-/// By which of its interfaces the database is used.
-enum Door {
+enum Api {
     Async(Runtime, AsyncDatabase),
     Blocking(Database),
 }
 
 fn main() -> Result<(), Failure> {
     let usage = "usage: contender-pliantdb DIRECTORY async|blocking [MEMORY-LIMIT]";
-    let (directory, door) = (
+    let (directory, api) = (
         std::env::args().nth(1).ok_or(usage)?,
         std::env::args().nth(2).ok_or(usage)?,
     );
@@ -74,20 +73,20 @@ fn main() -> Result<(), Failure> {
         memory_limit: std::env::args().nth(3).map(|limit| limit.parse()).transpose()?,
         ..Options::default()
     };
-    let door = match door.as_str() {
+    let api = match api.as_str() {
         "async" => {
             let runtime = Runtime::new()?;
             let database = runtime.block_on(AsyncDatabase::open_with::<Bench>(directory, options))?;
-            Door::Async(runtime, database)
+            Api::Async(runtime, database)
         }
-        "blocking" => Door::Blocking(Database::open_with::<Bench>(directory, options)?),
+        "blocking" => Api::Blocking(Database::open_with::<Bench>(directory, options)?),
         _ => return Err(usage.into()),
     };
     let (mut loaded, mut groups) = (0, 0);
     serve(|job| match job {
         Job::Load { documents } => {
             loaded = documents;
-            load(door.database(), documents, |transaction, number| {
+            load(api.database(), documents, |transaction, number| {
                 let plain = Plain {
                     text: text(number, 256),
                 };
@@ -97,34 +96,34 @@ fn main() -> Result<(), Failure> {
         }
         Job::LoadView { documents } => {
             groups = documents / ROWS;
-            load(door.database(), documents, |transaction, number| {
+            load(api.database(), documents, |transaction, number| {
                 let member = Member {
                     group: number % groups,
                     text: text(number, 64),
                 };
                 Ok(transaction.insert(&member))
             })?;
-            // The view is brought up to date by the first query.
-            rows(door.database(), 0)?;
+            // The first query builds the view.
+            rows(api.database(), 0)?;
             Ok(None)
         }
         Job::Insert {
             clients,
             milliseconds,
-        } => door.insert(clients, milliseconds).map(Some),
+        } => api.insert(clients, milliseconds).map(Some),
         Job::Get {
             clients,
             milliseconds,
-        } => door.get(clients, milliseconds, loaded).map(Some),
+        } => api.get(clients, milliseconds, loaded).map(Some),
         Job::View {
             clients,
             milliseconds,
-        } => door.view(clients, milliseconds, groups).map(Some),
-        Job::Reduce { milliseconds } => door.reduce(milliseconds, groups * ROWS).map(Some),
+        } => api.view(clients, milliseconds, groups).map(Some),
+        Job::Reduce { milliseconds } => api.reduce(milliseconds, groups * ROWS).map(Some),
     })
 }
 
-/// The id of a document that was loaded; their order is not that of the numbers.
+/// The ID of a loaded document. Hashing keeps the IDs out of insertion order.
 fn loaded_id(number: u64) -> Result<DocumentId, Failure> {
     Ok(format!("{:016x}", number.wrapping_mul(0x9E37_79B9_7F4A_7C15)).parse()?)
 }
@@ -134,9 +133,9 @@ fn load(
     documents: u64,
     add: impl Fn(Transaction, u64) -> Result<Transaction, Failure>,
 ) -> Result<(), Failure> {
-    for first in (0..documents).step_by(TRANSACTION as usize) {
+    for first in (0..documents).step_by(BATCH_SIZE as usize) {
         let mut transaction = Transaction::new();
-        for number in first..documents.min(first + TRANSACTION) {
+        for number in first..documents.min(first + BATCH_SIZE) {
             transaction = add(transaction, number)?;
         }
         transaction.apply(database)?;
@@ -154,26 +153,26 @@ fn get<C: Connection>(database: &C, id: &DocumentId) -> C::Output<Option<Stored<
 
 /// Reads the rows of a group.
 fn rows(database: &Database, group: u64) -> Result<(), Failure> {
-    all_there(database.view::<ByGroup>().key(&group).query()?.len())
+    check_rows(database.view::<ByGroup>().key(&group).query()?.len())
 }
 
-fn all_there(rows: usize) -> Result<(), Failure> {
+fn check_rows(rows: usize) -> Result<(), Failure> {
     if rows as u64 == ROWS {
         Ok(())
     } else {
-        Err(format!("{rows} rows of {ROWS}").into())
+        Err(format!("got {rows} rows, expected {ROWS}").into())
     }
 }
 
-fn is_all(count: u64, documents: u64) -> Result<(), Failure> {
+fn check_count(count: u64, documents: u64) -> Result<(), Failure> {
     if count == documents {
         Ok(())
     } else {
-        Err(format!("{count} documents of {documents}").into())
+        Err(format!("got {count} documents, expected {documents}").into())
     }
 }
 
-impl Door {
+impl Api {
     fn database(&self) -> &Database {
         match self {
             Self::Async(_, database) => database.blocking(),
@@ -204,7 +203,7 @@ impl Door {
     fn get(&self, clients: usize, milliseconds: u64, loaded: u64) -> Result<Run, Failure> {
         let time = Duration::from_millis(milliseconds);
         let next = move |state: &mut u64| loaded_id(next_random(state) % loaded);
-        let missing = "a document is not there";
+        let missing = "a loaded document is missing";
         match self {
             Self::Async(runtime, database) => runtime.block_on(tasks(clients, time, |client| {
                 let (database, mut state) = (database.clone(), client as u64);
@@ -228,7 +227,7 @@ impl Door {
                 move || {
                     let group = next_random(&mut state) % groups;
                     let found = database.view::<ByGroup>().key(&group).query();
-                    async move { all_there(found.await?.len()) }
+                    async move { check_rows(found.await?.len()) }
                 }
             })),
             Self::Blocking(database) => threads(clients, time, |client| {
@@ -245,11 +244,11 @@ impl Door {
                 let database = database.clone();
                 move || {
                     let count = database.view::<ByGroup>().reduce();
-                    async move { is_all(count.await?, documents) }
+                    async move { check_count(count.await?, documents) }
                 }
             })),
             Self::Blocking(database) => threads(1, time, |_| {
-                move || is_all(database.view::<ByGroup>().reduce()?, documents)
+                move || check_count(database.view::<ByGroup>().reduce()?, documents)
             }),
         }
     }

@@ -1,5 +1,5 @@
-//! Raw RocksDB with the options of our store and the same group commit: clients hand their writes to one thread, which
-//! syncs all that wait as one batch. Arguments: a directory that is not there yet, and `async` or `blocking`.
+//! Raw RocksDB with PliantDB's store options and the same group commit: clients send writes to one thread, which syncs
+//! all pending writes as one batch. Arguments: a new directory, and `async` or `blocking`.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,19 +16,19 @@ use rocksdb::{Cache, DB, Env, Options, WriteBatch, WriteOptions};
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 
-/// The most writes in one batch, as in our writer.
-const BATCH: usize = 1024;
-/// What a key of our documents begins with: database, slot, space, collection.
+/// The maximum number of writes per batch, as in PliantDB's writer.
+const MAX_BATCH: usize = 1024;
+/// The key prefix of a PliantDB document: database, slot, space, collection.
 const PREFIX: &[u8] = b"\0\0\0\x01\0\x06\x01plain\0";
 
 struct Request {
     key: Vec<u8>,
     value: Vec<u8>,
-    done: Done,
+    done: Notifier,
 }
 
-/// Who waits for a write.
-enum Done {
+/// Notifies the client that waits for a write.
+enum Notifier {
     Thread(SyncSender<()>),
     Task(oneshot::Sender<()>),
 }
@@ -36,14 +36,14 @@ enum Done {
 struct Contender {
     db: Arc<DB>,
     queue: SyncSender<Request>,
-    /// Numbers the inserts, far from those that are loaded.
+    /// The next insert's number, starting far above those of the loaded documents.
     next: Arc<AtomicU64>,
     runtime: Option<Runtime>,
 }
 
 fn main() -> Result<(), Failure> {
     let usage = "usage: contender-rocksdb DIRECTORY async|blocking";
-    let (directory, door) = (
+    let (directory, api) = (
         std::env::args().nth(1).ok_or(usage)?,
         std::env::args().nth(2).ok_or(usage)?,
     );
@@ -57,7 +57,7 @@ fn main() -> Result<(), Failure> {
         db,
         queue,
         next: Arc::new(AtomicU64::new(1 << 40)),
-        runtime: (door == "async").then(Runtime::new).transpose()?,
+        runtime: (api == "async").then(Runtime::new).transpose()?,
     };
     let mut loaded = 0;
     serve(|job| match job {
@@ -73,26 +73,26 @@ fn main() -> Result<(), Failure> {
             clients,
             milliseconds,
         } => contender.get(clients, milliseconds, loaded).map(Some),
-        Job::LoadView { .. } | Job::View { .. } | Job::Reduce { .. } => Err("it has no views".into()),
+        Job::LoadView { .. } | Job::View { .. } | Job::Reduce { .. } => Err("RocksDB has no views".into()),
     })?;
     drop(contender);
     writer.join().map_err(|_| "the writer panicked")?
 }
 
-/// With the options that our store leaves in its directory, and a cache of the same size.
+/// Opens RocksDB with the options file that PliantDB's store writes, and a cache of the same size.
 fn open(directory: &Path) -> Result<DB, Failure> {
     let plan = MemoryPlan::for_limit(memory::limit());
     std::fs::create_dir_all(directory)?;
     drop(RocksStore::create(directory, plan)?);
-    without_hints(directory)?;
+    remove_insert_hint(directory)?;
     let cache = Cache::new_lru_cache(plan.cache);
     let (mut options, families) = Options::load_latest(directory, Env::new()?, false, cache)?;
     options.set_error_if_exists(false);
     Ok(DB::open_cf_descriptors(&options, directory, families)?)
 }
 
-/// Takes one option out: it makes keys that grow with time cheaper, and keys in random order, as here, dearer.
-fn without_hints(directory: &Path) -> Result<(), Failure> {
+/// Removes the memtable insert hint. It speeds up ascending keys, but slows down the random keys used here.
+fn remove_insert_hint(directory: &Path) -> Result<(), Failure> {
     for file in std::fs::read_dir(directory)? {
         let file = file?;
         if file.file_name().to_string_lossy().starts_with("OPTIONS-") {
@@ -109,14 +109,15 @@ fn without_hints(directory: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The committing thread.
+/// The group commit loop.
 fn commit(db: &DB, requests: &Receiver<Request>) -> Result<(), Failure> {
     let mut synced = WriteOptions::default();
     synced.set_sync(true);
     while let Ok(first) = requests.recv() {
         let mut batch = WriteBatch::default();
         let mut waiting = Vec::new();
-        for Request { key, value, done } in std::iter::once(first).chain(requests.try_iter().take(BATCH - 1))
+        for Request { key, value, done } in
+            std::iter::once(first).chain(requests.try_iter().take(MAX_BATCH - 1))
         {
             batch.put(key, value);
             waiting.push(done);
@@ -125,15 +126,15 @@ fn commit(db: &DB, requests: &Receiver<Request>) -> Result<(), Failure> {
         for done in waiting {
             // Fails only if the client is gone.
             match done {
-                Done::Thread(done) => drop(done.send(())),
-                Done::Task(done) => drop(done.send(())),
+                Notifier::Thread(done) => drop(done.send(())),
+                Notifier::Task(done) => drop(done.send(())),
             }
         }
     }
     Ok(())
 }
 
-/// The key of a document. Their order is not that of the numbers.
+/// The key of a document. Hashing keeps the keys out of insertion order.
 fn key(number: u64) -> Vec<u8> {
     let id = format!("{:016x}", number.wrapping_mul(0x9E37_79B9_7F4A_7C15));
     [PREFIX, id.as_bytes()].concat()
@@ -144,7 +145,7 @@ impl Contender {
         let mut batch = WriteBatch::default();
         for number in 0..documents {
             batch.put(key(number), text(number, 256));
-            if batch.len() == BATCH || number + 1 == documents {
+            if batch.len() == MAX_BATCH || number + 1 == documents {
                 self.db.write(std::mem::take(&mut batch))?;
             }
         }
@@ -161,31 +162,33 @@ impl Contender {
                     text(client as u64, 256),
                 );
                 move || {
-                    let (done, answer) = oneshot::channel();
+                    let (done, ack) = oneshot::channel();
                     let request = Request {
                         key: key(next.fetch_add(1, Ordering::Relaxed)),
                         value: value.as_bytes().to_vec(),
-                        done: Done::Task(done),
+                        done: Notifier::Task(done),
                     };
                     let sent = queue.try_send(request);
                     async move {
                         sent.map_err(|_| "the queue is full")?;
-                        Ok(answer.await?)
+                        Ok(ack.await?)
                     }
                 }
             })),
             None => threads(clients, time, |client| {
                 let value = text(client as u64, 256);
-                let (done, answers) = sync_channel(1);
+                let (done, acks) = sync_channel(1);
                 move || {
-                    let done = Done::Thread(done.clone());
+                    let done = Notifier::Thread(done.clone());
                     let request = Request {
                         key: key(self.next.fetch_add(1, Ordering::Relaxed)),
                         value: value.as_bytes().to_vec(),
                         done,
                     };
-                    self.queue.send(request).map_err(|_| "the writer is gone")?;
-                    Ok(answers.recv()?)
+                    self.queue
+                        .send(request)
+                        .map_err(|_| "the writer thread has exited")?;
+                    Ok(acks.recv()?)
                 }
             }),
         }
@@ -210,7 +213,7 @@ impl Contender {
 }
 
 fn read(db: &DB, number: u64) -> Result<(), Failure> {
-    // Copied out, as a document is.
-    db.get(key(number))?.ok_or("a document is not there")?;
+    // `get` copies the value, as reading a document does.
+    db.get(key(number))?.ok_or("a loaded document is missing")?;
     Ok(())
 }

@@ -26,7 +26,7 @@ impl Admin {
         let body = body.map(|body| body.to_string()).unwrap_or_default();
         let start = Instant::now();
         loop {
-            match Connection::open(self.0).await?.ask(method, &path, &body).await {
+            match Connection::open(self.0).await?.send(method, &path, &body).await {
                 Ok(response) => return Ok(response.to_vec()),
                 Err(error) if start.elapsed() > TIMEOUT => return Err(error),
                 Err(_) => sleep(BACKOFF).await,

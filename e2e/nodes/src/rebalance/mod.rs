@@ -10,8 +10,8 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
-use load::figures::round;
-use load::{Failure, number};
+use load::comparison::round;
+use load::{Failure, env_number};
 use pliantdb_core::admin::rebalance::{MoveState, Phase, Plan};
 use tokio::runtime::Runtime;
 use tokio::time::{Instant, sleep};
@@ -39,7 +39,7 @@ struct Config {
 
 impl Config {
     fn from_environment() -> Result<Self, Failure> {
-        let positive = |variable, default| match number(variable, default)? {
+        let positive = |variable, default| match env_number(variable, default)? {
             0 => Err(Failure::from(format!("{variable} is 0; set it to 1 or more"))),
             value => Ok(value),
         };
@@ -72,11 +72,11 @@ impl Config {
 /// If the cluster cannot be set up, or a move fails or times out.
 pub fn run(runtime: &Runtime, node: &Path, directory: &Path) -> Result<Vec<String>, Failure> {
     let config = Config::from_environment()?;
-    let mut cluster = Cluster::form(node, &directory.join("pliantdb"), Mode::Quorum)?;
+    let mut cluster = Cluster::bootstrap(node, &directory.join("pliantdb"), Mode::Quorum)?;
     let admin = Admin::new(cluster.admin()?);
     runtime.block_on(admin.require_permits(config.bandwidth))?;
     cluster.add_node()?;
-    cluster.wait_until_at_rest()?;
+    cluster.wait_until_settled()?;
     runtime.block_on(measure(&config, &cluster, &admin))
 }
 
@@ -87,7 +87,7 @@ async fn measure(config: &Config, cluster: &Cluster, admin: &Admin) -> Result<Ve
     let nodes: Vec<_> = cluster.http().into_iter().map(|(_, address)| address).collect();
     eprintln!("rebalance: loading {} MiB", config.bytes / MIB);
     workload::fill(&nodes, MOVING, config.bytes, config.document_bytes).await?;
-    cluster.wait_until_at_rest()?;
+    cluster.wait_until_settled()?;
 
     let writers = [
         Writers::start(&nodes, MOVING, config.writes_per_second),

@@ -11,7 +11,7 @@ use load::{Failure, next_random, text};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::clients::{KEYS, VALUE};
+use crate::clients::{KEYS, VALUE_BYTES};
 
 const TRANSACTION_BYTES: u64 = 256 << 10;
 /// The most documents in one transaction.
@@ -42,7 +42,7 @@ pub async fn fill(
                     format!(r#"{{"overwrite":{{"collection":"data","id":"{id:010}","body":"{body}"}}}}"#)
                 });
                 let body = format!("[{}]", changes.collect::<Vec<_>>().join(","));
-                connection.ask("POST", &path, &body).await?;
+                connection.send("POST", &path, &body).await?;
             }
             Ok::<_, Failure>(())
         });
@@ -116,7 +116,7 @@ struct Client {
 
 impl Client {
     async fn run(mut self, mut due: Instant, period: Duration, is_stopped: Arc<AtomicBool>) -> Writes {
-        let body = format!("\"{}\"", text(self.seed, VALUE - 2));
+        let body = format!("\"{}\"", text(self.seed, VALUE_BYTES - 2));
         let mut writes = Writes::default();
         while !is_stopped.load(Ordering::Relaxed) {
             sleep_until(due).await;
@@ -143,7 +143,7 @@ impl Client {
         };
         let key = next_random(&mut self.seed) % KEYS;
         let path = format!("/v1/{}/_kv/bench/k{key}", self.database);
-        connection.ask("PUT", &path, body).await?;
+        connection.send("PUT", &path, body).await?;
         self.connection = Some(connection);
         Ok(())
     }

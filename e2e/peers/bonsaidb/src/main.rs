@@ -1,5 +1,5 @@
-//! BonsaiDb 0.5, embedded, through its asynchronous interface. Argument: a directory that is not there yet. With a second
-//! argument, `server`, its server in a process of its own, by QUIC.
+//! Embedded BonsaiDb 0.5 through its async API. The first argument is a new directory. With `server` as the second, it
+//! runs a BonsaiDb server in a separate process and connects over QUIC.
 
 mod server;
 
@@ -23,8 +23,8 @@ use tokio::runtime::Runtime;
 
 /// How many documents share a key of the view.
 const ROWS: u64 = 100;
-/// How many go into one transaction when loading.
-const TRANSACTION: u64 = 1000;
+/// Documents per transaction during loading.
+const BATCH_SIZE: u64 = 1000;
 
 #[derive(Debug, Schema)]
 #[schema(name = "bench", collections = [Plain, Member])]
@@ -78,7 +78,7 @@ fn main() -> Result<(), Failure> {
     }
 }
 
-/// Does what it is told with a database.
+/// Executes the benchmark's jobs on `database`.
 fn work<C: AsyncConnection + Clone + 'static>(runtime: &Runtime, database: C) -> Result<(), Failure> {
     let (mut loaded, mut groups) = (0, 0);
     serve(|job| {
@@ -99,7 +99,7 @@ fn work<C: AsyncConnection + Clone + 'static>(runtime: &Runtime, database: C) ->
                         text: text(number, 64),
                     };
                     fill(&database, documents, member).await?;
-                    // The view is brought up to date by the first query.
+                    // The first query builds the view.
                     ByGroup::entries_async(&database).with_key(&0).query().await?;
                     Ok(None)
                 }
@@ -128,9 +128,9 @@ where
     C: AsyncConnection,
     D: SerializedCollection<PrimaryKey = u64, Contents = D> + 'static,
 {
-    for first in (0..documents).step_by(TRANSACTION as usize) {
+    for first in (0..documents).step_by(BATCH_SIZE as usize) {
         let mut transaction = Transaction::new();
-        for number in first..documents.min(first + TRANSACTION) {
+        for number in first..documents.min(first + BATCH_SIZE) {
             transaction.push(Operation::overwrite_serialized::<D, u64>(
                 &number,
                 &document(number),
@@ -168,7 +168,7 @@ async fn get<C: AsyncConnection + Clone + 'static>(
             async move {
                 Plain::get_async(&number, &database)
                     .await?
-                    .ok_or("a document is not there")?;
+                    .ok_or("a loaded document is missing")?;
                 Ok(())
             }
         }

@@ -1,4 +1,4 @@
-//! Its server, in a process of its own.
+//! The BonsaiDb server, in a separate process.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -15,10 +15,9 @@ use tokio::runtime::Runtime;
 
 use crate::Bench;
 
-/// The name of the database.
 const DATABASE: &str = "bench";
 
-/// A server that runs, and a database of it.
+/// A running server and a handle to its database.
 pub(crate) struct Served {
     process: Child,
     pub(crate) database: AsyncRemoteDatabase,
@@ -26,7 +25,7 @@ pub(crate) struct Served {
 
 impl Drop for Served {
     fn drop(&mut self) {
-        // Nothing else can be done about it here.
+        // Best effort: `drop` cannot return errors.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
@@ -69,7 +68,7 @@ fn wait_for(directory: &Path) -> Result<(Vec<u8>, u16), Failure> {
     for _ in 0..300 {
         std::thread::sleep(Duration::from_millis(100));
         if let Ok(port) = std::fs::read_to_string(&port) {
-            // The socket is opened a moment after the file is written.
+            // The server opens its socket shortly after it writes the file.
             std::thread::sleep(Duration::from_secs(1));
             return Ok((std::fs::read(&certificate)?, port.trim().parse()?));
         }
@@ -77,14 +76,14 @@ fn wait_for(directory: &Path) -> Result<(Vec<u8>, u16), Failure> {
     Err("the server did not start".into())
 }
 
-/// Serves until the process is ended.
+/// Serves until the process is killed.
 pub(crate) async fn serve(directory: &str) -> Result<(), Failure> {
     let configuration = ServerConfiguration::new(directory).default_permissions(DefaultPermissions::AllowAll);
     let server = Server::open(configuration.with_schema::<Bench>()?).await?;
     server.install_self_signed_certificate(true).await?;
     let chain = server.certificate_chain().await?;
     server.create_database::<Bench>(DATABASE, true).await?;
-    // A port that is free now; it cannot choose one itself.
+    // Pick a free port here, because BonsaiDb cannot choose one itself.
     let port = std::net::UdpSocket::bind("127.0.0.1:0")?.local_addr()?.port();
     let (certificate, port_file) = files(Path::new(directory));
     let end_entity = chain.into_end_entity_certificate();

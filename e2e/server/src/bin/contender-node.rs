@@ -1,5 +1,5 @@
-//! `pliant-node` in a process of its own, with clients in this one. Arguments: a directory that is not there yet, the
-//! program, and `quic` or `http`.
+//! Runs `pliant-node` as a child process, with the clients in this one. Arguments: a new directory, the node binary,
+//! and `quic` or `http`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,8 +17,8 @@ use server_bench::node::Node;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
-/// How many go into one transaction when loading.
-const TRANSACTION: u64 = 1000;
+/// Documents per transaction during loading.
+const BATCH_SIZE: u64 = 1000;
 
 #[derive(Clone, Serialize, Deserialize, Collection)]
 #[collection(name = "plain")]
@@ -29,7 +29,7 @@ struct Plain {
 fn main() -> Result<(), Failure> {
     let usage = "usage: contender-node DIRECTORY PLIANT-NODE quic|http";
     let argument = |at| std::env::args().nth(at).ok_or(usage);
-    let (directory, program, door) = (
+    let (directory, program, protocol) = (
         PathBuf::from(argument(1)?),
         PathBuf::from(argument(2)?),
         argument(3)?,
@@ -43,7 +43,7 @@ fn main() -> Result<(), Failure> {
     let mut loaded = 0;
     serve(|job| {
         runtime.block_on(async {
-            match (job, door.as_str()) {
+            match (job, protocol.as_str()) {
                 (Job::Load { documents }, _) => {
                     loaded = documents;
                     load(&database, documents).await?;
@@ -71,9 +71,11 @@ fn main() -> Result<(), Failure> {
                     "http",
                 ) => {
                     let body = |client| format!("{{\"text\":\"{}\"}}", text(client, 256));
-                    let ask =
+                    let next_request =
                         move |client, _: &mut u64| ("POST", "/v1/default/plain".to_owned(), body(client));
-                    by_http(&node, clients, milliseconds, ask).await.map(Some)
+                    run_http(&node, clients, milliseconds, next_request)
+                        .await
+                        .map(Some)
                 }
                 (
                     Job::Get {
@@ -82,27 +84,29 @@ fn main() -> Result<(), Failure> {
                     },
                     "http",
                 ) => {
-                    let ask = move |_, state: &mut u64| {
+                    let next_request = move |_, state: &mut u64| {
                         let id = loaded_id(next_random(state) % loaded);
                         ("GET", format!("/v1/default/plain/{id}"), String::new())
                     };
-                    by_http(&node, clients, milliseconds, ask).await.map(Some)
+                    run_http(&node, clients, milliseconds, next_request)
+                        .await
+                        .map(Some)
                 }
-                _ => Err("this contender does not do that".into()),
+                _ => Err("this contender does not support the job".into()),
             }
         })
     })
 }
 
-/// The id of a document that was loaded; their order is not that of the numbers.
+/// The ID of a loaded document. Hashing keeps the IDs out of insertion order.
 fn loaded_id(number: u64) -> String {
     format!("{:016x}", number.wrapping_mul(0x9E37_79B9_7F4A_7C15))
 }
 
 async fn load(database: &AsyncRemoteDatabase, documents: u64) -> Result<(), Failure> {
-    for first in (0..documents).step_by(TRANSACTION as usize) {
+    for first in (0..documents).step_by(BATCH_SIZE as usize) {
         let mut transaction = Transaction::new();
-        for number in first..documents.min(first + TRANSACTION) {
+        for number in first..documents.min(first + BATCH_SIZE) {
             let plain = Plain {
                 text: text(number, 256),
             };
@@ -137,18 +141,18 @@ async fn get(
         move || {
             let id = loaded_id(next_random(&mut state) % loaded).parse::<DocumentId>();
             let found = id.map(|id| database.collection::<Plain>().get(&id));
-            async move { Ok(found?.await?.map(drop).ok_or("a document is not there")?) }
+            async move { Ok(found?.await?.map(drop).ok_or("a loaded document is missing")?) }
         }
     })
     .await
 }
 
-/// Each client has a connection of its own, which it keeps.
-async fn by_http(
+/// Runs HTTP clients, each with its own keep-alive connection.
+async fn run_http(
     node: &Node,
     clients: usize,
     milliseconds: u64,
-    ask: impl Fn(u64, &mut u64) -> (&'static str, String, String) + Copy + Send + 'static,
+    next_request: impl Fn(u64, &mut u64) -> (&'static str, String, String) + Copy + Send + 'static,
 ) -> Result<Run, Failure> {
     let mut connections = Vec::with_capacity(clients);
     for _ in 0..clients {
@@ -158,11 +162,11 @@ async fn by_http(
         let connection = connections.get(client).cloned();
         let mut state = client as u64;
         move || {
-            let (method, path, body) = ask(client as u64, &mut state);
+            let (method, path, body) = next_request(client as u64, &mut state);
             let connection = connection.clone();
             async move {
                 let connection = connection.ok_or("there is no connection")?;
-                connection.lock().await.ask(method, &path, &body).await.map(drop)
+                connection.lock().await.send(method, &path, &body).await.map(drop)
             }
         }
     })

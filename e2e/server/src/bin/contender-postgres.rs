@@ -1,5 +1,5 @@
-//! PostgreSQL with pgbench, on loopback TCP. Arguments: a directory that is not there yet, and the folder of PostgreSQL's
-//! programs. Run as root it runs them as the user `postgres`, for PostgreSQL refuses root.
+//! PostgreSQL with pgbench over loopback TCP. Arguments: a new directory, and the directory of PostgreSQL's binaries.
+//! When run as root, it runs them as the user `postgres`, because PostgreSQL refuses to run as root.
 
 use std::path::PathBuf;
 
@@ -35,6 +35,6 @@ fn main() -> Result<(), Failure> {
             let script = format!("\\set id random(1, {loaded})\nSELECT body FROM loaded WHERE id = :id;\n");
             postgres.bench(&script, clients, milliseconds).map(Some)
         }
-        _ => Err("this contender does not do that".into()),
+        _ => Err("this contender does not support the job".into()),
     })
 }

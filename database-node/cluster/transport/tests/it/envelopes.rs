@@ -4,7 +4,7 @@ use std::net::UdpSocket;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use load::alone::report_latency;
+use load::metric::report_latency;
 use pliantdb_cluster::wire::{Envelope, Message, Peer};
 use pliantdb_cluster_driver::Transport;
 use pliantdb_cluster_transport::{Hooks, Network, Options, TransportEvent};

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use load::alone::report_latency;
+use load::metric::report_latency;
 use pliantdb_cluster_driver::Transport;
 use pliantdb_cluster_transport::{Hooks, MAX_REQUEST, MAX_RESPONSE, Network, RequestError};
 use tokio::sync::Notify;

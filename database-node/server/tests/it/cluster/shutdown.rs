@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use load::alone::report_latency;
+use load::metric::report_latency;
 use pliantdb_conformance::concurrency::StopOnDrop;
 use serde_json::{Value, json};
 

@@ -1,0 +1,91 @@
+//! Rolling updates restart one node at a time, without disrupting clients.
+
+use std::time::Duration;
+
+use e2e::{Database, Load, Namespace, TESTBED_LOCK, Testbed, wait_for};
+use serde_json::json;
+
+#[test]
+fn nodes_restart_one_at_a_time_with_the_leader_last() {
+    let _shared = TESTBED_LOCK.read();
+    let namespace = Namespace::new("rolling");
+    let database = Database::create(&namespace, "db", &json!({"nodes": 3}));
+    let load = Load::on(&database);
+    let limits = json!({"spec": {"resources": {"limits": {"memory": "300Mi"}}}});
+    namespace.patch("db", &limits).ok();
+    namespace.await_condition("db", "Progressing", "True", "Restarting");
+    database.await_ready();
+    let created_at = |pod: &str| namespace.get("pod", pod)["metadata"]["creationTimestamp"].to_string();
+    let order = ["db-2", "db-1", "db-0"].map(created_at);
+    assert!(
+        order.is_sorted() && order[1] < order[2],
+        "the leader must restart last: {order:?}"
+    );
+    assert_eq!(
+        namespace.events("PromotingNode").len(),
+        1,
+        "leadership must be transferred once, before the leader restarts"
+    );
+    let summary = load.end();
+    println!("rolling restart: {summary:?}");
+    summary.assert_no_stall();
+}
+
+#[test]
+fn previous_version_upgrades_under_load() {
+    let previous = std::env::var("PLIANT_E2E_PREVIOUS_IMAGE")
+        .expect("PLIANT_E2E_PREVIOUS_IMAGE is not set: run this test with e2e/test cluster");
+    let _shared = TESTBED_LOCK.read();
+    let namespace = Namespace::new("upgrading");
+    let spec = json!({"nodes": 3, "mode": "Quorum", "image": previous});
+    let database = Database::create(&namespace, "db", &spec);
+    namespace.await_condition("db", "ModeReached", "True", "AsWanted");
+    let load = Load::on(&database);
+    namespace.patch("db", &json!({"spec": {"image": null}})).ok();
+    let image = |pod: &str| namespace.get("pod", pod)["spec"]["containers"][0]["image"].clone();
+    wait_for(
+        "the new version on all nodes",
+        Duration::from_secs(180),
+        || ["db-0", "db-1", "db-2"].map(image),
+        |images| images.iter().all(|image| image.is_string() && *image != previous),
+    );
+    database.await_ready();
+    let summary = load.end();
+    println!("upgrade from the previous version: {summary:?}");
+    summary.assert_no_stall();
+}
+
+#[test]
+fn bad_image_halts_the_rollout_and_can_be_corrected() {
+    let _shared = TESTBED_LOCK.read();
+    let namespace = Namespace::new("bad-image");
+    let database = Database::create(&namespace, "db", &json!({"nodes": 3, "mode": "Quorum"}));
+    namespace.await_condition("db", "ModeReached", "True", "AsWanted");
+    let load = Load::on(&database);
+    namespace
+        .patch("db", &json!({"spec": {"image": "example.test/none:1"}}))
+        .ok();
+    let message = namespace.await_condition("db", "Degraded", "True", "NodesFailing");
+    assert!(
+        message.contains("cannot get the image example.test/none:1"),
+        "{message}"
+    );
+    let ready = database.status()["readyNodes"].clone();
+    assert_eq!(ready, 2, "the other nodes must stay ready");
+    // A working image then rolls out to all nodes.
+    let image = |pod: &str| namespace.get("pod", pod)["spec"]["containers"][0]["image"].clone();
+    let old = image("db-0").as_str().expect("an image").to_string();
+    let new = "docker.io/pliantdb/pliant-node:98.0.0";
+    Testbed::tag_image(&old, new);
+    namespace.patch("db", &json!({"spec": {"image": new}})).ok();
+    wait_for(
+        "the image on all nodes",
+        Duration::from_secs(180),
+        || ["db-0", "db-1", "db-2"].map(image),
+        |images| images.iter().all(|image| *image == new),
+    );
+    database.await_ready();
+    let summary = load.end();
+    println!("bad image, then a correction: {summary:?}");
+    summary.assert_no_stall();
+}

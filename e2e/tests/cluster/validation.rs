@@ -1,0 +1,183 @@
+//! `kubectl apply` rejects invalid specs with the validation rule's message.
+
+use e2e::{Database, Namespace, TESTBED_LOCK};
+use serde_json::{Value, json};
+
+#[test]
+fn every_rule_rejects_with_its_message() {
+    let _shared = TESTBED_LOCK.read();
+    let namespace = Namespace::new("refusals");
+    let cases: [(&str, Value, &str); 31] = [
+        ("no nodes", json!({"nodes": 0}), "spec.nodes"),
+        (
+            "a quorum of two",
+            json!({"mode": "Quorum", "nodes": 2}),
+            "the mode Quorum needs at least 3 nodes",
+        ),
+        (
+            "more replicas than nodes",
+            json!({"mode": "Quorum", "nodes": 3, "replicationFactor": 5}),
+            "replicationFactor cannot be greater than the number of nodes",
+        ),
+        (
+            "an even number of replicas",
+            json!({"replicationFactor": 4}),
+            "replicationFactor must be 3, 5 or 7",
+        ),
+        (
+            "automatic failover of two",
+            json!({"nodes": 2, "failover": {"policy": "Automatic"}}),
+            "failover.policy Automatic needs at least 3 nodes",
+        ),
+        (
+            "a failover delay that is too short",
+            json!({"nodes": 3, "failover": {"policy": "Automatic", "delay": "1s"}}),
+            "delay must be from 3s to 24h",
+        ),
+        (
+            "nodes and groups",
+            json!({"nodes": 1, "nodeGroups": [{"name": "east", "nodes": 1}]}),
+            "set nodes or nodeGroups, not both",
+        ),
+        (
+            "two sources of a certificate",
+            json!({"tls": {"secretName": "mine", "issuer": "SelfManaged"}}),
+            "set secretName, for a certificate that you bring, or issuer",
+        ),
+        (
+            "cert-manager without an issuer",
+            json!({"tls": {"issuer": "CertManager"}}),
+            "issuerRef names the issuer of cert-manager",
+        ),
+        (
+            "a start cutoff as long as the window",
+            json!({"maintenance": {"windows": [{"name": "a", "start": "0 2 * * *", "duration": "1h", "startCutoff": "1h"}]}}),
+            "startCutoff must be shorter than duration",
+        ),
+        (
+            "a window with seconds",
+            json!({"maintenance": {"windows": [{"name": "a", "start": "0 0 2 * * *", "duration": "1h"}]}}),
+            "spec.maintenance.windows[0].start",
+        ),
+        (
+            "version and image",
+            json!({"version": "0.1.0", "image": "a:1"}),
+            "set version or image, not both",
+        ),
+        (
+            "a version with a space",
+            json!({"version": "0 1"}),
+            "spec.version",
+        ),
+        ("an empty image", json!({"image": ""}), "spec.image"),
+        (
+            "an invalid Secret name",
+            json!({"tls": {"secretName": "Shop TLS"}}),
+            "spec.tls.secretName",
+        ),
+        ("no storage", json!({"storage": null}), "spec.storage"),
+        (
+            "no size",
+            json!({"storage": {}}),
+            "spec.storage.size: Required value",
+        ),
+        (
+            "a size below the minimum",
+            json!({"storage": {"size": "200Mi"}}),
+            "size must be at least 256Mi",
+        ),
+        (
+            "a size in words",
+            json!({"storage": {"size": "ten gigabytes"}}),
+            "spec.storage.size",
+        ),
+        (
+            "an unknown retention",
+            json!({"storage": {"size": "1Gi", "retention": "Keep"}}),
+            "supported values: \"Retain\", \"Delete\"",
+        ),
+        (
+            "too little memory",
+            json!({"resources": {"limits": {"memory": "64Mi"}}}),
+            "limits.memory must be at least 128Mi",
+        ),
+        (
+            "requests above limits",
+            json!({"resources": {"requests": {"cpu": "2"}, "limits": {"cpu": "1500m"}}}),
+            "requests cannot be greater than limits",
+        ),
+        (
+            "integer requests above limits",
+            json!({"resources": {"requests": {"cpu": 2}, "limits": {"cpu": "1500m"}}}),
+            "requests cannot be greater than limits",
+        ),
+        (
+            "too little memory as an integer",
+            json!({"resources": {"limits": {"memory": 512}}}),
+            "limits.memory must be at least 128Mi",
+        ),
+        (
+            "a class without a load balancer",
+            json!({"services": {"any": {"loadBalancerClass": "example.test/lb"}}}),
+            "loadBalancerClass needs type LoadBalancer",
+        ),
+        (
+            "a traffic policy without external traffic",
+            json!({"services": {"any": {"externalTrafficPolicy": "Local"}}}),
+            "externalTrafficPolicy needs type NodePort or LoadBalancer",
+        ),
+        (
+            "a reserved label",
+            json!({"podTemplate": {"labels": {"app.kubernetes.io/name": "x"}}}),
+            "belong to the operator",
+        ),
+        (
+            "a reserved annotation",
+            json!({"podTemplate": {"annotations": {"pliantdb.dev/build": "x"}}}),
+            "belong to the operator",
+        ),
+        (
+            "a reserved variable",
+            json!({"podTemplate": {"env": [{"name": "PLIANT_DATA", "value": "/tmp"}]}}),
+            "belong to the operator",
+        ),
+        (
+            "a grace period that is too short",
+            json!({"podTemplate": {"terminationGracePeriodSeconds": 1}}),
+            "spec.podTemplate.terminationGracePeriodSeconds",
+        ),
+        (
+            "an unknown field",
+            json!({"color": "blue"}),
+            "unknown field \"spec.color\"",
+        ),
+    ];
+    for (case, spec, expected) in cases {
+        let error = namespace.apply(&Database::manifest("db", &spec)).refused();
+        assert!(error.contains(expected), "{case}: {error}");
+    }
+    for name in ["a.b", "9lives", &"a".repeat(41)] {
+        let error = namespace.apply(&Database::manifest(name, &json!({}))).refused();
+        assert!(
+            error.contains("metadata.name must be at most 40"),
+            "{name}: {error}"
+        );
+    }
+    assert_eq!(namespace.names("pliantclusters"), Vec::<String>::new());
+}
+
+#[test]
+fn scale_subresource_is_validated_too() {
+    let _shared = TESTBED_LOCK.read();
+    let namespace = Namespace::new("scale");
+    // Paused, so that no pods start.
+    let quorum = json!({"nodes": 3, "mode": "Quorum", "paused": true});
+    namespace.apply(&Database::manifest("db", &quorum)).ok();
+    let error = namespace
+        .kubectl(&["scale", "pliantcluster/db", "--replicas=2"])
+        .refused();
+    assert!(
+        error.contains("the mode Quorum needs at least 3 nodes"),
+        "{error}"
+    );
+}
