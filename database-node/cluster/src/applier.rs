@@ -608,9 +608,10 @@ impl<S: OrderedStore> Applier<S> {
         let store = Arc::clone(&self.store);
         let durable = self.positions();
         move || {
-            let synced = match has(SeededBug::TruncateUnflushed) {
-                true => Ok(0),
-                false => store.sync(),
+            let synced = if has(SeededBug::TruncateUnflushed) {
+                Ok(0)
+            } else {
+                store.sync()
             };
             match synced {
                 Ok(_) => TaskResult::Flushed { durable },

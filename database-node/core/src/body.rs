@@ -86,13 +86,14 @@ impl Body {
             .serialize(&mut json)
             .map_err(|error| serialization_error(&error))?;
         let text = String::from_utf8(text).map_err(|error| serialization_error(&error))?;
-        match nesting.deepest > MAX_NESTING {
-            false => Ok(Self(text)),
-            true => Err(InvalidBody {
+        if nesting.deepest <= MAX_NESTING {
+            Ok(Self(text))
+        } else {
+            Err(InvalidBody {
                 reason: format!("arrays and objects nested deeper than {MAX_NESTING} levels"),
                 line: 1,
                 column: text.len(),
-            }),
+            })
         }
     }
 

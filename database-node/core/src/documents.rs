@@ -336,9 +336,10 @@ impl<C: Connection, T: Collection> List<'_, C, T> {
             }
             listing.after = page.next;
             listing.limit = max_count.saturating_sub(items.len());
-            match listing.after.is_some() && listing.limit > 0 {
-                true => request(listing.clone()).map(Some),
-                false => Ok(None),
+            if listing.after.is_some() && listing.limit > 0 {
+                request(listing.clone()).map(Some)
+            } else {
+                Ok(None)
             }
         })
     }

@@ -58,10 +58,7 @@ fn write_next(from: &mut &[u8], json: &mut String) -> Option<()> {
             *from = from.get(1..)?;
             json.push_str("null");
         }
-        key::FALSE | key::TRUE => json.push_str(match bool::decode(from).ok()? {
-            true => "true",
-            false => "false",
-        }),
+        key::FALSE | key::TRUE => json.push_str(if bool::decode(from).ok()? { "true" } else { "false" }),
         key::FLOAT => write_float(f64::decode(from).ok()?, json)?,
         key::STRING => {
             let text = String::decode(from).ok()?;

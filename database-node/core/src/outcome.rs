@@ -209,16 +209,17 @@ pub enum Rejection {
 fn expired(id: RequestId, now: u64) -> String {
     let (created, window) = (id.millis(), DEDUPLICATION_WINDOW.as_secs());
     let seconds = created.abs_diff(now).div_ceil(1000);
-    match created < now {
-        true => format!(
+    if created < now {
+        format!(
             "the request {id} is {seconds} s old, but requests are deduplicated only for {window} s; this \
-             attempt changed nothing, but an earlier one may have, so read the data before you retry with a \
-             new request id"
-        ),
-        false => format!(
+         attempt changed nothing, but an earlier one may have, so read the data before you retry with a \
+         new request id"
+        )
+    } else {
+        format!(
             "the request {id} is dated {seconds} s in the future, and at most {window} s is allowed; nothing \
-             was changed: set the client's clock, and retry with a new request id"
-        ),
+         was changed: set the client's clock, and retry with a new request id"
+        )
     }
 }
 

@@ -55,9 +55,10 @@ impl TryFrom<String> for Topic {
     type Error = InvalidTopic;
 
     fn try_from(text: String) -> Result<Self, InvalidTopic> {
-        match has_valid_length(&text) && text.split('.').all(is_word) {
-            true => Ok(Self(text)),
-            false => Err(InvalidTopic::Topic(shorten(&text).into_owned())),
+        if has_valid_length(&text) && text.split('.').all(is_word) {
+            Ok(Self(text))
+        } else {
+            Err(InvalidTopic::Topic(shorten(&text).into_owned()))
         }
     }
 }
@@ -143,9 +144,10 @@ impl TryFrom<String> for TopicPattern {
         let last = text.split('.').count();
         let is_part =
             |(at, part): (usize, &str)| part == "*" || is_word(part) || (part == "**" && at + 1 == last);
-        match has_valid_length(&text) && text.split('.').enumerate().all(is_part) {
-            true => Ok(Self(text)),
-            false => Err(InvalidTopic::Pattern(shorten(&text).into_owned())),
+        if has_valid_length(&text) && text.split('.').enumerate().all(is_part) {
+            Ok(Self(text))
+        } else {
+            Err(InvalidTopic::Pattern(shorten(&text).into_owned()))
         }
     }
 }

@@ -102,7 +102,7 @@ impl<V: View> Emit<V> {
         match serde_json::to_vec(&value) {
             Ok(value) => self.entries.push(ViewEntry { key, value }),
             Err(error) => {
-                self.failure = Some(format!("an emitted value cannot be serialized as JSON: {error}"))
+                self.failure = Some(format!("an emitted value cannot be serialized as JSON: {error}"));
             }
         }
     }

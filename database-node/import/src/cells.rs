@@ -70,9 +70,10 @@ fn unquote(text: &str) -> Option<(Cow<'_, str>, &str)> {
         has_pairs = true;
         end += 2 + text[end + 2..].find('"')?;
     }
-    let cell = match has_pairs {
-        true => Cow::Owned(text[..end].replace("\"\"", "\"")),
-        false => Cow::Borrowed(&text[..end]),
+    let cell = if has_pairs {
+        Cow::Owned(text[..end].replace("\"\"", "\""))
+    } else {
+        Cow::Borrowed(&text[..end])
     };
     Some((cell, &text[end + 1..]))
 }

@@ -112,9 +112,10 @@ impl Candidate {
         };
         // Without a padded header, the spaces belong to the values.
         let has_padded_header = table().next().is_some_and(|row| row.is_padded);
-        match has_padded_header && table().filter(|row| row.is_padded).count() * 2 > table().count() {
-            true => trimmed,
-            false => Self::new(text, dialect(false), options),
+        if has_padded_header && table().filter(|row| row.is_padded).count() * 2 > table().count() {
+            trimmed
+        } else {
+            Self::new(text, dialect(false), options)
         }
     }
 

@@ -21,9 +21,10 @@ pub fn needs_escape(text: &str) -> bool {
 /// Returns the cell for a string.
 #[must_use]
 pub fn escape(text: &str) -> Cow<'_, str> {
-    match needs_escape(text) {
-        true => Cow::Owned(format!("'{text}")),
-        false => Cow::Borrowed(text),
+    if needs_escape(text) {
+        Cow::Owned(format!("'{text}"))
+    } else {
+        Cow::Borrowed(text)
     }
 }
 
@@ -43,9 +44,12 @@ fn needs_quotes(name: &str) -> bool {
 /// with [`is_marked`].
 #[must_use]
 pub fn marked_header(names: &[&str]) -> String {
-    let cell = |(at, name): (usize, &&str)| match at == 0 || needs_quotes(name) {
-        true => format!("\"{}\"", escape(name).replace('"', "\"\"")),
-        false => escape(name).into_owned(),
+    let cell = |(at, name): (usize, &&str)| {
+        if at == 0 || needs_quotes(name) {
+            format!("\"{}\"", escape(name).replace('"', "\"\""))
+        } else {
+            escape(name).into_owned()
+        }
     };
     names.iter().enumerate().map(cell).collect::<Vec<_>>().join(",")
 }

@@ -85,11 +85,12 @@ fn check_skipped(table: &Candidate, first: usize, header: usize) -> Result<Strin
     );
     let mut widths = skipped().filter(|row| !row.is_comment()).map(filled_width);
     let mut seen = HashSet::new();
-    match widths.any(|width| width > 1 && !seen.insert(width)) {
-        true => Err(Error::Content(format!(
+    if widths.any(|width| width > 1 && !seen.insert(width)) {
+        Err(Error::Content(format!(
             "the rows above line {line} ({quoted}) may be titles or a table of their own; {fix}"
-        ))),
-        false => Ok(format!("skipped the title above line {line} ({quoted}); {fix}")),
+        )))
+    } else {
+        Ok(format!("skipped the title above line {line} ({quoted}); {fix}"))
     }
 }
 

@@ -77,9 +77,10 @@ impl<'t> Reading<'t> {
         }
         json.push_str(self.exponent);
         let may_overflow = !self.exponent.is_empty() || self.integer.len() > 300;
-        match may_overflow && serde_json::from_str::<serde_json::Number>(&json[start..]).is_err() {
-            true => Err("too large for a number"),
-            false => Ok(()),
+        if may_overflow && serde_json::from_str::<serde_json::Number>(&json[start..]).is_err() {
+            Err("too large for a number")
+        } else {
+            Ok(())
         }
     }
 }
@@ -184,9 +185,10 @@ impl Marks {
 
     /// The decimal mark with which to read 1.234 (`has_point`) or 1,234.
     fn resolve(&self, has_point: bool) -> Option<Decimal> {
-        let (usage, same, other) = match has_point {
-            true => (self.point, Decimal::Point, Decimal::Comma),
-            false => (self.comma, Decimal::Comma, Decimal::Point),
+        let (usage, same, other) = if has_point {
+            (self.point, Decimal::Point, Decimal::Comma)
+        } else {
+            (self.comma, Decimal::Comma, Decimal::Point)
         };
         match (usage.as_decimal, usage.as_separator) {
             _ if self.is_contradictory() => None,

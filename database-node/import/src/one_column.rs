@@ -42,12 +42,13 @@ pub(crate) fn is_likelier(
         ));
         return Ok(true);
     }
-    match has_header && is_set_apart {
-        true => Ok(false),
-        false => Err(Error::Content(format!(
+    if has_header && is_set_apart {
+        Ok(false)
+    } else {
+        Err(Error::Content(format!(
             "{subject} is ambiguous: {as_table}; if it is the header of a single column, pass --delimiter {}",
             argument(delimiter)
-        ))),
+        )))
     }
 }
 

@@ -51,9 +51,10 @@ impl Reader {
         let encoding = options.encoding.map(|encoding| encoding.0);
         let mut text = Text::open(Box::new(input), encoding, &mut warnings)?;
         let by_name = Format::of_name(format::without_gz(file_name));
-        let file_name = match text.is_gzip {
-            true => format::without_gz(file_name),
-            false => file_name,
+        let file_name = if text.is_gzip {
+            format::without_gz(file_name)
+        } else {
+            file_name
         };
         let mut detected = Detected {
             gzip: text.is_gzip,

@@ -173,9 +173,10 @@ impl<R: BufRead> Records<R> {
             })
         })?;
         if is_runaway || state == InRow::Quoted {
-            let problem = match is_runaway {
-                true => format!("is not closed before the stray quote on line {line}"),
-                false => "is never closed".to_owned(),
+            let problem = if is_runaway {
+                format!("is not closed before the stray quote on line {line}")
+            } else {
+                "is never closed".to_owned()
             };
             return Err(Error::Content(format!(
                 "the quote that opens on line {quote_line} {problem}; close it, double any quotes inside the cell, or \

@@ -46,9 +46,12 @@ impl Table {
         };
         let unescapes = options.unescape_formulas;
         let unescapes = unescapes.unwrap_or_else(|| header.is_some_and(escaping::is_marked));
-        let name = |cell: &Cell<'_>| match unescapes {
-            true => escaping::unescape(&cell.text).to_owned(),
-            false => cell.text.trim().to_owned(),
+        let name = |cell: &Cell<'_>| {
+            if unescapes {
+                escaping::unescape(&cell.text).to_owned()
+            } else {
+                cell.text.trim().to_owned()
+            }
         };
         let names: Vec<String> = match header {
             Some(header) => sample
@@ -118,9 +121,10 @@ impl Table {
             .rposition(|name| !name.is_empty())
             .map_or(0, |at| at + 1);
         let is_uniform = data().all(|row| row.cells.len() == sample.width);
-        let other_width = match is_uniform && sample.width > names.len() {
-            true => Some(sample.width),
-            false => Some(named_width).filter(|width| unnamed_column.is_none_or(|at| at < *width)),
+        let other_width = if is_uniform && sample.width > names.len() {
+            Some(sample.width)
+        } else {
+            Some(named_width).filter(|width| unnamed_column.is_none_or(|at| at < *width))
         };
         let unnamed_column = unnamed_column.or_else(|| unnamed().next());
 
@@ -179,12 +183,13 @@ impl Table {
         {
             return Ok(Some(cells));
         }
-        let hint = match found > expected {
-            true => format!(
+        let hint = if found > expected {
+            format!(
                 "; quote cells that contain {:?}",
                 char::from(self.dialect.delimiter)
-            ),
-            false => String::new(),
+            )
+        } else {
+            String::new()
         };
         Err(format!(
             "it has {found} fields, and the header has {expected}{hint}"
@@ -217,17 +222,19 @@ impl Table {
                     shorten(&cell.text)
                 ));
             }
-            let text = match self.unescapes {
-                true => escaping::unescape(&cell.text),
-                false => &cell.text,
+            let text = if self.unescapes {
+                escaping::unescape(&cell.text)
+            } else {
+                &cell.text
             };
             column.write(text, &self.options, &mut object)?;
         }
         object.push('}');
         // Only embedded JSON can make the object invalid, by its depth or its escapes.
-        let body = match self.columns.iter().any(|column| column.kind == ColumnType::Json) {
-            true => Body::try_from(object).map_err(|error| error.to_string())?,
-            false => Body::from_checked(object),
+        let body = if self.columns.iter().any(|column| column.kind == ColumnType::Json) {
+            Body::try_from(object).map_err(|error| error.to_string())?
+        } else {
+            Body::from_checked(object)
         };
         self.note_suspicious(record, &cells, line);
         Ok(Some((id, body)))
@@ -235,9 +242,10 @@ impl Table {
 
     fn id(&self, cells: &[Cell<'_>]) -> Result<Option<DocumentId>, String> {
         let part = |at: &usize| match cells.get(*at).map(|cell| &*cell.text) {
-            Some(text) if !text.is_empty() && !is_null(text, &self.options) => Ok(match self.unescapes {
-                true => escaping::unescape(text),
-                false => text,
+            Some(text) if !text.is_empty() && !is_null(text, &self.options) => Ok(if self.unescapes {
+                escaping::unescape(text)
+            } else {
+                text
             }),
             _ => Err(format!(
                 "the id column {:?} is empty",

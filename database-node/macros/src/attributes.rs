@@ -39,9 +39,12 @@ pub(crate) fn parse_arguments(
         .iter()
         .filter(|found| found.path().is_ident(attribute))
     {
-        found.parse_nested_meta(|meta| match parse(&meta)? {
-            true => Ok(()),
-            false => Err(meta.error(format_args!("expected one of: {expected}"))),
+        found.parse_nested_meta(|meta| {
+            if parse(&meta)? {
+                Ok(())
+            } else {
+                Err(meta.error(format_args!("expected one of: {expected}")))
+            }
         })?;
     }
     Ok(())
@@ -54,12 +57,13 @@ pub(crate) fn missing(input: &DeriveInput, example: &str) -> syn::Error {
 
 /// Rejects generic types, since all their instantiations would share one name.
 pub(crate) fn no_generics(input: &DeriveInput) -> syn::Result<()> {
-    match input.generics.params.is_empty() {
-        true => Ok(()),
-        false => Err(syn::Error::new_spanned(
+    if input.generics.params.is_empty() {
+        Ok(())
+    } else {
+        Err(syn::Error::new_spanned(
             &input.generics,
             "cannot derive this for a generic type: all its instantiations would share one name",
-        )),
+        ))
     }
 }
 
@@ -72,13 +76,14 @@ pub(crate) fn name(meta: &ParseNestedMeta) -> syn::Result<LitStr> {
         && text
             .bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-'));
-    match is_name {
-        true => Ok(name),
-        false => Err(syn::Error::new_spanned(
+    if is_name {
+        Ok(name)
+    } else {
+        Err(syn::Error::new_spanned(
             &name,
             "a name is 1 to 63 characters long, starts with an ASCII letter or digit, and holds only ASCII letters, \
-             digits, '.', '_' and '-'",
-        )),
+         digits, '.', '_' and '-'",
+        ))
     }
 }
 

@@ -41,9 +41,10 @@ pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
     };
     let (db, ident) = (crate_path(), &input.ident);
     let value = value.map_or_else(|| quote!(()), |value| quote!(#value));
-    let reduce = match reduces {
-        true => quote!(::core::option::Option::Some(<Self as #db::Reduce>::reduce)),
-        false => quote!(::core::option::Option::None),
+    let reduce = if reduces {
+        quote!(::core::option::Option::Some(<Self as #db::Reduce>::reduce))
+    } else {
+        quote!(::core::option::Option::None)
     };
     Ok(quote! {
         impl #db::View for #ident {

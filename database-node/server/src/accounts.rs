@@ -156,22 +156,24 @@ async fn set_role(
     name: RoleName,
     permissions: Vec<Permission>,
 ) -> Result<Reply, Error> {
-    match permissions.len() <= MAX_PERMISSIONS {
-        true => apply(databases, AccountsChange::SetRole { name, permissions }).await,
-        false => Err(Error::Invalid(format!(
+    if permissions.len() <= MAX_PERMISSIONS {
+        apply(databases, AccountsChange::SetRole { name, permissions }).await
+    } else {
+        Err(Error::Invalid(format!(
             "the role has {} permissions; the limit is {MAX_PERMISSIONS}",
             permissions.len()
-        ))),
+        )))
     }
 }
 
 fn check_roles(roles: &BTreeSet<RoleName>) -> Result<(), Error> {
-    match roles.len() <= MAX_ROLES {
-        true => Ok(()),
-        false => Err(Error::Invalid(format!(
+    if roles.len() <= MAX_ROLES {
+        Ok(())
+    } else {
+        Err(Error::Invalid(format!(
             "{} roles were given; the limit is {MAX_ROLES}",
             roles.len()
-        ))),
+        )))
     }
 }
 

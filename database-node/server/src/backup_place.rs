@@ -45,11 +45,12 @@ pub(crate) fn check(allowed: &[String], destination: &str) -> Result<(), Error> 
     // Reject path traversal, and URL syntax that an object store could decode into it.
     let has_traversal =
         destination.split(['/', '\\']).any(|part| part == "..") || destination.contains(['%', '?', '#']);
-    match allowed.iter().any(is_below) && !has_traversal {
-        true => Ok(()),
-        false => Err(Error::Invalid(format!(
+    if allowed.iter().any(is_below) && !has_traversal {
+        Ok(())
+    } else {
+        Err(Error::Invalid(format!(
             "backups to {:?} are not allowed: this node's setting backupPlaces (--backup-places, \
-             PLIANT_BACKUP_PLACES) {}",
+         PLIANT_BACKUP_PLACES) {}",
             redact(destination),
             match allowed {
                 [] => "allows none; add the destination to it".to_owned(),
@@ -58,7 +59,7 @@ pub(crate) fn check(allowed: &[String], destination: &str) -> Result<(), Error> 
                     allowed.join(", ")
                 ),
             }
-        ))),
+        )))
     }
 }
 

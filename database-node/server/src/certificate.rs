@@ -178,9 +178,10 @@ pub(crate) fn tls(
     alpn: &[&[u8]],
     allow_tls12: bool,
 ) -> Result<rustls::ServerConfig, CertificateError> {
-    let versions: &[_] = match allow_tls12 {
-        true => &[&rustls::version::TLS13, &rustls::version::TLS12],
-        false => &[&rustls::version::TLS13],
+    let versions: &[_] = if allow_tls12 {
+        &[&rustls::version::TLS13, &rustls::version::TLS12]
+    } else {
+        &[&rustls::version::TLS13]
     };
     let config = rustls::ServerConfig::builder_with_provider(Arc::new(provider::default_provider()))
         .with_protocol_versions(versions)

@@ -118,9 +118,10 @@ impl Dispatcher {
             drop(memory);
             outcome
         };
-        match is_write {
-            true => Either::Left(DetachOnDrop::new(future)),
-            false => Either::Right(Box::pin(future)),
+        if is_write {
+            Either::Left(DetachOnDrop::new(future))
+        } else {
+            Either::Right(Box::pin(future))
         }
     }
 

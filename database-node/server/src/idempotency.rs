@@ -128,9 +128,10 @@ impl Claim {
     }
 
     fn check(&self, bound: &Binding) -> Result<RequestId, Error> {
-        match bound.fingerprint == self.fingerprint {
-            true => Ok(bound.id),
-            false => Err(key_reused()),
+        if bound.fingerprint == self.fingerprint {
+            Ok(bound.id)
+        } else {
+            Err(key_reused())
         }
     }
 

@@ -382,9 +382,10 @@ async fn write_loop(
         }
         bytes.clear();
         // Do not retain a burst's buffer for the lifetime of the connection.
-        bytes.shrink_to(match outgoing.is_empty() {
-            true => IDLE_BUFFER,
-            false => 2 * LANE_MESSAGE,
+        bytes.shrink_to(if outgoing.is_empty() {
+            IDLE_BUFFER
+        } else {
+            2 * LANE_MESSAGE
         });
         drop(held);
         while large.try_join_next().is_some() {}

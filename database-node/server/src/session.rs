@@ -107,15 +107,14 @@ impl Operations {
 
     /// Registers a subscription or snapshot that is being created, unless the connection is at its limit.
     fn begin(&mut self, number: u64) -> Result<(), Error> {
-        match self.creating.len() + self.subscriptions.len() + self.snapshots.len() < MAX_HANDLES {
-            true => {
-                self.creating.insert(number);
-                Ok(())
-            }
-            false => Err(Error::Invalid(format!(
+        if self.creating.len() + self.subscriptions.len() + self.snapshots.len() < MAX_HANDLES {
+            self.creating.insert(number);
+            Ok(())
+        } else {
+            Err(Error::Invalid(format!(
                 "the connection has reached its limit of {MAX_HANDLES} subscriptions and snapshots; close some, \
-                 or use another connection"
-            ))),
+             or use another connection"
+            )))
         }
     }
 }

@@ -71,9 +71,10 @@ impl StartupProgress {
                 Stage::Awaiting { has_databases } => !*has_databases || instruction == Bootstrap::Found,
                 Stage::Opening | Stage::Bootstrapping(_) => false,
             };
-            match accepted {
-                true => *stage = Stage::Bootstrapping(instruction),
-                false => result = Err(stage.clone()),
+            if accepted {
+                *stage = Stage::Bootstrapping(instruction)
+            } else {
+                result = Err(stage.clone())
             }
             accepted
         });

@@ -141,9 +141,10 @@ impl<S: OrderedStore> Engine<S> {
 
     /// Fails if the replica has been removed or replaced by a snapshot.
     pub(crate) fn check_open(&self) -> Result<(), StorageError> {
-        match self.scope.is_shard() && self.progress.is_closed() {
-            true => Err(StorageError::Closed),
-            false => Ok(()),
+        if self.scope.is_shard() && self.progress.is_closed() {
+            Err(StorageError::Closed)
+        } else {
+            Ok(())
         }
     }
 
@@ -597,9 +598,10 @@ fn document_change(
         collection,
         id: document.id,
         precondition,
-        action: match has_fresh_id {
-            true => DocumentAction::Create { body, emitted },
-            false => DocumentAction::Put { body, emitted },
+        action: if has_fresh_id {
+            DocumentAction::Create { body, emitted }
+        } else {
+            DocumentAction::Put { body, emitted }
         },
     })
 }

@@ -53,13 +53,14 @@ impl Extent {
 
     /// Rejects a slot outside this range.
     pub(crate) fn check_slot(self, slot: u16) -> Result<(), Rejection> {
-        match (self.first..self.end).contains(&slot) {
-            true => Ok(()),
-            false => Err(Rejection::WrongShard {
+        if (self.first..self.end).contains(&slot) {
+            Ok(())
+        } else {
+            Err(Rejection::WrongShard {
                 slot,
                 first_slot: self.first,
                 end_slot: self.end,
-            }),
+            })
         }
     }
 }

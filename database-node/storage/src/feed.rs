@@ -108,9 +108,10 @@ fn page(
     let transactions = read().map_err(|error| Error::Storage(error.to_string()))?;
     // After a full page, more transactions may precede `now`. A page may also include commits later than `now`.
     let last = transactions.last().map_or(after, |last| last.timestamp);
-    let next = match transactions.len() >= limit.max(1) {
-        true => last,
-        false => now.max(last),
+    let next = if transactions.len() >= limit.max(1) {
+        last
+    } else {
+        now.max(last)
     };
     Ok(ChangesPage {
         next: FeedCursor::new(database.id.get(), next),

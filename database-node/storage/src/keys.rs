@@ -275,12 +275,13 @@ pub(crate) fn view_of(key: &[u8]) -> Option<(DatabaseId, ViewId)> {
             .first_chunk()
             .map(|bytes| u32::from_be_bytes(*bytes))
     };
-    match key.starts_with(&LAZY_VIEWS) {
-        true => Some((
+    if key.starts_with(&LAZY_VIEWS) {
+        Some((
             DatabaseId::from(number(LAZY_VIEWS.len())?),
             ViewId::from(number(LAZY_VIEWS.len() + 4)?),
-        )),
-        false => Some((DatabaseId::from(number(0)?), ViewId::from(number(7)?))),
+        ))
+    } else {
+        Some((DatabaseId::from(number(0)?), ViewId::from(number(7)?)))
     }
 }
 

@@ -46,14 +46,15 @@ impl<'p> Retry<'p> {
             Err(Error::Rejected(Rejection::ViewBuilding { .. })) if self.progress.is_closed() => {
                 ControlFlow::Break(Err(Error::Closed))
             }
-            Err(Error::Rejected(Rejection::ViewBuilding { .. })) => match self.watch.is_some() {
-                true => ControlFlow::Continue(self.watch.as_mut()),
-                // The build may have finished before the watch started.
-                false => {
+            Err(Error::Rejected(Rejection::ViewBuilding { .. })) => {
+                if self.watch.is_some() {
+                    ControlFlow::Continue(self.watch.as_mut())
+                } else {
+                    // The build may have finished before the watch started.
                     self.watch = Some(self.progress.watch(self.name));
                     ControlFlow::Continue(None)
                 }
-            },
+            }
             _ => ControlFlow::Break(outcome),
         }
     }

@@ -30,9 +30,10 @@ pub(crate) struct SchemaVersions {
 impl SchemaVersions {
     /// Returns the version that matches the database, or else the one it was opened with, or else the empty schema.
     pub(crate) fn resolve(&self, metadata: &DatabaseMetadata) -> Arc<Schematic> {
-        let found = match self.others.is_empty() {
-            true => None,
-            false => self.exact_match(metadata),
+        let found = if self.others.is_empty() {
+            None
+        } else {
+            self.exact_match(metadata)
         };
         found.or(self.opened.as_ref()).cloned().unwrap_or_default()
     }

@@ -126,16 +126,18 @@ impl Storage {
     /// As [`Storage::open`], and [`StorageError::InvalidApi`] for an API that cannot be registered.
     pub fn open_with(path: impl AsRef<Path>, options: Options) -> Result<Self, StorageError> {
         options.apis.check()?;
-        let directory = match options.must_exist {
-            true => DataDirectory::open_existing(path.as_ref())?,
-            false => DataDirectory::open(path.as_ref(), options.encryption.is_some())?,
+        let directory = if options.must_exist {
+            DataDirectory::open_existing(path.as_ref())?
+        } else {
+            DataDirectory::open(path.as_ref(), options.encryption.is_some())?
         };
         let key = encryption::directory_key(&directory, options.encryption.as_deref())?;
         let memory = MemoryPlan::for_limit(options.memory_limit.unwrap_or_else(memory::limit));
         let memory = memory.on_disk(DiskSpace::total(directory.path())?);
-        let store = match directory.is_new() {
-            true => RocksStore::create(&directory.state(), memory)?,
-            false => RocksStore::open(&directory.state(), memory)?,
+        let store = if directory.is_new() {
+            RocksStore::create(&directory.state(), memory)?
+        } else {
+            RocksStore::open(&directory.state(), memory)?
         };
         let store = match key {
             Some(key) => EncryptedStore::open(store, key)?,

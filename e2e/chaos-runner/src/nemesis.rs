@@ -141,9 +141,10 @@ impl Nemesis<'_> {
         let start = self.began.elapsed();
         for (at, begins, fault) in events {
             self.sleep_until(start + at).await?;
-            let result = match begins {
-                true => self.cluster.inject(fault),
-                false => self.cluster.heal(fault),
+            let result = if begins {
+                self.cluster.inject(fault)
+            } else {
+                self.cluster.heal(fault)
             };
             if let Err(error) = result {
                 self.fail(&format!("{fault}: {error}"));

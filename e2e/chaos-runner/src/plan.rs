@@ -324,9 +324,10 @@ pub fn plan(config: &PlanConfig) -> Vec<Round> {
     let mut rounds: Vec<Round> = Vec::new();
     let mut at = WARM_UP;
     loop {
-        let steps = match config.is_rolling {
-            true => vec![restart(rounds.len(), config)],
-            false => steps(&mut rng, config),
+        let steps = if config.is_rolling {
+            vec![restart(rounds.len(), config)]
+        } else {
+            steps(&mut rng, config)
         };
         let round = Round { at, steps };
         at += round.duration() + COOLDOWN;
@@ -463,9 +464,10 @@ fn step(rng: &mut Rng, kind: Kind, nodes: usize) -> Step {
             links: links(rng, nodes),
             delay_ms: 20 + rng.next_u64() % 280,
             jitter_ms: rng.next_u64() % 100,
-            bytes_per_second: match rng.percent(40) {
-                true => 1024 * (32 + rng.next_u64() % 480),
-                false => 0,
+            bytes_per_second: if rng.percent(40) {
+                1024 * (32 + rng.next_u64() % 480)
+            } else {
+                0
             },
         },
         Kind::Lossy => Fault::Lossy {
@@ -475,10 +477,7 @@ fn step(rng: &mut Rng, kind: Kind, nodes: usize) -> Step {
         },
         Kind::Disk => Fault::Disk {
             node,
-            free_bytes: match rng.percent(70) {
-                true => 24 << 20,
-                false => 64 << 10,
-            },
+            free_bytes: if rng.percent(70) { 24 << 20 } else { 64 << 10 },
         },
         Kind::Clock => {
             let step = i64::try_from(rng.next_u64() % 60_000).unwrap_or_default() + 1;

@@ -144,9 +144,10 @@ pub fn check_run(folder: &Path, checker: &Path) -> Result<(Summary, Vec<String>)
     let events: Vec<MessageEvent> = read(folder, MESSAGES)?;
     let entries: Vec<Entry> = read(folder, ENTRIES)?;
     let mut failures: Vec<String> = read(folder, FAILURES)?;
-    let windows = match run.fails_over {
-        true => windows(&read::<IncarnationEvent>(folder, INCARNATIONS)?, &periods),
-        false => Vec::new(),
+    let windows = if run.fails_over {
+        windows(&read::<IncarnationEvent>(folder, INCARNATIONS)?, &periods)
+    } else {
+        Vec::new()
     };
     let failovers = windows.len();
     let (losses, violations) = Losses::compute(&operations, &entries, windows);
@@ -172,10 +173,11 @@ pub fn check_run(folder: &Path, checker: &Path) -> Result<(Summary, Vec<String>)
     let recoveries = periods
         .iter()
         .filter_map(|period| Some(period.served?.saturating_sub(period.end)));
-    let (begin, end) = match run.is_complete {
-        true => run.load,
+    let (begin, end) = if run.is_complete {
+        run.load
+    } else {
         // An aborted run did not record the workload's time span.
-        false => (
+        (
             operations
                 .iter()
                 .map(|operation| operation.call)
@@ -186,7 +188,7 @@ pub fn check_run(folder: &Path, checker: &Path) -> Result<(Summary, Vec<String>)
                 .filter_map(|operation| operation.end)
                 .max()
                 .unwrap_or_default(),
-        ),
+        )
     };
     let summary = Summary {
         seed: run.seed,

@@ -84,15 +84,16 @@ pub fn serve(index: usize, directory: &Path) -> Result<(), Failure> {
     }
     // 256 MiB per store, a quarter of which is cache.
     let plan = MemoryPlan::for_limit(256 << 20);
-    let (log, state) = match is_new {
-        true => (
+    let (log, state) = if is_new {
+        (
             RocksStore::create_log(&log, plan)?,
             RocksStore::create_state(&state, plan)?,
-        ),
-        false => (
+        )
+    } else {
+        (
             RocksStore::open_log(&log, plan)?,
             RocksStore::open_state(&state, plan)?,
-        ),
+        )
     };
     let sockets = Sockets::start(directory, index);
     let driver = Driver::open(

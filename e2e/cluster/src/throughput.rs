@@ -48,12 +48,11 @@ impl Cluster {
                 let Some(to) = handles.get(peer_index).and_then(OnceLock::get) else {
                     return;
                 };
-                match is_encoded {
-                    false => to.receive(envelope),
-                    true => {
-                        if let Ok(Ok(envelope)) = envelope.encode().map(|bytes| Envelope::decode(&bytes)) {
-                            to.receive(envelope);
-                        }
+                if !is_encoded {
+                    to.receive(envelope)
+                } else {
+                    if let Ok(Ok(envelope)) = envelope.encode().map(|bytes| Envelope::decode(&bytes)) {
+                        to.receive(envelope);
                     }
                 }
             };
@@ -229,9 +228,10 @@ fn write(
             pending.push(next()?);
         }
         while let Some(response) = pending.next().await {
-            match is_written(&response?)? {
-                true => written.fetch_add(1, Ordering::Relaxed),
-                false => refused.fetch_add(1, Ordering::Relaxed),
+            if is_written(&response?)? {
+                written.fetch_add(1, Ordering::Relaxed)
+            } else {
+                refused.fetch_add(1, Ordering::Relaxed)
             };
             if !is_over.load(Ordering::Relaxed) {
                 pending.push(next()?);

@@ -227,13 +227,12 @@ fn run_jobs(
                 let Some(run) = result.run else { continue };
                 let bytes = result.disk_bytes as f64 / (run.all_operations as f64 * INSERT_BYTES);
                 // Counting syncs adds overhead, so it gets a separate run.
-                let syncs = match round == 0 && is_insert {
-                    true => {
-                        let (result, syncs) = contender.run_counting_syncs(job)?;
-                        let operations = result.run.map_or(0, |run| run.all_operations);
-                        syncs.map(|syncs| 1000.0 * syncs as f64 / operations as f64)
-                    }
-                    false => None,
+                let syncs = if round == 0 && is_insert {
+                    let (result, syncs) = contender.run_counting_syncs(job)?;
+                    let operations = result.run.map_or(0, |run| run.all_operations);
+                    syncs.map(|syncs| 1000.0 * syncs as f64 / operations as f64)
+                } else {
+                    None
                 };
                 samples.add(
                     name,

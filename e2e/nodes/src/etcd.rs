@@ -74,9 +74,10 @@ impl Etcd {
             .args(["-keys", &KEYS.to_string(), "-size", &VALUE_BYTES.to_string()])
             .args(arguments)
             .output()?;
-        match output.status.success() {
-            true => Ok(String::from_utf8(output.stdout)?),
-            false => Err(String::from_utf8_lossy(&output.stderr).into_owned().into()),
+        if output.status.success() {
+            Ok(String::from_utf8(output.stdout)?)
+        } else {
+            Err(String::from_utf8_lossy(&output.stderr).into_owned().into())
         }
     }
 

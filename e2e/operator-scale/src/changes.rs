@@ -64,7 +64,7 @@ impl<'a> Changes<'a> {
                 reconciliations.push((operator.reconciliations().await? - before) / changes);
             }
             let print = |suffix: &str, rounds: &[f64]| {
-                print_metric(&format!("changed_{pattern}_{suffix}"), rounds, Goal::None)
+                print_metric(&format!("changed_{pattern}_{suffix}"), rounds, Goal::None);
             };
             print("ms_to_the_statefulset_p50", &p50);
             print("ms_to_the_statefulset_p99", &p99);

@@ -172,9 +172,10 @@ async fn snapshots(database: &AsyncRemoteDatabase, random: u64) -> Result<(), Fa
     tokio::time::sleep(Duration::from_millis(random % 50)).await;
     let after = snapshot.view::<ByGroup>().reduce().await?;
     drop(snapshot.collection::<Thing>().get(&id(random % THINGS)).await?);
-    match before == after {
-        true => Ok(()),
-        false => Err(format!("a snapshot has {before} documents, but its view counts {after}").into()),
+    if before == after {
+        Ok(())
+    } else {
+        Err(format!("a snapshot has {before} documents, but its view counts {after}").into())
     }
 }
 

@@ -146,9 +146,10 @@ async fn invalid_request(address: SocketAddr, random: u64) -> Result<(), Failure
     // The server may close the connection before it has read everything.
     let _ = stream.read_to_end(&mut response).await;
     let response = String::from_utf8_lossy(&response);
-    match response.is_empty() || response.starts_with("HTTP/1.1 4") {
-        true => Ok(()),
-        false => Err(format!("invalid request {index} got the response {response}").into()),
+    if response.is_empty() || response.starts_with("HTTP/1.1 4") {
+        Ok(())
+    } else {
+        Err(format!("invalid request {index} got the response {response}").into())
     }
 }
 

@@ -54,9 +54,10 @@ impl Resources {
     pub async fn at_rest(node: &Node) -> Result<Self, Failure> {
         tokio::time::sleep(RELEASE_TIME / 3).await;
         let resources = Self::now(node).await?;
-        match resources.gauges.is_empty() {
-            true => Ok(resources),
-            false => Err(format!("the node is not idle before the workload starts: {resources:?}").into()),
+        if resources.gauges.is_empty() {
+            Ok(resources)
+        } else {
+            Err(format!("the node is not idle before the workload starts: {resources:?}").into())
         }
     }
 
@@ -106,13 +107,14 @@ async fn metrics(node: &Node) -> Result<String, Failure> {
         .await?;
     let mut response = String::new();
     stream.read_to_string(&mut response).await?;
-    match response.starts_with("HTTP/1.1 200") && response.contains("pliantdb_subscriptions") {
-        true => Ok(response),
-        false => Err(format!(
+    if response.starts_with("HTTP/1.1 200") && response.contains("pliantdb_subscriptions") {
+        Ok(response)
+    } else {
+        Err(format!(
             "cannot fetch the metrics: {}",
             response.lines().next().unwrap_or_default()
         )
-        .into()),
+        .into())
     }
 }
 

@@ -50,9 +50,12 @@ pub fn serve(directory: &Path) -> Result<(), Failure> {
     runtime.block_on(async {
         let server = Server::builder(settings)
             .schema::<Soak>()
-            .api(|_, echo: Echo| match echo.text.is_empty() {
-                true => Err("the text is empty".to_owned()),
-                false => Ok(echo.text),
+            .api(|_, echo: Echo| {
+                if echo.text.is_empty() {
+                    Err("the text is empty".to_owned())
+                } else {
+                    Ok(echo.text)
+                }
             })
             .memory_limit(MEMORY_LIMIT)
             .change_retention(CHANGE_RETENTION)
@@ -133,9 +136,10 @@ impl Node {
     pub fn shut_down(&mut self) -> Result<(), Failure> {
         drop(self.stdin.take());
         let status = self.process.wait()?;
-        match status.success() {
-            true => Ok(()),
-            false => Err(format!("the node exited with {status}").into()),
+        if status.success() {
+            Ok(())
+        } else {
+            Err(format!("the node exited with {status}").into())
         }
     }
 }

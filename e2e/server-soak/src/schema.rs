@@ -31,9 +31,10 @@ pub fn id(number: u64) -> DocumentId {
 impl Thing {
     /// The document with this number. Its contents depend on `version`.
     pub fn new(number: u64, version: u64) -> Self {
-        let length = match number < LARGE {
-            true => 150_000,
-            false => 100 + version % 1500,
+        let length = if number < LARGE {
+            150_000
+        } else {
+            100 + version % 1500
         };
         Self {
             group: group(version),

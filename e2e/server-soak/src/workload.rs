@@ -108,9 +108,10 @@ pub async fn prepare(node: &Node) -> Result<(), Failure> {
         transaction.apply(&database).await?;
     }
     let found = database.collection::<Thing>().list().count().await?;
-    match found == THINGS {
-        true => Ok(()),
-        false => Err(format!("found {found} documents, expected {THINGS}").into()),
+    if found == THINGS {
+        Ok(())
+    } else {
+        Err(format!("found {found} documents, expected {THINGS}").into())
     }
 }
 

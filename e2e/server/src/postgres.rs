@@ -140,15 +140,14 @@ impl Postgres {
 
     fn program(&self, name: &str) -> Command {
         let path = self.programs.join(name);
-        let mut command = match self.is_root {
-            false => Command::new(path),
-            true => {
-                let mut command = Command::new("setpriv");
-                command
-                    .args(["--reuid=postgres", "--regid=postgres", "--clear-groups"])
-                    .arg(path);
-                command
-            }
+        let mut command = if !self.is_root {
+            Command::new(path)
+        } else {
+            let mut command = Command::new("setpriv");
+            command
+                .args(["--reuid=postgres", "--regid=postgres", "--clear-groups"])
+                .arg(path);
+            command
         };
         command
             .env("PGSSLMODE", "disable")
@@ -180,9 +179,10 @@ impl Postgres {
         let mut command = self.program("psql");
         command.args(self.connection()).args(["-qAtc", query, "postgres"]);
         let output = command.stdout(Stdio::piped()).output()?;
-        match output.status.success() {
-            true => Ok(String::from_utf8(output.stdout)?),
-            false => Err(String::from_utf8_lossy(&output.stderr).into_owned().into()),
+        if output.status.success() {
+            Ok(String::from_utf8(output.stdout)?)
+        } else {
+            Err(String::from_utf8_lossy(&output.stderr).into_owned().into())
         }
     }
 
@@ -285,8 +285,9 @@ fn run(command: &mut Command) -> Result<(), Failure> {
         .stderr(Stdio::piped())
         .spawn()?
         .wait_with_output()?;
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(format!("{command:?}: {}", String::from_utf8_lossy(&output.stderr)).into()),
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(format!("{command:?}: {}", String::from_utf8_lossy(&output.stderr)).into())
     }
 }

@@ -32,9 +32,10 @@ pub fn for_each_timing(mut switch: impl FnMut(FaultTiming)) {
 /// Requests the other mode, runs `fault` at the given timing, and waits until the cluster reaches the mode.
 pub fn switch_while(database: &Database<'_>, timing: FaultTiming, fault: impl FnOnce() + Send) {
     let (namespace, name) = (database.namespace, database.name);
-    let mode = match database.status()["mode"]["current"] == "Quorum" {
-        true => "OneLeader",
-        false => "Quorum",
+    let mode = if database.status()["mode"]["current"] == "Quorum" {
+        "OneLeader"
+    } else {
+        "Quorum"
     };
     let request = || {
         // The fault may have taken the API server down.

@@ -33,7 +33,7 @@ fn node_groups_work_with_services_and_the_plugin() {
     let ports = service["spec"]["ports"].as_array().cloned().unwrap_or_default();
     let port = ports.iter().find(|port| port["port"] == 6480).expect("HTTP")["nodePort"].clone();
     let put = |id: &str| {
-        let path = format!("http://{jsonpath}:{port}/v1/default/things/{id}");
+        let path = format!("http://{node_ip}:{port}/v1/default/things/{id}");
         let authorization = format!("Authorization: Bearer {token}");
         let mut curl = std::process::Command::new("curl");
         curl.args([

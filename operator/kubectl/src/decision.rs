@@ -52,9 +52,10 @@ pub(crate) async fn approve(args: &ApproveArgs, access: &Access, out: Output) ->
         .spec
         .maintenance
         .is_some_and(|maintenance| !maintenance.windows.is_empty());
-    let text = match args.next_window && has_windows {
-        true => format!("{operation} is approved for the next window that allows it"),
-        false => format!("{operation} is approved and starts immediately"),
+    let text = if args.next_window && has_windows {
+        format!("{operation} is approved for the next window that allows it")
+    } else {
+        format!("{operation} is approved and starts immediately")
     };
     out.result(&text, &json!({"done": "approved", "operation": operation}))
 }

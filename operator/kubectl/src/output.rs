@@ -105,9 +105,10 @@ pub(crate) fn table<const N: usize>(
 fn escape_control(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
-        match c.is_control() && !matches!(c, '\n' | '\t') {
-            true => escaped.extend(c.escape_default()),
-            false => escaped.push(c),
+        if c.is_control() && !matches!(c, '\n' | '\t') {
+            escaped.extend(c.escape_default())
+        } else {
+            escaped.push(c)
         }
     }
     escaped

@@ -43,11 +43,14 @@ pub(crate) struct RestartArgs {
 /// If the cluster is paused, the request cannot be written, or `--wait` finds the restart blocked or times out.
 pub(crate) async fn run(args: &RestartArgs, access: &Access, out: Output) -> Result<(), Failure> {
     let (name, now) = (&args.name, Timestamp::now().to_string());
-    let request = |cluster: &PliantCluster| match cluster.spec.paused {
-        true => Err(Failure::failed(format!(
-            "{name} is paused, so nothing was requested; set spec.paused to false first"
-        ))),
-        false => Ok((json!({"podTemplate": {"annotations": {RESTARTED_AT: now}}}), ())),
+    let request = |cluster: &PliantCluster| {
+        if cluster.spec.paused {
+            Err(Failure::failed(format!(
+                "{name} is paused, so nothing was requested; set spec.paused to false first"
+            )))
+        } else {
+            Ok((json!({"podTemplate": {"annotations": {RESTARTED_AT: now}}}), ()))
+        }
     };
     let (changed, ()) = access.edit(name, request).await?;
     let message = if args.wait {

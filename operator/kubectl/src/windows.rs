@@ -121,9 +121,10 @@ impl WindowView {
             opens(&times::local_zone()),
             length.map_or_else(|| "over 8 days".to_owned(), |length| format!("{length:#}")),
             self.windows.join(", "),
-            match allows.len() == OperationKind::ALL.len() {
-                true => "everything".to_owned(),
-                false => allows.join(", "),
+            if allows.len() == OperationKind::ALL.len() {
+                "everything".to_owned()
+            } else {
+                allows.join(", ")
             },
             self.operations.join(", "),
         ]

@@ -66,21 +66,23 @@ impl Field {
             2 => {
                 let (one, other) = (value(rng), value(rng));
                 let (one, other) = (one.min(other), one.max(other));
-                match one == other {
-                    true => (one.to_string(), set(&mut (one..=one)), false, true),
-                    false => (format!("{one}-{other}"), set(&mut (one..=other)), false, false),
+                if one == other {
+                    (one.to_string(), set(&mut (one..=one)), false, true)
+                } else {
+                    (format!("{one}-{other}"), set(&mut (one..=other)), false, false)
                 }
             }
             3 => {
                 let (one, other) = (value(rng), value(rng));
-                match one == other {
-                    true => (one.to_string(), set(&mut (one..=one)), false, true),
-                    false => (
+                if one == other {
+                    (one.to_string(), set(&mut (one..=one)), false, true)
+                } else {
+                    (
                         format!("{one},{other}"),
                         set(&mut [one, other].into_iter()),
                         false,
                         false,
-                    ),
+                    )
                 }
             }
             _ => {
@@ -157,9 +159,10 @@ impl Schedule {
             .values
             .contains(&clock.weekday().to_sunday_zero_offset());
         // If both day fields are set, either may match.
-        let is_day = match self.day.is_star || self.weekday.is_star {
-            true => day && weekday,
-            false => day || weekday,
+        let is_day = if self.day.is_star || self.weekday.is_star {
+            day && weekday
+        } else {
+            day || weekday
         };
         is_day && self.hour.values.contains(&clock.hour()) && self.minute.values.contains(&clock.minute())
     }
@@ -188,18 +191,17 @@ fn starts(start: &Schedule, clocks: &[DateTime]) -> Vec<i64> {
     let mut found = Vec::new();
     let mut latest = clocks[0].checked_sub(1.minute()).unwrap();
     for (number, clock) in clocks.iter().enumerate() {
-        let is_start = match start.is_fixed() {
-            false => start.matches(*clock),
+        let is_start = if !start.is_fixed() {
+            start.matches(*clock)
+        } else {
             // Skipped local times count too, and repeated ones do not.
-            true => {
-                let mut passed = latest.checked_add(1.minute()).unwrap();
-                let mut is_start = false;
-                while passed <= *clock {
-                    is_start |= start.matches(passed);
-                    passed = passed.checked_add(1.minute()).unwrap();
-                }
-                is_start
+            let mut passed = latest.checked_add(1.minute()).unwrap();
+            let mut is_start = false;
+            while passed <= *clock {
+                is_start |= start.matches(passed);
+                passed = passed.checked_add(1.minute()).unwrap();
             }
+            is_start
         };
         latest = latest.max(*clock);
         if is_start {

@@ -96,9 +96,10 @@ pub async fn execute(
             });
         }
         Action::Idle => {
-            return Ok(execution(match operations.is_held {
-                true => Activity::UpdateHeld,
-                false => Activity::Idle,
+            return Ok(execution(if operations.is_held {
+                Activity::UpdateHeld
+            } else {
+                Activity::Idle
             }));
         }
     };

@@ -97,11 +97,12 @@ fn claim_name(taken: &mut BTreeSet<String>, name: &str) -> Result<(), String> {
     if name.is_empty() {
         return Err("name is required".into());
     }
-    match taken.insert(name.to_owned()) {
-        true => Ok(()),
-        false => Err(format!(
+    if taken.insert(name.to_owned()) {
+        Ok(())
+    } else {
+        Err(format!(
             "the name \"{name}\" is reserved or already in use; choose another"
-        )),
+        ))
     }
 }
 

@@ -92,9 +92,10 @@ async fn reconcile_once(context: &Context, namespace: &str, name: &str) -> Resul
     let has_changed = update_status(context, &cluster, &observed, &result).await?;
     update_poller(context, &cluster, &observed, nodes);
     // After progress, the next step may be possible immediately.
-    let requeue_after = match has_changed && result.is_in_progress() {
-        true => Duration::ZERO,
-        false => requeue_after,
+    let requeue_after = if has_changed && result.is_in_progress() {
+        Duration::ZERO
+    } else {
+        requeue_after
     };
     Ok((Action::requeue(requeue_after), outcome))
 }
@@ -107,9 +108,10 @@ async fn reconcile_rebalancing(
     nodes: &Nodes,
     result: &ReconcileResult,
 ) -> Option<rebalance::Report> {
-    let topology = match cluster.spec.paused {
-        true => Ok(()),
-        false => topology::reconcile(context, cluster, observed, nodes).await,
+    let topology = if cluster.spec.paused {
+        Ok(())
+    } else {
+        topology::reconcile(context, cluster, observed, nodes).await
     };
     let mut report = rebalance::reconcile(context, cluster, observed, nodes, result).await?;
     if let Err(error) = topology {
@@ -179,9 +181,10 @@ async fn attempt(
                 .forget(&cluster.namespace().unwrap_or_default(), &cluster.name_any());
             let auxiliary = context.auxiliary_failures.pending(&key, Instant::now());
             let count = |pending: &Option<ActiveBackoff>| pending.as_ref().map(|pending| pending.count);
-            let outcome = match count(&auxiliary) > count(&auxiliary_before) {
-                true => Outcome::Error,
-                false => Outcome::Success,
+            let outcome = if count(&auxiliary) > count(&auxiliary_before) {
+                Outcome::Error
+            } else {
+                Outcome::Success
             };
             let requeue_after = match (requeue_interval(&result, observed), auxiliary) {
                 (requeue_after, Some(auxiliary)) => requeue_after.min(auxiliary.retry_in),
@@ -218,19 +221,21 @@ fn requeue_interval(result: &ReconcileResult, observed: &Observed) -> Duration {
     if result.is_in_progress() || (observed.growing_pvc().is_some() && !is_resize_stuck) {
         return REQUEUE_IN_PROGRESS;
     }
-    let idle = match diagnosis::has_suspects(observed) {
-        true => REQUEUE_STUCK,
-        false => REQUEUE_IDLE,
+    let idle = if diagnosis::has_suspects(observed) {
+        REQUEUE_STUCK
+    } else {
+        REQUEUE_IDLE
     };
     let Some(cluster_report) = &result.cluster else {
         return idle;
     };
     // No watch reports when a disk has free space again.
-    let longest = match result.activity == Activity::Blocked
+    let longest = if result.activity == Activity::Blocked
         || matches!(cluster_report.mode, planner::ModeState::PreflightFailed(_))
     {
-        true => REQUEUE_STUCK,
-        false => idle,
+        REQUEUE_STUCK
+    } else {
+        idle
     };
     // Requeue exactly when a maintenance window opens or closes.
     let now = Timestamp::now();

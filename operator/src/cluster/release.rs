@@ -75,12 +75,13 @@ pub fn choose(
     if !is_spec_changed && !schedule.is_gated(OperationKind::Upgrade) {
         return (recorded, Held::UntilSpecChanges);
     }
-    let reason = match is_spec_changed {
-        true => format!("the spec of the nodes of {} has changed", group.set),
-        false => format!(
+    let reason = if is_spec_changed {
+        format!("the spec of the nodes of {} has changed", group.set)
+    } else {
+        format!(
             "this operator version changes the pod template or configuration of {}",
             group.set
-        ),
+        )
     };
     let operation = upgrade(&group.set, &next, reason, group.nodes);
     let permit = match schedule.permit(&operation, now) {

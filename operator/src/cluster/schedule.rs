@@ -120,11 +120,11 @@ impl Schedule {
             Some(Some(not_before)) => not_before.0.max(now),
             None => now,
         };
-        let at = match self.is_gated(operation.kind) {
-            false => Some(earliest),
-            true => self
-                .maintenance
-                .earliest_start(operation.kind, operation.expected, earliest),
+        let at = if !self.is_gated(operation.kind) {
+            Some(earliest)
+        } else {
+            self.maintenance
+                .earliest_start(operation.kind, operation.expected, earliest)
         };
         match at {
             Some(at) if at <= now => Permit::Now,

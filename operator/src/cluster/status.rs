@@ -294,18 +294,20 @@ fn unreachable_leader(cluster: &PliantCluster, observed: &Observed) -> Option<St
              spec.failover.delay"
         ));
     }
-    let next = match status.supervised {
-        true => planner::successor(status, |node| node.name != leader),
-        false => status.nodes.iter().find(|node| node.name != leader),
+    let next = if status.supervised {
+        planner::successor(status, |node| node.name != leader)
+    } else {
+        status.nodes.iter().find(|node| node.name != leader)
     };
     // A crash-looping pod can start at any time, so the operator can never confirm that it is gone.
     let keeps_failing = observed.scheduled.contains_key(leader)
         && observed
             .pods()
             .any(|pod| pod.name_any() == leader && pods::failure_message(pod).is_some());
-    let force_flag = match keeps_failing {
-        true => "--accept-split-brain",
-        false => "--old-leader-is-gone",
+    let force_flag = if keeps_failing {
+        "--accept-split-brain"
+    } else {
+        "--old-leader-is-gone"
     };
     Some(format!(
         "the leader {leader} is unreachable, and writes fail until it returns. If it is permanently lost, \
@@ -355,12 +357,13 @@ fn window_too_short(found: &ClusterReport, observed: &Observed) -> Option<Condit
         ))
     });
     let problems: Vec<String> = others.into_iter().chain(plan).collect();
-    let (reason, message) = match problems.is_empty() {
-        true => (
+    let (reason, message) = if problems.is_empty() {
+        (
             "WindowsSuffice",
             "all pending operations fit into a maintenance window".into(),
-        ),
-        false => ("WindowTooShort", problems.join("; ")),
+        )
+    } else {
+        ("WindowTooShort", problems.join("; "))
     };
     found.has_windows.then_some(ConditionUpdate {
         type_: ConditionType::WindowTooShort,

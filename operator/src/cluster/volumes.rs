@@ -67,9 +67,10 @@ pub fn plan(desired: &Quantity, stateful_set: Option<&StatefulSet>, pvcs: &[Pers
 /// stay above the volume's capacity.
 fn lowered_request(desired: &Quantity, pvc: &PersistentVolumeClaim) -> Option<Quantity> {
     let capacity = milli(capacity(pvc)?)?;
-    let lowered = match desired.milli().ok()? > capacity {
-        true => desired.clone(),
-        false => Quantity(format!("{}Mi", capacity / MEBIBYTE + 1)),
+    let lowered = if desired.milli().ok()? > capacity {
+        desired.clone()
+    } else {
+        Quantity(format!("{}Mi", capacity / MEBIBYTE + 1))
     };
     (lowered.milli().ok()? < milli(requested(pvc)?)?).then_some(lowered)
 }
@@ -120,9 +121,10 @@ pub fn reached<'a>(
     let (smallest, size) = sizes
         .filter_map(|size| Some((milli(size)?, size)))
         .min_by_key(|(milli, _)| *milli)?;
-    Some(match Some(smallest) >= desired.milli().ok() {
-        true => desired.clone(),
-        false => Quantity(size.0.clone()),
+    Some(if Some(smallest) >= desired.milli().ok() {
+        desired.clone()
+    } else {
+        Quantity(size.0.clone())
     })
 }
 

@@ -143,9 +143,10 @@ impl NodeClient {
         let response = self
             .request(node, Method::DELETE, &path, NO_BODY, CHANGE_TIMEOUT)
             .await?;
-        match Problem::of(&response).is("unknown-node") {
-            true => Ok(()),
-            false => check_status(response).map(drop),
+        if Problem::of(&response).is("unknown-node") {
+            Ok(())
+        } else {
+            check_status(response).map(drop)
         }
     }
 
@@ -219,9 +220,10 @@ pub(super) fn node_path(name: &str) -> String {
 
 /// Turns an error status into a [`NodeError`].
 pub(super) fn check_status(response: Response) -> Result<Response, NodeError> {
-    match response.status.is_success() {
-        true => Ok(response),
-        false => Err(NodeError::from(&response)),
+    if response.status.is_success() {
+        Ok(response)
+    } else {
+        Err(NodeError::from(&response))
     }
 }
 

@@ -100,9 +100,10 @@ impl NodeClient {
         let response = self
             .request(node, Method::DELETE, &path, NO_BODY, CHANGE_TIMEOUT)
             .await?;
-        match Problem::of(&response).is("unknown-database") {
-            true => Ok(()),
-            false => check_status(response).map(drop),
+        if Problem::of(&response).is("unknown-database") {
+            Ok(())
+        } else {
+            check_status(response).map(drop)
         }
     }
 

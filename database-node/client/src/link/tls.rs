@@ -44,12 +44,13 @@ fn authorities(trust: &Trust) -> Result<RootCertStore, Error> {
     let Trust::Authorities(path) = trust else {
         let found = rustls_native_certs::load_native_certs();
         store.add_parsable_certificates(found.certs);
-        return match store.is_empty() {
-            false => Ok(store),
-            true => Err(Error::Invalid(
+        return if !store.is_empty() {
+            Ok(store)
+        } else {
+            Err(Error::Invalid(
                 "the system trust store has no CA certificates; use Trust::Authorities or Trust::Fingerprint"
                     .to_owned(),
-            )),
+            ))
         };
     };
     let invalid = |reason: String| {
@@ -65,9 +66,10 @@ fn authorities(trust: &Trust) -> Result<RootCertStore, Error> {
             .add(certificate)
             .map_err(|error| invalid(error.to_string()))?;
     }
-    match store.is_empty() {
-        false => Ok(store),
-        true => Err(invalid("the file contains no PEM certificate".to_owned())),
+    if !store.is_empty() {
+        Ok(store)
+    } else {
+        Err(invalid("the file contains no PEM certificate".to_owned()))
     }
 }
 
@@ -108,11 +110,12 @@ impl ServerCertVerifier for PinnedVerifier {
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        match digest::digest(&digest::SHA256, end_entity).as_ref() == self.fingerprint {
-            true => Ok(ServerCertVerified::assertion()),
-            false => Err(rustls::Error::General(
+        if digest::digest(&digest::SHA256, end_entity).as_ref() == self.fingerprint {
+            Ok(ServerCertVerified::assertion())
+        } else {
+            Err(rustls::Error::General(
                 "the server's certificate does not match the pinned fingerprint".to_owned(),
-            )),
+            ))
         }
     }
 

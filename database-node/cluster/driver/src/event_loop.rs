@@ -104,9 +104,10 @@ impl<L: OrderedStore, T: Transport> EventLoop<L, T> {
         let mut incoming = Vec::new();
         loop {
             // New writes must wait for the sync in flight anyway, and each unbatched write costs a step on every node.
-            let batch_delay = match self.written > self.persisted {
-                true => BATCH_DELAY,
-                false => Duration::ZERO,
+            let batch_delay = if self.written > self.persisted {
+                BATCH_DELAY
+            } else {
+                Duration::ZERO
             };
             if self
                 .inbox

@@ -260,10 +260,13 @@ impl<L: OrderedStore> Handle<L> {
 }
 
 fn stop_reason<L: OrderedStore>(inbox: &Inbox<L>) -> Stopped {
-    inbox.stop_reason().unwrap_or_else(|| match thread::panicking() {
-        // This is the node thread, unwinding before it has recorded the failure.
-        true => Stopped::Failed(Failure::Panicked("core")),
-        false => Stopped::ByOwner,
+    inbox.stop_reason().unwrap_or_else(|| {
+        if thread::panicking() {
+            // This is the node thread, unwinding before it has recorded the failure.
+            Stopped::Failed(Failure::Panicked("core"))
+        } else {
+            Stopped::ByOwner
+        }
     })
 }
 

@@ -114,9 +114,10 @@ struct CommitGroup {
 
 impl CommitGroup {
     fn write(&self, store: &impl OrderedStore) -> Result<BatchNumber, StoreError> {
-        let durability = match self.must_sync {
-            true => Durability::Synced,
-            false => Durability::Buffered,
+        let durability = if self.must_sync {
+            Durability::Synced
+        } else {
+            Durability::Buffered
         };
         store.write(&self.batch, durability)
     }

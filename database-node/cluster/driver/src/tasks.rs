@@ -32,9 +32,10 @@ pub(crate) fn run<L: OrderedStore, S: OrderedStore>(
     thread::scope(|scope| {
         let mut sync: Option<thread::ScopedJoinHandle<'_, _>> = None;
         loop {
-            let received = match scheduler.is_idle() {
-                true => tasks.recv().map_err(RecvTimeoutError::from),
-                false => tasks.recv_timeout(POLL_INTERVAL),
+            let received = if scheduler.is_idle() {
+                tasks.recv().map_err(RecvTimeoutError::from)
+            } else {
+                tasks.recv_timeout(POLL_INTERVAL)
             };
             let now = Instant::now();
             match received {

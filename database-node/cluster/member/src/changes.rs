@@ -139,9 +139,10 @@ impl MetaClient {
             attempts += 1;
             let fallback = others.get(attempts % others.len().max(1)).copied();
             let leader: Option<NodeId> = Option::take(&mut hint).or(known).or(fallback);
-            let attempt = match is_read {
-                true => deadline.min(Instant::now() + ATTEMPT_TIMEOUT),
-                false => deadline,
+            let attempt = if is_read {
+                deadline.min(Instant::now() + ATTEMPT_TIMEOUT)
+            } else {
+                deadline
             };
             let response = match leader {
                 Some(leader) if Some(leader) == own => {

@@ -110,10 +110,10 @@ pub(crate) async fn watch_disk_space(handle: Handle<StateStore>, disk_space: Dis
         reclaimed_at = reclaimed_now;
         match (before, &reason) {
             (FreeSpaceLevel::Sufficient, Some(error)) => {
-                tracing::error!(%error, "low disk space; rejecting writes")
+                tracing::error!(%error, "low disk space; rejecting writes");
             }
             (FreeSpaceLevel::Low | FreeSpaceLevel::Exhausted, None) => {
-                tracing::info!("disk space recovered; accepting writes")
+                tracing::info!("disk space recovered; accepting writes");
             }
             _ => {}
         }

@@ -98,9 +98,10 @@ impl Member {
     /// Whether a node's disk is known to be too full for writes. Returns `false` if the node does not respond within
     /// three seconds or its version does not support the request.
     pub async fn is_disk_full(&self, node: NodeId) -> bool {
-        match self.node() == Some(node) {
-            true => self.disk_space.is_full(),
-            false => self.client.is_disk_full(node).await,
+        if self.node() == Some(node) {
+            self.disk_space.is_full()
+        } else {
+            self.client.is_disk_full(node).await
         }
     }
 

@@ -130,9 +130,10 @@ async fn renew_once(
     let reloading = credentials.clone();
     let reloaded = spawn_blocking(move || reloading.reload()).await;
     reloaded.map_err(stringify)?.map_err(stringify)?;
-    match credentials.renew_at() > SystemTime::now() {
-        true => Ok(()),
-        false => Err("the issued certificate is already due for renewal".to_owned()),
+    if credentials.renew_at() > SystemTime::now() {
+        Ok(())
+    } else {
+        Err("the issued certificate is already due for renewal".to_owned())
     }
 }
 

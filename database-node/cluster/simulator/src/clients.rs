@@ -160,9 +160,10 @@ impl Clients {
     }
 
     fn schedule_next(&mut self, world: &mut World, client: usize) {
-        let think_time = match self.are_behind(world.now()) {
-            true => self.think_time / 4,
-            false => self.think_time,
+        let think_time = if self.are_behind(world.now()) {
+            self.think_time / 4
+        } else {
+            self.think_time
         };
         let after = world.rng.random_range(MS..2 * think_time.max(2 * MS));
         let at = world.now() + after;
@@ -200,9 +201,10 @@ impl Clients {
         else {
             return;
         };
-        let timeout = match self.is_running && state.has_timed_out {
-            true => SHORT_OPERATION_TIMEOUT,
-            false => OPERATION_TIMEOUT,
+        let timeout = if self.is_running && state.has_timed_out {
+            SHORT_OPERATION_TIMEOUT
+        } else {
+            OPERATION_TIMEOUT
         };
         match &state.in_flight {
             Some(in_flight) if world.now() - in_flight.began > timeout => {
@@ -262,9 +264,10 @@ impl Clients {
             .get(&group)
             .is_some_and(|until| *until > world.now());
         let has_timed_out = self.clients.get(client).is_some_and(|state| state.has_timed_out);
-        let (object, invocation) = match is_write_paused || has_timed_out {
-            true => (register, Invocation::Read),
-            false => (object, invocation),
+        let (object, invocation) = if is_write_paused || has_timed_out {
+            (register, Invocation::Read)
+        } else {
+            (object, invocation)
         };
         self.start(world, client, &database, object, invocation);
     }

@@ -104,9 +104,10 @@ fn main() -> std::process::ExitCode {
         .into_inner()
         .unwrap_or_else(std::sync::PoisonError::into_inner);
     print_summary(&totals, began.elapsed());
-    match totals.failures.is_empty() {
-        true => std::process::ExitCode::SUCCESS,
-        false => std::process::ExitCode::FAILURE,
+    if totals.failures.is_empty() {
+        std::process::ExitCode::SUCCESS
+    } else {
+        std::process::ExitCode::FAILURE
     }
 }
 

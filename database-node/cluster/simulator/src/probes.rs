@@ -95,29 +95,26 @@ impl Probes {
             number: PROBED_OBJECT,
         };
         let id = document("watched");
-        let (invocation, call) = match state.writes {
-            true => {
-                self.next_value += 1;
-                let value = (1 << 40) + self.next_value;
-                let wall_ms = 1_800_000_000_000 + now / MS;
-                let request = RequestId::new(wall_ms, world.rng.random());
-                let action = WriteAction::Transact(vec![put(id, pliantdb_core::Precondition::None, value)]);
-                let operation = Command::write(state.database.name.clone(), action, Some(request));
-                (Invocation::Write(value), NodeRequest::Write { group, operation })
-            }
-            false => {
-                let (collection, ids) = (collection(), vec![id]);
-                let request = Request::Get { collection, ids };
-                let freshness = Freshness::Linearizable;
-                (
-                    Invocation::Read,
-                    NodeRequest::Read {
-                        group,
-                        request,
-                        freshness,
-                    },
-                )
-            }
+        let (invocation, call) = if state.writes {
+            self.next_value += 1;
+            let value = (1 << 40) + self.next_value;
+            let wall_ms = 1_800_000_000_000 + now / MS;
+            let request = RequestId::new(wall_ms, world.rng.random());
+            let action = WriteAction::Transact(vec![put(id, pliantdb_core::Precondition::None, value)]);
+            let operation = Command::write(state.database.name.clone(), action, Some(request));
+            (Invocation::Write(value), NodeRequest::Write { group, operation })
+        } else {
+            let (collection, ids) = (collection(), vec![id]);
+            let request = Request::Get { collection, ids };
+            let freshness = Freshness::Linearizable;
+            (
+                Invocation::Read,
+                NodeRequest::Read {
+                    group,
+                    request,
+                    freshness,
+                },
+            )
         };
         let operation = Operation {
             client: FIRST_CLIENT + probe,

@@ -453,9 +453,10 @@ impl Run {
         self.faults.restart_kept_down(&mut self.world);
         let until = self.world.now() + liveness::DEADLINE;
         let is_settled = |run: &Self| liveness::is_cluster_settled(&run.world, &run.clients, &run.faults);
-        match self.run_until(until, is_settled) {
-            true => Ok(()),
-            false => Err(Stuck::in_recovery("the cluster did not settle", &self.world)),
+        if self.run_until(until, is_settled) {
+            Ok(())
+        } else {
+            Err(Stuck::in_recovery("the cluster did not settle", &self.world))
         }
     }
 
@@ -492,12 +493,13 @@ impl Run {
         }
         // Lagging replicas must catch up.
         let until = self.world.now() + liveness::DEADLINE;
-        match self.run_until(until, |run| liveness::have_caught_up(&states(&run.world))) {
-            true => Ok(()),
-            false => Err(Stuck::in_recovery(
+        if self.run_until(until, |run| liveness::have_caught_up(&states(&run.world))) {
+            Ok(())
+        } else {
+            Err(Stuck::in_recovery(
                 "a replica did not catch up after all faults had ended",
                 &self.world,
-            )),
+            ))
         }
     }
 }

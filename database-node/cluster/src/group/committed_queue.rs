@@ -33,9 +33,10 @@ impl CommittedQueue {
         let Some(last) = entries.last().map(|entry| entry.index) else {
             return;
         };
-        match self.unread.is_some() || self.bytes >= self.limit {
-            true => self.unread = Some(last),
-            false => self.buffer(entries),
+        if self.unread.is_some() || self.bytes >= self.limit {
+            self.unread = Some(last)
+        } else {
+            self.buffer(entries)
         }
     }
 

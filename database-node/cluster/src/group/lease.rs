@@ -94,9 +94,12 @@ impl<L: OrderedStore> Group<L> {
             return None;
         }
         let replica = self.replica();
-        let value = |other: ReplicaId| match other == replica {
-            true => Some(now),
-            false => time_of(leadership, other),
+        let value = |other: ReplicaId| {
+            if other == replica {
+                Some(now)
+            } else {
+                time_of(leadership, other)
+            }
         };
         self.config.members.quorum_value(value)?
     }
@@ -118,9 +121,10 @@ impl<L: OrderedStore> Group<L> {
     /// When the leader lease expires; `None` if this replica does not hold it.
     pub(crate) fn lease_until(&self, now: Instant) -> Option<Instant> {
         self.is_lease_valid(now).then_some(())?;
-        let since = match self.is_sole_voter() {
-            true => Some(now),
-            false => self.quorum_time(now, Leadership::promised),
+        let since = if self.is_sole_voter() {
+            Some(now)
+        } else {
+            self.quorum_time(now, Leadership::promised)
         };
         since.map(|since| since.after(self.lease))
     }

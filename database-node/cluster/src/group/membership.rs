@@ -75,9 +75,10 @@ pub(crate) fn next_step(
     };
     if members.is_joint() {
         // Joint consensus must be left first, even if the desired membership has changed since.
-        return match members.voters.contains(&view.replica) {
-            true => Some(Step::Change(MembershipChange::LeaveJoint)),
-            false => transfer_target().map(Step::TransferLeader),
+        return if members.voters.contains(&view.replica) {
+            Some(Step::Change(MembershipChange::LeaveJoint))
+        } else {
+            transfer_target().map(Step::TransferLeader)
         };
     }
     let desired_members = || desired.voters.union(&desired.learners);

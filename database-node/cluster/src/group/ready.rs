@@ -158,12 +158,12 @@ impl<L: OrderedStore> Group<L> {
             .collect();
         if is_writing || !self.pending_readies.is_empty() {
             // A `Ready` with nothing to write still waits for the writes before it.
-            let batch = match is_writing {
-                true => number,
-                false => self
-                    .pending_readies
+            let batch = if is_writing {
+                number
+            } else {
+                self.pending_readies
                     .back()
-                    .map_or(number, |pending| pending.batch),
+                    .map_or(number, |pending| pending.batch)
             };
             self.pending_readies.push_back(PendingReady {
                 batch,
@@ -193,9 +193,10 @@ impl<L: OrderedStore> Group<L> {
             term: entry.term,
         };
         let is_membership = entry.get_entry_type() != EntryType::EntryNormal;
-        let payload = match is_membership {
-            true => Payload::decode(&entry.context)?,
-            false => Payload::decode(&entry.data)?,
+        let payload = if is_membership {
+            Payload::decode(&entry.context)?
+        } else {
+            Payload::decode(&entry.data)?
         };
         let (payload, config) = match payload {
             Some(Payload::Epoch(epoch)) if epoch > self.config.epoch => {

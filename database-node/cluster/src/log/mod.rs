@@ -474,9 +474,10 @@ impl<L: OrderedStore> Storage for GroupLog<L> {
             commit: self.record.commit.max(self.applied).min(self.last.index),
             ..HardState::default()
         };
-        let members = match self.members == Members::default() {
-            true => ConfState::default(),
-            false => self.members.to_raft(),
+        let members = if self.members == Members::default() {
+            ConfState::default()
+        } else {
+            self.members.to_raft()
         };
         Ok(RaftState::new(hard_state, members))
     }

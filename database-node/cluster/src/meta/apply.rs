@@ -121,12 +121,11 @@ impl Meta {
     }
 
     fn require_nodes(&self, what: &str, needed: usize, found: usize) -> Result<(), MetaRejection> {
-        match found < needed {
-            true => {
-                let what = what.to_owned();
-                Err(MetaRejection::TooFewNodes { what, needed, found })
-            }
-            false => Ok(()),
+        if found < needed {
+            let what = what.to_owned();
+            Err(MetaRejection::TooFewNodes { what, needed, found })
+        } else {
+            Ok(())
         }
     }
 
@@ -162,18 +161,20 @@ impl Meta {
             }
             self.require_failover_nodes(remaining)?;
         }
-        self.node(node)?.state = match is_draining {
-            true => NodeState::Draining,
-            false => NodeState::Active,
+        self.node(node)?.state = if is_draining {
+            NodeState::Draining
+        } else {
+            NodeState::Active
         };
         Ok(MetaOutcome::Done)
     }
 
     fn refuse_if_leader(&self, node: NodeId) -> Result<(), MetaRejection> {
         let leads = |mode: Mode| matches!(mode, Mode::OneLeader { leader } if leader == node);
-        match leads(self.mode) || leads(self.target_mode()) {
-            true => Err(MetaRejection::IsLeader(node)),
-            false => Ok(()),
+        if leads(self.mode) || leads(self.target_mode()) {
+            Err(MetaRejection::IsLeader(node))
+        } else {
+            Ok(())
         }
     }
 

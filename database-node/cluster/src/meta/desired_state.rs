@@ -73,10 +73,7 @@ impl Meta {
         };
         // Until a switch to quorum mode completes, every node keeps its replica, so that an abort leaves no trace.
         let keeps_all = group == META || self.mode != Mode::Quorum || target_mode != Mode::Quorum;
-        let mut replicas = match keeps_all {
-            true => all_nodes(),
-            false => voters.clone(),
-        };
+        let mut replicas = if keeps_all { all_nodes() } else { voters.clone() };
         // Draining nodes keep only the replicas that must still vote. They also keep the meta group's replica until
         // they are removed, because it tells them where to transfer the groups that they still lead.
         let is_active = |node: &NodeId| self.active().any(|active| active == *node);
@@ -155,9 +152,10 @@ impl Meta {
         required: Option<NodeId>,
         load: &mut BTreeMap<NodeId, usize>,
     ) -> BTreeSet<NodeId> {
-        let mut chosen = match self.supports_rebalancing() {
-            true => self.select_voters(record, count, required, load),
-            false => self.select_by_count(record, count, required, load),
+        let mut chosen = if self.supports_rebalancing() {
+            self.select_voters(record, count, required, load)
+        } else {
+            self.select_by_count(record, count, required, load)
         };
         if chosen.len() < count {
             // Too few nodes are active, so draining voters stay until they can be replaced.

@@ -84,9 +84,10 @@ impl ApplyState {
     }
 
     pub(super) fn set_waiting(&mut self, id: GroupId, waits: bool) {
-        match waits {
-            true => self.waiting.insert(id),
-            false => self.waiting.remove(&id),
+        if waits {
+            self.waiting.insert(id)
+        } else {
+            self.waiting.remove(&id)
         };
     }
 

@@ -107,14 +107,14 @@ impl<L: OrderedStore> Node<L> {
                 freshness,
             } => self.handle_read(now, token, group, Some(request), freshness),
             NodeRequest::ReadBarrier { group, freshness } => {
-                self.handle_read(now, token, group, None, freshness)
+                self.handle_read(now, token, group, None, freshness);
             }
             NodeRequest::Change(command) => self.handle_meta_command(now, token, command),
             NodeRequest::ForceFailover { leader, consent } => {
-                self.handle_force_failover(token, leader, consent)
+                self.handle_force_failover(token, leader, consent);
             }
             NodeRequest::TransferLeadership { timeout: within } => {
-                self.handle_transfer_leadership(now, token, within)
+                self.handle_transfer_leadership(now, token, within);
             }
             NodeRequest::UnsafeRecover { consent } => self.handle_unsafe_recover(now, token, consent),
         }
@@ -208,9 +208,10 @@ impl<L: OrderedStore> Node<L> {
 
     fn has_space_for(&self, operation: &Operation) -> bool {
         self.free_space_level
-            >= match operation.frees() {
-                true => FreeSpaceLevel::Low,
-                false => FreeSpaceLevel::Sufficient,
+            >= if operation.frees() {
+                FreeSpaceLevel::Low
+            } else {
+                FreeSpaceLevel::Sufficient
             }
     }
 
@@ -243,9 +244,10 @@ impl<L: OrderedStore> Node<L> {
         }
         // A leader without a lease may have been replaced, so the write may be lost.
         let has_lease = self.may_act_as_leader(now, id);
-        match has_lease {
-            true => self.reply_written(id, token, at, result),
-            false => self.refuse(token, Refusal::OutcomeUnknown),
+        if has_lease {
+            self.reply_written(id, token, at, result)
+        } else {
+            self.refuse(token, Refusal::OutcomeUnknown)
         }
     }
 
@@ -256,9 +258,10 @@ impl<L: OrderedStore> Node<L> {
     pub(super) fn complete_meta_command(&mut self, at: EntryId, outcome: Result<MetaOutcome, MetaRejection>) {
         self.complete_join(at, &outcome);
         if let Some((term, token)) = self.take_write(META, at.index) {
-            match term == at.term {
-                true => self.reply(token, NodeResponse::Changed(outcome)),
-                false => self.refuse(token, Refusal::NotLeader { leader: None }),
+            if term == at.term {
+                self.reply(token, NodeResponse::Changed(outcome))
+            } else {
+                self.refuse(token, Refusal::NotLeader { leader: None })
             }
         }
     }
@@ -346,9 +349,10 @@ impl<L: OrderedStore> Node<L> {
     ) {
         let needs_leader = matches!(freshness, Freshness::Linearizable | Freshness::Quorum);
         self.wake_for_read(now, id, freshness);
-        let checked = match needs_leader {
-            true => self.led_group(id).map(|group| (group.term(), group.committed())),
-            false => self.replica_read_index(now, id, freshness),
+        let checked = if needs_leader {
+            self.led_group(id).map(|group| (group.term(), group.committed()))
+        } else {
+            self.replica_read_index(now, id, freshness)
         };
         let (term, index) = match checked {
             Ok(found) => found,
@@ -402,9 +406,10 @@ impl<L: OrderedStore> Node<L> {
             Freshness::Within(allowed) => {
                 let since = group.quorum_confirmed_at(now.monotonic);
                 let behind = since.map_or(Duration::MAX, |since| now.monotonic.since(since));
-                match behind <= allowed {
-                    true => Ok((group.term(), group.committed())),
-                    false => Err(Refusal::Stale { behind, allowed }),
+                if behind <= allowed {
+                    Ok((group.term(), group.committed()))
+                } else {
+                    Err(Refusal::Stale { behind, allowed })
                 }
             }
             _ => Ok((group.term(), group.committed())),

@@ -666,9 +666,10 @@ impl<L: OrderedStore> Node<L> {
         let level = record.and_then(|record| record.attributes.get(MESSAGE_LEVEL_ATTRIBUTE));
         let level = level.and_then(|level| level.parse().ok()).unwrap_or(1);
         // Apply version 2 came with the messages of level 3.
-        match self.meta().is_some_and(Meta::supports_rebalancing) {
-            true => level.max(3),
-            false => level,
+        if self.meta().is_some_and(Meta::supports_rebalancing) {
+            level.max(3)
+        } else {
+            level
         }
     }
 

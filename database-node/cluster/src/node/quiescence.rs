@@ -325,15 +325,17 @@ impl<L: OrderedStore> Node<L> {
                 if is_confirmed {
                     return;
                 }
-                match group.is_quiescent() {
-                    true => self.wake(id),
-                    false => group.request_confirmation(),
+                if group.is_quiescent() {
+                    self.wake(id)
+                } else {
+                    group.request_confirmation()
                 }
             }
             Freshness::Within(_) if !group.is_sole_voter() => {
-                match leads {
-                    true => group.reset_idle_timer(),
-                    false => group.request_leader_wake(&self.settings.timing),
+                if leads {
+                    group.reset_idle_timer()
+                } else {
+                    group.request_leader_wake(&self.settings.timing)
                 }
                 self.wake(id);
             }

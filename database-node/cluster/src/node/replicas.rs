@@ -554,9 +554,12 @@ impl<L: OrderedStore> Node<L> {
 /// The last index that `incarnation` shares with the group's forced history; 0 if that is unknown because the group was
 /// forced again.
 fn fork(record: &GroupRecord, incarnation: Incarnation) -> Option<u64> {
-    let fork = |forced: Forced| match record.is_previous_incarnation(incarnation) {
-        true => forced.fork.index,
-        false => 0,
+    let fork = |forced: Forced| {
+        if record.is_previous_incarnation(incarnation) {
+            forced.fork.index
+        } else {
+            0
+        }
     };
     record.forced.map(fork)
 }

@@ -82,15 +82,15 @@ impl ShutdownState {
 
     /// Whether a stopping leader will wait long enough for a promotion.
     pub(super) fn has_time(&self, leader: NodeId, local: Option<NodeId>, now: Instant) -> bool {
-        match local == Some(leader) {
-            true => self.local.as_ref().is_some_and(|local| {
+        if local == Some(leader) {
+            self.local.as_ref().is_some_and(|local| {
                 let waiting = local.waiting();
                 waiting.is_some_and(|waiting| waiting.allows_promotion(now))
-            }),
-            false => self
-                .waiting
+            })
+        } else {
+            self.waiting
                 .get(&leader)
-                .is_some_and(|waiting| waiting.allows_promotion(now)),
+                .is_some_and(|waiting| waiting.allows_promotion(now))
         }
     }
 
@@ -256,9 +256,10 @@ impl<L: OrderedStore> Node<L> {
                 || is_in_progress || group.successor(self.shutdown.stopping_nodes(*id)).is_some();
             waits |= is_promoting || (has_others && may_transfer());
         }
-        let timeout = match is_promoting {
-            true => local.timeout,
-            false => TRANSFER_TIMEOUT.min(local.timeout),
+        let timeout = if is_promoting {
+            local.timeout
+        } else {
+            TRANSFER_TIMEOUT.min(local.timeout)
         };
         (!waits || waited >= timeout).then_some(retained)
     }

@@ -66,9 +66,10 @@ impl<L: OrderedStore> Node<L> {
             transfers: self.active_transfers(),
             bytes_per_second: self.throttle.bytes_per_second(),
         };
-        match self.id() == Some(leader) {
-            true => self.handle_usage_report(leader, report),
-            false => self.send_to(Peer::Node(leader), Message::Usage(report)),
+        if self.id() == Some(leader) {
+            self.handle_usage_report(leader, report)
+        } else {
+            self.send_to(Peer::Node(leader), Message::Usage(report))
         }
     }
 }

@@ -133,10 +133,11 @@ impl WireEntry {
         Self {
             term: entry.term,
             is_membership,
-            payload: match is_membership {
+            payload: if is_membership {
                 // The `raft` crate needs `data` only for a check on the leader. The payload is in `context`.
-                true => entry.context.to_vec(),
-                false => entry.data.to_vec(),
+                entry.context.to_vec()
+            } else {
+                entry.data.to_vec()
             },
         }
     }
@@ -147,12 +148,11 @@ impl WireEntry {
             index,
             ..eraftpb::Entry::default()
         };
-        match self.is_membership {
-            true => {
-                entry.set_entry_type(EntryType::EntryConfChangeV2);
-                entry.context = self.payload.into();
-            }
-            false => entry.data = self.payload.into(),
+        if self.is_membership {
+            entry.set_entry_type(EntryType::EntryConfChangeV2);
+            entry.context = self.payload.into();
+        } else {
+            entry.data = self.payload.into()
         }
         entry
     }
@@ -349,9 +349,10 @@ impl RaftMessage {
                 if is_transfer {
                     message.context = TRANSFER.into();
                 }
-                match is_pre_vote {
-                    true => MessageType::MsgRequestPreVote,
-                    false => MessageType::MsgRequestVote,
+                if is_pre_vote {
+                    MessageType::MsgRequestPreVote
+                } else {
+                    MessageType::MsgRequestVote
                 }
             }
             Body::VoteResponse {
@@ -361,9 +362,10 @@ impl RaftMessage {
             } => {
                 message.reject = !is_granted;
                 (message.commit, message.commit_term) = (committed.index, committed.term);
-                match is_pre_vote {
-                    true => MessageType::MsgRequestPreVoteResponse,
-                    false => MessageType::MsgRequestVoteResponse,
+                if is_pre_vote {
+                    MessageType::MsgRequestPreVoteResponse
+                } else {
+                    MessageType::MsgRequestVoteResponse
                 }
             }
             Body::Heartbeat { commit } => {

@@ -26,9 +26,10 @@ pub(crate) async fn resolve(address: &str) -> Result<Vec<SocketAddr>, String> {
         .map_err(|error| format!("cannot resolve {address:?}: {error}"))?
         .map(canonical)
         .collect();
-    match resolved.is_empty() {
-        true => Err(format!("{address:?} resolves to no IP address")),
-        false => Ok(resolved),
+    if resolved.is_empty() {
+        Err(format!("{address:?} resolves to no IP address"))
+    } else {
+        Ok(resolved)
     }
 }
 
@@ -98,9 +99,10 @@ mod tests {
     async fn an_unresponsive_family_does_not_block_the_other() {
         let addresses = vec![parse("[::1]:1"), parse("127.0.0.1:1")];
         let connected = connect_any(addresses, |to| async move {
-            match to.is_ipv6() {
-                true => std::future::pending().await,
-                false => Ok(to),
+            if to.is_ipv6() {
+                std::future::pending().await
+            } else {
+                Ok(to)
             }
         });
         assert_eq!(connected.await, Ok(parse("127.0.0.1:1")));

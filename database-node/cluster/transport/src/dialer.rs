@@ -135,9 +135,10 @@ impl Dialer {
         let reason = failure_reason(&connection, reason);
         connection.close(code.into(), reason.as_bytes());
         tracing::debug!(%node, address, reason, "outgoing peer connection closed");
-        self.failures = match since.elapsed() >= STABLE_AFTER {
-            true => 0,
-            false => self.failures.saturating_add(1),
+        self.failures = if since.elapsed() >= STABLE_AFTER {
+            0
+        } else {
+            self.failures.saturating_add(1)
         };
         self.last_reason.clear();
         self.remote.link.send_modify(|link| {

@@ -249,9 +249,10 @@ pub(crate) async fn serve(
 async fn respond(send: &mut SendStream, response: Bytes) {
     let length = u32::try_from(response.len()).unwrap_or(u32::MAX).to_be_bytes();
     let head = Bytes::from([&[STATUS_OK], length.as_slice()].concat());
-    let body = match response.len() <= MAX_RESPONSE {
-        true => response,
-        false => Bytes::new(),
+    let body = if response.len() <= MAX_RESPONSE {
+        response
+    } else {
+        Bytes::new()
     };
     if send.write_all_chunks(&mut [head, body]).await.is_ok() {
         finish(send).await;

@@ -47,9 +47,10 @@ pub fn dual_stack(address: SocketAddr) -> SocketAddr {
 }
 
 fn widen(address: SocketAddr, has_ipv6: impl FnOnce() -> bool) -> SocketAddr {
-    match address.is_ipv4() && address.ip().is_unspecified() && has_ipv6() {
-        true => (Ipv6Addr::UNSPECIFIED, address.port()).into(),
-        false => address,
+    if address.is_ipv4() && address.ip().is_unspecified() && has_ipv6() {
+        (Ipv6Addr::UNSPECIFIED, address.port()).into()
+    } else {
+        address
     }
 }
 

@@ -128,9 +128,10 @@ impl ResolvesServerCert for ServerCertResolver {
         let is_join = hello
             .alpn()
             .is_some_and(|mut protocols| protocols.any(|protocol| protocol == JOIN_ALPN));
-        Some(Arc::clone(match is_join {
-            true => &current.key_with_authority,
-            false => &current.key,
+        Some(Arc::clone(if is_join {
+            &current.key_with_authority
+        } else {
+            &current.key
         }))
     }
 }

@@ -72,9 +72,10 @@ impl Database {
             .as_ref()
             .map(|after| str::from_utf8(&after.0).unwrap());
         let parameters = self.selected(&limited).with_some("after", after);
-        let parameters = match with_documents {
-            true => parameters.with("with_docs", "true"),
-            false => parameters,
+        let parameters = if with_documents {
+            parameters.with("with_docs", "true")
+        } else {
+            parameters
         };
         let response = self.send("GET", &parameters.to(&self.view(query)), None)?;
         let found: JsonRows = read(&response);

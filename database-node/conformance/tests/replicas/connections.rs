@@ -34,9 +34,10 @@ impl Handle {
 
     fn find(&self) -> Result<Database, Error> {
         let found = self.replicas.find(&self.name)?;
-        match found.number() == self.number {
-            true => Ok(found),
-            false => Err(Error::UnknownDatabase(self.name.clone())),
+        if found.number() == self.number {
+            Ok(found)
+        } else {
+            Err(Error::UnknownDatabase(self.name.clone()))
         }
     }
 }

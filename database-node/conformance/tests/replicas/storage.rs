@@ -37,9 +37,10 @@ impl Replicas {
     fn open(path: &Path) -> Self {
         let plan = MemoryPlan::for_limit(64 << 20);
         let is_new = !path.exists();
-        let store = match is_new {
-            true => RocksStore::create_state(path, plan),
-            false => RocksStore::open_state(path, plan),
+        let store = if is_new {
+            RocksStore::create_state(path, plan)
+        } else {
+            RocksStore::open_state(path, plan)
         };
         let opened = Self(Arc::new(Shared {
             store: Arc::new(EncryptedStore::plain(store.unwrap())),

@@ -370,10 +370,13 @@ impl Accounts {
                 self.insert_key(name.clone(), key.clone());
                 Ok(vec![Account::ApiKey(name.clone())])
             }
-            AccountsChange::DeleteApiKey { name } => match self.remove_key(name) {
-                true => Ok(vec![Account::ApiKey(name.clone())]),
-                false => Err(Rejection::UnknownApiKey { key: name.clone() }),
-            },
+            AccountsChange::DeleteApiKey { name } => {
+                if self.remove_key(name) {
+                    Ok(vec![Account::ApiKey(name.clone())])
+                } else {
+                    Err(Rejection::UnknownApiKey { key: name.clone() })
+                }
+            }
         }
     }
 
@@ -448,9 +451,10 @@ impl Accounts {
                 .iter()
                 .any(|(other, user)| other != name && user.is_administrator())
         };
-        match was_administrator && !updated.is_some_and(User::is_administrator) && !others() {
-            true => Err(Rejection::LastAdministrator { user: name.clone() }),
-            false => Ok(()),
+        if was_administrator && !updated.is_some_and(User::is_administrator) && !others() {
+            Err(Rejection::LastAdministrator { user: name.clone() })
+        } else {
+            Ok(())
         }
     }
 }

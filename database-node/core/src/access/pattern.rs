@@ -41,9 +41,10 @@ impl FromStr for NamePattern {
 
     fn from_str(text: &str) -> Result<Self, InvalidPattern> {
         let name = text.strip_suffix('*').unwrap_or(text);
-        match !text.is_empty() && is_name_prefix(name) {
-            true => Ok(Self(SmolStr::new(text))),
-            false => Err(InvalidPattern(shorten(text).into_owned())),
+        if !text.is_empty() && is_name_prefix(name) {
+            Ok(Self(SmolStr::new(text)))
+        } else {
+            Err(InvalidPattern(shorten(text).into_owned()))
         }
     }
 }

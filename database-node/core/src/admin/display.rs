@@ -57,9 +57,10 @@ pub fn node_bars(nodes: &[(&str, u64, u64)]) -> String {
         let stays = cells(now.min(planned));
         let change = if planned > now { "+" } else { "-" };
         let bar = "#".repeat(stays) + &change.repeat(cells(now.max(planned)) - stays);
-        let sizes = match planned == now {
-            true => bytes(now),
-            false => format!("{} -> {}", bytes(now), bytes(planned)),
+        let sizes = if planned == now {
+            bytes(now)
+        } else {
+            format!("{} -> {}", bytes(now), bytes(planned))
         };
         let width = BAR_WIDTH as usize;
         // Writing to a string cannot fail.

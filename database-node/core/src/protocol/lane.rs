@@ -34,9 +34,10 @@ pub fn prefix(message: &[u8]) -> Result<[u8; LENGTH], TooLong> {
 /// [`TooLong`] if the length exceeds `limit`.
 pub fn length_of(prefix: [u8; LENGTH], limit: usize) -> Result<usize, TooLong> {
     let length = u32::from_be_bytes(prefix) as usize;
-    match length <= limit {
-        true => Ok(length),
-        false => Err(TooLong { length, most: limit }),
+    if length <= limit {
+        Ok(length)
+    } else {
+        Err(TooLong { length, most: limit })
     }
 }
 

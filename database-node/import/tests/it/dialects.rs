@@ -174,12 +174,13 @@ fn random_tables_give_the_same_documents_in_random_dialects() {
             .map(|(name, kind)| format!("{}:{kind}", name.to_lowercase()))
             .collect();
         for _ in 0..4 {
-            let (text, name) = match rng.random_bool(0.75) {
-                true => (
+            let (text, name) = if rng.random_bool(0.75) {
+                (
                     write_csv(&table, rng),
                     pick(rng, &["t.csv", "T.CSV", "t.txt", "-"]),
-                ),
-                false => (write_json(&table, rng), pick(rng, &["t.json", "-"])),
+                )
+            } else {
+                (write_json(&table, rng), pick(rng, &["t.json", "-"]))
             };
             let marked = format!("\u{feff}{text}");
             let mut bytes = match rng.random_range(0..5) {

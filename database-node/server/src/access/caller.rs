@@ -85,9 +85,10 @@ impl Caller {
 
     /// Like [`Caller::check`], for a single permission.
     pub(crate) fn check_need(&self, need: &Need<'_>) -> Result<(), Error> {
-        match self.permissions()?.allow(need) {
-            true => Ok(()),
-            false => Err(self.deny(need)),
+        if self.permissions()?.allow(need) {
+            Ok(())
+        } else {
+            Err(self.deny(need))
         }
     }
 

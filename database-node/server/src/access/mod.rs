@@ -473,9 +473,10 @@ impl Access {
             | VerifiedCredential::Anonymous
             | VerifiedCredential::User { session: None, .. } => (true, ""),
         };
-        match is_valid {
-            true => Ok(()),
-            false => Err(Error::Unauthenticated(reason.to_owned())),
+        if is_valid {
+            Ok(())
+        } else {
+            Err(Error::Unauthenticated(reason.to_owned()))
         }
     }
 
@@ -493,11 +494,12 @@ impl Access {
             VerifiedCredential::Open => unauthenticated("this server now requires authentication: log in"),
             VerifiedCredential::Anonymous => {
                 let permissions = accounts.permissions([&anonymous()]);
-                match permissions.is_empty() {
-                    false => Ok(permissions),
-                    true => unauthenticated(
+                if !permissions.is_empty() {
+                    Ok(permissions)
+                } else {
+                    unauthenticated(
                         "authentication is required: provide a token, or a user name and password",
-                    ),
+                    )
                 }
             }
             VerifiedCredential::Token(_) => Ok(Permissions::everything()),

@@ -188,9 +188,10 @@ fn new_password() -> Result<Secret, Failure> {
         )));
     }
     let password = password::prompt("New password: ")?;
-    match password::prompt("Repeat new password: ")? == password {
-        true => Ok(Secret::new(password)),
-        false => Err(Failure::usage("the passwords do not match")),
+    if password::prompt("Repeat new password: ")? == password {
+        Ok(Secret::new(password))
+    } else {
+        Err(Failure::usage("the passwords do not match"))
     }
 }
 

@@ -92,12 +92,11 @@ pub(crate) fn run(args: &ExportArgs, out: Output) -> Result<(), Failure> {
     let database = target.open_database(args.database.as_str())?;
     let snapshot = database.snapshot()?;
     let write_error = || format!("cannot write {}", args.to.display());
-    let file: Option<File> = match is_stdout {
-        true => None,
-        false => {
-            let create = || format!("cannot create {}", args.to.display());
-            Some(File::create_new(&args.to).with_context(create)?)
-        }
+    let file: Option<File> = if is_stdout {
+        None
+    } else {
+        let create = || format!("cannot create {}", args.to.display());
+        Some(File::create_new(&args.to).with_context(create)?)
     };
     let mut to: Box<dyn Write> = match &file {
         Some(file) => Box::new(BufWriter::with_capacity(1 << 20, file)),
@@ -147,9 +146,10 @@ pub(crate) fn run(args: &ExportArgs, out: Output) -> Result<(), Failure> {
                         flags.push("--trim=false".to_owned());
                     }
                 }
-                let undo = match is_marked {
-                    true => "import removes it",
-                    false => "import with --unescape-formulas to remove it",
+                let undo = if is_marked {
+                    "import removes it"
+                } else {
+                    "import with --unescape-formulas to remove it"
                 };
                 let note = format!(
                     "strings that a spreadsheet would run as formulas start with an apostrophe; {undo}"
@@ -193,9 +193,10 @@ pub(crate) fn run(args: &ExportArgs, out: Output) -> Result<(), Failure> {
     if !flags.is_empty() {
         text.push_str(&format!("; to import them unchanged, use: {flags}"));
     }
-    match is_stdout {
-        true => out.note(&text),
-        false => out.result(&text, &json!({"exported": exported, "types": types}))?,
+    if is_stdout {
+        out.note(&text)
+    } else {
+        out.result(&text, &json!({"exported": exported, "types": types}))?
     }
     Ok(())
 }
@@ -205,9 +206,10 @@ fn flag(name: &str, value: &str) -> String {
     // A separate value that starts with a hyphen would be parsed as a flag.
     let separator = if value.starts_with('-') { '=' } else { ' ' };
     let is_plain = |c: char| c.is_alphanumeric() || "-_.,:".contains(c);
-    match !value.is_empty() && value.chars().all(is_plain) {
-        true => format!("{name}{separator}{value}"),
-        false => format!("{name}{separator}'{}'", value.replace('\'', "'\\''")),
+    if !value.is_empty() && value.chars().all(is_plain) {
+        format!("{name}{separator}{value}")
+    } else {
+        format!("{name}{separator}'{}'", value.replace('\'', "'\\''"))
     }
 }
 
@@ -302,15 +304,16 @@ where
             .into_iter()
             .map(|(name, column_type, _)| (name, column_type.unwrap_or(ColumnType::String)))
             .collect();
-        match columns.iter().any(|(name, _)| *name == self.args.id_column) {
-            true => Err(Failure::usage(format!(
+        if columns.iter().any(|(name, _)| *name == self.args.id_column) {
+            Err(Failure::usage(format!(
                 "documents already have a field {:?}: choose a different --id-column",
                 self.args.id_column
-            ))),
-            false => Ok(Table {
+            )))
+        } else {
+            Ok(Table {
                 columns,
                 escapes: escapes && self.args.escape_formulas,
-            }),
+            })
         }
     }
 }
@@ -350,9 +353,12 @@ fn cells(
     escapes: bool,
 ) -> Result<Vec<String>, Failure> {
     let fields = fields(document)?;
-    let text = |text: String| match escapes && escaping::needs_escape(&text) {
-        true => escaping::escape(&text).into_owned(),
-        false => text,
+    let text = |text: String| {
+        if escapes && escaping::needs_escape(&text) {
+            escaping::escape(&text).into_owned()
+        } else {
+            text
+        }
     };
     let cell = |(name, column_type): &(String, ColumnType)| {
         let Some((_, value)) = fields.iter().rev().find(|(field, _)| field == name) else {

@@ -156,11 +156,10 @@ fn report_parse_error(error: &clap::Error) -> ExitCode {
     }
     let message = error.render().to_string();
     let failure = Failure::usage(message.trim_start_matches("error: ").trim_end());
-    match wants_json() {
-        true => Output::new(Format::Json).failure(&failure),
-        false => {
-            let _ = error.print();
-        }
+    if wants_json() {
+        Output::new(Format::Json).failure(&failure)
+    } else {
+        let _ = error.print();
     }
     failure.exit_code()
 }

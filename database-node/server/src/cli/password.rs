@@ -39,8 +39,9 @@ pub(crate) fn prompt(prompt: &str) -> Result<String, Failure> {
     let line =
         read().map_err(|error: io::Error| Failure::usage(format!("cannot read the password: {error}")))?;
     let password = line.trim_end_matches(['\n', '\r']);
-    match password.is_empty() {
-        false => Ok(password.to_owned()),
-        true => Err(Failure::usage("the password is empty")),
+    if !password.is_empty() {
+        Ok(password.to_owned())
+    } else {
+        Err(Failure::usage("the password is empty"))
     }
 }

@@ -122,16 +122,17 @@ async fn run(server: Builder, may_wait: bool) -> anyhow::Result<()> {
     let starting = server.start();
     // A signal during startup is normally deferred until the server runs. A node that joins a cluster cannot defer it:
     // it may wait indefinitely for a certificate or for the cluster's address.
-    let server = match may_wait {
-        false => starting.await?,
-        true => tokio::select! {
+    let server = if !may_wait {
+        starting.await?
+    } else {
+        tokio::select! {
             biased;
             server = starting => server?,
             name = any_signal() => {
                 tracing::info!(signal = name, "stopped during startup");
                 return Ok(());
             }
-        },
+        }
     };
     let stop = async move {
         let name = any_signal().await;

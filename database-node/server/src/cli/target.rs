@@ -199,11 +199,12 @@ fn password_of(user: &str) -> Result<String, Failure> {
     if let Some(password) = env_var("PLIANT_PASSWORD") {
         return Ok(password);
     }
-    match stdin().is_terminal() {
-        true => password::prompt(&format!("Password for {user}: ")),
-        false => Err(Failure::usage(
+    if stdin().is_terminal() {
+        password::prompt(&format!("Password for {user}: "))
+    } else {
+        Err(Failure::usage(
             "--user needs a password, but there is no terminal to prompt on: set PLIANT_PASSWORD",
-        )),
+        ))
     }
 }
 
@@ -217,11 +218,12 @@ fn local_node_trust() -> Result<Trust, Failure> {
             certificate::own_files(Path::new(&data)).certificate
         }
     };
-    match file.exists() {
-        true => certificate::fingerprint_of(&file)
+    if file.exists() {
+        certificate::fingerprint_of(&file)
             .map(Trust::Fingerprint)
-            .map_err(Failure::usage),
-        false => Ok(Trust::System),
+            .map_err(Failure::usage)
+    } else {
+        Ok(Trust::System)
     }
 }
 

@@ -165,12 +165,13 @@ impl Cluster {
             })
             .collect();
         let full: Vec<_> = join_all(probes).await.into_iter().flatten().collect();
-        match full.is_empty() {
-            true => Ok(()),
-            false => Err(AdminError::Refused(format!(
+        if full.is_empty() {
+            Ok(())
+        } else {
+            Err(AdminError::Refused(format!(
                 "cannot switch to quorum mode because the disk of {} is nearly full: free up space, or drain the node",
                 full.join(", ")
-            ))),
+            )))
         }
     }
 
@@ -200,9 +201,10 @@ impl Cluster {
                 let is_in_progress = meta
                     .switch()
                     .is_some_and(|switch| switch.to == to && !switch.is_aborting);
-                match is_in_progress || (meta.switch().is_none() && meta.mode() == to) {
-                    true => Ok(open_switch(&meta)),
-                    false => self.start_switch(to).await,
+                if is_in_progress || (meta.switch().is_none() && meta.mode() == to) {
+                    Ok(open_switch(&meta))
+                } else {
+                    self.start_switch(to).await
                 }
             }
             (true, None) if !is_quorum => {
@@ -226,9 +228,10 @@ impl Cluster {
                 let hint = "force requires exactly one of oldLeaderIsGone (the old leader's process has stopped and \
                      cannot restart until the promotion completes) and acceptSplitBrain (the old leader may \
                      keep acknowledging writes, which will be lost)";
-                let value = match request.old_leader_is_gone {
-                    true => "both",
-                    false => "neither",
+                let value = if request.old_leader_is_gone {
+                    "both"
+                } else {
+                    "neither"
                 };
                 return Err(invalid("force", value, hint.to_owned()));
             }

@@ -299,7 +299,7 @@ async fn resolve_bootstrap(
     match bootstrap {
         BootstrapMode::Found => {}
         BootstrapMode::Join(seeds) => {
-            startup.enter(Stage::Bootstrapping(admin::Bootstrap::Join(seeds.clone())))
+            startup.enter(Stage::Bootstrapping(admin::Bootstrap::Join(seeds.clone())));
         }
         BootstrapMode::Await => match startup.wait_for_instruction(opening.has_standalone_data()).await {
             admin::Bootstrap::Found => {}
@@ -312,9 +312,10 @@ async fn resolve_bootstrap(
 fn attributes(clustering: &Clustering, endpoints: &ClientEndpoints) -> BTreeMap<String, String> {
     let advertised = |address: SocketAddr| {
         // A loopback listener is not reachable under the advertised name.
-        let host = match address.ip().is_loopback() {
-            true => Host::from(address.ip()),
-            false => clustering.advertise.clone(),
+        let host = if address.ip().is_loopback() {
+            Host::from(address.ip())
+        } else {
+            clustering.advertise.clone()
         };
         host.with_port(address.port())
     };

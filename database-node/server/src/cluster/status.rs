@@ -38,9 +38,10 @@ pub(super) fn to_admin_status(status: Status, disk_full: bool) -> admin::Cluster
             id: switch.id.get(),
             to,
             leader,
-            phase: match switch.is_aborting {
-                true => admin::SwitchPhase::Aborting,
-                false => admin::SwitchPhase::Running,
+            phase: if switch.is_aborting {
+                admin::SwitchPhase::Aborting
+            } else {
+                admin::SwitchPhase::Running
             },
         }
     });

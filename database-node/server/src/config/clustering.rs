@@ -128,12 +128,13 @@ impl FromStr for Host {
         let labels = text.strip_suffix('.').unwrap_or(text);
         // A name whose last label is numeric is a malformed IP address.
         let is_number = |label: &str| label.bytes().all(|byte| byte.is_ascii_digit());
-        match labels.len() <= 253
+        if labels.len() <= 253
             && labels.split('.').all(is_label)
             && !labels.rsplit('.').next().is_some_and(is_number)
         {
-            true => Ok(Self(text.to_owned())),
-            false => Err(InvalidHost),
+            Ok(Self(text.to_owned()))
+        } else {
+            Err(InvalidHost)
         }
     }
 }
@@ -308,9 +309,10 @@ fn node_name(value: Option<&str>) -> Result<String, ConfigError> {
             let host = host.nodename().to_string_lossy();
             let hint = "the host name is not a valid node name: set nodeName (--node-name, PLIANT_NODE_NAME) to 1 \
                  to 63 letters, digits, '-', '_' or '.', starting and ending with a letter or digit";
-            match is_name(&host) {
-                true => Ok(host.into_owned()),
-                false => Err(invalid_value("nodeName", &host, hint)),
+            if is_name(&host) {
+                Ok(host.into_owned())
+            } else {
+                Err(invalid_value("nodeName", &host, hint))
             }
         }
     }
@@ -318,13 +320,11 @@ fn node_name(value: Option<&str>) -> Result<String, ConfigError> {
 
 fn cluster_name(value: Option<&str>) -> Result<String, ConfigError> {
     let value = value.unwrap_or(DEFAULT_CLUSTER_NAME);
-    match is_name(value) {
-        true => Ok(value.to_owned()),
-        false => {
-            let hint =
-                "use 1 to 63 letters, digits, '-', '_' or '.', starting and ending with a letter or digit";
-            Err(invalid_value("clusterName", value, hint))
-        }
+    if is_name(value) {
+        Ok(value.to_owned())
+    } else {
+        let hint = "use 1 to 63 letters, digits, '-', '_' or '.', starting and ending with a letter or digit";
+        Err(invalid_value("clusterName", value, hint))
     }
 }
 
@@ -357,12 +357,11 @@ fn attributes(inputs: &Inputs) -> Result<BTreeMap<String, String>, ConfigError> 
             return invalid("set each attribute only once");
         }
     }
-    match attributes.len() <= MAX_ATTRIBUTES {
-        true => Ok(attributes),
-        false => {
-            let value = format!("{} attributes", attributes.len());
-            Err(invalid_value("nodeAttributes", &value, "set at most 64"))
-        }
+    if attributes.len() <= MAX_ATTRIBUTES {
+        Ok(attributes)
+    } else {
+        let value = format!("{} attributes", attributes.len());
+        Err(invalid_value("nodeAttributes", &value, "set at most 64"))
     }
 }
 

@@ -288,16 +288,17 @@ fn body_size(value: Quantity) -> Result<usize, ConfigError> {
 }
 
 fn in_range(setting: &'static str, value: usize, max: usize) -> Result<usize, ConfigError> {
-    match (1..=max).contains(&value) {
-        true => Ok(value),
-        false => Err(ConfigError::Impossible {
+    if (1..=max).contains(&value) {
+        Ok(value)
+    } else {
+        Err(ConfigError::Impossible {
             setting,
             value: value.to_string(),
             right: match max {
                 65_536 => "choose 1 to 65536",
                 _ => "choose 1 to 100000",
             },
-        }),
+        })
     }
 }
 

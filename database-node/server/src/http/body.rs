@@ -75,9 +75,10 @@ async fn bytes(app: &App, request: Request) -> Result<(Vec<u8>, Reserved), Probl
         .and_then(|length| usize::try_from(length).ok())
         .unwrap_or(limit);
     // Reserve for the worst case at once: requests that hold memory while waiting for more could deadlock.
-    let max_length = match is_compressed {
-        true => gzip::max_output(length, limit),
-        false => length,
+    let max_length = if is_compressed {
+        gzip::max_output(length, limit)
+    } else {
+        length
     };
     let reserved = app.reserve(max_length, COPIES).await?;
     let receiving = tokio::time::timeout(app.request_timeout, receive(request.into_body(), length, limit));

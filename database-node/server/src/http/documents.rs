@@ -194,9 +194,10 @@ pub(super) fn written(
     else {
         return Err(unexpected());
     };
-    let status = match created {
-        true => StatusCode::CREATED,
-        false => StatusCode::OK,
+    let status = if created {
+        StatusCode::CREATED
+    } else {
+        StatusCode::OK
     };
     let json = Json(Written {
         id: id.clone(),

@@ -114,9 +114,10 @@ impl Exchange {
 
     /// The database; `default` on routes that do not name one.
     pub(super) fn database(&self) -> Result<DatabaseHandle, Problem> {
-        let name = match self.segments.iter().any(|(name, _)| name == "db") {
-            true => self.database_name()?,
-            false => DatabaseName::default_database(),
+        let name = if self.segments.iter().any(|(name, _)| name == "db") {
+            self.database_name()?
+        } else {
+            DatabaseName::default_database()
         };
         let number = self.number;
         Ok(DatabaseHandle { name, number })

@@ -125,13 +125,12 @@ impl FeedStream {
             Ok(page) => {
                 self.next = page.next;
                 let id = page.next.to_string();
-                match page.transactions.is_empty() {
+                if page.transactions.is_empty() {
                     // An event without data is not dispatched, but still updates the client's last event id.
-                    true => Next::Event(format!(": keep-alive\nid: {id}\n\n")),
-                    false => {
-                        let data = page_json(&page).to_string();
-                        Next::Event(events::event("changes", Some(&id), &data))
-                    }
+                    Next::Event(format!(": keep-alive\nid: {id}\n\n"))
+                } else {
+                    let data = page_json(&page).to_string();
+                    Next::Event(events::event("changes", Some(&id), &data))
                 }
             }
             Err(problem) => Next::Last(events::end(problem.detail())),

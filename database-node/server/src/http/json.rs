@@ -19,13 +19,14 @@ pub(super) struct Object<'j> {
 impl<'j> Object<'j> {
     /// Parses the whole body. An empty body counts as an empty object.
     pub(super) fn from_body(text: &'j str) -> Result<Self, Problem> {
-        match text.is_empty() {
-            true => Ok(Self {
+        if text.is_empty() {
+            Ok(Self {
                 path: String::new(),
                 members: BTreeMap::new(),
                 known: Vec::new(),
-            }),
-            false => Self::read(String::new(), text),
+            })
+        } else {
+            Self::read(String::new(), text)
         }
     }
 

@@ -77,11 +77,12 @@ pub(crate) fn admin(app: Arc<App>) -> Router {
     let metrics = Router::new()
         .route("/metrics", get(health::metrics))
         .method_not_allowed_fallback(problem::method_not_allowed);
-    let metrics = match app.protect_admin {
-        true => metrics
+    let metrics = if app.protect_admin {
+        metrics
             .layer(from_fn(auth::require_monitor))
-            .layer(from_fn_with_state(app.access().clone(), auth::authenticate)),
-        false => metrics,
+            .layer(from_fn_with_state(app.access().clone(), auth::authenticate))
+    } else {
+        metrics
     };
     let cluster = cluster::router().merge(rebalance::router());
     #[cfg(feature = "test-hooks")]

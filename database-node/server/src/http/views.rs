@@ -100,18 +100,20 @@ async fn reduce(
     is_grouped: bool,
 ) -> Result<Response, Problem> {
     let reserved = exchange.app.reserve(2 * MAX_BYTES, 1).await?;
-    let request = match is_grouped {
-        true => Request::ReduceGrouped(query),
-        false => Request::Reduce(query),
+    let request = if is_grouped {
+        Request::ReduceGrouped(query)
+    } else {
+        Request::Reduce(query)
     };
     let DatabaseResponse::Groups(groups) = exchange.read(database, request).await? else {
         return Err(unexpected());
     };
-    let body = match is_grouped {
-        true => encode_groups(&groups),
-        false => groups
+    let body = if is_grouped {
+        encode_groups(&groups)
+    } else {
+        groups
             .first()
-            .map(|group| [b"{\"value\":", group.value.as_slice(), b"}"].concat()),
+            .map(|group| [b"{\"value\":", group.value.as_slice(), b"}"].concat())
     };
     let body = with_reservation(body.ok_or_else(unexpected)?, reserved);
     Ok(([(CONTENT_TYPE, "application/json")], body).into_response())

@@ -81,9 +81,10 @@ fn write_merged(out: &mut String, target: &str, patch: &str) -> Result<(), Error
 }
 
 fn unquote(name: &str) -> Result<Cow<'_, str>, Error> {
-    match name.contains('\\') {
-        true => serde_json::from_str::<String>(name).map(Cow::Owned),
-        false => serde_json::from_str::<&str>(name).map(Cow::Borrowed),
+    if name.contains('\\') {
+        serde_json::from_str::<String>(name).map(Cow::Owned)
+    } else {
+        serde_json::from_str::<&str>(name).map(Cow::Borrowed)
     }
 }
 

@@ -12,9 +12,10 @@ const LINGER: Duration = Duration::from_secs(1);
 impl Running {
     /// How long idle HTTP connections stay open during a shutdown.
     pub(super) fn linger(&self) -> Duration {
-        match self.transfer_on_shutdown {
-            true => LINGER.min(self.settings.shutdown_timeout / 4),
-            false => Duration::ZERO,
+        if self.transfer_on_shutdown {
+            LINGER.min(self.settings.shutdown_timeout / 4)
+        } else {
+            Duration::ZERO
         }
     }
 

@@ -45,10 +45,7 @@ fn stop(mut node: Node) {
 /// Every file below a folder.
 fn files(path: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path());
-    let all = entries.flat_map(|path| match path.is_dir() {
-        true => files(&path),
-        false => vec![path],
-    });
+    let all = entries.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] });
     all.collect()
 }
 

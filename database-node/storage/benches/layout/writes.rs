@@ -42,9 +42,12 @@ fn write(
 ) -> Result<(), Failure> {
     let id = id(number);
     let copies = layout.history != History::None;
-    let before = store.get(&layout.document_key(&id), |record| match copies {
-        true => record.to_vec(),
-        false => record[..9].to_vec(),
+    let before = store.get(&layout.document_key(&id), |record| {
+        if copies {
+            record.to_vec()
+        } else {
+            record[..9].to_vec()
+        }
     })?;
     layout.write(batch, &id, timestamp, &body(number, timestamp), before.as_deref());
     Ok(())

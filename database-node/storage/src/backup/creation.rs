@@ -196,9 +196,10 @@ impl<'a> Checkpoint<'a> {
             for entry in fs::read_dir(folder)? {
                 let entry = entry?;
                 let name = format!("{prefix}{}", entry.file_name().to_string_lossy());
-                match entry.file_type()?.is_dir() {
-                    true => walk(&entry.path(), &format!("{name}/"), files)?,
-                    false => files.push(name),
+                if entry.file_type()?.is_dir() {
+                    walk(&entry.path(), &format!("{name}/"), files)?
+                } else {
+                    files.push(name)
                 }
             }
             Ok(())

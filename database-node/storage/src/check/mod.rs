@@ -39,9 +39,10 @@ impl CheckReport {
     }
 
     fn add(&mut self, fault: Fault) {
-        match self.faults.len() < MAX_FAULTS {
-            true => self.faults.push(fault),
-            false => self.more_faults += 1,
+        if self.faults.len() < MAX_FAULTS {
+            self.faults.push(fault)
+        } else {
+            self.more_faults += 1
         }
     }
 }

@@ -103,9 +103,10 @@ impl<S: Snapshot> ViewChecker<'_, S> {
     }
 
     fn check_was_emitted(&mut self, id: &DocumentId, key: &[u8], what: &str) -> Result<(), StoreError> {
-        let slot = match self.is_local {
-            true => Slot::LOCAL,
-            false => keys::slot_of(self.database, id),
+        let slot = if self.is_local {
+            Slot::LOCAL
+        } else {
+            keys::slot_of(self.database, id)
         };
         let emitted_key = [self.base(slot, Space::Emitted).as_slice(), id.as_str().as_bytes()].concat();
         let emitted = self

@@ -97,16 +97,18 @@ impl RestoredDirectory {
             if entry.file_name() == "lost+found" || entry.file_name() == LOCK_FILE {
                 continue;
             }
-            match entry.file_type()?.is_dir() {
-                true => fs::remove_dir_all(entry.path())?,
-                false => fs::remove_file(entry.path())?,
+            if entry.file_type()?.is_dir() {
+                fs::remove_dir_all(entry.path())?
+            } else {
+                fs::remove_file(entry.path())?
             }
         }
         // Remove the lock last, so that no other process uses a partly cleared directory.
         fs::remove_file(self.path.join(LOCK_FILE))?;
-        match self.existed {
-            true => Ok(()),
-            false => fs::remove_dir(&self.path),
+        if self.existed {
+            Ok(())
+        } else {
+            fs::remove_dir(&self.path)
         }
     }
 }

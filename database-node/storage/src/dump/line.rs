@@ -175,12 +175,13 @@ impl Line {
             } => (&["end"], Self::End(totals)),
             _ => (&[], Self::End(Totals::default())),
         };
-        match !known.is_empty() && names.iter().all(|name| known.contains(name)) {
-            true => Ok(line),
-            false => Err(format!(
+        if !known.is_empty() && names.iter().all(|name| known.contains(name)) {
+            Ok(line)
+        } else {
+            Err(format!(
                 "the fields {names:?} do not make a line of a dump: expected database and slots; collection, \
-                 id and body; namespace, key, value and optionally expires; or end"
-            )),
+             id and body; namespace, key, value and optionally expires; or end"
+            ))
         }
     }
 

@@ -115,9 +115,10 @@ pub(crate) fn directory_key(
 
 /// Returns the id of the master key of the directory at `path`, or `None` if it is not encrypted.
 pub(crate) fn master_key_of(path: &Path) -> Result<Option<String>, StorageError> {
-    match path.join(FILE).exists() {
-        true => Ok(Some(Header::read(path)?.master_key)),
-        false => Ok(None),
+    if path.join(FILE).exists() {
+        Ok(Some(Header::read(path)?.master_key))
+    } else {
+        Ok(None)
     }
 }
 

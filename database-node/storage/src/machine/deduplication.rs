@@ -186,9 +186,10 @@ mod tests {
             let mut machine = Machine::new();
             let id = RequestId::new(created, 7);
             let result = machine.apply(START, increment(id));
-            match is_accepted {
-                true => assert_eq!(sum(result), "1"),
-                false => assert_eq!(result, Err(Rejection::RequestExpired { id, now: START })),
+            if is_accepted {
+                assert_eq!(sum(result), "1")
+            } else {
+                assert_eq!(result, Err(Rejection::RequestExpired { id, now: START }))
             }
             assert_eq!(machine.remembered(), usize::from(is_accepted));
         }

@@ -154,9 +154,10 @@ impl<S: OrderedStore> StateMachine<S> {
         drop(catalog);
         // A batch of rejections needs no sync, because they only reflect state that is already on disk. If a crash
         // loses the batch, its timestamps are reused, but no client can have seen them.
-        let durability = match batch.is_empty() {
-            true => Durability::Buffered,
-            false => Durability::Synced,
+        let durability = if batch.is_empty() {
+            Durability::Buffered
+        } else {
+            Durability::Synced
         };
         batch.put(keys::APPLIED, records::encode_applied(&applied)?);
         self.store

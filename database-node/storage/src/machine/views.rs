@@ -36,11 +36,12 @@ pub(crate) fn replace<S: PointReader>(
     };
     let base = |space, extra_capacity| keys::view(database.id, slot, space, view.id, extra_capacity);
     let emitted_key = concat(base(Space::Emitted, id.as_str().len()), id.as_str().as_bytes());
-    let before = match existed {
-        true => pending
+    let before = if existed {
+        pending
             .get(&emitted_key, records::decode_emitted)?
-            .unwrap_or_default(),
-        false => Vec::new(),
+            .unwrap_or_default()
+    } else {
+        Vec::new()
     };
     let new_keys: Vec<&[u8]> = entries.iter().map(|entry| entry.key.as_slice()).collect();
     let is_unique = view.definition.policy == ViewPolicy::Unique;

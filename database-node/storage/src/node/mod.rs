@@ -266,9 +266,10 @@ mod tests {
             let root = tempfile::tempdir().unwrap();
             drop(open(root.path()).unwrap());
             let path = root.path().join(missing);
-            match path.is_dir() {
-                true => fs::remove_dir_all(&path).unwrap(),
-                false => fs::remove_file(&path).unwrap(),
+            if path.is_dir() {
+                fs::remove_dir_all(&path).unwrap()
+            } else {
+                fs::remove_file(&path).unwrap()
             }
             let error = open(root.path()).err();
             assert!(

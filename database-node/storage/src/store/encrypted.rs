@@ -302,12 +302,13 @@ fn is_reserved(key: &[u8]) -> bool {
 }
 
 fn check_not_reserved(key: &[u8]) -> Result<(), StoreError> {
-    match is_reserved(key) {
-        false => Ok(()),
-        true => Err(StoreError::Engine(format!(
+    if !is_reserved(key) {
+        Ok(())
+    } else {
+        Err(StoreError::Engine(format!(
             "the key \"{}\" is in the range reserved for data keys",
             key.escape_ascii()
-        ))),
+        )))
     }
 }
 

@@ -47,15 +47,14 @@ impl<S: Snapshot> Snapshot for Overlaid<'_, S> {
     }
 
     fn scan(&self, range: KeyRange, order: Order) -> Result<Self::Cursor<'_>, StoreError> {
-        let overlay = match range.is_empty() {
+        let overlay = if range.is_empty() {
             // `BTreeMap::range` panics if the end precedes the start.
-            true => btree_map::Range::default(),
-            false => {
-                let end = range.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-                self.overlay
-                    .0
-                    .range::<[u8], _>((Bound::Included(range.start.as_slice()), end))
-            }
+            btree_map::Range::default()
+        } else {
+            let end = range.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+            self.overlay
+                .0
+                .range::<[u8], _>((Bound::Included(range.start.as_slice()), end))
         };
         let mut cursor = OverlaidCursor {
             base: self.base.scan(range, order)?,

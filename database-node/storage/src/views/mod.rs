@@ -118,9 +118,10 @@ impl ResolvedView {
 
     /// Where the view writes its entries.
     fn location(&self) -> EntryLocation {
-        match self.is_lazy() {
-            true => EntryLocation::Local,
-            false => EntryLocation::Slots(self.database.slots),
+        if self.is_lazy() {
+            EntryLocation::Local
+        } else {
+            EntryLocation::Slots(self.database.slots)
         }
     }
 
@@ -232,12 +233,11 @@ impl<S: OrderedStore> Engine<S> {
         } = &view.record.definition;
         let state = self.state(name)?;
         let current = state.makeup.view(collection, view_name);
-        match current.is_some_and(|current| current.id == view.record.id) {
-            true => Err(error),
-            false => {
-                let (collection, view) = (collection.clone(), view_name.clone());
-                Err(Rejection::ViewBuilding { collection, view }.into())
-            }
+        if current.is_some_and(|current| current.id == view.record.id) {
+            Err(error)
+        } else {
+            let (collection, view) = (collection.clone(), view_name.clone());
+            Err(Rejection::ViewBuilding { collection, view }.into())
         }
     }
 

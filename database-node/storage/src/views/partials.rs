@@ -207,12 +207,13 @@ impl<'s, S: Snapshot> SlotPartials<'s, S> {
             });
             store_result(cursor.advance())?;
         }
-        match values.is_empty() {
-            true => Ok(None),
-            false => Ok(Some(Partial {
+        if values.is_empty() {
+            Ok(None)
+        } else {
+            Ok(Some(Partial {
                 end,
                 value: reducer.reduce(values)?,
-            })),
+            }))
         }
     }
 }

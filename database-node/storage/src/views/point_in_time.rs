@@ -59,9 +59,10 @@ impl ViewsAt {
         if !matches!(request, Request::Query { .. }) {
             query::check_reducible(&view, query)?;
         }
-        let overlay = match view.is_lazy() && query.freshness != Freshness::Stale {
-            true => self.overlay(snapshot, &view)?,
-            false => Arc::default(),
+        let overlay = if view.is_lazy() && query.freshness != Freshness::Stale {
+            self.overlay(snapshot, &view)?
+        } else {
+            Arc::default()
         };
         let snapshot = Overlaid {
             base: snapshot,

@@ -274,9 +274,10 @@ pub(super) fn check_reducible(view: &ResolvedView, query: &Query) -> Result<(), 
             "a reduce covers all entries of its keys; omit the limit and the cursor",
         ));
     }
-    match view.record.definition.reduces {
-        true => Ok(()),
-        false => Err(view.failed("it has no reduce")),
+    if view.record.definition.reduces {
+        Ok(())
+    } else {
+        Err(view.failed("it has no reduce"))
     }
 }
 
@@ -355,13 +356,14 @@ pub(super) fn rows(
             }
             let (key, id) =
                 store_result(keys::split_entry(entry).ok_or_else(|| corrupt("entry", "it is truncated")))?;
-            let document = match with_documents {
-                true => match store_result(parse_id(id).and_then(|id| document(snapshot, view, &id)))? {
+            let document = if with_documents {
+                match store_result(parse_id(id).and_then(|id| document(snapshot, view, &id)))? {
                     // A lazy view was updated before this snapshot, so the document may have changed since.
                     Some(document) if emits(view, &document, key)? => Some(document),
                     _ => None,
-                },
-                false => None,
+                }
+            } else {
+                None
             };
             // Skip a document that was deleted, or stopped emitting this key, since the view's last update.
             if document.is_some() || !with_documents {

@@ -118,9 +118,10 @@ fn copy(from: &Path, to: &Path) {
             entry.as_ref().unwrap().path(),
             to.join(entry.unwrap().file_name()),
         );
-        match from.is_dir() {
-            true => copy(&from, &to),
-            false => drop(fs::copy(from, to).unwrap()),
+        if from.is_dir() {
+            copy(&from, &to)
+        } else {
+            drop(fs::copy(from, to).unwrap())
         }
     }
 }

@@ -475,9 +475,10 @@ impl OrderedStore for Failing {
 
     fn write(&self, batch: &Batch, durability: Durability) -> Result<BatchNumber, StoreError> {
         let written = self.store.write(batch, durability)?;
-        match self.fails.swap(false, Ordering::Relaxed) {
-            true => Err(StoreError::NoSpace("of the test".to_owned())),
-            false => Ok(written),
+        if self.fails.swap(false, Ordering::Relaxed) {
+            Err(StoreError::NoSpace("of the test".to_owned()))
+        } else {
+            Ok(written)
         }
     }
 

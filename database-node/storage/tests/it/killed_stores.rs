@@ -187,9 +187,10 @@ fn write(work: &Work, path: &Path) {
                 batch.delete(key(old));
             }
         }
-        let durability = match rng.random_bool(0.05) {
-            true => Durability::Synced,
-            false => Durability::Buffered,
+        let durability = if rng.random_bool(0.05) {
+            Durability::Synced
+        } else {
+            Durability::Buffered
         };
         store.write(&batch, durability).unwrap();
         report("written", number);

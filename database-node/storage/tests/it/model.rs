@@ -122,11 +122,12 @@ impl Model {
             Step::Create(database) => {
                 let taken = std::mem::replace(&mut self.databases[database], true);
                 let name = name(database);
-                let result = match taken {
-                    true => Err(Rejection::DatabaseExists {
+                let result = if taken {
+                    Err(Rejection::DatabaseExists {
                         database: name.clone(),
-                    }),
-                    false => Ok(Outcome::Done),
+                    })
+                } else {
+                    Ok(Outcome::Done)
                 };
                 (Operation::CreateDatabase { name, slots: slots() }, result)
             }
@@ -147,9 +148,10 @@ impl Model {
                 });
                 let body = Body::parse(revision.timestamp().bits().to_string().into_bytes()).unwrap();
                 let emitted = Vec::new();
-                let action = match is_new {
-                    true => DocumentAction::Create { body, emitted },
-                    false => DocumentAction::Put { body, emitted },
+                let action = if is_new {
+                    DocumentAction::Create { body, emitted }
+                } else {
+                    DocumentAction::Put { body, emitted }
                 };
                 (transact(key, precondition, action), result)
             }
@@ -192,11 +194,12 @@ impl Model {
             }
             Step::Forget(database, before) => {
                 // Expired requests are rejected anyway, so forgetting them has no visible effect.
-                let result = match self.databases[database] {
-                    true => Ok(Outcome::Done),
-                    false => Err(Rejection::UnknownDatabase {
+                let result = if self.databases[database] {
+                    Ok(Outcome::Done)
+                } else {
+                    Err(Rejection::UnknownDatabase {
                         database: name(database),
-                    }),
+                    })
                 };
                 let database = name(database);
                 (Operation::ForgetRequests { database, before }, result)

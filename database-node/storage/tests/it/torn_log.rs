@@ -55,9 +55,10 @@ impl LogFixture {
             let mut batch = Batch::default();
             batch.put(format!("{n:04}-first"), filler(n, *size));
             batch.put(format!("{n:04}-last"), filler(n + 1000, size / 2));
-            let durability = match *is_synced || n == 0 {
-                true => Durability::Synced,
-                false => Durability::Buffered,
+            let durability = if *is_synced || n == 0 {
+                Durability::Synced
+            } else {
+                Durability::Buffered
             };
             store.write(&batch, durability).unwrap();
             let length = match kind {

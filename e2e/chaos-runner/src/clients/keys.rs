@@ -40,9 +40,10 @@ impl Keys {
 
     fn draw(&self, rng: &mut Rng, short_lived: usize, long_lived: usize) -> String {
         let count = self.0.load(Ordering::Relaxed);
-        match rng.percent(10) {
-            true => format!("late-{}-{}", count / LONG_LIFETIME, rng.below(long_lived)),
-            false => format!("soon-{}-{}", count / SHORT_LIFETIME, rng.below(short_lived)),
+        if rng.percent(10) {
+            format!("late-{}-{}", count / LONG_LIFETIME, rng.below(long_lived))
+        } else {
+            format!("soon-{}-{}", count / SHORT_LIFETIME, rng.below(short_lived))
         }
     }
 }

@@ -225,9 +225,10 @@ fn classify(command: &Command, result: Result<Response, Error>) -> Result<Reply,
             // This attempt changed nothing, but an earlier one may have.
             | Error::Rejected(Rejection::RequestExpired { .. })
     );
-    match may_be_applied && command.kind().is_write() {
-        true => Err(CommandError::Unknown(error.to_string())),
-        false => Err(CommandError::Failed(error.to_string())),
+    if may_be_applied && command.kind().is_write() {
+        Err(CommandError::Unknown(error.to_string()))
+    } else {
+        Err(CommandError::Failed(error.to_string()))
     }
 }
 

@@ -202,7 +202,7 @@ fn set_result(reply: Result<Reply, CommandError>, operation: &mut Operation) {
         }
         Ok(Reply::Number(found)) => operation.found = found,
         Err(CommandError::Unknown(reason)) => {
-            (operation.result, operation.reason) = (Outcome::Unknown, reason)
+            (operation.result, operation.reason) = (Outcome::Unknown, reason);
         }
         Err(CommandError::Failed(reason)) => (operation.result, operation.reason) = (Outcome::Failed, reason),
     }

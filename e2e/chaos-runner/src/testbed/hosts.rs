@@ -185,9 +185,10 @@ impl Emulator {
     fn expect_line(&mut self, expected: &str) -> Result<(), Failure> {
         let mut line = String::new();
         self.responses.read_line(&mut line)?;
-        match line.trim() == expected {
-            true => Ok(()),
-            false => Err(format!("the network emulator responded {line:?}, expected {expected:?}").into()),
+        if line.trim() == expected {
+            Ok(())
+        } else {
+            Err(format!("the network emulator responded {line:?}, expected {expected:?}").into())
         }
     }
 }

@@ -249,9 +249,10 @@ impl Node {
             }
             std::thread::sleep(Duration::from_millis(10));
         };
-        match status.success() {
-            true => Ok(()),
-            false => Err(format!("{} exited with {status} after SIGTERM", self.name()).into()),
+        if status.success() {
+            Ok(())
+        } else {
+            Err(format!("{} exited with {status} after SIGTERM", self.name()).into())
         }
     }
 

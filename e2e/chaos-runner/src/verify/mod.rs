@@ -28,9 +28,10 @@ pub struct Failures {
 
 impl Failures {
     fn add(&mut self, failure: impl FnOnce() -> String) {
-        match self.listed.len() < MAX_LISTED {
-            true => self.listed.push(failure()),
-            false => self.omitted += 1,
+        if self.listed.len() < MAX_LISTED {
+            self.listed.push(failure())
+        } else {
+            self.omitted += 1
         }
     }
 

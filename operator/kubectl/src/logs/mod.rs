@@ -69,9 +69,10 @@ pub(crate) async fn run(args: &LogsArgs, access: &Access, out: Output) -> Result
     }
     let mut incomplete = missing.len();
     missing.iter().for_each(|failure| out.note(&failure.message));
-    let mut lines = match args.follow {
-        true => select_all(logs).boxed(),
-        false => merge_by_time(logs),
+    let mut lines = if args.follow {
+        select_all(logs).boxed()
+    } else {
+        merge_by_time(logs)
     };
     while let Some(line) = lines.next().await {
         match line {

@@ -70,14 +70,15 @@ pub(crate) async fn run(args: &ReportArgs, access: &Access, out: Output) -> Resu
         &format!("wrote the report to {folder_name}"),
         &json!({"report": folder, "missing": missing}),
     )?;
-    match missing.is_empty() {
-        true => Ok(()),
-        false => Err(Failure::new(
+    if missing.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::new(
             Kind::Partial,
             format!(
                 "{} items could not be read; see {MISSING} in the report",
                 missing.len()
             ),
-        )),
+        ))
     }
 }

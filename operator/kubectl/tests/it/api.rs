@@ -203,9 +203,10 @@ impl Api {
     /// Stores an object or a pod's log.
     pub fn put(&self, path: &str, object: Value) {
         let mut contents = self.store.contents();
-        match object.is_string() {
-            true => drop(contents.objects.insert(path.to_owned(), object)),
-            false => drop(self.store.put(&mut contents, path, object)),
+        if object.is_string() {
+            drop(contents.objects.insert(path.to_owned(), object))
+        } else {
+            drop(self.store.put(&mut contents, path, object))
         }
     }
 

@@ -110,9 +110,10 @@ fn protocols<'a>(template: &'a ServiceTemplate, live: Option<&Service>) -> &'a [
         let mut ports = live.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
         is_load_balancer(live) && ports.any(|port| port.port == QUIC_PORT)
     });
-    match template.type_ == ServiceType::LoadBalancer && !serves_quic {
-        true => &[Protocol::Http],
-        false => &[Protocol::Http, Protocol::Quic],
+    if template.type_ == ServiceType::LoadBalancer && !serves_quic {
+        &[Protocol::Http]
+    } else {
+        &[Protocol::Http, Protocol::Quic]
     }
 }
 

@@ -42,10 +42,7 @@ impl Names {
                 }),
             }
         }
-        match errors.is_empty() {
-            true => Ok(names),
-            false => Err(errors),
-        }
+        if errors.is_empty() { Ok(names) } else { Err(errors) }
     }
 }
 

@@ -235,12 +235,13 @@ async fn connect(
         if let NodeReport::Member(status) = client.report(&node).await.check_cluster_id(Some(id))
             && status.supervised
         {
-            return Ok(match rebalance::is_supported(&status) {
-                true => Ok(Connection { client, node }),
-                false => Err((
+            return Ok(if rebalance::is_supported(&status) {
+                Ok(Connection { client, node })
+            } else {
+                Err((
                     "UpgradeRequired",
                     format!("PliantCluster {name}: {}", rebalance::UNAVAILABLE),
-                )),
+                ))
             });
         }
     }

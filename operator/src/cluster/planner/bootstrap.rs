@@ -105,14 +105,15 @@ pub(super) fn join_next(input: &PlannerInput<'_>, status: &ClusterStatus) -> Opt
         .into_iter()
         .filter_map(|member| member.address.clone())
         .collect();
-    Some(match seeds.is_empty() {
-        true => Next::Wait(format!(
+    Some(if seeds.is_empty() {
+        Next::Wait(format!(
             "waiting for a member to advertise an address that {node} can join through"
-        )),
-        false => Next::Do(Step::Join {
+        ))
+    } else {
+        Next::Do(Step::Join {
             node: node.clone(),
             seeds,
-        }),
+        })
     })
 }
 

@@ -99,10 +99,11 @@ fn preflight_failures(input: &PlannerInput<'_>, status: &ClusterStatus) -> Vec<S
     let nodes = status.nodes.iter();
     let mut failures: Vec<String> = nodes
         .clone()
-        .filter_map(|node| match is_reachable(node) {
-            false => Some(format!("{} is unreachable", node.name)),
-            // The lag is omitted to keep the message stable.
-            true => {
+        .filter_map(|node| {
+            if !is_reachable(node) {
+                Some(format!("{} is unreachable", node.name))
+            } else {
+                // The lag is omitted to keep the message stable.
                 (will_vote(node) && !has_caught_up(node)).then(|| format!("{} has not caught up", node.name))
             }
         })

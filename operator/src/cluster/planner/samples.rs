@@ -40,10 +40,7 @@ fn node(name: &str, leads: bool) -> NodeStatus {
     NodeStatus {
         id: format!("n-{name}"),
         name: name.into(),
-        role: match leads {
-            true => Role::Leader,
-            false => Role::Replica,
-        },
+        role: if leads { Role::Leader } else { Role::Replica },
         state: NodeState::Active,
         address: Some(format!("{name}:6482")),
         http: None,

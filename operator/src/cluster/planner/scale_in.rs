@@ -29,11 +29,12 @@ pub(super) fn next(
     let leaving = leaving.max_by_key(|node| (node.state == NodeState::Draining, order(&node.name)))?;
     let name = &leaving.name;
     if leaving.state == NodeState::Draining {
-        return Some(match leaving.holds == 0 && is_settled(status) {
-            true => Next::Do(Step::Remove { node: name.clone() }),
-            false => Next::Wait(format!(
+        return Some(if leaving.holds == 0 && is_settled(status) {
+            Next::Do(Step::Remove { node: name.clone() })
+        } else {
+            Next::Wait(format!(
                 "waiting for the replicas of {name} to move to other nodes"
-            )),
+            ))
         });
     }
     if !is_complete(input, status) {

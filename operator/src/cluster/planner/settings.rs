@@ -29,9 +29,10 @@ pub(super) fn next(input: &PlannerInput<'_>, status: &ClusterStatus) -> Option<N
         return None;
     }
     Some(Next::Do(Step::Failover(admin::Failover {
-        policy: match is_automatic {
-            true => admin::FailoverPolicy::Automatic,
-            false => admin::FailoverPolicy::Manual,
+        policy: if is_automatic {
+            admin::FailoverPolicy::Automatic
+        } else {
+            admin::FailoverPolicy::Manual
         },
         delay: is_automatic.then(|| format!("{seconds}s")),
     })))

@@ -130,9 +130,10 @@ impl Objects {
             return (code, status);
         }
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
-        match self.by_path.contains_key(&format!("{collection}/{name}")) {
-            true => failure(409, "AlreadyExists"),
-            false => (201, object),
+        if self.by_path.contains_key(&format!("{collection}/{name}")) {
+            failure(409, "AlreadyExists")
+        } else {
+            (201, object)
         }
     }
 

@@ -51,17 +51,14 @@ impl DesiredState {
     /// Writes this state into the spec.
     pub fn apply_to(&self, cluster: &mut PliantCluster) {
         let spec = &mut cluster.spec;
-        let set = match self.has_groups {
-            true => {
-                // The second group's name makes its objects share the prefix of the configuration ConfigMaps.
-                let groups = json!([{"name": "east", "nodes": self.nodes}, {"name": "config", "nodes": 1}]);
-                spec.node_groups = serde_json::from_value(groups).expect("groups");
-                "shop-east"
-            }
-            false => {
-                spec.nodes = Some(self.nodes);
-                "shop"
-            }
+        let set = if self.has_groups {
+            // The second group's name makes its objects share the prefix of the configuration ConfigMaps.
+            let groups = json!([{"name": "east", "nodes": self.nodes}, {"name": "config", "nodes": 1}]);
+            spec.node_groups = serde_json::from_value(groups).expect("groups");
+            "shop-east"
+        } else {
+            spec.nodes = Some(self.nodes);
+            "shop"
         };
         let nodes = spec.total_nodes();
         if self.quorum && nodes >= 3 {

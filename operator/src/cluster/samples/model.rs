@@ -114,12 +114,13 @@ impl Model {
         };
         self.pods
             .iter()
-            .map(
-                |(name, has_volume)| match self.unreachable.contains(name) || !self.is_up(name) {
-                    true => (name.clone(), NodeReport::Unreachable("no answer".into())),
-                    false => (name.clone(), report(name, *has_volume)),
-                },
-            )
+            .map(|(name, has_volume)| {
+                if self.unreachable.contains(name) || !self.is_up(name) {
+                    (name.clone(), NodeReport::Unreachable("no answer".into()))
+                } else {
+                    (name.clone(), report(name, *has_volume))
+                }
+            })
             .collect()
     }
 
@@ -173,9 +174,10 @@ impl Model {
     }
 
     fn pod(&self, name: &str) -> Pod {
-        let (ready, state) = match self.is_up(name) {
-            true => ("True", json!({"running": {}})),
-            false => ("False", json!({"waiting": {}})),
+        let (ready, state) = if self.is_up(name) {
+            ("True", json!({"running": {}}))
+        } else {
+            ("False", json!({"waiting": {}}))
         };
         let container = json!({
             "name": "node", "image": "", "imageID": "", "ready": self.is_up(name), "restartCount": 0, "state": state

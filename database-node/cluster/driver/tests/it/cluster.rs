@@ -65,15 +65,16 @@ impl Disks for Rocks {
             std::fs::create_dir_all(directory).unwrap();
         }
         let plan = MemoryPlan::for_limit(256 << 20);
-        let (log, state) = match is_new {
-            true => (
+        let (log, state) = if is_new {
+            (
                 RocksStore::create_log(&log, plan),
                 RocksStore::create_state(&state, plan),
-            ),
-            false => (
+            )
+        } else {
+            (
                 RocksStore::open_log(&log, plan),
                 RocksStore::open_state(&state, plan),
-            ),
+            )
         };
         (Arc::new(log.unwrap()), Arc::new(state.unwrap()))
     }

@@ -41,13 +41,15 @@ impl Faults {
         match world.rng.random_range(0..100) {
             0..10 => {
                 let host = Self::random_host(world);
-                let duration = match world.rng.random_bool(0.7) {
-                    true => SECOND..20 * SECOND,
-                    false => 20 * SECOND..90 * SECOND,
+                let duration = if world.rng.random_bool(0.7) {
+                    SECOND..20 * SECOND
+                } else {
+                    20 * SECOND..90 * SECOND
                 };
-                let rate = match world.rng.random_bool(0.5) {
-                    true => ClockRate::Slow,
-                    false => ClockRate::Fast,
+                let rate = if world.rng.random_bool(0.5) {
+                    ClockRate::Slow
+                } else {
+                    ClockRate::Fast
                 };
                 self.drift_clock(world, host, rate, duration);
             }
@@ -66,9 +68,10 @@ impl Faults {
     /// Slows the leader's clock and speeds up the others, then isolates the leader. Probes keep sending requests to it
     /// and to its possible successors.
     fn drift_and_isolate(&mut self, world: &mut World, clients: &mut Clients) {
-        let led = match world.rng.random_bool(0.5) {
-            true => Self::led_by_lease(world).or_else(|| Self::led_by_quorum(world)),
-            false => Self::led_by_quorum(world).or_else(|| Self::led_by_lease(world)),
+        let led = if world.rng.random_bool(0.5) {
+            Self::led_by_lease(world).or_else(|| Self::led_by_quorum(world))
+        } else {
+            Self::led_by_quorum(world).or_else(|| Self::led_by_lease(world))
         };
         let Some((group, leader, others)) = led else {
             return;

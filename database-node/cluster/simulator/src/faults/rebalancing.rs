@@ -50,9 +50,10 @@ impl Faults {
 
     /// Sets a bandwidth at which transfers last seconds.
     fn configure(&mut self, world: &mut World) {
-        let approval = match world.rng.random_bool(0.75) {
-            true => Approval::Manual,
-            false => Approval::Automatic,
+        let approval = if world.rng.random_bool(0.75) {
+            Approval::Manual
+        } else {
+            Approval::Automatic
         };
         let command = RebalanceCommand::Configure {
             approval: Some(approval),

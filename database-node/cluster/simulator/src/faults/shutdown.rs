@@ -87,9 +87,10 @@ impl Faults {
         if world.hosts.get(host).filter(is_same).is_some() {
             world.stop(host);
             let is_long = self.scenario.has_automatic_failover && world.rng.random_bool(0.3) && !self.stopped;
-            let downtime = match is_long {
-                true => 20 * SECOND..50 * SECOND,
-                false => 50 * MS..8 * SECOND,
+            let downtime = if is_long {
+                20 * SECOND..50 * SECOND
+            } else {
+                50 * MS..8 * SECOND
             };
             if self.kept_down != Some(host) {
                 self.schedule_action(world, downtime, FaultAction::Start(host));

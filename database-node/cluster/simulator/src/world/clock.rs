@@ -92,8 +92,9 @@ pub fn rate_within(rng: &mut StdRng, drift_ppm: u32) -> u64 {
 
 /// A random out-of-bounds drift of 3 to 35 %.
 pub fn excessive_drift(rng: &mut StdRng) -> u64 {
-    match rng.random_bool(0.5) {
-        true => rng.random_range(30_000..200_000),
-        false => rng.random_range(200_000..350_000),
+    if rng.random_bool(0.5) {
+        rng.random_range(30_000..200_000)
+    } else {
+        rng.random_range(200_000..350_000)
     }
 }

@@ -45,9 +45,10 @@ impl DecisionTracker {
     /// The last time at which host `to` considered host `from` unreachable.
     fn unreachable_until(&self, from: usize, to: usize, now: Time) -> Time {
         let contact = self.contacts.get(&(from, to)).copied().unwrap_or_default();
-        match now >= contact.last + UNREACHABLE_AFTER {
-            true => now,
-            false => contact.resumed,
+        if now >= contact.last + UNREACHABLE_AFTER {
+            now
+        } else {
+            contact.resumed
         }
     }
 

@@ -88,9 +88,10 @@ impl World {
         }
         process.is_applying = true;
         let slow = self.rng.random_bool(self.slow_tasks);
-        let delay = match slow {
-            true => self.rng.random_range(MS..200 * MS),
-            false => self.rng.random_range(10_000..500_000),
+        let delay = if slow {
+            self.rng.random_range(MS..200 * MS)
+        } else {
+            self.rng.random_range(10_000..500_000)
         };
         self.schedule(delay, SimEvent::Apply { host, generation });
     }

@@ -113,9 +113,10 @@ impl Process {
     /// Completes the write, and syncs if a batch requires it.
     pub fn end_write(&mut self, log: &MemoryStore) -> Result<(), StoreError> {
         self.is_writing = false;
-        match self.must_sync {
-            true => log.sync().map(|_| ()),
-            false => Ok(()),
+        if self.must_sync {
+            log.sync().map(|_| ())
+        } else {
+            Ok(())
         }
     }
 }

@@ -49,9 +49,10 @@ impl World {
             machine.is_low_on_space = is_low;
         }
         self.log(|| format!("host {host} is low on disk space: {is_low}"));
-        let space = match is_low {
-            true => FreeSpaceLevel::Low,
-            false => FreeSpaceLevel::Sufficient,
+        let space = if is_low {
+            FreeSpaceLevel::Low
+        } else {
+            FreeSpaceLevel::Sufficient
         };
         self.step(host, Input::Space(space));
     }

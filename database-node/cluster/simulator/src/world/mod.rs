@@ -151,9 +151,10 @@ impl World {
         for (host, machine) in self.hosts.iter_mut().enumerate() {
             if host == one || self.rng.random_bool(0.3) {
                 let drift = clock::excessive_drift(&mut self.rng);
-                let rate = match self.rng.random_bool(0.5) {
-                    true => MILLION + drift,
-                    false => MILLION - drift,
+                let rate = if self.rng.random_bool(0.5) {
+                    MILLION + drift
+                } else {
+                    MILLION - drift
                 };
                 machine.clock.set_rate(self.now, rate);
             }

@@ -93,9 +93,10 @@ impl Moves {
             }
         }
         for running in started(before, after) {
-            self.count(match is_planned(running) {
-                true => MoveEvent::PlannedStart,
-                false => MoveEvent::RequiredStart,
+            self.count(if is_planned(running) {
+                MoveEvent::PlannedStart
+            } else {
+                MoveEvent::RequiredStart
             });
             self.latest.insert(running.change.group, running.change);
             steps.push((Step::MoveStarted, running.change.group));
@@ -121,9 +122,10 @@ impl Moves {
             Some((plan.id, plan.steps.get(running.step?)?.failures))
         };
         let is_paused = failures(after).is_some() && failures(before) == failures(after);
-        match is_paused && after.permit().is_some() && self.transferring.contains(&running.id) {
-            true => MoveEvent::RolledBackAtClose,
-            false => MoveEvent::RolledBack,
+        if is_paused && after.permit().is_some() && self.transferring.contains(&running.id) {
+            MoveEvent::RolledBackAtClose
+        } else {
+            MoveEvent::RolledBack
         }
     }
 }

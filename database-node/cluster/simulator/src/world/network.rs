@@ -32,9 +32,10 @@ impl Network {
         }
         let copies = if occurs(self.duplicated_per_mille) { 2 } else { 1 };
         let is_late = occurs(self.late_per_mille);
-        let range = match is_late {
-            true => 5 * MS..3_000 * MS,
-            false => 100_000..3 * MS,
+        let range = if is_late {
+            5 * MS..3_000 * MS
+        } else {
+            100_000..3 * MS
         };
         (0..copies).map(|_| rng.random_range(range.clone())).collect()
     }

@@ -130,7 +130,7 @@ impl World {
                 }
                 Body::TimeoutNow => {
                     self.observations
-                        .record(from, Step::HandedOver, Some(message.group), Some(to))
+                        .record(from, Step::HandedOver, Some(message.group), Some(to));
                 }
                 _ => {}
             }

@@ -140,9 +140,10 @@ impl Meta {
         if exists && self.policy(database) != policy {
             self.end_plan(PlanEnd::Superseded);
         }
-        match *policy == Policy::default() {
-            true => self.rebalancing.policies.remove(database),
-            false => self.rebalancing.policies.insert(database.clone(), policy.clone()),
+        if *policy == Policy::default() {
+            self.rebalancing.policies.remove(database)
+        } else {
+            self.rebalancing.policies.insert(database.clone(), policy.clone())
         };
         Ok(())
     }
@@ -331,9 +332,10 @@ impl Meta {
             voters.retain(|node| Some(*node) != from);
             voters.extend(to);
         }
-        let leader = match kind != MoveKind::TransferLeader && voters.contains(&record.leader) {
-            true => Some(record.leader),
-            false => to.or(voters.first().copied()),
+        let leader = if kind != MoveKind::TransferLeader && voters.contains(&record.leader) {
+            Some(record.leader)
+        } else {
+            to.or(voters.first().copied())
         };
         let leader = leader.unwrap_or(record.leader);
         self.set_voters(group, voters, leader);

@@ -184,9 +184,10 @@ impl Supervisor {
         known.is_none_or(|report| {
             // A replica without state reports no members. If no other replica does, assume the desired ones.
             let desired = || Members::new(record.voter_replicas(), record.learner_replicas());
-            let members = match report.config.members == Members::default() {
-                true => &desired(),
-                false => &report.config.members,
+            let members = if report.config.members == Members::default() {
+                &desired()
+            } else {
+                &report.config.members
             };
             let votes = members.voters.contains(&replica) || members.outgoing.contains(&replica);
             votes && !members.has_quorum(|other| other != replica)
@@ -398,9 +399,10 @@ impl<L: OrderedStore> Node<L> {
             acks.push((*node, ack));
         }
         for (to, ack) in acks {
-            match self.id() == Some(to) {
-                true => self.handle_report_ack(to, ack),
-                false => self.send_to(Peer::Node(to), Message::ReportAck(ack)),
+            if self.id() == Some(to) {
+                self.handle_report_ack(to, ack)
+            } else {
+                self.send_to(Peer::Node(to), Message::ReportAck(ack))
             }
         }
     }
@@ -469,16 +471,17 @@ impl<L: OrderedStore> Node<L> {
             requests.push((leader.replica.node(), *id, record.incarnation, desired));
         }
         for (to, group, incarnation, desired) in requests {
-            match self.id() == Some(to) {
-                true => self.handle_reconfigure(group, incarnation, desired),
-                false => self.send_to(
+            if self.id() == Some(to) {
+                self.handle_reconfigure(group, incarnation, desired)
+            } else {
+                self.send_to(
                     Peer::Node(to),
                     Message::Reconfigure {
                         group,
                         incarnation,
                         desired,
                     },
-                ),
+                )
             }
         }
     }

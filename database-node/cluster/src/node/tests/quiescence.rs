@@ -222,9 +222,10 @@ fn follower_that_missed_quiesce_message_wakes_its_leader() {
             return true;
         }
         let idle = cluster.node(leader).groups[&GROUP].idle_ticks();
-        match idle >= 19 {
-            true => cluster.blocked_links.insert((leader, other)),
-            false => true,
+        if idle >= 19 {
+            cluster.blocked_links.insert((leader, other))
+        } else {
+            true
         };
         false
     });

@@ -255,8 +255,9 @@ fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>,
     let found: Vec<_> = CertificateDer::pem_slice_iter(pem)
         .collect::<Result<_, _>>()
         .map_err(|error| CertificateError::file("use", path, error))?;
-    match found.is_empty() {
-        true => Err(CertificateError::file("use", path, NO_CERTIFICATE)),
-        false => Ok(found),
+    if found.is_empty() {
+        Err(CertificateError::file("use", path, NO_CERTIFICATE))
+    } else {
+        Ok(found)
     }
 }

@@ -71,9 +71,10 @@ pub async fn obtain_certificate(
     let is_refused = failures.is_empty() && !not_here.is_empty();
     not_here.append(&mut failures);
     let reasons = not_here.join("; ");
-    Err(match is_refused {
-        true => JoinError::Refused(reasons),
-        false => JoinError::Unreachable(reasons),
+    Err(if is_refused {
+        JoinError::Refused(reasons)
+    } else {
+        JoinError::Unreachable(reasons)
     })
 }
 

@@ -280,7 +280,7 @@ async fn bulk_traffic_does_not_delay_heartbeats() {
             for message in envelope.messages {
                 match message {
                     Message::NodeHeartbeat(beat) => {
-                        latencies.push(at - sent[usize::try_from(beat.lost_leaderships).unwrap()])
+                        latencies.push(at - sent[usize::try_from(beat.lost_leaderships).unwrap()]);
                     }
                     Message::Chunk(_) if appends == 0 => chunks += 1,
                     Message::Chunk(_) => late_chunks += 1,

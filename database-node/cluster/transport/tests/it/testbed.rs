@@ -43,9 +43,10 @@ impl Testbed {
     /// Loads or issues a node's certificate.
     pub fn credentials(&self, node: u32) -> Credentials {
         let files = CertificateFiles::in_folder(&self.path().join(format!("node-{node}")));
-        match files.certificate.exists() {
-            true => Credentials::open(files).unwrap(),
-            false => self.issue(&files),
+        if files.certificate.exists() {
+            Credentials::open(files).unwrap()
+        } else {
+            self.issue(&files)
         }
     }
 

@@ -80,9 +80,10 @@ impl AdminArgs {
     /// Builds the client and reads the credentials, without sending a request.
     pub(super) fn connect(&self) -> Result<AdminClient, Failure> {
         let base_url = base_url(&self.admin)?;
-        let tls = match base_url.starts_with("https:") {
-            true => tls_config(self.admin_authority.as_deref())?,
-            false => TlsConfig::default(),
+        let tls = if base_url.starts_with("https:") {
+            tls_config(self.admin_authority.as_deref())?
+        } else {
+            TlsConfig::default()
         };
         let config = ureq::Agent::config_builder()
             .http_status_as_error(false)

@@ -66,9 +66,10 @@ fn is_loopback(address: &str) -> bool {
 /// arguments. `serves_remote_clients` says whether the existing nodes listen beyond loopback.
 fn command(join_token: &JoinToken, name: Option<&str>, serves_remote_clients: bool) -> String {
     // If all seeds are loopback addresses, the whole cluster runs on one host.
-    let mut listen = match join_token.seeds.iter().all(|seed| is_loopback(seed)) {
-        true => "--nodes-listen 127.0.0.1:0".to_owned(),
-        false => "--nodes-listen 0.0.0.0:6482 --advertise \"$(hostname)\"".to_owned(),
+    let mut listen = if join_token.seeds.iter().all(|seed| is_loopback(seed)) {
+        "--nodes-listen 127.0.0.1:0".to_owned()
+    } else {
+        "--nodes-listen 0.0.0.0:6482 --advertise \"$(hostname)\"".to_owned()
     };
     if serves_remote_clients {
         listen.push_str(" --listen 0.0.0.0:6480 --quic-listen 0.0.0.0:6481");
@@ -83,9 +84,10 @@ fn command(join_token: &JoinToken, name: Option<&str>, serves_remote_clients: bo
 /// Quotes a word for a POSIX shell.
 fn quoted(word: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-    match !word.is_empty() && word.bytes().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', "'\\''")),
+    if !word.is_empty() && word.bytes().all(is_plain) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', "'\\''"))
     }
 }
 

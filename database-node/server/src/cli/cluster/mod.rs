@@ -310,9 +310,10 @@ fn promote(args: &PromoteArgs, out: Output) -> Result<(), Failure> {
         alone: args.unsafe_recovery,
     };
     // Without a node name, only the forced failover count shows that the promotion happened.
-    let before = match args.force && args.name.is_none() {
-        true => forced_failover_count(&admin.status()?),
-        false => 0,
+    let before = if args.force && args.name.is_none() {
+        forced_failover_count(&admin.status()?)
+    } else {
+        0
     };
     let mut poller = Poller::new(&admin, args.wait.timeout, out);
     let started = loop {
@@ -331,12 +332,13 @@ fn promote(args: &PromoteArgs, out: Output) -> Result<(), Failure> {
         .name
         .as_ref()
         .map(|name| (Mode::OneLeader, Some(name.as_str())));
-    let is_complete = |status: &ClusterStatus| match args.force {
-        // The groups cannot settle, because the failed node cannot take up its new role.
-        true => {
+    let is_complete = |status: &ClusterStatus| {
+        if args.force {
+            // The groups cannot settle, because the failed node cannot take up its new role.
             is_failover_complete(status) && (args.name.is_some() || forced_failover_count(status) > before)
+        } else {
+            is_settled(status)
         }
-        false => is_settled(status),
     };
     wait_for_switch(
         &mut poller,
@@ -468,12 +470,13 @@ fn wait_for_switch(
         if has_reached_target && in_progress.is_none() && status.supervised && is_complete(status) {
             return Ok(Some(()));
         }
-        match was_seen && !is_ours && !has_reached_target {
-            true => Err(Failure::new(
+        if was_seen && !is_ours && !has_reached_target {
+            Err(Failure::new(
                 Kind::Failed,
                 "the switch was aborted or superseded by another",
-            )),
-            false => Ok(None),
+            ))
+        } else {
+            Ok(None)
         }
     })
 }

@@ -93,9 +93,10 @@ pub(super) fn run(command: &PlacementCommand, out: Output) -> Result<(), Failure
 
 fn show(explanation: &Explanation, out: Output) -> Result<(), Failure> {
     let placement = &explanation.placement;
-    let satisfied = match explanation.satisfied {
-        true => "yes",
-        false => "no; see pliant-node cluster rebalance show",
+    let satisfied = if explanation.satisfied {
+        "yes"
+    } else {
+        "no; see pliant-node cluster rebalance show"
     };
     let text = format!(
         "database     {}\nreplicas     {}\nfilter       {}\nprefer       {}\nspread by    {}\nsatisfied    {satisfied}\n",

@@ -80,9 +80,10 @@ fn summary(status: &ClusterStatus) -> String {
             status.replication_factor
         ),
     });
-    lines.push(match status.survives_minorities {
-        true => "guarantee    acknowledged writes survive the loss of any minority of the voters".to_owned(),
-        false => "guarantee    acknowledged writes survive as long as the leader's disk does".to_owned(),
+    lines.push(if status.survives_minorities {
+        "guarantee    acknowledged writes survive the loss of any minority of the voters".to_owned()
+    } else {
+        "guarantee    acknowledged writes survive as long as the leader's disk does".to_owned()
     });
     if let Some(switch) = &status.switch {
         lines.push(format!("in progress  {}", describe_switch(switch, status)));

@@ -175,9 +175,10 @@ impl ImportArgs {
 
     /// The input, as messages name it.
     pub(super) fn source(&self) -> String {
-        match self.is_stdin() {
-            true => "standard input".to_owned(),
-            false => self.from.display().to_string(),
+        if self.is_stdin() {
+            "standard input".to_owned()
+        } else {
+            self.from.display().to_string()
         }
     }
 

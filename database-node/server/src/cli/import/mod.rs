@@ -73,13 +73,12 @@ fn open(args: &ImportArgs, out: Output) -> Result<(Reader, ProgressBar), Failure
     // Generated ids depend on the name but not the directory, so that the file can be moved.
     let name = args.from.file_name().unwrap_or_default().to_string_lossy();
     let options = args.options();
-    let (input, length): (Box<dyn Read + Send>, _) = match args.is_stdin() {
-        true => (Box::new(stdin()), None),
-        false => {
-            let file = open_file()?;
-            let metadata = file.metadata().map_err(|error| unreadable(error.into()))?;
-            (Box::new(file), metadata.is_file().then_some(metadata.len()))
-        }
+    let (input, length): (Box<dyn Read + Send>, _) = if args.is_stdin() {
+        (Box::new(stdin()), None)
+    } else {
+        let file = open_file()?;
+        let metadata = file.metadata().map_err(|error| unreadable(error.into()))?;
+        (Box::new(file), metadata.is_file().then_some(metadata.len()))
     };
     let progress = out.progress(length);
     let mut reader = Reader::open(progress.wrap_read(input), &name, &options).map_err(unreadable)?;

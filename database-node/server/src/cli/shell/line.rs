@@ -148,9 +148,10 @@ fn parse_command(name: &str, words: &mut Words<'_>) -> Result<Line, Failure> {
         "reduce" => {
             let mut query = query(words)?;
             query.limit = None;
-            Line::Request(match words.has("--group") {
-                true => Request::ReduceGrouped(query),
-                false => Request::Reduce(query),
+            Line::Request(if words.has("--group") {
+                Request::ReduceGrouped(query)
+            } else {
+                Request::Reduce(query)
             })
         }
         "kv" => Line::Request(key_value(words)?),
@@ -210,9 +211,10 @@ fn limit(words: &Words<'_>, default: usize) -> Result<usize, Failure> {
 }
 
 fn order(words: &Words<'_>) -> Order {
-    match words.has("--descending") {
-        true => Order::Descending,
-        false => Order::Ascending,
+    if words.has("--descending") {
+        Order::Descending
+    } else {
+        Order::Ascending
     }
 }
 
@@ -255,9 +257,10 @@ fn query(words: &mut Words<'_>) -> Result<Query, Failure> {
         order: order(words),
         limit: Some(limit(words, DEFAULT_LIMIT)?),
         after: None,
-        freshness: match words.has("--stale") {
-            true => Freshness::Stale,
-            false => Freshness::Current,
+        freshness: if words.has("--stale") {
+            Freshness::Stale
+        } else {
+            Freshness::Current
         },
     })
 }

@@ -175,12 +175,13 @@ pub(super) fn entries(rows: &Rows, out: Output) -> Result<(), Failure> {
             &json,
         )?);
     }
-    match with_documents {
-        true => out.rows(["KEY", "ID", "VALUE", "DOCUMENT"], table_rows),
-        false => out.rows(
+    if with_documents {
+        out.rows(["KEY", "ID", "VALUE", "DOCUMENT"], table_rows)
+    } else {
+        out.rows(
             ["KEY", "ID", "VALUE"],
             table_rows.into_iter().map(Row::without_last),
-        ),
+        )
     }
 }
 

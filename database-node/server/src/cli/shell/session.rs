@@ -132,13 +132,12 @@ impl Session {
 
     fn delete_database(&mut self, name: &DatabaseName, is_confirmed: bool) -> Result<(), Failure> {
         let is_confirmed = is_confirmed
-            || match self.is_interactive {
-                true => confirm(name)?,
-                false => {
-                    return Err(Failure::usage(format!(
-                        "drop {name} deletes all data in the database; add --yes to confirm"
-                    )));
-                }
+            || if self.is_interactive {
+                confirm(name)?
+            } else {
+                return Err(Failure::usage(format!(
+                    "drop {name} deletes all data in the database; add --yes to confirm"
+                )));
             };
         if !is_confirmed {
             return self
@@ -284,9 +283,10 @@ impl Session {
             let page = database.changes(from, if follow { limit } else { remaining }, wait)?;
             render::changes(&page, self.out)?;
             remaining = remaining.saturating_sub(page.transactions.len());
-            let is_finished = match follow {
-                true => self.is_interrupted(),
-                false => page.transactions.is_empty() || remaining == 0,
+            let is_finished = if follow {
+                self.is_interrupted()
+            } else {
+                page.transactions.is_empty() || remaining == 0
             };
             if is_finished {
                 self.out

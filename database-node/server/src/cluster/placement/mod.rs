@@ -217,11 +217,11 @@ fn explain(meta: &Meta, database: &DatabaseName, evaluation: &Evaluation) -> Exp
         }
     });
     let nodes: Vec<NodeExplanation> = nodes.collect();
-    let checked = match policy.rule == Rule::default() {
-        true => meta.check_policy(policy),
-        false => meta
-            .require_rebalancing()
-            .and_then(|()| meta.check_policy(policy)),
+    let checked = if policy.rule == Rule::default() {
+        meta.check_policy(policy)
+    } else {
+        meta.require_rebalancing()
+            .and_then(|()| meta.check_policy(policy))
     };
     let refusal = checked.err().map(|refusal| {
         let reasons = nodes.iter().map(|node| {
@@ -231,12 +231,13 @@ fn explain(meta: &Meta, database: &DatabaseName, evaluation: &Evaluation) -> Exp
                 node.excluded.as_deref().unwrap_or("eligible")
             )
         });
-        match nodes.iter().any(|node| node.excluded.is_some()) {
-            true => format!(
+        if nodes.iter().any(|node| node.excluded.is_some()) {
+            format!(
                 "database {database}: {refusal}. {}",
                 reasons.collect::<Vec<_>>().join("; ")
-            ),
-            false => format!("database {database}: {refusal}"),
+            )
+        } else {
+            format!("database {database}: {refusal}")
         }
     });
     let is_in_place = group.is_some_and(|(group, record)| meta.is_in_place(group, record));

@@ -178,12 +178,13 @@ impl Importer<'_> {
 
 /// Sends a request to a node, which is this one if a replica arrived after the checkpoint.
 async fn send(cluster: &Arc<Clustered>, node: NodeId, request: PeerRequest) -> Result<PeerResponse, String> {
-    match node == cluster.node {
-        true => Ok(cluster.execute_peer_request(request).await),
-        false => cluster
+    if node == cluster.node {
+        Ok(cluster.execute_peer_request(request).await)
+    } else {
+        cluster
             .call(node, &request, None)
             .await
-            .map_err(|error| error.to_string()),
+            .map_err(|error| error.to_string())
     }
 }
 

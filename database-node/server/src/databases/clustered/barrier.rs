@@ -322,17 +322,18 @@ impl Clustered {
 
 /// Converts a client's position to a log position, checking that it belongs to the group.
 fn to_log_position(group: &Group, position: Position) -> Result<LogPosition, AttemptError> {
-    match position.group == group.id {
-        true => Ok(LogPosition {
+    if position.group == group.id {
+        Ok(LogPosition {
             incarnation: Incarnation::from_parts(position.incarnation),
             // Waiting ignores the term, and a client-supplied term must not end up in the hints.
             term: group.hints.term(),
             index: position.index,
-        }),
-        false => Err(AttemptError::Fatal(Error::Invalid(format!(
+        })
+    } else {
+        Err(AttemptError::Fatal(Error::Invalid(format!(
             "the position {position} belongs to another database or to a deleted one: this database's \
-             positions start with {}.",
+         positions start with {}.",
             group.id
-        )))),
+        ))))
     }
 }

@@ -280,13 +280,12 @@ impl Clustered {
                     if other.is_some() && !work.requires_leader() && group.database().is_some() =>
                 {
                     self.catch_up_with_leader(group).await?;
-                    match mem::replace(&mut has_caught_up, true) {
+                    if !mem::replace(&mut has_caught_up, true) {
                         // Catching up may have used up the retry budget.
-                        false => retry = RetryBudget::new(),
-                        true => {
-                            let behind = "the local replica is lagging".to_owned();
-                            retry.wait(AttemptError::Retryable(behind), safety).await?;
-                        }
+                        retry = RetryBudget::new()
+                    } else {
+                        let behind = "the local replica is lagging".to_owned();
+                        retry.wait(AttemptError::Retryable(behind), safety).await?;
                     }
                 }
                 Err(AttemptError::NotLeader(Some(node))) if Some(node) != other && node != self.node => {

@@ -176,12 +176,11 @@ impl Clustered {
                 }
             }
         };
-        let is_confirmed = match is_connected {
-            true => timeout(PROPAGATION_TIMEOUT, polling).await.unwrap_or(false),
-            false => {
-                let response = self.try_call(node, false, &request).await;
-                response.is_some_and(|response| has_applied(&response))
-            }
+        let is_confirmed = if is_connected {
+            timeout(PROPAGATION_TIMEOUT, polling).await.unwrap_or(false)
+        } else {
+            let response = self.try_call(node, false, &request).await;
+            response.is_some_and(|response| has_applied(&response))
         };
         if !is_confirmed {
             tracing::warn!(%node, index, "A node did not confirm a metadata change in time; it will apply the change later");

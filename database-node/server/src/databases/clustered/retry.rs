@@ -62,12 +62,11 @@ impl RetryBudget {
 
     /// Prepares to follow a leader redirect. Backs off if the redirect came from another node, to avoid a busy loop.
     pub(super) async fn redirect(&mut self, needs_backoff: bool) -> Result<(), Error> {
-        match needs_backoff {
-            true => {
-                self.wait(AttemptError::NotLeader(None), RetrySafety::ReadOnly)
-                    .await
-            }
-            false => Ok(()),
+        if needs_backoff {
+            self.wait(AttemptError::NotLeader(None), RetrySafety::ReadOnly)
+                .await
+        } else {
+            Ok(())
         }
     }
 
@@ -79,9 +78,10 @@ impl RetryBudget {
                 // A rejection under the same request id also settles the outcome of the earlier attempt.
                 let is_known = matches!(&error, Error::Rejected(rejection)
                     if !matches!(rejection, Rejection::RequestExpired { .. }));
-                return Err(match self.may_have_written && !is_known {
-                    true => unknown(&error.to_string()),
-                    false => error,
+                return Err(if self.may_have_written && !is_known {
+                    unknown(&error.to_string())
+                } else {
+                    error
                 });
             }
             AttemptError::UnknownOutcome(reason) if safety == RetrySafety::NonIdempotent => {
@@ -95,9 +95,10 @@ impl RetryBudget {
             AttemptError::NotLeader(_) => "the database has no known leader".to_owned(),
         };
         if Instant::now() >= self.deadline {
-            return Err(match self.may_have_written {
-                true => unknown(&reason),
-                false => Error::Unavailable(format!("no node can serve the request right now: {reason}")),
+            return Err(if self.may_have_written {
+                unknown(&reason)
+            } else {
+                Error::Unavailable(format!("no node can serve the request right now: {reason}"))
             });
         }
         sleep(self.backoff).await;

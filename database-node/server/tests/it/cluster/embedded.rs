@@ -222,9 +222,10 @@ struct AvoidNamesake;
 
 impl PlacementRule for AvoidNamesake {
     fn evaluate(&self, database: &DatabaseName, node: &PlacementNode) -> Suitability {
-        match database.as_str() == node.name {
-            true => Suitability::Excluded("it has the database's name".to_owned()),
-            false => Suitability::Eligible,
+        if database.as_str() == node.name {
+            Suitability::Excluded("it has the database's name".to_owned())
+        } else {
+            Suitability::Eligible
         }
     }
 }

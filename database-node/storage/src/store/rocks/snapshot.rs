@@ -103,9 +103,10 @@ impl Cursor for RocksCursor<'_> {
             }
         }
         // A failed iterator is also invalid, so check its status.
-        match self.iterator.valid() {
-            true => Ok(()),
-            false => self.iterator.status().map_err(store_error),
+        if self.iterator.valid() {
+            Ok(())
+        } else {
+            self.iterator.status().map_err(store_error)
         }
     }
 }

@@ -201,15 +201,16 @@ fn fragment(bytes: &[u8], number: Option<u32>) -> Option<Fragment<'_>> {
     };
     // Something that looks like a fragment but has no log number could be part of a value.
     let found = checked.get(1..).filter(|_| number_len > 0)?.first_chunk()?;
-    match u32::from_le_bytes(*found) == number {
-        true => Some(Fragment::Own {
+    if u32::from_le_bytes(*found) == number {
+        Some(Fragment::Own {
             // Map to the equivalent non-recycled type.
             kind: if matches!(kind, 5..=8) { kind - 4 } else { kind },
             payload,
-        }),
-        false => Some(Fragment::Old {
+        })
+    } else {
+        Some(Fragment::Old {
             length: FRAGMENT_HEADER + checked.len() - 1,
-        }),
+        })
     }
 }
 

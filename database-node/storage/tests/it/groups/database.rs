@@ -176,13 +176,14 @@ impl Proposer for SingleReplica {
     }
 
     fn check_room(&self, bytes: usize) -> Result<(), StorageError> {
-        match self.is_disk_full.load(Ordering::Relaxed) {
-            true => Err(StorageError::DiskFull {
+        if self.is_disk_full.load(Ordering::Relaxed) {
+            Err(StorageError::DiskFull {
                 path: "state".into(),
                 free: 0,
                 needed: bytes as u64,
-            }),
-            false => Ok(()),
+            })
+        } else {
+            Ok(())
         }
     }
 

@@ -218,16 +218,13 @@ fn applies_every_supported_version() {
     for newest in 1..4 {
         for found in 0..6 {
             let applied = state.apply_up_to(newest, &[of(index + 1, found)]);
-            match (1..=newest).contains(&found) {
-                true => {
-                    applied.unwrap()[0].as_ref().unwrap().as_ref().unwrap();
-                    index += 1;
-                }
-                false => {
-                    let supported = newest;
-                    let unknown = StorageError::UnknownApplyVersion { found, supported };
-                    assert_eq!(applied, Err(unknown));
-                }
+            if (1..=newest).contains(&found) {
+                applied.unwrap()[0].as_ref().unwrap().as_ref().unwrap();
+                index += 1;
+            } else {
+                let supported = newest;
+                let unknown = StorageError::UnknownApplyVersion { found, supported };
+                assert_eq!(applied, Err(unknown));
             }
             assert_eq!(state.position().index, index);
         }

@@ -225,9 +225,10 @@ impl Run {
             }
         }
         let status = process.0.wait().unwrap();
-        match status.success() {
-            true => run.killed = None,
-            false => assert!(run.killed.is_some(), "the process failed: {status}, {load:?}"),
+        if status.success() {
+            run.killed = None
+        } else {
+            assert!(run.killed.is_some(), "the process failed: {status}, {load:?}")
         }
         run
     }

@@ -127,9 +127,10 @@ async fn simulate(scenario: Scenario, seed: u64) {
             peers.check(&fixture);
         }
         let is_idle = state.is_ok_and(|state| state.recheck_at.is_none());
-        fixture.advance(SignedDuration::from_mins(match is_idle {
-            true => rng.random_range(1..scenario.max_downtime_days * 24 * 60),
-            false => rng.random_range(1..15),
+        fixture.advance(SignedDuration::from_mins(if is_idle {
+            rng.random_range(1..scenario.max_downtime_days * 24 * 60)
+        } else {
+            rng.random_range(1..15)
         }));
         if scenario.deletes_ca && rng.random_ratio(1, 300) {
             fixture.remove("shop-authority");

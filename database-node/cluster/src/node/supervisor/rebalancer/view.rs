@@ -83,9 +83,10 @@ impl<'a> View<'a> {
     pub(super) fn copied(self, running: &RunningMove) -> u64 {
         let change = self.remeasured(running.change);
         let target = change.to.and_then(|to| self.replica(change.group, to));
-        match !running.is_copying() || target.is_some_and(|target| target.applied > 0) {
-            true => change.bytes,
-            false => self.transfer(&change).unwrap_or(0).min(change.bytes),
+        if !running.is_copying() || target.is_some_and(|target| target.applied > 0) {
+            change.bytes
+        } else {
+            self.transfer(&change).unwrap_or(0).min(change.bytes)
         }
     }
 
