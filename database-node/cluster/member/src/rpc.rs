@@ -227,7 +227,7 @@ mod tests {
             MemberRequest::Authority,
             MemberRequest::DiskFull,
         ];
-        expect_file!["recorded/questions.txt"]
+        expect_file!["recorded/requests.txt"]
             .assert_eq(&lines(requests.iter().map(|request| encode(request).into())));
         let report = NodeReport {
             node: NodeId::new(2),
@@ -253,7 +253,7 @@ mod tests {
             MemberResponse::Changed(MetaOutcome::Done, 300),
             MemberResponse::DiskFull(true),
         ];
-        expect_file!["recorded/replies.txt"]
+        expect_file!["recorded/responses.txt"]
             .assert_eq(&lines(responses.map(|response| encode_response(response).into())));
     }
 

@@ -364,11 +364,11 @@ mod tests {
         let peer_requests = peer_requests()
             .into_iter()
             .map(|request| encode(&request).unwrap().into());
-        expect_file!["recorded/questions.txt"].assert_eq(&lines(peer_requests));
+        expect_file!["recorded/requests.txt"].assert_eq(&lines(peer_requests));
         let peer_responses = peer_responses()
             .into_iter()
             .map(|response| encode(&response).unwrap().into());
-        expect_file!["recorded/answers.txt"].assert_eq(&lines(peer_responses));
+        expect_file!["recorded/responses.txt"].assert_eq(&lines(peer_responses));
     }
 
     #[test]

@@ -47,12 +47,12 @@ impl Testbed {
 
     /// The project's root folder.
     pub fn root() -> PathBuf {
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
     }
 
     /// A command for a script in the `e2e` folder.
     pub fn command(name: &str) -> Command {
-        Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join(name))
+        Command::new(Self::root().join("e2e").join(name))
     }
 
     /// Runs kubectl against the testbed.
