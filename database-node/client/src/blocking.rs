@@ -1,9 +1,10 @@
 //! The blocking client.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use pliantdb_core::sync::Mutex;
 use pliantdb_core::{
     Connection, Consistency, DatabaseName, Error, Message, Position, Request, Response, Schema, Step,
     StorageConnection, Subscriber, TakeSnapshot, TopicPattern,
@@ -43,7 +44,7 @@ impl Drop for Background {
             return;
         };
         if Handle::try_current().is_err() {
-            let flushed = self.flushed.get_mut().unwrap_or_else(PoisonError::into_inner);
+            let flushed = self.flushed.get_mut();
             let _ = runtime.block_on(async { tokio::time::timeout(CLOSE_TIMEOUT, flushed.recv()).await });
         }
         runtime.shutdown_background();

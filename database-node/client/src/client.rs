@@ -4,11 +4,12 @@ mod retry;
 mod subscriptions;
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use pliantdb_core::protocol::{Reply, SchemaOffer, Secret, ServerRequest};
+use pliantdb_core::sync::{Mutex, MutexGuard};
 use pliantdb_core::{Consistency, DatabaseName, Error, Request, Schema, Schematic, StorageConnection};
 use tokio::sync::mpsc;
 use web_time::Instant;
@@ -80,7 +81,7 @@ impl Sessions {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl AsyncClient {

@@ -1,14 +1,15 @@
 //! One connection to a server: handshake, request multiplexing and shutdown.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use pliantdb_core::protocol::{
     FromClient, FromServer, Greeting, Hello, PROTOCOL_VERSION, Reply, RequestEnvelope, Secret, ServerRequest,
     Welcome, decode, encode,
 };
+use pliantdb_core::sync::{Mutex, MutexGuard};
 use pliantdb_core::{Consistency, Error, Inbox, Position, RequestId};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use web_time::Instant;
@@ -138,7 +139,7 @@ impl Session {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(crate) fn address(&self) -> &Address {

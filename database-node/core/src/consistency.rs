@@ -2,12 +2,12 @@
 
 use std::fmt;
 use std::str::FromStr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::GroupId;
+use crate::sync::Mutex;
 
 /// The consistency level of reads. A database with a single copy always returns the latest data.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,7 +48,7 @@ impl LatestPosition {
     /// Records a response's position, if it has one. Responses may arrive out of order.
     pub fn note(&self, position: Option<Position>) {
         let Some(position) = position else { return };
-        let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = self.0.lock();
         // Compare the index before the term: a lagging replica also responds with the latest term.
         let progress = |of: &Position| (of.incarnation, of.index, of.term);
         let is_older =
@@ -61,7 +61,7 @@ impl LatestPosition {
     /// The latest position, or `None` if no response has had one.
     #[must_use]
     pub fn get(&self) -> Option<Position> {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.lock()
     }
 }
 

@@ -1,12 +1,12 @@
 //! A subscriber's bounded message queue.
 
+#[cfg(not(target_arch = "wasm32"))]
+use crate::sync::Condvar;
 use std::collections::VecDeque;
 use std::future::poll_fn;
-#[cfg(not(target_arch = "wasm32"))]
-use std::sync::Condvar;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
+use crate::sync::{Mutex, MutexGuard};
 use crate::{Error, Message};
 
 /// Limits the queued payloads, so that slow subscribers cannot exhaust memory. A single message may exceed it.
@@ -66,7 +66,7 @@ impl Inbox {
             capacity: capacity.max(1),
             queue: Mutex::default(),
             #[cfg(not(target_arch = "wasm32"))]
-            changed_signal: Condvar::new(),
+            changed_signal: Condvar::default(),
         }
     }
 
@@ -117,10 +117,7 @@ impl Inbox {
             if let Some(next) = queue.take() {
                 return next;
             }
-            queue = self
-                .changed_signal
-                .wait(queue)
-                .unwrap_or_else(PoisonError::into_inner);
+            queue = self.changed_signal.wait(queue, None);
         }
     }
 
@@ -145,7 +142,7 @@ impl Inbox {
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 
     /// Modifies the queue and wakes all receivers.

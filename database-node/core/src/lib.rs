@@ -78,6 +78,8 @@ pub mod revision;
 pub mod schema;
 mod shorten;
 pub mod slot;
+#[doc(hidden)]
+pub mod sync;
 pub mod timestamp;
 pub mod topic;
 pub mod transaction;

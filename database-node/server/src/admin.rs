@@ -1,12 +1,13 @@
 //! The admin listener. It serves during startup, normal operation and shutdown.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use axum::extract::Request;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
+use pliantdb_core::sync::RwLock;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -63,7 +64,7 @@ impl Admin {
 
     /// Replaces the routes, for existing connections too.
     pub(crate) fn set_routes(&self, routes: Router) {
-        *self.routes.write().unwrap_or_else(PoisonError::into_inner) = routes;
+        *self.routes.write() = routes;
     }
 
     /// Stops the listener, with a grace period for requests in flight.
@@ -77,7 +78,7 @@ impl Admin {
 /// Delegates each request to the routes that are current when it arrives.
 fn current(routes: Arc<RwLock<Router>>) -> Router {
     Router::new().fallback(move |request: Request| {
-        let routes = routes.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let routes = routes.read().clone();
         TowerToHyperService::new(routes).call(request)
     })
 }

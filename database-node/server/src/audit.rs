@@ -6,9 +6,9 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use pliantdb_core::protocol::{AccountsRequest, ServerRequest};
+use pliantdb_core::sync::{Mutex, MutexGuard};
 use pliantdb_core::{DatabaseName, Error};
 use serde::Serialize;
 
@@ -229,7 +229,7 @@ fn append(path: &Path) -> std::io::Result<File> {
 }
 
 fn lock(file: &Mutex<AuditFile>) -> MutexGuard<'_, AuditFile> {
-    file.lock().unwrap_or_else(PoisonError::into_inner)
+    file.lock()
 }
 
 #[cfg(test)]

@@ -4,10 +4,11 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aws_lc_rs::digest;
+use pliantdb_core::sync::RwLock;
 use rustls::crypto::aws_lc_rs as provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -84,7 +85,7 @@ impl Certificate {
 
     /// The SHA-256 of the certificate in hex, which clients can pin.
     pub(crate) fn fingerprint(&self) -> String {
-        let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
+        let current = self.current.read();
         current
             .key
             .cert
@@ -95,7 +96,7 @@ impl Certificate {
 
     /// Derives a secret from the private key. It is stable until the key changes.
     pub(crate) fn secret(&self, purpose: &str) -> [u8; 32] {
-        let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
+        let current = self.current.read();
         let key = aws_lc_rs::hmac::Key::new(aws_lc_rs::hmac::HMAC_SHA256, &current.pem.1);
         let tag = aws_lc_rs::hmac::sign(&key, purpose.as_bytes());
         let mut secret = [0; 32];
@@ -117,7 +118,7 @@ impl Certificate {
                 Ok(Ok(loaded)) => {
                     is_failing = false;
                     let changed = {
-                        let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
+                        let mut current = self.current.write();
                         let changed = current.pem != loaded.pem;
                         *current = loaded;
                         changed
@@ -139,7 +140,7 @@ impl Certificate {
 
 impl ResolvesServerCert for Certificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
+        let current = self.current.read();
         Some(Arc::clone(&current.key))
     }
 }

@@ -4,11 +4,12 @@ mod cluster;
 mod storage;
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use pliantdb_core::protocol::ServerRequest;
+use pliantdb_core::sync::Mutex;
 use pliantdb_core::{Error, Request};
 use pliantdb_storage::{Commit, Storage};
 use prometheus_client::collector::Collector;
@@ -202,7 +203,7 @@ impl Metrics {
     }
 
     fn register(&self, collector: impl Collector) {
-        let mut registry = self.registry.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut registry = self.registry.lock();
         registry.register_collector(Box::new(collector));
     }
 
@@ -287,10 +288,7 @@ impl Metrics {
     /// Encodes all metrics. It queries the storage for sizes, so it may block on disk I/O.
     pub(crate) fn text(&self) -> Result<String, fmt::Error> {
         let mut output = String::new();
-        text::encode(
-            &mut output,
-            &self.registry.lock().unwrap_or_else(PoisonError::into_inner),
-        )?;
+        text::encode(&mut output, &self.registry.lock())?;
         Ok(output)
     }
 }

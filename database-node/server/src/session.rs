@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use pliantdb_core::protocol::{
     DatabaseHandle, FromClient, FromServer, Greeting, Hello, MAX_HELLO, MAX_SERVER_MESSAGE, Malformed,
     PROTOCOL_VERSION, Reply, RequestEnvelope, ServerRequest, Welcome, decode, encode,
 };
+use pliantdb_core::sync::{Mutex, MutexGuard};
 use pliantdb_core::{DatabaseName, Error, Request};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::AbortHandle;
@@ -546,5 +547,5 @@ async fn with_timeout<T>(
 }
 
 fn lock(operations: &Mutex<Operations>) -> MutexGuard<'_, Operations> {
-    operations.lock().unwrap_or_else(PoisonError::into_inner)
+    operations.lock()
 }

@@ -3,10 +3,11 @@
 use std::fmt;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
+use pliantdb_core::sync::RwLock;
 use subtle::ConstantTimeEq;
 
 pub(crate) const MIN_LENGTH: usize = 16;
@@ -68,7 +69,7 @@ impl TokenFile {
 
     /// Compares `presented` with the token in constant time. Returns the token's generation on a match.
     pub(crate) fn verify(&self, presented: &[u8]) -> Option<u64> {
-        let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
+        let current = self.current.read();
         let is_token: bool = current.0.ct_eq(presented).into();
         is_token.then(|| self.generation())
     }
@@ -90,7 +91,7 @@ impl TokenFile {
             match tokio::task::spawn_blocking(move || read(&path)).await {
                 Ok(Ok(token)) => {
                     is_failing = false;
-                    let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
+                    let mut current = self.current.write();
                     if current.0 != token.0 {
                         *current = token;
                         self.generation.fetch_add(1, Ordering::AcqRel);

@@ -1,9 +1,10 @@
 //! The current users, roles and API keys of a storage.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 
 use pliantdb_core::access::{Account, Accounts, ApiKey, Permission, User};
+use pliantdb_core::sync::RwLock;
 use pliantdb_core::{Order, RoleName};
 
 use crate::keys;
@@ -37,13 +38,13 @@ impl SharedAccounts {
     /// Returns the current version and accounts.
     #[must_use]
     pub fn current(&self) -> (u64, Arc<Accounts>) {
-        let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
+        let current = self.current.read();
         (self.version(), Arc::clone(&current))
     }
 
     /// Replaces the accounts and increments the version. Use it to mirror accounts that are managed elsewhere.
     pub fn replace(&self, accounts: Accounts) {
-        let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.write();
         *current = Arc::new(accounts);
         self.version.fetch_add(1, Ordering::AcqRel);
     }

@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use pliantdb_core::sync::Mutex;
 use pliantdb_core::{Inbox, Message, TopicPattern};
 
 use crate::catalog::DatabaseId;
@@ -21,7 +22,7 @@ impl Broker {
     /// Returns an inbox for future messages on matching topics. Dropping the inbox unsubscribes.
     pub fn subscribe(&self, database: DatabaseId, patterns: Vec<TopicPattern>) -> Arc<Inbox> {
         let inbox = Arc::<Inbox>::default();
-        let mut subscribers = self.subscribers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut subscribers = self.subscribers.lock();
         if self.is_closed.load(Ordering::Acquire) {
             inbox.close();
         }
@@ -59,7 +60,7 @@ impl Broker {
     /// Returns the live inboxes of the matching subscriptions. The lock is released on return, so that a woken receiver
     /// can subscribe or publish immediately.
     fn inboxes(&self, database: DatabaseId, is_selected: impl Fn(&Subscription) -> bool) -> Vec<Arc<Inbox>> {
-        let subscribers = self.subscribers.lock().unwrap_or_else(PoisonError::into_inner);
+        let subscribers = self.subscribers.lock();
         let subscriptions = subscribers.get(&database).into_iter().flatten();
         let selected = subscriptions.filter(|subscription| is_selected(subscription));
         selected
@@ -69,7 +70,7 @@ impl Broker {
 
     /// The number of live subscriptions.
     pub fn subscriptions(&self) -> u64 {
-        let subscribers = self.subscribers.lock().unwrap_or_else(PoisonError::into_inner);
+        let subscribers = self.subscribers.lock();
         let all = subscribers.values().flatten();
         all.filter(|subscription| subscription.inbox.strong_count() > 0)
             .count() as u64
@@ -77,7 +78,7 @@ impl Broker {
 
     /// Closes the inboxes of one database, or of all if `database` is `None`.
     pub fn close(&self, database: Option<DatabaseId>) {
-        let mut subscribers = self.subscribers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut subscribers = self.subscribers.lock();
         self.is_closed.fetch_or(database.is_none(), Ordering::Release);
         let is_selected = |id: &DatabaseId| database.is_none_or(|database| database == *id);
         let ended: Vec<_> = subscribers.extract_if(|id, _| is_selected(id)).collect();

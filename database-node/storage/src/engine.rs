@@ -1,9 +1,10 @@
 //! The engine, which executes requests on any store.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Instant;
 
 use pliantdb_core::protocol::SchemaOffer;
+use pliantdb_core::sync::RwLock;
 use pliantdb_core::{
     Body, Change, ChangeAction, ChangesPage, CollectionName, DatabaseName, Document, DocumentAction,
     DocumentChange, DocumentId, Emitted, Error, FeedStart, KeyName, Message, NamespaceName, Operation,
@@ -92,7 +93,7 @@ impl<S: OrderedStore> Engine<S> {
     }
 
     pub(crate) fn state(&self, name: &DatabaseName) -> Result<DatabaseState, Error> {
-        let catalog = self.catalog.read().unwrap_or_else(PoisonError::into_inner);
+        let catalog = self.catalog.read();
         catalog
             .get(name)
             .cloned()
@@ -101,7 +102,7 @@ impl<S: OrderedStore> Engine<S> {
 
     /// Returns the current databases in name order.
     pub(crate) fn databases(&self) -> Vec<(DatabaseName, DatabaseState)> {
-        let catalog = self.catalog.read().unwrap_or_else(PoisonError::into_inner);
+        let catalog = self.catalog.read();
         let databases = catalog.databases();
         databases
             .map(|(name, state)| (name.clone(), state.clone()))
@@ -109,7 +110,7 @@ impl<S: OrderedStore> Engine<S> {
     }
 
     pub(crate) fn entry(&self, name: &DatabaseName) -> Result<DatabaseEntry, Error> {
-        let catalog = self.catalog.read().unwrap_or_else(PoisonError::into_inner);
+        let catalog = self.catalog.read();
         let state = catalog
             .get(name)
             .ok_or_else(|| Error::UnknownDatabase(name.clone()))?;
@@ -117,7 +118,7 @@ impl<S: OrderedStore> Engine<S> {
     }
 
     pub(crate) fn has_eager_views(&self, name: &DatabaseName) -> Result<bool, Error> {
-        let catalog = self.catalog.read().unwrap_or_else(PoisonError::into_inner);
+        let catalog = self.catalog.read();
         let state = catalog
             .get(name)
             .ok_or_else(|| Error::UnknownDatabase(name.clone()))?;

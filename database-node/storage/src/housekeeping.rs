@@ -1,11 +1,12 @@
 //! Background maintenance: builds views, and removes expired values, old changes and old request ids.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use pliantdb_core::sync::Mutex;
 use pliantdb_core::{DatabaseName, Operation, Order, Timestamp};
 
 use crate::catalog::DatabaseState;
@@ -68,7 +69,7 @@ impl Housekeeper {
     /// Stops the thread and waits for its current step to finish.
     pub(crate) fn stop(&self) {
         self.request_stop();
-        let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let thread = self.thread.lock().take();
         if let Some(thread) = thread
             && thread.join().is_err()
         {

@@ -2,10 +2,11 @@
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use pliantdb_core::sync::{Condvar, Mutex, MutexGuard};
 use pliantdb_core::{DatabaseName, Timestamp};
 use tokio::sync::Notify;
 
@@ -33,7 +34,7 @@ struct Notifier {
 
 impl Notifier {
     fn version(&self) -> MutexGuard<'_, u64> {
-        self.version.lock().unwrap_or_else(PoisonError::into_inner)
+        self.version.lock()
     }
 
     fn notify_all(&self) {
@@ -55,7 +56,7 @@ impl Progress {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(crate) fn applied(&self) -> Timestamp {
@@ -127,8 +128,7 @@ impl Watch {
             else {
                 return false;
             };
-            let waited = self.notifier.condvar.wait_timeout(version, remaining);
-            version = waited.unwrap_or_else(PoisonError::into_inner).0;
+            version = self.notifier.condvar.wait(version, Some(remaining));
         }
         let has_changed = *version != self.seen_version;
         self.seen_version = *version;

@@ -1,8 +1,9 @@
 //! The schema code that this process has registered for its databases.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::Arc;
 
+use pliantdb_core::sync::{Mutex, MutexGuard, RwLock};
 use pliantdb_core::{Schematic, ViewSchema};
 
 use crate::catalog::{DatabaseId, DatabaseMetadata};
@@ -61,13 +62,13 @@ impl SchemaVersions {
 
 impl Schemas {
     pub(crate) fn versions(&self, database: DatabaseId) -> Arc<SchemaVersions> {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.read();
         known.get(&database).cloned().unwrap_or_default()
     }
 
     /// See [`SchemaVersions::resolve`].
     pub(crate) fn current(&self, database: DatabaseId, metadata: &DatabaseMetadata) -> Arc<Schematic> {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.read();
         known
             .get(&database)
             .map(|known| known.resolve(metadata))
@@ -75,9 +76,7 @@ impl Schemas {
     }
 
     pub(crate) fn lock_definitions(&self) -> MutexGuard<'_, ()> {
-        self.definition_lock
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.definition_lock.lock()
     }
 
     /// Registers a version for later use, replacing one with the same name and views.
@@ -97,17 +96,17 @@ impl Schemas {
 
     /// Restores the earlier registrations after a schema definition failed.
     pub(crate) fn roll_back(&self, database: DatabaseId, before: Arc<SchemaVersions>) {
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.write();
         known.insert(database, before);
     }
 
     pub(crate) fn forget(&self, database: DatabaseId) {
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.write();
         known.remove(&database);
     }
 
     fn change(&self, database: DatabaseId, change: impl FnOnce(&mut SchemaVersions)) {
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.write();
         change(Arc::make_mut(known.entry(database).or_default()));
     }
 }

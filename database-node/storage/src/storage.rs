@@ -1,7 +1,7 @@
 //! The embedded storage: a directory of databases.
 
 use std::path::Path;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use pliantdb_core::protocol::SchemaOffer;
@@ -185,12 +185,7 @@ impl Storage {
     /// # Errors
     /// [`StorageError::UnknownDatabase`].
     pub fn get(&self, name: &DatabaseName) -> Result<Database, StorageError> {
-        let catalog = self
-            .inner
-            .engine
-            .catalog
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let catalog = self.inner.engine.catalog.read();
         match catalog.get(name) {
             Some(state) => Ok(Database::new(
                 Arc::clone(&self.inner),
@@ -221,12 +216,7 @@ impl Storage {
     /// The names of all databases, in order.
     #[must_use]
     pub fn names(&self) -> Vec<DatabaseName> {
-        let catalog = self
-            .inner
-            .engine
-            .catalog
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let catalog = self.inner.engine.catalog.read();
         catalog.databases().map(|(name, _)| name.clone()).collect()
     }
 

@@ -1,11 +1,12 @@
 //! The writer thread, which performs group commit.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use pliantdb_core::sync::{Mutex, RwLock};
 use pliantdb_core::{ChangeOutcome, Clock, Command, KeyStatus, Operation, Outcome};
 
 use crate::disk_space::DiskSpace;
@@ -103,14 +104,14 @@ impl Writer {
     /// Queues a request, blocking while the queue is full.
     fn send(&self, request: Request) -> Result<(), StorageError> {
         // Do not hold the lock while blocked, or `close` would wait for it.
-        let queue = self.queue.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let queue = self.queue.read().clone();
         let queue = queue.ok_or(StorageError::Closed)?;
         queue.send(request).map_err(|_| StorageError::Closed)
     }
 
     /// Whether the caller is running on the writer thread, as callbacks do.
     pub(crate) fn is_writer_thread(&self) -> bool {
-        let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
+        let thread = self.thread.lock();
         thread
             .as_ref()
             .is_some_and(|thread| thread.thread().id() == std::thread::current().id())
@@ -118,13 +119,13 @@ impl Writer {
 
     /// The reason why writes currently fail, if they do.
     pub(crate) fn failure(&self) -> Option<StorageError> {
-        self.health.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.health.lock().clone()
     }
 
     /// Stops accepting operations, commits the queued ones, and joins the thread.
     pub(crate) fn close(&self) {
-        *self.queue.write().unwrap_or_else(PoisonError::into_inner) = None;
-        let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
+        *self.queue.write() = None;
+        let thread = self.thread.lock().take();
         // If the last handle is dropped in a callback, this is the writer thread, which cannot join itself.
         if let Some(thread) = thread
             && thread.thread().id() != std::thread::current().id()
@@ -141,7 +142,7 @@ impl Proposer for Writer {
         operation: Operation,
         done: Done,
     ) -> Result<Result<(), (Operation, Done)>, StorageError> {
-        let queue = self.queue.read().unwrap_or_else(PoisonError::into_inner);
+        let queue = self.queue.read();
         let queue = queue.as_ref().ok_or(StorageError::Closed)?;
         match queue.try_send(Request::Operation { operation, done }) {
             Ok(()) => Ok(Ok(())),
@@ -378,14 +379,11 @@ impl<S: OrderedStore> Committer<S> {
     }
 
     fn is_healthy(&self) -> bool {
-        self.health
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .is_none()
+        self.health.lock().is_none()
     }
 
     fn set_health(&self, failure: Option<StorageError>) {
-        let mut health = self.health.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut health = self.health.lock();
         match (&*health, &failure) {
             (None, Some(error)) => tracing::error!(%error, "rejecting writes"),
             (Some(_), None) => tracing::info!("accepting writes again"),
@@ -571,7 +569,7 @@ mod tests {
         }
 
         fn write(&self, batch: &Batch, durability: Durability) -> Result<BatchNumber, StoreError> {
-            match self.1.lock().unwrap().take() {
+            match self.1.lock().take() {
                 Some(error) => Err(error),
                 None => self.0.write(batch, durability),
             }
@@ -624,7 +622,7 @@ mod tests {
         let (writer, failed) = start(&store);
         writer.execute(create("a")).unwrap();
         let reason = StoreError::Engine("fsync: input/output error".to_owned());
-        *store.1.lock().unwrap() = Some(reason.clone());
+        *store.1.lock() = Some(reason.clone());
         assert_eq!(
             writer.execute(create("b")),
             Err(StorageError::Commit(reason.clone()))
@@ -655,7 +653,7 @@ mod tests {
         let store = Arc::new(Failing::default());
         let (writer, failed) = start(&store);
         let reason = StoreError::NoSpace("injected by the test".to_owned());
-        *store.1.lock().unwrap() = Some(reason.clone());
+        *store.1.lock() = Some(reason.clone());
         assert_eq!(writer.execute(create("a")), Err(StorageError::Commit(reason)));
         writer.execute(create("a")).unwrap();
         assert_eq!(writer.failure(), None);

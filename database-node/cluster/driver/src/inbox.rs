@@ -2,13 +2,13 @@
 
 use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use pliantdb_cluster::applier::TaskResult;
 use pliantdb_cluster::node::{BootstrapError, FreeSpaceLevel, NodeResponse};
 use pliantdb_cluster::wire::Envelope;
 use pliantdb_cluster::{Node, node};
+use pliantdb_core::sync::{Condvar, Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::failure::{Failure, Stopped};
@@ -135,14 +135,14 @@ impl<L: pliantdb_storage::store::OrderedStore> Inbox<L> {
         };
         Self {
             state: Mutex::new(state),
-            has_input: Condvar::new(),
+            has_input: Condvar::default(),
             max_envelopes,
             max_envelope_bytes,
         }
     }
 
     fn state(&self) -> MutexGuard<'_, State<L>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Queues an input, or drops it if the node has stopped.
@@ -203,8 +203,7 @@ impl<L: pliantdb_storage::store::OrderedStore> Inbox<L> {
         let mut state = self.state();
         if state.queue.is_empty() && state.stop_reason.is_none() && !wait.is_zero() {
             state.wake_on = WakeOn::Anything;
-            let waited = self.has_input.wait_timeout(state, wait);
-            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            state = self.has_input.wait(state, Some(wait));
         }
         if !batch_delay.is_zero()
             && !state.queue.is_empty()
@@ -212,8 +211,7 @@ impl<L: pliantdb_storage::store::OrderedStore> Inbox<L> {
             && state.stop_reason.is_none()
         {
             state.wake_on = WakeOn::Urgent;
-            let waited = self.has_input.wait_timeout(state, batch_delay);
-            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            state = self.has_input.wait(state, Some(batch_delay));
         }
         state.wake_on = WakeOn::Nothing;
         if let Some(stop_reason) = &state.stop_reason {

@@ -2,10 +2,10 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{PoisonError, RwLock};
 
 use pliantdb_cluster::node::LeaseState;
 use pliantdb_core::GroupId;
+use pliantdb_core::sync::RwLock;
 
 /// Each group's lease state as of the node's last step.
 #[derive(Default)]
@@ -26,7 +26,7 @@ impl LeaseStates {
         if states.is_empty() {
             return;
         }
-        let mut published = self.published.write().unwrap_or_else(PoisonError::into_inner);
+        let mut published = self.published.write();
         for (group, lease) in states {
             match (lease, published.get_mut(&group)) {
                 (Some(lease), Some(published)) => published.lease = lease,
@@ -42,14 +42,14 @@ impl LeaseStates {
     }
 
     pub(crate) fn get(&self, group: GroupId) -> Option<LeaseState> {
-        let published = self.published.read().unwrap_or_else(PoisonError::into_inner);
+        let published = self.published.read();
         published.get(&group).map(|published| published.lease)
     }
 
     /// Calls `find` on the group's lease state and records a read if it returns a value. The read bypasses the node,
     /// which would otherwise consider the group idle.
     pub(crate) fn read<T>(&self, group: GroupId, find: impl FnOnce(LeaseState) -> Option<T>) -> Option<T> {
-        let published = self.published.read().unwrap_or_else(PoisonError::into_inner);
+        let published = self.published.read();
         let published = published.get(&group)?;
         let found = find(published.lease)?;
         // Write at most once per tick, so that readers keep sharing the cache line.
@@ -65,7 +65,7 @@ impl LeaseStates {
         if !self.any_read.load(Ordering::Relaxed) || !self.any_read.swap(false, Ordering::Acquire) {
             return Vec::new();
         }
-        let published = self.published.read().unwrap_or_else(PoisonError::into_inner);
+        let published = self.published.read();
         let read = published
             .iter()
             .filter(|(_, published)| published.is_read.swap(false, Ordering::Relaxed));
@@ -74,7 +74,7 @@ impl LeaseStates {
 
     /// Invalidates all lease states.
     pub(crate) fn clear(&self) {
-        let mut published = self.published.write().unwrap_or_else(PoisonError::into_inner);
+        let mut published = self.published.write();
         published.clear();
     }
 }

@@ -1,12 +1,13 @@
 //! Issues certificates and join tokens, on nodes that hold the cluster CA.
 
 use std::path::PathBuf;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use pliantdb_cluster_transport::{
     Authority, CertificateError, JoinService, JoinToken, JoinTokens, TokenError,
 };
+use pliantdb_core::sync::RwLock;
 
 use crate::directory::Directory;
 
@@ -38,14 +39,14 @@ impl Issuer {
     }
 
     pub(crate) fn authority(&self) -> Option<Arc<Authority>> {
-        let authority = self.authority.read().unwrap_or_else(PoisonError::into_inner);
+        let authority = self.authority.read();
         authority.clone()
     }
 
     /// Persists the CA received from another node.
     pub(crate) fn store_authority(&self, authority: Authority) -> Result<(), CertificateError> {
         authority.save(&self.folder)?;
-        let mut current = self.authority.write().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.authority.write();
         *current = Some(Arc::new(authority));
         Ok(())
     }

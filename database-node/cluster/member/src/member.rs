@@ -1,8 +1,8 @@
 //! A running member and its shutdown.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use pliantdb_cluster::{Meta, NodeId};
 use pliantdb_cluster_driver::{Driver, Failure, Handle};
 use pliantdb_cluster_transport::{Credentials, JoinToken, Network, RequestError, TokenError};
 use pliantdb_core::Command;
+use pliantdb_core::sync::Mutex;
 use pliantdb_storage::node::{CopySource, NodeDirectory};
 use pliantdb_storage::store::{Batch, Durability, OrderedStore as _, StoreError};
 use pliantdb_storage::{StateStore, StorageError};
@@ -179,7 +180,7 @@ impl Member {
     /// Returns the source for copying databases into a backup; `None` once stopped.
     #[must_use]
     pub fn copy_source(&self) -> Option<CopySource> {
-        let directory = self.directory.lock().unwrap_or_else(PoisonError::into_inner);
+        let directory = self.directory.lock();
         directory.as_ref().map(NodeDirectory::copy_source)
     }
 
@@ -211,7 +212,7 @@ impl Member {
 
     /// The log store; `None` once stopped.
     fn log(&self) -> Option<Arc<StateStore>> {
-        let directory = self.directory.lock().unwrap_or_else(PoisonError::into_inner);
+        let directory = self.directory.lock();
         directory.as_ref().map(|directory| Arc::clone(directory.log()))
     }
 
@@ -382,20 +383,16 @@ impl Member {
             // A node failure is returned below.
             let _ = self.transfer_leadership(TRANSFER_TIMEOUT).await;
         }
-        let tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        let tasks = std::mem::take(&mut *self.tasks.lock());
         for task in tasks {
             task.abort();
             // The result is only the cancellation error.
             let _ = task.await;
         }
         self.network().close().await;
-        let driver = self.driver.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let driver = self.driver.lock().take();
         let Some(driver) = driver else { return Ok(()) };
-        let directory = self
-            .directory
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let directory = self.directory.lock().take();
         let stopping = move || {
             let stopped = driver.stop();
             if directory.is_some_and(|directory| !directory.close(CLOSE_TIMEOUT)) {

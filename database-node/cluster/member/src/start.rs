@@ -2,8 +2,8 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use pliantdb_cluster::Settings;
@@ -16,6 +16,7 @@ use pliantdb_cluster_transport::{
     BindError, CertificateError, Hooks, JoinError, Network, Options as NetworkOptions, TokenError,
     TransportEvent,
 };
+use pliantdb_core::sync::Mutex;
 use pliantdb_core::{DatabaseName, SlotCount};
 use pliantdb_storage::node::{NodeDirectory, Opened};
 use pliantdb_storage::store::{Durability, OrderedStore, StoreError};

@@ -2,10 +2,11 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use pliantdb_cluster::NodeId;
+use pliantdb_core::sync::Mutex;
 
 use crate::hooks::TransportEvent;
 use crate::shared::Shared;
@@ -40,7 +41,7 @@ pub(crate) struct Claim {
 impl Claim {
     /// Registers a claim. If another process at another address keeps claiming the same ID for [`GRACE`], reports both.
     pub(crate) fn register(shared: &Arc<Shared>, node: NodeId, process: u64, address: SocketAddr) -> Self {
-        let mut state = shared.claims.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = shared.claims.0.lock();
         state.last += 1;
         let number = state.last;
         let claim = ClaimRecord {
@@ -70,12 +71,7 @@ impl Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        let mut state = self
-            .shared
-            .claims
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.shared.claims.0.lock();
         if let Some(records) = state.by_node.get_mut(&self.node) {
             records.retain(|record| record.number != self.number);
             if records.is_empty() {
@@ -91,7 +87,7 @@ async fn report_duplicate(shared: Arc<Shared>, node: NodeId, pair: [ClaimRecord;
         () = shared.stop.cancelled() => return,
     }
     let both_remain = {
-        let state = shared.claims.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = shared.claims.0.lock();
         let records = state.by_node.get(&node);
         records.is_some_and(|records| pair.iter().all(|one| records.contains(one)))
     };

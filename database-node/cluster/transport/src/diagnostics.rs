@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use pliantdb_core::sync::Mutex;
 use quinn::{Connection, ConnectionError};
 
 /// How long a repeated message about one address is suppressed.
@@ -55,7 +55,7 @@ pub(crate) struct LogLimiter(Mutex<HashMap<IpAddr, (String, Instant)>>);
 
 impl LogLimiter {
     pub(crate) fn should_log(&self, address: IpAddr, reason: &str, now: Instant) -> bool {
-        let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = self.0.lock();
         if let Some((last, at)) = recent.get(&address)
             && last == reason
             && now.duration_since(*at) < SUPPRESS_FOR

@@ -1,10 +1,10 @@
 //! The per-peer send queue. It is bounded in bytes and drops messages instead of blocking.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use pliantdb_cluster::wire::Message;
 use pliantdb_cluster::wire::raft::Body;
+use pliantdb_core::sync::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::counters::{AtomicCounters, DropReason};
@@ -113,7 +113,7 @@ impl Outbox {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Queues messages, dropping those that do not fit. The first message in a queue may have any size.

@@ -2,10 +2,11 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::wire::Envelope;
+use pliantdb_core::sync::{Mutex, MutexGuard};
 use quinn::Endpoint;
 use tokio::runtime;
 use tokio::sync::{Semaphore, watch};
@@ -195,5 +196,5 @@ impl Shared {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }

@@ -1,10 +1,11 @@
 //! An authenticated caller.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use pliantdb_core::access::{KeyHash, KeyOwner, Need, Permission, Permissions, needed};
 use pliantdb_core::protocol::{Secret, ServerRequest, WhoAmI};
+use pliantdb_core::sync::RwLock;
 use pliantdb_core::{ApiKeyName, Error, UserName};
 
 use super::Access;
@@ -125,13 +126,13 @@ impl Caller {
         access.check_validity(credential)?;
         let version = access.version();
         {
-            let cached = cached.read().unwrap_or_else(PoisonError::into_inner);
+            let cached = cached.read();
             if cached.version == version {
                 return cached.permissions.clone();
             }
         }
         let (version, permissions) = access.permissions(credential);
-        let mut cached = cached.write().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = cached.write();
         *cached = CachedPermissions { version, permissions };
         cached.permissions.clone()
     }

@@ -1,12 +1,13 @@
 //! Verifies externally issued JSON Web Tokens (RFC 7519) against the public keys in a JWKS file (RFC 7517).
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use jsonwebtoken::{Validation, decode, decode_header};
 use pliantdb_core::RoleName;
 use pliantdb_core::protocol::Secret;
+use pliantdb_core::sync::RwLock;
 use serde::Deserialize;
 
 use super::jwks::{JwksError, KeySet};
@@ -63,7 +64,7 @@ impl JwtVerifier {
     pub(super) fn verify(&self, token: &Secret) -> Result<Claims, String> {
         let token = token.expose();
         let header = decode_header(token).map_err(|error| error.to_string())?;
-        let keys = Arc::clone(&self.keys.read().unwrap_or_else(PoisonError::into_inner));
+        let keys = Arc::clone(&self.keys.read());
         let key = keys.find(header.kid.as_deref(), header.alg)?;
         // The key was selected only if it allows this algorithm.
         let mut validation = Validation::new(header.alg);
@@ -103,7 +104,7 @@ impl JwtVerifier {
     /// Takes over a well-formed set even if it has no usable key, so that withdrawn keys stop working.
     fn replace_keys(&self, keys: KeySet) {
         let keys = Arc::new(keys);
-        let mut current = self.keys.write().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.keys.write();
         let previous = std::mem::replace(&mut *current, Arc::clone(&keys));
         drop(current);
         keys.log_problems(&self.path, Some(&previous));

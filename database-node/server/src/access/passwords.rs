@@ -1,13 +1,14 @@
 //! Password hashing with Argon2id, with bounded concurrency.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use argon2::password_hash::phc::PasswordHash;
 use argon2::password_hash::{PasswordHasher, PasswordVerifier};
 use argon2::{Algorithm, Argon2, Params, Version};
 use pliantdb_core::protocol::Secret;
+use pliantdb_core::sync::Mutex;
 use pliantdb_core::{Error, UserName};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -92,7 +93,7 @@ impl Passwords {
 
     /// Whether the password was recently verified against `hash`.
     pub(super) fn is_cached(&self, password: &Secret, hash: &Secret) -> bool {
-        let verified = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        let verified = self.verified.lock();
         let at = verified.get(&self.cache_key(password, hash));
         at.is_some_and(|at| at.elapsed() < CACHE_TTL)
     }
@@ -100,7 +101,7 @@ impl Passwords {
     /// Records that the password matches `hash`.
     pub(super) fn cache(&self, password: &Secret, hash: &Secret) {
         let cache_key = self.cache_key(password, hash);
-        let mut verified = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut verified = self.verified.lock();
         if verified.len() >= MAX_CACHED {
             verified.retain(|_, at| at.elapsed() < CACHE_TTL);
         }

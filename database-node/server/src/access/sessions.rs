@@ -1,11 +1,12 @@
 //! Login sessions. They are kept in memory only, so a session is lost once every node that knows it has stopped.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use pliantdb_core::protocol::Secret;
+use pliantdb_core::sync::{Mutex, MutexGuard};
 use pliantdb_core::{Error, UserName};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -108,7 +109,7 @@ impl Sessions {
     }
 
     fn ended(&self) -> MutexGuard<'_, HashMap<TokenHash, Instant>> {
-        self.ended.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ended.lock()
     }
 
     fn record_ended(&self, hash: TokenHash) {
@@ -192,7 +193,7 @@ impl Sessions {
     }
 
     fn sessions(&self) -> MutexGuard<'_, HashMap<TokenHash, Arc<Session>>> {
-        self.active.lock().unwrap_or_else(PoisonError::into_inner)
+        self.active.lock()
     }
 }
 

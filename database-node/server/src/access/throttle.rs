@@ -11,9 +11,9 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use pliantdb_core::sync::{Mutex, MutexGuard};
 use pliantdb_core::{Error, UserName};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
@@ -247,7 +247,7 @@ impl Throttle {
     }
 
     fn failures(&self) -> MutexGuard<'_, Table> {
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
+        self.failures.lock()
     }
 }
 

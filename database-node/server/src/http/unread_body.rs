@@ -5,7 +5,7 @@
 //! body is therefore drained first, or the response gets `Connection: close`.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use axum::http::header::{CONNECTION, EXPECT};
 use axum::response::Response;
 use http_body_util::BodyExt;
 use hyper::body::{Frame, SizeHint};
+use pliantdb_core::sync::Mutex;
 
 /// The limits for draining a body.
 const DISCARD_BYTES: usize = 32 << 20;
@@ -38,7 +39,7 @@ pub(super) async fn discard_unread<F: Future<Output = Response>>(
     let shared = Body::new(SharedBody(Arc::clone(&body)));
     let mut response = next(Request::from_parts(parts, shared)).await;
     // The handler has finished, so this should be the only reference.
-    let rest = Arc::into_inner(body).map(|rest| rest.into_inner().unwrap_or_else(PoisonError::into_inner));
+    let rest = Arc::into_inner(body).map(|rest| rest.into_inner());
     let is_read = match rest {
         // Polling the body would make hyper send "100 Continue", and the client would then send all of it.
         Some(rest) if waits_for_continue && !rest.is_polled => false,
@@ -88,24 +89,16 @@ impl HttpBody for SharedBody {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let mut tracked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tracked = self.0.lock();
         tracked.is_polled = true;
         Pin::new(&mut tracked.body).poll_frame(context)
     }
 
     fn is_end_stream(&self) -> bool {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .body
-            .is_end_stream()
+        self.0.lock().body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .body
-            .size_hint()
+        self.0.lock().body.size_hint()
     }
 }

@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use pliantdb_core::sync::{Mutex, MutexGuard};
 use tokio::sync::OwnedMutexGuard;
 
 pub(super) struct KeyedLocks<K>(Mutex<HashMap<K, Entry>>);
@@ -49,7 +50,7 @@ impl<K: Hash + Eq> KeyedLocks<K> {
     }
 
     fn entries(&self) -> MutexGuard<'_, HashMap<K, Entry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

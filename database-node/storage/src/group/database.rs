@@ -1,7 +1,7 @@
 //! The full database interface on top of a replica, whose state the group's log changes. Also the maintenance calls
 //! that a node makes for it, which a standalone storage runs by itself.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use pliantdb_core::{Error, Message};
@@ -50,7 +50,7 @@ impl GroupState<StateStore> {
 impl<S: OrderedStore> GroupState<S> {
     /// Returns the replica's engine. At most one exists, because two would update the same views.
     fn engine(&self, proposer: Arc<dyn Proposer>) -> Arc<Engine<S>> {
-        let mut engine = self.engine.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut engine = self.engine.lock();
         if let Some(engine) = engine.upgrade() {
             return engine;
         }

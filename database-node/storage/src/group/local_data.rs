@@ -2,8 +2,9 @@
 //! can be rebuilt, and is removed with the replica.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use pliantdb_core::sync::RwLock;
 use pliantdb_core::{Slot, ViewId};
 
 use crate::catalog::{Catalog, DatabaseId, DatabaseMetadata, ViewRecord};
@@ -31,13 +32,13 @@ impl<S> LocalData<S> {
 
     /// Waits for writes in progress and rejects all later ones.
     pub(super) fn close(&self) {
-        *self.is_closed.write().unwrap_or_else(PoisonError::into_inner) = true;
+        *self.is_closed.write() = true;
     }
 
     /// Runs `run` with local writes blocked. Removing a view needs this, because a later write to it would never be
     /// cleaned up.
     pub(super) fn pause<T>(&self, run: impl FnOnce() -> T) -> T {
-        let _paused = self.is_closed.write().unwrap_or_else(PoisonError::into_inner);
+        let _paused = self.is_closed.write();
         run()
     }
 }
@@ -45,14 +46,14 @@ impl<S> LocalData<S> {
 impl<S: OrderedStore> LocalWriter for LocalData<S> {
     fn write_local(&self, batch: Batch) -> Result<(), StorageError> {
         // Hold the lock until the write is done. A write after `close` could land in another replica's keys.
-        let is_closed = self.is_closed.read().unwrap_or_else(PoisonError::into_inner);
+        let is_closed = self.is_closed.read();
         if *is_closed {
             return Err(StorageError::Closed);
         }
         let Some(first) = batch.change(0) else {
             return Ok(());
         };
-        let catalog = self.catalog.read().unwrap_or_else(PoisonError::into_inner);
+        let catalog = self.catalog.read();
         if !keys::view_of(first.key()).is_some_and(|(database, view)| catalog.has_view(database, view)) {
             return Err(StorageError::ViewGone);
         }

@@ -1,8 +1,9 @@
 //! A group's replica, and applying its log.
 
-use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 
 use pliantdb_core::access::Accounts;
+use pliantdb_core::sync::{Mutex, RwLock};
 use pliantdb_core::{APPLY_VERSION, GroupId};
 
 use super::local_data::{LocalData, delete_local_data, delete_removed_views};
@@ -45,7 +46,7 @@ impl<S> Drop for GroupState<S> {
     fn drop(&mut self) {
         self.progress.close();
         self.local_data.close();
-        let engine = self.engine.lock().unwrap_or_else(PoisonError::into_inner);
+        let engine = self.engine.lock();
         if let Some(engine) = engine.upgrade() {
             engine.broker.close(None);
         }
@@ -151,7 +152,7 @@ impl<S: OrderedStore> GroupState<S> {
 
     /// The database's schema and views as of the applied position.
     pub fn metadata(&self) -> Arc<DatabaseMetadata> {
-        let catalog = self.catalog.read().unwrap_or_else(PoisonError::into_inner);
+        let catalog = self.catalog.read();
         metadata_of(&catalog, &self.shard)
     }
     #[doc(hidden)]
@@ -197,7 +198,7 @@ impl<S: OrderedStore> GroupState<S> {
         };
         let scope = Scope::Shard { group, extent };
         // This method is the catalog's only writer (see below).
-        let catalog = self.catalog.read().unwrap_or_else(PoisonError::into_inner);
+        let catalog = self.catalog.read();
         let mut applier = Applier::new(store, scope, max_version, &catalog, &accounts, applied);
         let mut position = self.position.clone();
         let mut results = Vec::with_capacity(entries.len());
@@ -235,7 +236,7 @@ impl<S: OrderedStore> GroupState<S> {
                 let (local_data, catalog) = (Arc::clone(&self.local_data), Arc::clone(&self.catalog));
                 local_data.pause(|| {
                     self.commit(batch, position)?;
-                    *catalog.write().unwrap_or_else(PoisonError::into_inner) = changed;
+                    *catalog.write() = changed;
                     Ok::<_, StorageError>(())
                 })?;
             }

@@ -10,9 +10,10 @@ mod values;
 pub(crate) mod views;
 
 use std::borrow::Cow;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use pliantdb_core::access::Accounts;
+use pliantdb_core::sync::RwLock;
 use pliantdb_core::{APPLY_VERSION, Command, DatabaseName, Operation, Outcome, Rejection, Timestamp};
 
 use crate::accounts::{self, SharedAccounts};
@@ -134,7 +135,7 @@ impl<S: OrderedStore> StateMachine<S> {
             return Ok(Vec::new());
         }
         // This method is the catalog's only writer (see below).
-        let catalog = self.catalog.read().unwrap_or_else(PoisonError::into_inner);
+        let catalog = self.catalog.read();
         let (_, accounts) = self.accounts.current();
         let store = self.store.as_ref();
         let scope = Scope::Storage;
@@ -168,7 +169,7 @@ impl<S: OrderedStore> StateMachine<S> {
             self.synced = applied.timestamp;
         }
         if let Some(changed) = changed {
-            *self.catalog.write().unwrap_or_else(PoisonError::into_inner) = changed;
+            *self.catalog.write() = changed;
         }
         if let Some(changed) = changed_accounts {
             self.accounts.replace(changed);
@@ -185,7 +186,7 @@ impl<S: OrderedStore> StateMachine<S> {
         let Some(first) = batch.change(0) else {
             return Ok(());
         };
-        let catalog = self.catalog.read().unwrap_or_else(PoisonError::into_inner);
+        let catalog = self.catalog.read();
         let view_exists =
             keys::view_of(first.key()).is_some_and(|(database, view)| catalog.has_view(database, view));
         drop(catalog);

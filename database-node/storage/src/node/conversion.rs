@@ -15,7 +15,7 @@
 
 use std::fs;
 use std::io;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use pliantdb_core::access::Accounts;
 use pliantdb_core::{DatabaseName, GroupId, Timestamp};
@@ -96,7 +96,7 @@ impl DirectoryConversion {
         }
         let machine = StateMachine::open(Arc::clone(&state))?;
         let catalog = machine.catalog();
-        let catalog = catalog.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let catalog = catalog.read().clone();
         let (_, accounts) = machine.accounts().current();
         let contents = StandaloneContents {
             databases: catalog

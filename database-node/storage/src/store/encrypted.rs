@@ -12,9 +12,10 @@
 
 use std::borrow::Cow;
 use std::collections::HashMap;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::Arc;
 
 use pliantdb_core::Order;
+use pliantdb_core::sync::{RwLock, RwLockReadGuard};
 
 use super::{
     Batch, BatchNumber, Change, Cursor, Durability, Holds, KeyRange, OrderedStore, Snapshot, StoreError,
@@ -129,7 +130,7 @@ impl<S: OrderedStore> EncryptedStore<S> {
         let Some(keys) = &self.keys else {
             return Ok(puts);
         };
-        let mut ring = keys.ring.write().unwrap_or_else(PoisonError::into_inner);
+        let mut ring = keys.ring.write();
         let (sealed, changed) = keys.seal(&ring, &puts)?;
         let Some(changed) = changed else {
             return Ok(sealed);
@@ -165,7 +166,7 @@ impl<S: OrderedStore> EncryptedStore<S> {
 
 impl Keys {
     fn ring(&self) -> RwLockReadGuard<'_, Arc<Keyring>> {
-        self.ring.read().unwrap_or_else(PoisonError::into_inner)
+        self.ring.read()
     }
 
     /// Returns the batch with its values encrypted, and the new keyring if the batch changes it.
@@ -416,7 +417,7 @@ impl<S: OrderedStore> OrderedStore for EncryptedStore<S> {
         }
         drop(ring);
         // Rare: once per database. Readers are blocked, because keys and values must change together.
-        let mut ring = keys.ring.write().unwrap_or_else(PoisonError::into_inner);
+        let mut ring = keys.ring.write();
         let (sealed, changed) = keys.seal(&ring, batch)?;
         let written = self.store.write(&sealed, durability);
         let mut changed = changed.unwrap_or_else(|| Keyring::clone(&ring));

@@ -1,6 +1,5 @@
 //! Builds new and changed views from the existing documents.
 
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use pliantdb_core::{
@@ -64,7 +63,7 @@ impl<S: OrderedStore> Engine<S> {
     ) -> Result<(), Error> {
         let runtime = self.views.get(view.database.id, view.id);
         if view.record.definition.policy == ViewPolicy::Lazy {
-            let mut up_to = runtime.up_to.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut up_to = runtime.up_to.lock();
             *up_to = Some(self.build_lazy_view(name, view, &runtime)?);
             drop(up_to);
             self.add_documents(name, view, Vec::new(), true)

@@ -10,9 +10,10 @@ mod read_cost_tests;
 mod update;
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use pliantdb_core::sync::Mutex;
 use pliantdb_core::{
     CollectionName, DatabaseName, DocumentId, Error, Freshness, Query, Rejection, Schematic, Slot, SlotCount,
     Timestamp, ViewDefinition, ViewId, ViewName, ViewPolicy, ViewSchema, ViewStatus,
@@ -49,12 +50,12 @@ pub(crate) struct ViewRuntime {
 
 impl ViewRuntimes {
     fn get(&self, database: DatabaseId, view: ViewId) -> Arc<ViewRuntime> {
-        let mut views = self.views.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut views = self.views.lock();
         Arc::clone(views.entry((database, view)).or_default())
     }
 
     pub(crate) fn forget(&self, database: DatabaseId) {
-        let mut views = self.views.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut views = self.views.lock();
         views.retain(|(id, _), _| *id != database);
     }
 }
@@ -213,7 +214,7 @@ impl<S: OrderedStore> Engine<S> {
     fn has_local_entries(&self, view: &ResolvedView) -> Result<bool, Error> {
         let runtime = self.views.get(view.database.id, view.id);
         // If the lock is held, another thread is updating the view right now.
-        let is_known = runtime.up_to.try_lock().is_ok_and(|up_to| up_to.is_some());
+        let is_known = runtime.up_to.try_lock().is_some_and(|up_to| up_to.is_some());
         Ok(is_known || store_result(self.lazy_position(view))?.is_some())
     }
 
@@ -256,7 +257,7 @@ impl<S: OrderedStore> Engine<S> {
             return None;
         }
         let runtime = self.views.get(state.entry.id, record.id);
-        let up_to = *runtime.up_to.try_lock().ok()?;
+        let up_to = *runtime.up_to.try_lock()?;
         (up_to >= Some(self.progress.applied())).then(|| ResolvedView::current(&state, record, &schematic))
     }
 

@@ -12,7 +12,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-use std::sync::PoisonError;
 
 use pliantdb_core::{Error, Order, Slot, Timestamp, ViewPolicy, ViewSchema};
 use xxhash_rust::xxh3::xxh3_64;
@@ -256,7 +255,7 @@ impl<S: OrderedStore> Engine<S> {
         if view.record.definition.reduces {
             let runtime = self.views.get(view.database.id, view.id);
             // Otherwise a concurrent refresh could overwrite them with older values.
-            let _guard = runtime.partials.lock().unwrap_or_else(PoisonError::into_inner);
+            let _guard = runtime.partials.lock();
             let reducer = Reducer::new(view)?;
             for slot in view.location().slots() {
                 self.rebuild_slot_partials(view, &reducer, slot, None)?;
@@ -268,11 +267,7 @@ impl<S: OrderedStore> Engine<S> {
     /// The earliest timestamps at which a view may have stale markers.
     pub(super) fn marked_from(&self, view: &ResolvedView) -> MarkedFrom {
         let runtime = self.views.get(view.database.id, view.id);
-        runtime
-            .partials
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        runtime.partials.lock().clone()
     }
 
     /// Recomputes the runs with stale entries, in slots that have many. `view` must be the current version.
@@ -282,10 +277,10 @@ impl<S: OrderedStore> Engine<S> {
         }
         // All markers up to this timestamp exist. New ones come from later commits or later lazy view updates.
         let complete = match view.record.definition.policy {
-            ViewPolicy::Lazy => *runtime.up_to.lock().unwrap_or_else(PoisonError::into_inner),
+            ViewPolicy::Lazy => *runtime.up_to.lock(),
             _ => Some(self.progress.applied()),
         };
-        let mut marked_from = runtime.partials.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut marked_from = runtime.partials.lock();
         let reducer = Reducer::new(view)?;
         let rebuild_threshold = match view.location() {
             EntryLocation::Local => REBUILD_THRESHOLD * usize::from(view.database.slots.get()),

@@ -1,8 +1,9 @@
 //! Views as of a snapshot. A lazy view's pending updates are computed in memory, as an overlay on the snapshot.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use pliantdb_core::sync::Mutex;
 use pliantdb_core::{
     CollectionName, Error, Freshness, Query, Request, Response, Schematic, Timestamp, ViewId, ViewName,
     ViewStatus,
@@ -126,7 +127,7 @@ impl ViewsAt {
     /// Computes the updates that a lazy view had not yet applied when the snapshot was taken.
     fn overlay(&self, snapshot: &impl Snapshot, view: &ResolvedView) -> Result<Arc<Overlay>, Error> {
         // Hold the lock, so that the overlay is computed only once.
-        let mut overlays = self.overlays.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut overlays = self.overlays.lock();
         if let Some(overlay) = overlays.get(&view.id) {
             return Ok(Arc::clone(overlay));
         }

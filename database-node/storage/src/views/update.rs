@@ -1,7 +1,6 @@
 //! Updates lazy views from the change log.
 
 use std::collections::BTreeSet;
-use std::sync::PoisonError;
 
 use pliantdb_core::{DatabaseName, Document, DocumentId, Error, Order, Timestamp, ViewEntry};
 
@@ -36,7 +35,7 @@ impl<S: OrderedStore> Engine<S> {
     /// Stores a lazy view's position, even if no change affected the view.
     fn store_lazy_position(&self, view: &ResolvedView) -> Result<(), Error> {
         let runtime = self.views.get(view.database.id, view.id);
-        let up_to = runtime.up_to.lock().unwrap_or_else(PoisonError::into_inner);
+        let up_to = runtime.up_to.lock();
         let mut pending = Pending::new(self.store.as_ref());
         if let Some(up_to) = *up_to {
             let key = keys::lazy_view(view.database.id, view.id);
@@ -59,7 +58,7 @@ impl<S: OrderedStore> Engine<S> {
     /// Updates a lazy view to include everything committed so far.
     pub(super) fn update_lazy_view(&self, name: &DatabaseName, view: &ResolvedView) -> Result<(), Error> {
         let runtime = self.views.get(view.database.id, view.id);
-        let mut up_to = runtime.up_to.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut up_to = runtime.up_to.lock();
         if up_to.is_none() {
             *up_to = Some(match store_result(self.lazy_position(view))? {
                 Some(LazyView::Local(up_to)) => up_to,

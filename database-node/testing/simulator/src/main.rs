@@ -1,12 +1,12 @@
 //! Runs seeds up to a count or a time limit, and prints a summary.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
 use pliantdb_cluster::seeded_bugs::SeededBug;
+use pliantdb_core::sync::Mutex;
 use pliantdb_simulator::steps::Step;
 use pliantdb_simulator::world::MoveEvent;
 use pliantdb_simulator::{RunReport, Scenario, run};
@@ -100,9 +100,7 @@ fn main() -> std::process::ExitCode {
             scope.spawn(|| work(&arguments, began, &next, &totals, &stop));
         }
     });
-    let totals = totals
-        .into_inner()
-        .unwrap_or_else(std::sync::PoisonError::into_inner);
+    let totals = totals.into_inner();
     print_summary(&totals, began.elapsed());
     if totals.failures.is_empty() {
         std::process::ExitCode::SUCCESS
@@ -146,7 +144,7 @@ fn work(arguments: &Arguments, began: Instant, next: &AtomicU64, totals: &Mutex<
             return;
         }
         let report = run(&Scenario::from_seed(seed), None, arguments.verbose);
-        let mut totals = totals.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut totals = totals.lock();
         totals.seeds += 1;
         totals.virtual_nanos += report.virtual_nanos;
         totals.faults += report.faults;

@@ -1,9 +1,9 @@
 //! A cache of applied objects, which avoids redundant writes.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use pliantdb_core::sync::{Mutex, MutexGuard};
 
 use super::fingerprint::fingerprint;
 
@@ -69,7 +69,7 @@ impl ApplyCache {
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Key, Entry>> {
         // Poisoning is harmless: every update leaves the map consistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,11 +1,11 @@
 //! Per-cluster exponential backoff after failures.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use kube::ResourceExt;
 use pliant_crds::PliantCluster;
+use pliantdb_core::sync::{Mutex, MutexGuard};
 
 use super::error::Failure;
 
@@ -114,7 +114,7 @@ impl Failures {
 
     fn lock(&self) -> MutexGuard<'_, HashMap<(String, String), Entry>> {
         // Poisoning is harmless: every update leaves the map consistent.
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock()
     }
 }
 

@@ -3,13 +3,14 @@
 //! last status.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::channel::mpsc;
 use futures::{StreamExt, stream};
 use kube::runtime::reflector::ObjectRef;
 use pliant_crds::{Mode, PliantCluster};
+use pliantdb_core::sync::{Mutex, MutexGuard};
 
 use super::members::MembershipStatus;
 use super::rebalance::Digest;
@@ -81,7 +82,7 @@ impl StatusPoller {
 
     fn lock(&self) -> MutexGuard<'_, HashMap<(String, String), Arc<PollTarget>>> {
         // Poisoning is harmless: every update leaves the map consistent.
-        self.clusters.lock().unwrap_or_else(PoisonError::into_inner)
+        self.clusters.lock()
     }
 }
 

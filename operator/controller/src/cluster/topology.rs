@@ -3,7 +3,6 @@
 //! Kubernetes copies the topology labels of a Kubernetes node to its pods only since 1.35.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -11,6 +10,7 @@ use kube::{Api, ResourceExt};
 use pliant_crds::PliantCluster;
 use pliantdb_core::admin::NodeStatus;
 use pliantdb_core::admin::placement::Topology;
+use pliantdb_core::sync::{Mutex, MutexGuard};
 
 use super::context::Context;
 use super::error::{Error, is_not_found, is_refusal};
@@ -31,7 +31,7 @@ pub struct TopologyCache(Mutex<HashMap<String, (Instant, Attributes)>>);
 
 impl TopologyCache {
     fn entries(&self) -> MutexGuard<'_, HashMap<String, (Instant, Attributes)>> {
-        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.0.lock();
         entries.retain(|_, (read, _)| read.elapsed() < CACHE_LIFETIME);
         entries
     }

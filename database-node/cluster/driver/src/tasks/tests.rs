@@ -1,7 +1,7 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{Sender, channel};
-use std::sync::{Mutex, PoisonError};
 
+use pliantdb_core::sync::Mutex;
 use pliantdb_core::{APPLY_VERSION, GroupId, SlotCount};
 use pliantdb_storage::group::{Chunk, GroupState, LogEntry, Position, Shard};
 use pliantdb_storage::store::{
@@ -65,7 +65,7 @@ impl OrderedStore for GatedStore {
 
     fn sync(&self) -> Result<BatchNumber, StoreError> {
         self.syncs.fetch_add(1, Ordering::SeqCst);
-        let releases = self.releases.lock().unwrap_or_else(PoisonError::into_inner);
+        let releases = self.releases.lock();
         releases.recv().unwrap();
         self.inner.sync()
     }

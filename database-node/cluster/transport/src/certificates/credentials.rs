@@ -1,10 +1,11 @@
 //! A node's certificate, key and trusted CAs, reloaded when their files change.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use aws_lc_rs::hmac;
+use pliantdb_core::sync::RwLock;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::sign::CertifiedKey;
@@ -104,7 +105,7 @@ impl Credentials {
     /// [`CertificateError`]. The previous credentials stay in use.
     pub fn reload(&self) -> Result<bool, CertificateError> {
         let loaded = load(&self.files)?;
-        let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.write();
         let has_changed = current.file_digests != loaded.file_digests;
         *current = Arc::new(loaded);
         Ok(has_changed)
@@ -177,7 +178,7 @@ impl Credentials {
     }
 
     pub(crate) fn current(&self) -> Arc<Loaded> {
-        Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.current.read())
     }
 }
 

@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use pliantdb_core::sync::Mutex;
 use quinn::Connection;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use x509_parser::certification_request::X509CertificationRequest;
@@ -103,7 +104,7 @@ struct JoinPermit {
 impl JoinPermit {
     fn try_acquire(limiter: &Arc<JoinLimiter>, address: IpAddr) -> Option<Self> {
         let global = Arc::clone(&limiter.all).try_acquire_owned().ok()?;
-        let mut by_address = limiter.by_address.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_address = limiter.by_address.lock();
         let count = by_address.entry(address).or_default();
         if *count >= MAX_CONNECTIONS_PER_ADDRESS {
             return None;
@@ -120,11 +121,7 @@ impl JoinPermit {
 
 impl Drop for JoinPermit {
     fn drop(&mut self) {
-        let mut by_address = self
-            .limiter
-            .by_address
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut by_address = self.limiter.by_address.lock();
         if let Some(count) = by_address.get_mut(&self.address) {
             *count -= 1;
             if *count == 0 {

@@ -2,9 +2,9 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use pliantdb_core::sync::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::token::JoinToken;
@@ -140,7 +140,7 @@ impl JoinTokens {
     pub(crate) fn redeem(&self, secret: &[u8], key: Fingerprint, now: SystemTime) -> Result<(), TokenError> {
         let (sha256, key) = (Fingerprint::of(secret).to_string(), key.to_string());
         {
-            let all = self.records.lock().unwrap_or_else(PoisonError::into_inner);
+            let all = self.records.lock();
             // Avoid a disk write for an invalid or repeated request.
             let found = all
                 .iter()
@@ -168,7 +168,7 @@ impl JoinTokens {
         now: SystemTime,
         change: impl FnOnce(&mut Vec<TokenRecord>) -> Result<(), TokenError>,
     ) -> Result<(), TokenError> {
-        let mut records = self.records.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut records = self.records.lock();
         let mut changed = records.clone();
         let cutoff = seconds(now).saturating_sub(RETENTION.as_secs());
         changed.retain(|record| record.expires > cutoff);

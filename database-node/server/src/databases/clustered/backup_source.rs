@@ -1,10 +1,11 @@
 //! Serves snapshots of this node's replicas to another node that makes a backup.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pliantdb_cluster::wire::ChunkData;
+use pliantdb_core::sync::{Mutex, MutexGuard};
 use pliantdb_core::{Error, GroupId};
 use pliantdb_storage::StateStore;
 use pliantdb_storage::group::{Chunk, GroupSnapshot};
@@ -28,7 +29,7 @@ struct Open {
 
 impl BackupSnapshots {
     fn open(&self) -> MutexGuard<'_, HashMap<u64, Open>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn insert(&self, snapshot: GroupSnapshot<StateStore>) -> u64 {

@@ -2,12 +2,13 @@
 
 use std::mem;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use pliantdb_cluster::node::{Freshness, LogPosition, NodeRequest, NodeResponse, Refusal};
 use pliantdb_cluster::{Incarnation, META};
+use pliantdb_core::sync::{Mutex, MutexGuard};
 use pliantdb_core::{Consistency, Error, Position};
 use tokio::select;
 use tokio::sync::oneshot;
@@ -34,7 +35,7 @@ struct Batch {
 
 impl ReadBatcher {
     fn batch(&self) -> MutexGuard<'_, Batch> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Takes the next batch. An empty batch ends the batching task.

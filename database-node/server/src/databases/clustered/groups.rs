@@ -2,11 +2,12 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::applier::StateObserver;
 use pliantdb_cluster::node::{Freshness, LogPosition, Refusal};
+use pliantdb_core::sync::{Mutex, MutexGuard, RwLock};
 use pliantdb_core::{GroupId, Position};
 use pliantdb_storage::group::GroupState;
 use pliantdb_storage::{Apis, AsyncDatabase, StateStore};
@@ -28,7 +29,7 @@ struct Latest {
 
 impl GroupHints {
     fn latest(&self) -> MutexGuard<'_, Latest> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(super) fn leader(&self) -> Option<NodeId> {
@@ -81,12 +82,12 @@ impl Group {
     }
 
     pub(super) fn database(&self) -> Option<AsyncDatabase> {
-        let database = self.database.read().unwrap_or_else(PoisonError::into_inner);
+        let database = self.database.read();
         database.clone()
     }
 
     fn set_database(&self, database: Option<AsyncDatabase>) {
-        let mut held = self.database.write().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.database.write();
         let before = std::mem::replace(&mut *held, database);
         drop(held);
         drop(before);
@@ -154,18 +155,18 @@ impl Groups {
     /// Returns a group's state, creating it if necessary.
     pub(super) fn get(&self, id: GroupId) -> Arc<Group> {
         let known = {
-            let groups = self.groups.read().unwrap_or_else(PoisonError::into_inner);
+            let groups = self.groups.read();
             groups.get(&id).cloned()
         };
         known.unwrap_or_else(|| {
-            let mut groups = self.groups.write().unwrap_or_else(PoisonError::into_inner);
+            let mut groups = self.groups.write();
             Arc::clone(groups.entry(id).or_insert_with(|| Arc::new(Group::new(id))))
         })
     }
 
     /// The groups with a local replica.
     pub(super) fn local(&self) -> Vec<(Arc<Group>, AsyncDatabase)> {
-        let groups = self.groups.read().unwrap_or_else(PoisonError::into_inner);
+        let groups = self.groups.read();
         let groups = groups.values();
         groups
             .filter_map(|group| Some((Arc::clone(group), group.database()?)))
@@ -174,7 +175,7 @@ impl Groups {
 
     /// Forgets the groups that have no local replica and are no longer wanted.
     pub(super) fn retain(&self, is_wanted: impl Fn(GroupId) -> bool) {
-        let mut groups = self.groups.write().unwrap_or_else(PoisonError::into_inner);
+        let mut groups = self.groups.write();
         groups.retain(|id, group| is_wanted(*id) || group.database().is_some());
     }
 

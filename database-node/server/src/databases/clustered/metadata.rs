@@ -1,7 +1,7 @@
 //! Changes to the database catalog and the accounts. The meta group commits them and every node applies them.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::Weak;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -11,6 +11,7 @@ use pliantdb_cluster_driver::MetaView;
 use pliantdb_cluster_member::ChangeError;
 use pliantdb_core::access::AccountsChange;
 use pliantdb_core::protocol::SchemaOffer;
+use pliantdb_core::sync::{Mutex, MutexGuard};
 use pliantdb_core::{DatabaseName, Error, Rejection, SlotCount};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -47,7 +48,7 @@ impl UnreachableNodes {
     }
 
     fn nodes(&self) -> MutexGuard<'_, HashMap<NodeId, Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -254,7 +255,7 @@ impl Clustered {
 
     pub(super) fn sync_from_meta(&self) {
         // Held throughout, so that a slower caller cannot overwrite newer accounts with older ones.
-        let _guard = self.sync_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.sync_lock.lock();
         let Ok(catalog) = self.catalog() else { return };
         let (_, accounts) = self.accounts.current();
         if *accounts != *catalog.meta.accounts() {

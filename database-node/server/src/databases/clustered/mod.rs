@@ -31,7 +31,7 @@ mod rpc_handler;
 mod sessions;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
@@ -40,6 +40,7 @@ use pliantdb_cluster::{META, Meta, NodeId};
 use pliantdb_cluster_driver::{Failure, Handle};
 use pliantdb_cluster_member::{Member, Services};
 use pliantdb_core::protocol::{DatabaseHandle, NodeAddress, Nodes};
+use pliantdb_core::sync::Mutex;
 use pliantdb_core::{DatabaseName, Error, GroupId};
 use pliantdb_storage::store::StoreError;
 use pliantdb_storage::{Apis, SharedAccounts, StateStore, Stats, StorageError};
@@ -274,7 +275,7 @@ impl Clustered {
         let meta = self.handle.meta_view().borrow().meta.clone();
         let meta =
             meta.ok_or_else(|| Error::Unavailable("this node is not yet part of a cluster".to_owned()))?;
-        let mut cached = self.catalog.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.catalog.lock();
         match cached.as_ref() {
             Some(catalog) if Arc::ptr_eq(&catalog.meta, &meta) => Ok(Arc::clone(catalog)),
             _ => Ok(Arc::clone(cached.insert(Arc::new(Catalog::of(meta))))),

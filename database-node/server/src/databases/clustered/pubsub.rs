@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::mpsc::sync_channel;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use pliantdb_cluster::NodeId;
 use pliantdb_core::protocol::DatabaseHandle;
+use pliantdb_core::sync::{Mutex, MutexGuard};
 use pliantdb_core::{Error, GroupId, Inbox, Message, TopicPattern};
 use pliantdb_storage::{Broker, DatabaseId};
 use tokio::time::sleep;
@@ -29,7 +30,7 @@ pub(super) struct Subscribers {
 impl Subscribers {
     /// Ends the subscriptions to databases that were deleted.
     pub(super) fn close_deleted(&self, databases: BTreeSet<u32>) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         for deleted in known.difference(&databases) {
             self.broker.close(Some(DatabaseId::from(*deleted)));
         }
@@ -51,7 +52,7 @@ pub(super) struct Undelivered(Mutex<HashMap<NodeId, BTreeMap<GroupId, u64>>>);
 
 impl Undelivered {
     fn nodes(&self) -> MutexGuard<'_, HashMap<NodeId, BTreeMap<GroupId, u64>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Counts an undelivered message. Returns whether the caller must start a reporting task for the node.

@@ -2,12 +2,13 @@
 //! them, but a rolling restart must wait until it has caught up.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::iter;
 use pliantdb_core::GroupId;
+use pliantdb_core::sync::{Mutex, MutexGuard};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
@@ -27,7 +28,7 @@ pub(super) struct LaggingGroups(Mutex<BTreeSet<GroupId>>);
 
 impl LaggingGroups {
     fn groups(&self) -> MutexGuard<'_, BTreeSet<GroupId>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

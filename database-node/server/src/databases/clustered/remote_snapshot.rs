@@ -1,11 +1,12 @@
 //! Remote snapshots. A node with a replica holds a snapshot and serves reads from it for a node without one.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster_transport::RequestError;
+use pliantdb_core::sync::{Mutex, MutexGuard};
 use pliantdb_core::{Error, Request, Response};
 use pliantdb_storage::AsyncDatabaseSnapshot;
 
@@ -53,7 +54,7 @@ impl HostedSnapshots {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.snapshots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.snapshots.lock()
     }
 
     /// Holds a snapshot for another node and returns its number.

@@ -2,11 +2,12 @@
 
 mod map;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use map::{Map, Position};
 use pliantdb_core::Order;
+use pliantdb_core::sync::{Mutex, MutexGuard, RwLock};
 
 use super::{
     Batch, BatchNumber, Change, Cursor, Durability, Holds, KeyRange, OrderedStore, Snapshot, StoreError,
@@ -115,7 +116,7 @@ impl MemoryStore {
 
     /// Injects a fault, which also affects existing snapshots. [`Fault::None`] clears it.
     pub fn set_fault(&self, fault: Fault) {
-        *self.fault.write().unwrap_or_else(PoisonError::into_inner) = fault;
+        *self.fault.write() = fault;
     }
 
     /// Returns the operation counts.
@@ -128,11 +129,11 @@ impl MemoryStore {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn check_space(&self) -> Result<(), StoreError> {
-        let mut fault = self.fault.write().unwrap_or_else(PoisonError::into_inner);
+        let mut fault = self.fault.write();
         match &mut *fault {
             Fault::NoSpaceAfter { batches } if *batches > 0 => {
                 *batches -= 1;
@@ -148,7 +149,7 @@ impl MemoryStore {
 
 /// Fails if the injected fault corrupts this key's value.
 fn check_intact(fault: &RwLock<Fault>, key: &[u8]) -> Result<(), StoreError> {
-    match &*fault.read().unwrap_or_else(PoisonError::into_inner) {
+    match &*fault.read() {
         Fault::Corrupt { prefix } if key.starts_with(prefix) => {
             let key = key.escape_ascii();
             Err(StoreError::Corrupt(format!(

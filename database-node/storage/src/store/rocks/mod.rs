@@ -7,10 +7,11 @@ mod snapshot;
 
 use std::any::Any;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use options::{Kind, create, open, options};
+use pliantdb_core::sync::Mutex;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{Cache, DB, ErrorKind, Options, ReadOptions, ReadTier, WriteBatch, WriteOptions, properties};
 pub use snapshot::{KeptRocksSnapshot, RocksSnapshot};
@@ -430,7 +431,7 @@ impl OrderedStore for RocksStore {
             .then(|| batch.sorted())
             .flatten();
         let unsorted = sorted.is_none().then(|| batch.changes());
-        let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut written = self.written.lock();
         // Preallocate to avoid regrowth. 32 bytes are ample for the overhead of a change.
         let mut rocks = WriteBatch::with_capacity_bytes(batch.size() + 32 * batch.len() + 64);
         if self.kind.has_wal() {
@@ -472,7 +473,7 @@ impl OrderedStore for RocksStore {
     }
 
     fn sync(&self) -> Result<BatchNumber, StoreError> {
-        let written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let written = self.written.lock();
         if !self.kind.has_wal() {
             let number = *written;
             // Let other writers continue during the flush.
@@ -504,7 +505,7 @@ impl OrderedStore for RocksStore {
     }
 
     fn written(&self) -> BatchNumber {
-        *self.written.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.written.lock()
     }
 
     fn durable(&self) -> BatchNumber {

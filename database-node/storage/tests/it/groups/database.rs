@@ -1,9 +1,10 @@
 //! The full `Database` API on top of a replica.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use pliantdb_core::sync::Mutex;
 use pliantdb_core::{
     Body, ChangesPage, Clock, Collection, CollectionName, Command, Connection, Emit, Expiry, FeedStart,
     Listing, Map, Message, Operation, Outcome, Precondition, Reduce, Request, Response, Schematic,
@@ -137,11 +138,11 @@ impl SingleReplica {
     }
 
     fn with<T>(&self, read: impl FnOnce(&State) -> T) -> T {
-        read(&self.state.lock().unwrap().as_ref().unwrap().0)
+        read(&self.state.lock().as_ref().unwrap().0)
     }
 
     fn apply(&self, operation: Operation, ahead_ms: u64) -> Result<Outcome, StorageError> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let Some((state, clock)) = state.as_mut() else {
             return Err(StorageError::Closed);
         };
@@ -157,7 +158,7 @@ impl SingleReplica {
 
     /// Drops the replica's state.
     fn close(&self) {
-        drop(self.state.lock().unwrap().take());
+        drop(self.state.lock().take());
     }
 }
 
@@ -188,7 +189,7 @@ impl Proposer for SingleReplica {
     }
 
     fn publish_elsewhere(&self, message: &Message) -> u64 {
-        self.published.lock().unwrap().push(message.clone());
+        self.published.lock().push(message.clone());
         2
     }
 }
@@ -295,16 +296,13 @@ fn messages_are_forwarded_once() {
     let here = database.subscribe(&["**"]).unwrap();
     assert_eq!(database.publish("a", &1), Ok(3));
     assert_eq!(here.receive().unwrap().payload.read::<u32>().unwrap(), 1);
-    let published = std::mem::take(&mut *replica.published.lock().unwrap());
+    let published = std::mem::take(&mut *replica.published.lock());
     assert_eq!(published.len(), 1);
 
     // While a handle exists, `database()` returns the same instance.
     assert_eq!(replica.database().deliver(&published[0]), Ok(1));
     assert_eq!(here.receive().unwrap().topic.as_str(), "a");
-    assert!(
-        replica.published.lock().unwrap().is_empty(),
-        "not published again"
-    );
+    assert!(replica.published.lock().is_empty(), "not published again");
     drop(database);
     assert!(
         matches!(here.receive(), Err(Error::Closed)),

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use hyper::{Method, Request, Response, Uri};
 use kube::Client;
 use kube::client::Body;
 use percent_encoding::percent_decode_str;
+use pliantdb_core::sync::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 
 /// An API server in memory. Clones share it.
@@ -55,7 +56,7 @@ impl Api {
     }
 
     pub fn objects(&self) -> MutexGuard<'_, Objects> {
-        self.0.lock().expect("no panic")
+        self.0.lock()
     }
 }
 

@@ -4,12 +4,13 @@
 use std::collections::BTreeSet;
 use std::collections::btree_map::Entry;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 use pliantdb_core::admin::{Bootstrap, DesiredMode, Failover, Promotion, ReplicationFactor};
+use pliantdb_core::sync::{Mutex, MutexGuard};
 use proptest::prelude::*;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -60,7 +61,7 @@ impl Testbed {
     }
 
     fn model(&self) -> MutexGuard<'_, Model> {
-        self.model.lock().expect("no step was unsafe")
+        self.model.lock()
     }
 
     /// Updates the spec.
@@ -161,7 +162,7 @@ impl Testbed {
         let (model, pod) = (Arc::clone(&self.model), pod.to_owned());
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let report = model.lock().expect("no panic").reports().remove(&pod);
+                let report = model.lock().reports().remove(&pod);
                 if let Some(report) = report.filter(|report| !matches!(report, NodeReport::Unreachable(_))) {
                     handle_request(&acceptor, stream, &model, &pod, report).await;
                 }
@@ -317,7 +318,7 @@ async fn handle_request(
         ),
         _ => {
             let step = step(method, path, body, pod);
-            model.lock().expect("no panic").execute(step);
+            model.lock().execute(step);
             (202, json!({"switch": 7}))
         }
     };
