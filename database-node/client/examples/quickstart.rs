@@ -1,4 +1,4 @@
-//! The README's example, which is this file from the first blank line on.
+//! The getting-started example, which is this file from the first blank line on.
 #![allow(clippy::print_stdout, reason = "an example program")]
 
 use pliantdb_client::{Client, Collection, Connection, Options, StorageConnection};

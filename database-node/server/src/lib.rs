@@ -71,7 +71,7 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Runs the examples of the README and of the docs pages that need a server as doctests.
 #[cfg(doctest)]
 mod documentation {
-    #[doc = include_str!("../../../README.md")]
+    #[doc = include_str!("../../../docs/getting-started.md")]
     mod readme {}
     #[doc = include_str!("../../../docs/guide/11-server.md")]
     mod server {}

@@ -72,9 +72,9 @@ impl StartupProgress {
                 Stage::Opening | Stage::Bootstrapping(_) => false,
             };
             if accepted {
-                *stage = Stage::Bootstrapping(instruction)
+                *stage = Stage::Bootstrapping(instruction);
             } else {
-                result = Err(stage.clone())
+                result = Err(stage.clone());
             }
             accepted
         });

@@ -1,13 +1,33 @@
 //! The catalog of databases, with their schemas and views.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use pliantdb_core::{
     CollectionName, DatabaseName, SchemaName, SlotCount, Timestamp, ViewDefinition, ViewId, ViewName,
     ViewPolicy,
 };
 use serde::{Deserialize, Serialize};
+
+/// A catalog shared between the state machine and readers.
+///
+/// It wraps the standard lock, because the public `StateMachine::catalog` returns that type.
+#[derive(Debug, Clone)]
+pub(crate) struct SharedCatalog(pub(crate) Arc<RwLock<Catalog>>);
+
+impl SharedCatalog {
+    pub(crate) fn new(catalog: Catalog) -> Self {
+        Self(Arc::new(RwLock::new(catalog)))
+    }
+
+    pub(crate) fn read(&self) -> RwLockReadGuard<'_, Catalog> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn write(&self) -> RwLockWriteGuard<'_, Catalog> {
+        self.0.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 /// The number that identifies a database in keys. Ids start at 1 and are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use pliantdb_core::protocol::SchemaOffer;
-use pliantdb_core::sync::RwLock;
 use pliantdb_core::{
     Body, Change, ChangeAction, ChangesPage, CollectionName, DatabaseName, Document, DocumentAction,
     DocumentChange, DocumentId, Emitted, Error, FeedStart, KeyName, Message, NamespaceName, Operation,
@@ -13,7 +12,7 @@ use pliantdb_core::{
 };
 
 use crate::broker::Broker;
-use crate::catalog::{Catalog, DatabaseEntry, DatabaseState, ViewState};
+use crate::catalog::{DatabaseEntry, DatabaseState, SharedCatalog, ViewState};
 use crate::error::StorageError;
 use crate::log_clock::LogClock;
 use crate::machine::Scope;
@@ -36,7 +35,7 @@ pub(crate) struct Engine<S> {
     pub(crate) scope: Scope,
     proposer: Arc<dyn Proposer>,
     local: Arc<dyn LocalWriter>,
-    pub(crate) catalog: Arc<RwLock<Catalog>>,
+    pub(crate) catalog: SharedCatalog,
     pub(crate) progress: Arc<Progress>,
     pub(crate) log_clock: Arc<LogClock>,
     pub(crate) broker: Broker,
@@ -50,7 +49,7 @@ pub(crate) struct EngineParts<S> {
     pub(crate) scope: Scope,
     pub(crate) proposer: Arc<dyn Proposer>,
     pub(crate) local: Arc<dyn LocalWriter>,
-    pub(crate) catalog: Arc<RwLock<Catalog>>,
+    pub(crate) catalog: SharedCatalog,
     pub(crate) progress: Arc<Progress>,
     pub(crate) log_clock: Arc<LogClock>,
 }

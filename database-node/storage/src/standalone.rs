@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::accounts::SharedAccounts;
+use crate::catalog::SharedCatalog;
 use crate::disk_space::DiskSpace;
 use crate::engine::{Engine, EngineParts};
 use crate::error::StorageError;
@@ -29,7 +30,7 @@ impl<S: OrderedStore> Standalone<S> {
         on_failure: OnFailure,
     ) -> Result<Self, StorageError> {
         let machine = StateMachine::open(Arc::clone(&store))?;
-        let (catalog, accounts) = (machine.catalog(), machine.accounts());
+        let (catalog, accounts) = (SharedCatalog(machine.catalog()), machine.accounts());
         let progress = Arc::new(Progress::new(machine.applied().timestamp));
         let log_clock = Arc::new(LogClock::after(machine.applied().timestamp));
         let disk = Arc::new(disk);

@@ -86,14 +86,14 @@ fn write_history(folder: &Path, lost: bool) {
         ids: vec!["3-0".to_owned()],
         ..operation(3, Kind::Append, "ledger/1")
     };
-    let get = if !lost {
+    let get = if lost {
+        operation(4, Kind::Get, "documents/a")
+    } else {
         Operation {
             found: Some(1),
             revision: "01".to_owned(),
             ..operation(4, Kind::Get, "documents/a")
         }
-    } else {
-        operation(4, Kind::Get, "documents/a")
     };
     let read = Operation {
         found: (!lost).then_some(1),

@@ -48,12 +48,12 @@ impl Cluster {
                 let Some(to) = handles.get(peer_index).and_then(OnceLock::get) else {
                     return;
                 };
-                if !is_encoded {
-                    to.receive(envelope)
-                } else {
+                if is_encoded {
                     if let Ok(Ok(envelope)) = envelope.encode().map(|bytes| Envelope::decode(&bytes)) {
                         to.receive(envelope);
                     }
+                } else {
+                    to.receive(envelope);
                 }
             };
             let (log, state) = (Arc::<MemoryStore>::default(), Arc::<MemoryStore>::default());

@@ -140,14 +140,14 @@ impl Postgres {
 
     fn program(&self, name: &str) -> Command {
         let path = self.programs.join(name);
-        let mut command = if !self.is_root {
-            Command::new(path)
-        } else {
+        let mut command = if self.is_root {
             let mut command = Command::new("setpriv");
             command
                 .args(["--reuid=postgres", "--regid=postgres", "--clear-groups"])
                 .arg(path);
             command
+        } else {
+            Command::new(path)
         };
         command
             .env("PGSSLMODE", "disable")

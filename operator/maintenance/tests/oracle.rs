@@ -191,9 +191,7 @@ fn starts(start: &Schedule, clocks: &[DateTime]) -> Vec<i64> {
     let mut found = Vec::new();
     let mut latest = clocks[0].checked_sub(1.minute()).unwrap();
     for (number, clock) in clocks.iter().enumerate() {
-        let is_start = if !start.is_fixed() {
-            start.matches(*clock)
-        } else {
+        let is_start = if start.is_fixed() {
             // Skipped local times count too, and repeated ones do not.
             let mut passed = latest.checked_add(1.minute()).unwrap();
             let mut is_start = false;
@@ -202,6 +200,8 @@ fn starts(start: &Schedule, clocks: &[DateTime]) -> Vec<i64> {
                 passed = passed.checked_add(1.minute()).unwrap();
             }
             is_start
+        } else {
+            start.matches(*clock)
         };
         latest = latest.max(*clock);
         if is_start {

@@ -44,13 +44,13 @@ fn authorities(trust: &Trust) -> Result<RootCertStore, Error> {
     let Trust::Authorities(path) = trust else {
         let found = rustls_native_certs::load_native_certs();
         store.add_parsable_certificates(found.certs);
-        return if !store.is_empty() {
-            Ok(store)
-        } else {
+        return if store.is_empty() {
             Err(Error::Invalid(
                 "the system trust store has no CA certificates; use Trust::Authorities or Trust::Fingerprint"
                     .to_owned(),
             ))
+        } else {
+            Ok(store)
         };
     };
     let invalid = |reason: String| {
@@ -66,10 +66,10 @@ fn authorities(trust: &Trust) -> Result<RootCertStore, Error> {
             .add(certificate)
             .map_err(|error| invalid(error.to_string()))?;
     }
-    if !store.is_empty() {
-        Ok(store)
-    } else {
+    if store.is_empty() {
         Err(invalid("the file contains no PEM certificate".to_owned()))
+    } else {
+        Ok(store)
     }
 }
 

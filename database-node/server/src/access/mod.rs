@@ -494,12 +494,12 @@ impl Access {
             VerifiedCredential::Open => unauthenticated("this server now requires authentication: log in"),
             VerifiedCredential::Anonymous => {
                 let permissions = accounts.permissions([&anonymous()]);
-                if !permissions.is_empty() {
-                    Ok(permissions)
-                } else {
+                if permissions.is_empty() {
                     unauthenticated(
                         "authentication is required: provide a token, or a user name and password",
                     )
+                } else {
+                    Ok(permissions)
                 }
             }
             VerifiedCredential::Token(_) => Ok(Permissions::everything()),

@@ -194,9 +194,9 @@ pub(crate) fn run(args: &ExportArgs, out: Output) -> Result<(), Failure> {
         text.push_str(&format!("; to import them unchanged, use: {flags}"));
     }
     if is_stdout {
-        out.note(&text)
+        out.note(&text);
     } else {
-        out.result(&text, &json!({"exported": exported, "types": types}))?
+        out.result(&text, &json!({"exported": exported, "types": types}))?;
     }
     Ok(())
 }

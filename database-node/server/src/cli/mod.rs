@@ -157,7 +157,7 @@ fn report_parse_error(error: &clap::Error) -> ExitCode {
     let message = error.render().to_string();
     let failure = Failure::usage(message.trim_start_matches("error: ").trim_end());
     if wants_json() {
-        Output::new(Format::Json).failure(&failure)
+        Output::new(Format::Json).failure(&failure);
     } else {
         let _ = error.print();
     }

@@ -39,9 +39,9 @@ pub(crate) fn prompt(prompt: &str) -> Result<String, Failure> {
     let line =
         read().map_err(|error: io::Error| Failure::usage(format!("cannot read the password: {error}")))?;
     let password = line.trim_end_matches(['\n', '\r']);
-    if !password.is_empty() {
-        Ok(password.to_owned())
-    } else {
+    if password.is_empty() {
         Err(Failure::usage("the password is empty"))
+    } else {
+        Ok(password.to_owned())
     }
 }

@@ -122,9 +122,7 @@ async fn run(server: Builder, may_wait: bool) -> anyhow::Result<()> {
     let starting = server.start();
     // A signal during startup is normally deferred until the server runs. A node that joins a cluster cannot defer it:
     // it may wait indefinitely for a certificate or for the cluster's address.
-    let server = if !may_wait {
-        starting.await?
-    } else {
+    let server = if may_wait {
         tokio::select! {
             biased;
             server = starting => server?,
@@ -133,6 +131,8 @@ async fn run(server: Builder, may_wait: bool) -> anyhow::Result<()> {
                 return Ok(());
             }
         }
+    } else {
+        starting.await?
     };
     let stop = async move {
         let name = any_signal().await;

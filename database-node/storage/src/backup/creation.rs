@@ -197,9 +197,9 @@ impl<'a> Checkpoint<'a> {
                 let entry = entry?;
                 let name = format!("{prefix}{}", entry.file_name().to_string_lossy());
                 if entry.file_type()?.is_dir() {
-                    walk(&entry.path(), &format!("{name}/"), files)?
+                    walk(&entry.path(), &format!("{name}/"), files)?;
                 } else {
-                    files.push(name)
+                    files.push(name);
                 }
             }
             Ok(())

@@ -40,9 +40,9 @@ impl CheckReport {
 
     fn add(&mut self, fault: Fault) {
         if self.faults.len() < MAX_FAULTS {
-            self.faults.push(fault)
+            self.faults.push(fault);
         } else {
-            self.more_faults += 1
+            self.more_faults += 1;
         }
     }
 }

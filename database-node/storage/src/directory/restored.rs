@@ -98,9 +98,9 @@ impl RestoredDirectory {
                 continue;
             }
             if entry.file_type()?.is_dir() {
-                fs::remove_dir_all(entry.path())?
+                fs::remove_dir_all(entry.path())?;
             } else {
-                fs::remove_file(entry.path())?
+                fs::remove_file(entry.path())?;
             }
         }
         // Remove the lock last, so that no other process uses a partly cleared directory.

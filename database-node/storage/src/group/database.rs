@@ -60,7 +60,7 @@ impl<S: OrderedStore> GroupState<S> {
             scope: Scope::Shard { group, extent },
             proposer,
             local: Arc::clone(&self.local_data) as _,
-            catalog: Arc::clone(&self.catalog),
+            catalog: self.catalog.clone(),
             progress: Arc::clone(&self.progress),
             log_clock: Arc::clone(&self.log_clock),
         }));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use pliantdb_core::sync::RwLock;
 use pliantdb_core::{Slot, ViewId};
 
-use crate::catalog::{Catalog, DatabaseId, DatabaseMetadata, ViewRecord};
+use crate::catalog::{DatabaseId, DatabaseMetadata, SharedCatalog, ViewRecord};
 use crate::error::StorageError;
 use crate::keys;
 use crate::proposer::LocalWriter;
@@ -17,15 +17,15 @@ use crate::store::{Batch, Durability, OrderedStore};
 #[derive(Debug)]
 pub(super) struct LocalData<S> {
     store: Arc<S>,
-    catalog: Arc<RwLock<Catalog>>,
+    catalog: SharedCatalog,
     is_closed: RwLock<bool>,
 }
 
 impl<S> LocalData<S> {
-    pub(super) fn new(store: &Arc<S>, catalog: &Arc<RwLock<Catalog>>) -> Self {
+    pub(super) fn new(store: &Arc<S>, catalog: &SharedCatalog) -> Self {
         Self {
             store: Arc::clone(store),
-            catalog: Arc::clone(catalog),
+            catalog: catalog.clone(),
             is_closed: RwLock::new(false),
         }
     }

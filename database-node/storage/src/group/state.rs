@@ -3,13 +3,13 @@
 use std::sync::{Arc, Weak};
 
 use pliantdb_core::access::Accounts;
-use pliantdb_core::sync::{Mutex, RwLock};
+use pliantdb_core::sync::Mutex;
 use pliantdb_core::{APPLY_VERSION, GroupId};
 
 use super::local_data::{LocalData, delete_local_data, delete_removed_views};
 use super::records::{self, Head};
 use super::{GroupSnapshot, LogEntry, Position, Shard};
-use crate::catalog::{Catalog, DatabaseMetadata, DatabaseState};
+use crate::catalog::{Catalog, DatabaseMetadata, DatabaseState, SharedCatalog};
 use crate::engine::Engine;
 use crate::error::StorageError;
 use crate::extent::Extent;
@@ -31,7 +31,7 @@ pub struct GroupState<S> {
     pub(super) extent: Extent,
     position: Position,
     /// Contains only the shard's database. Shared with readers.
-    pub(super) catalog: Arc<RwLock<Catalog>>,
+    pub(super) catalog: SharedCatalog,
     pub(super) progress: Arc<Progress>,
     pub(super) log_clock: Arc<LogClock>,
     /// Writes node-local data, until this replica is dropped.
@@ -119,7 +119,7 @@ impl<S: OrderedStore> GroupState<S> {
             makeup: Arc::new(head.metadata),
         };
         catalog.insert(head.shard.database.clone(), state);
-        let catalog = Arc::new(RwLock::new(catalog));
+        let catalog = SharedCatalog::new(catalog);
         Self {
             store: Arc::clone(store),
             group,
@@ -233,7 +233,7 @@ impl<S: OrderedStore> GroupState<S> {
             Some(changed) => {
                 let (before, after) = (self.metadata(), metadata_of(&changed, &self.shard));
                 delete_removed_views(&mut batch, self.shard.entry.id, &before, &after);
-                let (local_data, catalog) = (Arc::clone(&self.local_data), Arc::clone(&self.catalog));
+                let (local_data, catalog) = (Arc::clone(&self.local_data), self.catalog.clone());
                 local_data.pause(|| {
                     self.commit(batch, position)?;
                     *catalog.write() = changed;

@@ -187,9 +187,9 @@ mod tests {
             let id = RequestId::new(created, 7);
             let result = machine.apply(START, increment(id));
             if is_accepted {
-                assert_eq!(sum(result), "1")
+                assert_eq!(sum(result), "1");
             } else {
-                assert_eq!(result, Err(Rejection::RequestExpired { id, now: START }))
+                assert_eq!(result, Err(Rejection::RequestExpired { id, now: START }));
             }
             assert_eq!(machine.remembered(), usize::from(is_accepted));
         }

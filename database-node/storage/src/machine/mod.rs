@@ -10,14 +10,13 @@ mod values;
 pub(crate) mod views;
 
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::sync::{Arc, RwLock};
 
 use pliantdb_core::access::Accounts;
-use pliantdb_core::sync::RwLock;
 use pliantdb_core::{APPLY_VERSION, Command, DatabaseName, Operation, Outcome, Rejection, Timestamp};
 
 use crate::accounts::{self, SharedAccounts};
-use crate::catalog::{Catalog, DatabaseState};
+use crate::catalog::{Catalog, DatabaseState, SharedCatalog};
 use crate::error::StorageError;
 use crate::keys;
 pub use crate::records::Applied;
@@ -37,7 +36,7 @@ const OLDEST_VERSION: u16 = 1;
 #[derive(Debug)]
 pub struct StateMachine<S> {
     store: Arc<S>,
-    catalog: Arc<RwLock<Catalog>>,
+    catalog: SharedCatalog,
     accounts: Arc<SharedAccounts>,
     applied: Applied,
     /// The timestamp of the last durable command.
@@ -91,7 +90,7 @@ impl<S: OrderedStore> StateMachine<S> {
         drop(snapshot);
         Ok(Self {
             store,
-            catalog: Arc::new(RwLock::new(catalog)),
+            catalog: SharedCatalog::new(catalog),
             accounts: Arc::new(SharedAccounts::new(accounts)),
             applied,
             synced: applied.timestamp,
@@ -101,7 +100,7 @@ impl<S: OrderedStore> StateMachine<S> {
     /// The catalog, shared with readers and updated as commands are applied.
     #[must_use]
     pub fn catalog(&self) -> Arc<RwLock<Catalog>> {
-        Arc::clone(&self.catalog)
+        Arc::clone(&self.catalog.0)
     }
 
     /// The users, roles and API keys, shared with readers and updated as commands are applied.

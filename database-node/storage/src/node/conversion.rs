@@ -21,7 +21,7 @@ use pliantdb_core::access::Accounts;
 use pliantdb_core::{DatabaseName, GroupId, Timestamp};
 
 use super::{NodeDirectory, Opened, with_encryption};
-use crate::catalog::{Catalog, DatabaseEntry};
+use crate::catalog::{Catalog, DatabaseEntry, SharedCatalog};
 use crate::directory::{DataDirectory, DirectoryKind};
 use crate::encryption::SecretKey;
 use crate::error::StorageError;
@@ -95,7 +95,7 @@ impl DirectoryConversion {
             return switch_to_node(directory, state, memory, key.as_ref(), &mut |_| {}).map(Opened::Node);
         }
         let machine = StateMachine::open(Arc::clone(&state))?;
-        let catalog = machine.catalog();
+        let catalog = SharedCatalog(machine.catalog());
         let catalog = catalog.read().clone();
         let (_, accounts) = machine.accounts().current();
         let contents = StandaloneContents {

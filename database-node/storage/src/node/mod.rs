@@ -267,9 +267,9 @@ mod tests {
             drop(open(root.path()).unwrap());
             let path = root.path().join(missing);
             if path.is_dir() {
-                fs::remove_dir_all(&path).unwrap()
+                fs::remove_dir_all(&path).unwrap();
             } else {
-                fs::remove_file(&path).unwrap()
+                fs::remove_file(&path).unwrap();
             }
             let error = open(root.path()).err();
             assert!(

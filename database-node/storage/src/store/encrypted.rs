@@ -303,13 +303,13 @@ fn is_reserved(key: &[u8]) -> bool {
 }
 
 fn check_not_reserved(key: &[u8]) -> Result<(), StoreError> {
-    if !is_reserved(key) {
-        Ok(())
-    } else {
+    if is_reserved(key) {
         Err(StoreError::Engine(format!(
             "the key \"{}\" is in the range reserved for data keys",
             key.escape_ascii()
         )))
+    } else {
+        Ok(())
     }
 }
 

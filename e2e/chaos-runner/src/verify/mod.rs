@@ -29,9 +29,9 @@ pub struct Failures {
 impl Failures {
     fn add(&mut self, failure: impl FnOnce() -> String) {
         if self.listed.len() < MAX_LISTED {
-            self.listed.push(failure())
+            self.listed.push(failure());
         } else {
-            self.omitted += 1
+            self.omitted += 1;
         }
     }
 

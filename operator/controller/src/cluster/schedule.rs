@@ -120,11 +120,11 @@ impl Schedule {
             Some(Some(not_before)) => not_before.0.max(now),
             None => now,
         };
-        let at = if !self.is_gated(operation.kind) {
-            Some(earliest)
-        } else {
+        let at = if self.is_gated(operation.kind) {
             self.maintenance
                 .earliest_start(operation.kind, operation.expected, earliest)
+        } else {
+            Some(earliest)
         };
         match at {
             Some(at) if at <= now => Permit::Now,

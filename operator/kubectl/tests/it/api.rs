@@ -204,9 +204,9 @@ impl Api {
     pub fn put(&self, path: &str, object: Value) {
         let mut contents = self.store.contents();
         if object.is_string() {
-            drop(contents.objects.insert(path.to_owned(), object))
+            drop(contents.objects.insert(path.to_owned(), object));
         } else {
-            drop(self.store.put(&mut contents, path, object))
+            drop(self.store.put(&mut contents, path, object));
         }
     }
 

@@ -34,9 +34,9 @@ impl CommittedQueue {
             return;
         };
         if self.unread.is_some() || self.bytes >= self.limit {
-            self.unread = Some(last)
+            self.unread = Some(last);
         } else {
-            self.buffer(entries)
+            self.buffer(entries);
         }
     }
 

@@ -245,9 +245,9 @@ impl<L: OrderedStore> Node<L> {
         // A leader without a lease may have been replaced, so the write may be lost.
         let has_lease = self.may_act_as_leader(now, id);
         if has_lease {
-            self.reply_written(id, token, at, result)
+            self.reply_written(id, token, at, result);
         } else {
-            self.refuse(token, Refusal::OutcomeUnknown)
+            self.refuse(token, Refusal::OutcomeUnknown);
         }
     }
 
@@ -259,9 +259,9 @@ impl<L: OrderedStore> Node<L> {
         self.complete_join(at, &outcome);
         if let Some((term, token)) = self.take_write(META, at.index) {
             if term == at.term {
-                self.reply(token, NodeResponse::Changed(outcome))
+                self.reply(token, NodeResponse::Changed(outcome));
             } else {
-                self.refuse(token, Refusal::NotLeader { leader: None })
+                self.refuse(token, Refusal::NotLeader { leader: None });
             }
         }
     }

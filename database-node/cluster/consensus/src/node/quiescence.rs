@@ -326,16 +326,16 @@ impl<L: OrderedStore> Node<L> {
                     return;
                 }
                 if group.is_quiescent() {
-                    self.wake(id)
+                    self.wake(id);
                 } else {
-                    group.request_confirmation()
+                    group.request_confirmation();
                 }
             }
             Freshness::Within(_) if !group.is_sole_voter() => {
                 if leads {
-                    group.reset_idle_timer()
+                    group.reset_idle_timer();
                 } else {
-                    group.request_leader_wake(&self.settings.timing)
+                    group.request_leader_wake(&self.settings.timing);
                 }
                 self.wake(id);
             }

@@ -67,9 +67,9 @@ impl<L: OrderedStore> Node<L> {
             bytes_per_second: self.throttle.bytes_per_second(),
         };
         if self.id() == Some(leader) {
-            self.handle_usage_report(leader, report)
+            self.handle_usage_report(leader, report);
         } else {
-            self.send_to(Peer::Node(leader), Message::Usage(report))
+            self.send_to(Peer::Node(leader), Message::Usage(report));
         }
     }
 }

@@ -152,7 +152,7 @@ impl WireEntry {
             entry.set_entry_type(EntryType::EntryConfChangeV2);
             entry.context = self.payload.into();
         } else {
-            entry.data = self.payload.into()
+            entry.data = self.payload.into();
         }
         entry
     }

@@ -280,12 +280,12 @@ impl Clustered {
                     if other.is_some() && !work.requires_leader() && group.database().is_some() =>
                 {
                     self.catch_up_with_leader(group).await?;
-                    if !mem::replace(&mut has_caught_up, true) {
-                        // Catching up may have used up the retry budget.
-                        retry = RetryBudget::new()
-                    } else {
+                    if mem::replace(&mut has_caught_up, true) {
                         let behind = "the local replica is lagging".to_owned();
                         retry.wait(AttemptError::Retryable(behind), safety).await?;
+                    } else {
+                        // Catching up may have used up the retry budget.
+                        retry = RetryBudget::new();
                     }
                 }
                 Err(AttemptError::NotLeader(Some(node))) if Some(node) != other && node != self.node => {

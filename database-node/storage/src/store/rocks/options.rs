@@ -110,11 +110,11 @@ pub(super) fn options(cache: &Cache, memory: MemoryPlan, kind: Kind) -> Result<O
 
     // A torn record at the end of the WAL was never acknowledged. Corruption anywhere else is an error: the default
     // mode would silently drop the acknowledged writes after it.
-    options.set_wal_recovery_mode(if !kind.recycles_wal() {
-        DBRecoveryMode::TolerateCorruptedTailRecords
-    } else {
+    options.set_wal_recovery_mode(if kind.recycles_wal() {
         // RocksDB recycles only in this mode. Anything it would drop was already truncated, or is detected as missing.
         DBRecoveryMode::PointInTime
+    } else {
+        DBRecoveryMode::TolerateCorruptedTailRecords
     });
     if kind.recycles_wal() {
         // More than can exist at once. No WAL between retained ones is removed, so their batches are consecutive.

@@ -226,9 +226,9 @@ impl Run {
         }
         let status = process.0.wait().unwrap();
         if status.success() {
-            run.killed = None
+            run.killed = None;
         } else {
-            assert!(run.killed.is_some(), "the process failed: {status}, {load:?}")
+            assert!(run.killed.is_some(), "the process failed: {status}, {load:?}");
         }
         run
     }

@@ -100,11 +100,11 @@ fn preflight_failures(input: &PlannerInput<'_>, status: &ClusterStatus) -> Vec<S
     let mut failures: Vec<String> = nodes
         .clone()
         .filter_map(|node| {
-            if !is_reachable(node) {
-                Some(format!("{} is unreachable", node.name))
-            } else {
+            if is_reachable(node) {
                 // The lag is omitted to keep the message stable.
                 (will_vote(node) && !has_caught_up(node)).then(|| format!("{} has not caught up", node.name))
+            } else {
+                Some(format!("{} is unreachable", node.name))
             }
         })
         .collect();

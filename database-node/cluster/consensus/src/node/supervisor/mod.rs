@@ -400,9 +400,9 @@ impl<L: OrderedStore> Node<L> {
         }
         for (to, ack) in acks {
             if self.id() == Some(to) {
-                self.handle_report_ack(to, ack)
+                self.handle_report_ack(to, ack);
             } else {
-                self.send_to(Peer::Node(to), Message::ReportAck(ack))
+                self.send_to(Peer::Node(to), Message::ReportAck(ack));
             }
         }
     }
@@ -472,7 +472,7 @@ impl<L: OrderedStore> Node<L> {
         }
         for (to, group, incarnation, desired) in requests {
             if self.id() == Some(to) {
-                self.handle_reconfigure(group, incarnation, desired)
+                self.handle_reconfigure(group, incarnation, desired);
             } else {
                 self.send_to(
                     Peer::Node(to),
@@ -481,7 +481,7 @@ impl<L: OrderedStore> Node<L> {
                         incarnation,
                         desired,
                     },
-                )
+                );
             }
         }
     }

@@ -1,16 +1,16 @@
-//! Runs the README's server examples verbatim.
+//! Runs the getting-started page's server examples verbatim.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use crate::node::Node;
 
-const README: &str = include_str!("../../../../README.md");
+const PAGE: &str = include_str!("../../../../docs/getting-started.md");
 const RUST: &str = include_str!("../../../client/examples/quickstart.rs");
 
 /// The shell block after a `<!-- run: … -->` marker.
 fn commands(marker: &str) -> &'static str {
-    let (_, rest) = README.split_once(&format!("<!-- run: {marker} -->")).unwrap();
+    let (_, rest) = PAGE.split_once(&format!("<!-- run: {marker} -->")).unwrap();
     let (_, rest) = rest.split_once("```sh\n").unwrap();
     rest.split_once("```").unwrap().0
 }
@@ -52,11 +52,11 @@ fn curl_shell_and_rust_examples_share_one_database() {
     assert!(bash(&curl).contains("\"Ada\""));
     assert!(bash(commands("shell")).contains("Alan"));
 
-    // The README's Rust program is also a Cargo example, so that it can be built and run.
+    // The getting-started page's Rust program is also a Cargo example, so that it can be built and run.
     let (_, source) = RUST.split_once("\n\n").unwrap();
     assert!(
-        README.contains(source),
-        "the README's program differs from client/examples/quickstart.rs"
+        PAGE.contains(source),
+        "the getting-started page's program differs from client/examples/quickstart.rs"
     );
     let quickstart = program("examples/quickstart");
     if !quickstart.exists() {
