@@ -186,7 +186,7 @@ mod tests {
         for (text, reason) in [
             ("", "not a URL"),
             ("db.example.com", "not a URL"),
-            ("http://h", "another scheme"),
+            ("http://h", "unsupported scheme"),
             ("pliant://", "no host"),
             ("pliant://h/path", "a path"),
             ("pliant://ada:secret@h", "Options::credentials"),

@@ -247,12 +247,12 @@ mod tests {
         let old = message(699_999);
         assert!(old.contains("-7000-8000-000000000001 is 301 s old"), "{old}");
         assert!(
-            old.contains("for 300 s") && old.contains("read what is there, decide anew"),
+            old.contains("for 300 s") && old.contains("read the data before you retry"),
             "{old}"
         );
         let ahead = message(2_000_000);
         assert!(
-            ahead.contains("in 1000 s only") && ahead.contains("set the client's clock"),
+            ahead.contains("1000 s in the future") && ahead.contains("set the client's clock"),
             "{ahead}"
         );
     }

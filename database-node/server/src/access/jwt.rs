@@ -361,7 +361,7 @@ mod tests {
             let error = refused(json!({ "keys": keys }).to_string());
             assert!(error.contains(part) && !error.contains("c2VjcmV0"), "{error}");
         }
-        assert!(refused("{".to_owned()).contains("not a set of keys"));
+        assert!(refused("{".to_owned()).contains("not a JSON Web Key Set"));
         assert!(refused(" ".repeat(2 << 20)).contains("larger than"));
         assert!(JwtVerifier::open(Path::new("/not/there"), "pliantdb", None).is_err());
     }

@@ -446,7 +446,7 @@ mod tests {
         assert_eq!(find_node(&meta, "db-1"), Ok(NodeId::FIRST));
         let unknown = find_node(&meta, "db-2").unwrap_err().to_string();
         assert!(
-            unknown.contains("\"db-2\"") && unknown.ends_with("there are db-1"),
+            unknown.contains("\"db-2\"") && unknown.ends_with("its nodes are db-1"),
             "{unknown}"
         );
         let message = with_names(&"node n1 still leads; n11, and n1; go on", &meta);

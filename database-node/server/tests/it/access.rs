@@ -113,7 +113,7 @@ fn token_reloads_without_restart() {
     // An invalid token file is ignored.
     std::fs::write(&file, "short").unwrap();
     wait_until("the invalid file is logged", &|| {
-        node.log().contains("stays in force")
+        node.log().contains("keeping the previous token")
     });
     assert_eq!(status(TOKEN), 200);
     // Replace the file by rename, as Kubernetes does.

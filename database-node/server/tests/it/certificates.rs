@@ -228,7 +228,7 @@ fn no_request_fails_during_certificate_rotation() {
             // First a mismatched key, then a missing one.
             let other = KeyPair::generate().unwrap();
             std::fs::write(authority.file("key.pem"), other.serialize_pem()).unwrap();
-            node.wait_for_log("the last good certificate stays in use");
+            node.wait_for_log("Failed to reload the certificate; keeping the previous one");
             wait_for_certificate(&node, &authority, &last);
             std::fs::remove_file(authority.file("key.pem")).unwrap();
             std::fs::write(authority.file("certificate.pem"), "nonsense").unwrap();
@@ -247,7 +247,7 @@ fn no_request_fails_during_certificate_rotation() {
             assert!(done.load(Ordering::Relaxed) > 100, "{done:?}");
         }
     });
-    let warnings = node.log().matches("the last good certificate stays").count();
+    let warnings = node.log().matches("Failed to reload the certificate").count();
     // One warning per invalid state, possibly including pairs that were read half replaced.
     assert!((1..=4).contains(&warnings), "{}", node.log());
 }
@@ -283,7 +283,7 @@ fn admin_listener_has_separate_certificate() {
     };
     let (code, error) = cluster_status(&["--admin-authority", pem.to_str().unwrap()]);
     assert_eq!(code, Some(1), "{error}");
-    assert!(error.contains("this node is alone"), "{error}");
+    assert!(error.contains("this node is standalone"), "{error}");
     assert_eq!(cluster_status(&[]).0, Some(4), "the system does not trust the CA");
     let (code, error) = cluster_status(&["--admin-authority", key.to_str().unwrap()]);
     assert_eq!(code, Some(3), "{error}");

@@ -132,8 +132,8 @@ fn failed_write_exits_and_restart_recovers_acknowledged_writes() {
     assert!(acknowledged > 10, "{acknowledged}");
     assert_eq!(node.wait().code(), Some(1), "{}", node.log());
     let log = node.log();
-    assert_eq!(log.matches("writes are refused").count(), 1, "{log}");
-    assert!(log.contains("takes no more writes"), "{log}");
+    assert_eq!(log.matches("\"rejecting writes\"").count(), 1, "{log}");
+    assert!(log.contains("rejects writes until it is reopened"), "{log}");
     let node = Node::start(data.path());
     for n in 0..acknowledged {
         assert_eq!(node.get(&format!("/v1/default/c/{n}")).body, body(n));

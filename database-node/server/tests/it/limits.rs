@@ -43,7 +43,7 @@ fn snapshot_expires_after_its_lifetime() {
             tokio::time::sleep(Duration::from_millis(1500)).await;
             let error = old.collection::<Note>().list().count().await.unwrap_err();
             assert_eq!(error, Error::SnapshotExpired { seconds: 1 });
-            assert!(error.to_string().contains("take another"), "{error}");
+            assert!(error.to_string().contains("take a new one"), "{error}");
             node.wait_for_metric("pliantdb_snapshots 0.0");
             let new = database.snapshot().await.unwrap();
             assert_eq!(new.collection::<Note>().list().count().await, Ok(0));
@@ -74,7 +74,7 @@ fn multi_get_has_a_size_limit() {
             snapshot_notes.get_multiple(&ids).await,
         ] {
             let error = found.unwrap_err().to_string();
-            assert!(error.contains("ask for fewer at once"), "{error}");
+            assert!(error.contains("request fewer at a time"), "{error}");
         }
         for found in [
             notes.get_multiple(&ids[..3]).await,

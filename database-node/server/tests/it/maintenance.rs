@@ -98,7 +98,7 @@ fn encrypted_backup_restore_rotate_and_dump() {
         .unwrap();
     let error = one_line(&both);
     assert!(
-        error.contains("leave one out") && !error.contains("a1a1"),
+        error.contains("use only one of them") && !error.contains("a1a1"),
         "{error}"
     );
     fs::set_permissions(&other, fs::Permissions::from_mode(0o644)).unwrap();
@@ -116,7 +116,7 @@ fn encrypted_backup_restore_rotate_and_dump() {
     assert!(by_variable.status.success(), "{}", text(&by_variable.stderr));
     let found = text(&by_variable.stdout);
     assert!(
-        found.contains("\"default\": 1 documents") && found.ends_with("no fault was found\n"),
+        found.contains("\"default\": 1 documents") && found.ends_with("no faults found\n"),
         "{found}"
     );
 
@@ -139,11 +139,11 @@ fn encrypted_backup_restore_rotate_and_dump() {
         "--master-key-file",
         &key,
     ]);
-    assert!(again.contains("of which"), "{again}");
+    assert!(again.contains("new files uploaded"), "{again}");
     let name = backed_up.split([' ', ':']).nth(1).unwrap();
     assert!(!contains(Path::new(&backups), "analytical"));
     let verified = run_ok(&["restore", "--from", &backups, "--verify"]);
-    assert!(verified.contains("is whole"), "{verified}");
+    assert!(verified.contains("is intact"), "{verified}");
     let restore_output = run_ok(&[
         "restore", "--from", &backups, "--backup", name, "--data", &restored,
     ]);

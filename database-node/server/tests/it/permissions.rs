@@ -185,7 +185,7 @@ fn every_request_checks_its_permission_on_every_protocol() {
                 }
                 let result = without.send(request.clone());
                 assert!(
-                    matches!(&result, Some(Err(Error::Denied(why))) if why.contains("needs the permission")),
+                    matches!(&result, Some(Err(Error::Denied(why))) if why.contains("lacks the permission")),
                     "{protocol}: {request:?} without {need}: {result:?}"
                 );
             }

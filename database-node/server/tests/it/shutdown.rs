@@ -58,7 +58,11 @@ fn respects_shutdown_timeout() {
         "{:?}",
         start.elapsed()
     );
-    assert!(node.log().contains("cut off"), "{}", node.log());
+    assert!(
+        node.log().contains("aborting the requests in flight"),
+        "{}",
+        node.log()
+    );
 }
 
 #[test]

@@ -168,7 +168,7 @@ fn checks_and_explains_settings() {
 
     let help = String::from_utf8(run(&["serve", "--help"]).stdout).unwrap();
     for part in [
-        "A flag wins over",
+        "Precedence, highest first: flag",
         "PLIANT_TOKEN_FILE",
         "PLIANT_CONFIG",
         "--min-free-space",

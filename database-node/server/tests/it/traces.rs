@@ -194,7 +194,7 @@ fn spans_are_sent_to_the_collector() {
         assert_eq!(field(opened, "db.namespace"), "none");
         assert_eq!(field(opened, "result"), "unknown_database");
     }
-    assert!(!node.log().contains("collector"), "{}", node.log());
+    assert!(!node.log().contains("Span export"), "{}", node.log());
 }
 
 #[test]
@@ -215,7 +215,7 @@ fn unreachable_collector_does_not_block_requests_or_shutdown() {
         node.terminate();
         assert!(node.wait().success());
         assert!(start.elapsed() < Duration::from_secs(8), "{:?}", start.elapsed());
-        let warnings = node.log().matches("takes no spans").count();
+        let warnings = node.log().matches("Span export failed").count();
         assert!(warnings <= 1, "{}", node.log());
     }
 }
@@ -226,12 +226,12 @@ fn export_resumes_when_collector_recovers() {
     let folder = tempfile::tempdir().unwrap();
     let node = start(&folder, &format!("http://{address}"), "100");
     node.get("/v1/default/c/a");
-    node.wait_for_log("takes no spans");
+    node.wait_for_log("Span export failed");
     let collector = Collector::serve(TcpListener::bind(address).unwrap());
     node.get("/v1/default/c/b");
     let span = collector.wait(|span| span.name == "GET /v1/{db}/{collection}/{id}");
     assert_eq!(field(&span, "http.response.status_code"), "404");
-    node.wait_for_log("takes spans again");
+    node.wait_for_log("Span export has recovered");
 }
 
 #[test]

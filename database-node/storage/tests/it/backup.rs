@@ -120,7 +120,7 @@ fn backs_up_and_restores(target: &BackupTarget, files: &Path) {
         refused("missing");
         let mut bytes = fs::read(&moved).unwrap();
         fs::write(&object, [&bytes[..], b"x"].concat()).unwrap();
-        refused("should have");
+        refused(", expected ");
         // The WAL file is empty, so it has no byte to flip.
         if !bytes.is_empty() {
             let middle = bytes.len() / 2;

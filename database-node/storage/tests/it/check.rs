@@ -137,19 +137,19 @@ fn reports_invalid_records() {
     let report = check(root.path(), None).unwrap();
     let faults: Vec<_> = report.faults.iter().map(ToString::to_string).collect();
     let mut missing = vec![
-        "it lies in slot 6, and belongs into ",
+        "it is in slot 6, but belongs in slot ",
         r#"the document "\u{1}""#,
         r#"the collection "_x""#,
         r#"the collection "two""#,
         r#"the collection "old""#,
         r#"of kind document has version 2"#,
         "later than the last commit",
-        "no kind 238 of records",
-        "there is no kind 9",
-        "1 records of the database with the number 9",
-        "has the number 1, as the database",
-        "no such kind of record",
-        "no key of PliantDB",
+        "unknown record kind 238",
+        "unknown account kind 9",
+        "1 records of the database with id 9",
+        "has the same id 1 as the database",
+        "of the directory: unknown record kind",
+        "not a PliantDB key",
     ];
     missing.retain(|part| !faults.iter().any(|fault| fault.contains(part)));
     assert!(
@@ -219,10 +219,10 @@ fn reports_views_inconsistent_with_documents() {
     assert!(report.is_sound(), "{:?}", report.faults);
 
     for (space, expected) in [
-        (1, "entries of the document"),
+        (1, "entries for the document"),
         (4, "lacks an entry"),
         (5, "has not emitted"),
-        (6, "not noted as its own"),
+        (6, "not recorded as the owner"),
     ] {
         let store = rocks(&root.path().join("state"));
         let all = crate::store::everything(&store);

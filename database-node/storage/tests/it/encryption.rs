@@ -273,7 +273,12 @@ fn external_vault_holds_master_key() {
     };
     let new = tempfile::tempdir().unwrap();
     let error = open(new.path(), Some(Arc::new(faulty))).map(|_| ()).unwrap_err();
-    assert!(error.to_string().contains("is not what it wrapped"), "{error}");
+    assert!(
+        error
+            .to_string()
+            .contains("differs from the key that was wrapped"),
+        "{error}"
+    );
     assert!(!new.path().join("FORMAT").exists(), "no directory was created");
 }
 

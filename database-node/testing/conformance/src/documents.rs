@@ -71,7 +71,7 @@ pub fn rejects_stale_revisions<D: Backend>() {
     let taken = backend
         .wait(users.insert_as(&stale.id, User::new("", "UK", 1)))
         .unwrap_err();
-    assert!(taken.to_string().contains("exists already"), "{taken}");
+    assert!(taken.to_string().contains("already exists"), "{taken}");
 }
 
 /// Concurrent modifications of one document are all applied.

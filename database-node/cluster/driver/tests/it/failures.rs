@@ -37,7 +37,7 @@ fn log_write_failure_stops_acknowledgements() {
     thread::sleep(Duration::from_millis(50));
     log.set_fault(Fault::NoSpace);
     let results: Vec<(u64, Stopped)> = writers.into_iter().map(|writer| writer.join().unwrap()).collect();
-    let failure = Failure::Log(StoreError::NoSpace("of the store in memory".to_owned()));
+    let failure = Failure::Log(StoreError::NoSpace("simulated by the in-memory store".to_owned()));
     for (_, stopped) in &results {
         assert_eq!(*stopped, Stopped::Failed(failure.clone()));
     }

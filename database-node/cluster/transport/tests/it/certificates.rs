@@ -26,7 +26,7 @@ fn authority_persists_with_a_private_key_file() {
     assert!(!format!("{opened:?}").contains("PRIVATE"));
     // An existing CA is never overwritten.
     let again = Authority::create(&folder, "test", SystemTime::now()).unwrap_err();
-    assert!(again.to_string().contains("there already"), "{again}");
+    assert!(again.to_string().contains("already exists"), "{again}");
     // A reloaded CA issues valid certificates.
     let files = CertificateFiles::in_folder(&testbed.path().join("a"));
     let request = NodeKey::open_or_create(&files.key)
@@ -80,7 +80,7 @@ fn replicated_authority_issues_certificates_with_a_renewal_time() {
         .unwrap_err()
         .to_string();
     assert!(
-        mixed.contains("does not belong to its key") && !mixed.contains("PRIVATE"),
+        mixed.contains("does not match its key") && !mixed.contains("PRIVATE"),
         "{mixed}"
     );
     assert!(Authority::from_pem(certificate, "no key").is_err());
@@ -139,7 +139,7 @@ fn mismatched_files_are_rejected_by_name() {
         authority: theirs.authority.clone(),
         ..ours.clone()
     });
-    assert!(error.contains("was not issued by the authority"), "{error}");
+    assert!(error.contains("was not issued by this cluster's CA"), "{error}");
     let error = refused(CertificateFiles {
         key: ours.certificate.clone(),
         ..ours.clone()
@@ -206,16 +206,16 @@ async fn invalid_server_certificate_is_rejected() {
     let wrong = [
         (
             other_testbed.issue_custom(&CertificateSpec::default()),
-            "was not issued by the authority of this cluster",
+            "was not issued by this cluster's CA",
         ),
         (testbed.issue_custom(&CertificateSpec::expired()), "expired at"),
         (
             testbed.issue_custom(&CertificateSpec::not_yet_valid()),
-            "is valid from",
+            "is not valid before",
         ),
         (
             testbed.issue_custom(&CertificateSpec::for_client()),
-            "is not a node's",
+            "not a node certificate",
         ),
     ];
     let mut sender = network.sender();
@@ -290,7 +290,9 @@ async fn reloaded_files_apply_to_new_connections() {
     introduce(&one, 2, &two);
     wait_until("refused", || {
         send(2);
-        one.peers()[0].reason.contains("was not issued by the authority")
+        one.peers()[0]
+            .reason
+            .contains("was not issued by this cluster's CA")
     })
     .await;
     assert!(received.try_recv().is_err());

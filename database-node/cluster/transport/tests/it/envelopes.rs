@@ -78,7 +78,7 @@ async fn forged_sender_closes_the_connection() {
         stream.write_all(&bytes).await.unwrap();
         let (code, reason) = raw.closed().await;
         assert!(
-            code == 5 && reason.contains("an envelope is from"),
+            code == 5 && reason.contains("received an envelope from"),
             "{code} {reason}"
         );
         assert_eq!(beats(received.try_iter().map(|(_, envelope)| envelope)), [1]);
@@ -199,7 +199,7 @@ async fn unresponsive_peer_blocks_nothing_and_its_queue_is_bounded() {
     assert!(counters.dropped_full > 0, "{counters:?}");
     assert_eq!(counters.dropped_no_address, 200);
     wait_until("both connection attempts fail", || {
-        one.peers()[1].reason.contains("does not answer") && one.peers()[2].failures > 0
+        one.peers()[1].reason.contains("connection attempt timed out") && one.peers()[2].failures > 0
     })
     .await;
 }
@@ -327,9 +327,9 @@ async fn sends_only_to_the_expected_node() {
     let unjoined = Network::bind(any_port(), testbed.credentials(3), Options::default()).unwrap();
     let at_unjoined = start_receiving(&unjoined);
     for (node, network, reason) in [
-        (3, &two, "its address has changed"),
+        (3, &two, "whose address has changed"),
         (4, &one, "this node itself"),
-        (5, &unjoined, "not part of a cluster"),
+        (5, &unjoined, "found a node that has not joined a cluster"),
     ] {
         one.set_address(id(node), &network.local_address().to_string());
         sender.send(peer(node), envelope(1, node, vec![beat(1)]));

@@ -65,7 +65,7 @@ async fn token_is_single_use() {
         .await
         .unwrap_err()
         .to_string();
-    assert!(refused.contains("was used already"), "{refused}");
+    assert!(refused.contains("was already used"), "{refused}");
     assert!(!files("b").certificate.exists());
 
     // The certificate is accepted for node connections.
@@ -90,7 +90,7 @@ async fn token_is_single_use() {
         .await
         .unwrap_err()
         .to_string();
-    assert!(refused.contains("was used already"), "{refused}");
+    assert!(refused.contains("was already used"), "{refused}");
 }
 
 async fn invalid_tokens_are_refused() {
@@ -120,7 +120,7 @@ async fn invalid_tokens_are_refused() {
     let refused = redeem(&network, &foreign, &files).await.unwrap_err();
     assert!(
         matches!(&refused, JoinError::Unreachable(_))
-            && refused.to_string().contains("not the one of the token"),
+            && refused.to_string().contains("does not match the join token"),
         "{refused}"
     );
     // An expired token.
@@ -131,7 +131,7 @@ async fn invalid_tokens_are_refused() {
     // A node without the CA key.
     network.set_join_service(None);
     let refused = redeem(&network, &good, &files).await.unwrap_err().to_string();
-    assert!(refused.contains("does not give certificates"), "{refused}");
+    assert!(refused.contains("does not issue certificates"), "{refused}");
     assert!(!files.certificate.exists());
     // The valid token is still unused, and works even if the first address fails.
     network.set_join_service(Some(JoinService::new(Arc::clone(&testbed.authority), store, DAY)));

@@ -153,8 +153,7 @@ mod tests {
             "nodes": [], "databases": []
         });
         let text = summary(&serde_json::from_value(status).unwrap());
-        let expected =
-            "under way    to quorum, given up: it goes back; 1 of 2 groups are where they are to be";
+        let expected = "in progress  to quorum, aborted and rolling back; 1 of 2 groups settled";
         assert!(text.contains(expected), "{text}");
     }
 }

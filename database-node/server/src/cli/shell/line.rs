@@ -393,23 +393,23 @@ mod tests {
     #[test]
     fn invalid_lines_give_usage_errors() {
         for (line, reason) in [
-            ("frobnicate", "no command \"frobnicate\""),
+            ("frobnicate", "unknown command \"frobnicate\""),
             ("get users", "ID is missing; usage: get COLLECTION ID…"),
             ("get _x 1", "_x"),
             ("put users 1 {oops}", "JSON: the body is not valid JSON"),
             ("put users 1", "JSON is missing"),
             ("list users --limit x", "--limit x"),
-            ("list users --limit 0", "1 at least"),
-            ("list users --size 3", "no option --size"),
-            ("list users more", "\"more\" is too much"),
+            ("list users --limit 0", "must be at least 1"),
+            ("list users --size 3", "unknown option --size"),
+            ("list users more", "unexpected argument \"more\""),
             ("view u v UK", "not JSON"),
-            ("view u v --from 1 2", "give keys, or"),
-            ("kv frob n k", "kv cannot"),
-            ("kv set n k --ttl soon 1", "write a duration"),
+            ("view u v --from 1 2", "mutually exclusive"),
+            ("kv frob n k", "unknown kv subcommand"),
+            ("kv set n k --ttl soon 1", "expected a duration"),
             ("kv incr n k much", "not a number"),
             ("get users 'x", "not closed"),
             ("update users 1 2 {}", "2"),
-            ("help frob", "no command"),
+            ("help frob", "unknown command"),
         ] {
             let failure = parse_line(line).unwrap_err();
             assert_eq!(failure.kind, crate::cli::failure::Kind::Usage);

@@ -119,5 +119,5 @@ fn version_check_and_errors_support_json_output() {
     assert!(message(&run(&["import", "users", "--from", "x"]), 3).contains("cannot read x"));
     assert!(json(&run(&["--help"]).stderr).is_empty());
     let help = String::from_utf8(run(&["--help"]).stdout).unwrap();
-    assert!(help.contains("4 the server cannot be reached"), "{help}");
+    assert!(help.contains("4 server unreachable"), "{help}");
 }

@@ -196,7 +196,7 @@ fn export_prints_the_shell_arguments_that_import_the_same_documents() {
         shell(format!("import t{index} --from t.jsonl"));
         let summary = shell(format!("export t{index} --to {index}.{extension} {flags}"));
         let hint = summary
-            .split_once("as they were: ")
+            .split_once("unchanged, use: ")
             .unwrap_or_default()
             .1
             .trim_end();

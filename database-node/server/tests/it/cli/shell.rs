@@ -101,11 +101,11 @@ fn runs_every_basic_command_against_a_server() {
     assert_eq!(found[13]["change"], "updated");
 
     for (line, reason) in [
-        ("get users nobody", "no document \"nobody\""),
+        ("get users nobody", "document not found: \"nobody\""),
         ("view users by-name", "no view by-name"),
         ("call greet {}", "no API greet"),
-        ("kv get counters nothing", "no such key"),
-        ("use elsewhere", "no database \"elsewhere\""),
+        ("kv get counters nothing", "key not found"),
+        ("use elsewhere", "database \"elsewhere\" does not exist"),
     ] {
         let error = failed(&shop(&[line]), 1);
         assert!(error["message"].as_str().unwrap().contains(reason), "{error}");

@@ -225,7 +225,10 @@ fn killed_import_resumes_without_loss_or_duplicates() {
     fs::write(&from, content.replace("{\"n\":0}", "{\"n\":9}")).unwrap();
     let error = failed(&run_at(&node, &arguments), 3);
     assert!(
-        error["message"].as_str().unwrap().contains("not what it was"),
+        error["message"]
+            .as_str()
+            .unwrap()
+            .contains("has changed since it was imported"),
         "{error}"
     );
     let other = [
@@ -238,7 +241,7 @@ fn killed_import_resumes_without_loss_or_duplicates() {
     ];
     let error = failed(&run_at(&node, &other), 3);
     assert!(
-        error["message"].as_str().unwrap().contains("another import"),
+        error["message"].as_str().unwrap().contains("a different import"),
         "{error}"
     );
 }

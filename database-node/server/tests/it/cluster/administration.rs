@@ -80,7 +80,7 @@ fn join_token_is_single_use() {
     ]);
     let error = String::from_utf8(refused.stderr).unwrap();
     assert_eq!(refused.status.code(), Some(1), "{error}");
-    assert!(error.contains("was used already"), "{error}");
+    assert!(error.contains("was already used"), "{error}");
     assert!(
         !error.contains(join_token["token"].as_str().unwrap())
             && !a.log().contains(join_token["token"].as_str().unwrap())
@@ -91,7 +91,10 @@ fn join_token_is_single_use() {
     create_token(r#"{"lifetime": "soon"}"#).invalid("lifetime", "soon");
     let long = create_token(r#"{"lifetime": "200h"}"#).problem(409, "refused");
     assert!(
-        long["detail"].as_str().unwrap().contains("choose up to"),
+        long["detail"]
+            .as_str()
+            .unwrap()
+            .contains("must be positive and at most"),
         "{long}"
     );
     let unknown = create_token(r#"{"lifetimes": "1h"}"#).problem(400, "invalid-value");
@@ -186,7 +189,7 @@ fn stuck_switch_can_be_aborted() {
     let other =
         send(&a, "PUT", "/mode", &json!({"mode": "OneLeader", "leader": "b"})).problem(409, "refused");
     assert!(
-        other["detail"].as_str().unwrap().contains("is under way"),
+        other["detail"].as_str().unwrap().contains("is in progress"),
         "{other}"
     );
     assert_eq!(
@@ -213,7 +216,7 @@ fn stuck_switch_can_be_aborted() {
     });
     let refused = to_quorum().problem(409, "refused");
     assert!(
-        refused["detail"].as_str().unwrap().contains("c was not heard"),
+        refused["detail"].as_str().unwrap().contains("c is unreachable"),
         "{refused}"
     );
     assert_eq!(send(&b, "DELETE", "/nodes/c?lost=true", &Value::Null).status, 204);
@@ -282,7 +285,10 @@ fn unsafe_recovery_of_two_node_cluster() {
     if response.status != 504 {
         let undecided = response.problem(503, "undecided");
         assert!(
-            undecided["detail"].as_str().unwrap().contains("with alone"),
+            undecided["detail"]
+                .as_str()
+                .unwrap()
+                .contains("with `alone: true`"),
             "{undecided}"
         );
     }
@@ -313,7 +319,7 @@ fn impossible_requests_are_rejected_with_reason() {
         too_few["detail"]
             .as_str()
             .unwrap()
-            .contains("quorum mode needs 3 active nodes, and there are 1"),
+            .contains("quorum mode needs 3 active nodes, but would have 1"),
         "{too_few}"
     );
     send(&a, "PUT", "/mode", &json!({"mode": "Quorum", "leader": "a"})).invalid("leader", "a");

@@ -74,7 +74,7 @@ impl Hosts {
 
 /// Waits until the node awaits a bootstrap request. Returns whether it has databases.
 fn wait_until_pending(node: &Node) -> bool {
-    node.wait_for_log("waits to be told");
+    node.wait_for_log("waiting for an instruction");
     let problem = node.admin_get(ADMIN, &[]).problem(409, "awaits-formation");
     problem["hasDatabases"].as_bool().unwrap()
 }
@@ -106,7 +106,7 @@ fn node_waits_for_bootstrap_request() {
     assert!(!wait_until_pending(&a));
     assert_eq!(a.admin_get("/healthz", &[]).status, 200);
     let ready = a.admin_get("/readyz", &[]).problem(503, "not-ready");
-    assert!(detail(&ready).contains("waits to be told"), "{ready}");
+    assert!(detail(&ready).contains("waiting for an instruction"), "{ready}");
     a.admin_get("/metrics", &[]).problem(503, "starting");
     send(&a, "PUT", "/mode", &json!({"mode": "Quorum"})).problem(503, "starting");
 
@@ -129,7 +129,7 @@ fn node_waits_for_bootstrap_request() {
     a.wait_for_listeners();
     a.wait_until_ready();
     let again = request_bootstrap(&a, &[]).problem(409, "refused");
-    assert!(detail(&again).contains("part of a cluster already"), "{again}");
+    assert!(detail(&again).contains("already part of a cluster"), "{again}");
     assert!(
         a.log().contains("found cluster"),
         "the bootstrap is in the audit log"
@@ -166,9 +166,9 @@ fn wiped_node_rejoins_after_removal() {
     let mut b = hosts.start("b");
     assert!(!wait_until_pending(&b), "the node does not bootstrap by itself");
     assert_eq!(request_bootstrap(&b, &[&address(&a)]).status, 202);
-    b.wait_for_log("this node cannot join the cluster");
+    b.wait_for_log("cannot join the cluster");
     let ready = b.admin_get("/readyz", &[]).problem(503, "not-ready");
-    assert!(detail(&ready).contains("joins a cluster"), "{ready}");
+    assert!(detail(&ready).contains("is joining a cluster"), "{ready}");
     b.admin_get(ADMIN, &[]).problem(503, "starting");
     assert_eq!(send(&a, "DELETE", "/nodes/b?lost=true", &Value::Null).status, 204);
     b.wait_for_listeners();

@@ -129,7 +129,7 @@ fn unencrypted_node_in_encrypted_cluster_warns() {
     let notes = String::from_utf8(printed.stderr).unwrap();
     assert!(notes.contains("--master-key-file"), "{notes}");
     let b = cluster.join("b", &join_token, &[]);
-    b.wait_for_log("other nodes encrypt what they store, and this one does not");
+    b.wait_for_log("Other nodes encrypt data at rest, but this node does not");
 }
 
 #[test]
@@ -142,21 +142,21 @@ fn errors_name_what_is_missing() {
         "{error}"
     );
     let error = refused(&a, &["drain", "d"], 1);
-    assert!(error.contains("there are a, b, c"), "{error}");
+    assert!(error.contains("its nodes are a, b, c"), "{error}");
     let error = refused(&a, &["switch", "quorum", "--leader", "b"], 3);
-    assert!(error.contains("leave the leader out"), "{error}");
+    assert!(error.contains("omit the leader"), "{error}");
     refused(&a, &["failover", "automatic"], 3);
     c.kill();
     let error = refused(&b, &["switch", "quorum", "--timeout", "6s"], 1);
     assert!(
-        error.contains("goes on") && error.contains("not heard: c"),
+        error.contains("the operation continues") && error.contains("unreachable: c"),
         "{error}"
     );
     until(&b, |status| status["settled"] == 1);
     let output = text(&b, &["status"]);
-    assert!(output.contains("under way    to quorum; 1 of 2 "), "{output}");
+    assert!(output.contains("in progress  to quorum; 1 of 2 "), "{output}");
     // Aborting does not need the dead node.
-    assert!(text(&b, &["switch", "one-leader"]).contains("led by a"));
+    assert!(text(&b, &["switch", "one-leader"]).contains("the mode is OneLeader, leader a"));
     text(&b, &["remove", "c", "--lost"]);
 
     let error = command()
@@ -251,7 +251,7 @@ fn unsafe_recovery_of_two_node_cluster() {
             Some(0) => break,
             // Rejected while the last contact with the leader is recent.
             _ => assert!(
-                error.contains("promote without forcing it") && start.elapsed().as_secs() < 20,
+                error.contains("unsafe recovery is not needed") && start.elapsed().as_secs() < 20,
                 "{error}"
             ),
         }

@@ -491,7 +491,7 @@ fn backup_is_rejected_without_meta_leader() {
     let refused = back_up();
     let reason = String::from_utf8_lossy(&refused.stderr);
     assert!(
-        !refused.status.success() && reason.contains("no node can do that"),
+        !refused.status.success() && reason.contains("no node can serve the request"),
         "{reason}"
     );
 }

@@ -59,7 +59,7 @@ fn works_as_written() {
         r#"{"name": "Alan"}"#,
         r#"{"name": "Grace"}"#,
         "the mode is Quorum",
-        "survives the loss of any minority",
+        "survive the loss of any minority",
         "promoted db-3",
         "db-3\tLeader",
     ] {

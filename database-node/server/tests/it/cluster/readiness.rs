@@ -25,7 +25,7 @@ fn not_ready_until_caught_up_with_leader() {
     let b = cluster.start("b", &[]);
     let ready = b.admin_get("/readyz", &[]).problem(503, "not-ready");
     let detail = ready["detail"].as_str().unwrap();
-    assert!(detail.contains("does not have all yet"), "{ready}");
+    assert!(detail.contains("still catching up"), "{ready}");
     assert_eq!(
         status(&b)["node"],
         "b",
@@ -49,5 +49,5 @@ fn becomes_ready_eventually_without_leader() {
         assert!(began.elapsed() < Duration::from_secs(60), "{}", b.log());
         std::thread::sleep(Duration::from_millis(200));
     }
-    assert!(b.log().contains("it is ready all the same"), "{}", b.log());
+    assert!(b.log().contains("reporting ready anyway"), "{}", b.log());
 }

@@ -17,14 +17,14 @@ fn bootstraps_only_once() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let mut node = Node::start_with(&data, &CLUSTER_FLAGS);
-    node.wait_for_log("this node leads the group");
-    assert!(node.log().contains("listening to other nodes"), "{}", node.log());
+    node.wait_for_log("became leader");
+    assert!(node.log().contains("Listening for other nodes"), "{}", node.log());
     node.wait_until_ready();
     node.stop();
     assert!(!node.log().contains("ERROR"), "{}", node.log());
     let joining = std::fs::read(data.join("joining")).unwrap();
     let mut again = Node::start_with(&data, &CLUSTER_FLAGS);
-    again.wait_for_log("this node leads the group");
+    again.wait_for_log("became leader");
     assert_eq!(std::fs::read(data.join("joining")).unwrap(), joining);
     again.stop();
 }
@@ -91,7 +91,10 @@ fn nodes_with_external_certificates_need_no_token() {
     assert!(!cluster.path("b").join("authority/authority.pem").exists());
     let refused = send(&second, "POST", "/join-tokens", &json!({})).problem(409, "refused");
     assert!(
-        refused["detail"].as_str().unwrap().contains("one of its own"),
+        refused["detail"]
+            .as_str()
+            .unwrap()
+            .contains("its own certificate"),
         "{refused}"
     );
     // A node with a certificate from another CA cannot join.
@@ -117,7 +120,7 @@ fn nodes_with_external_certificates_need_no_token() {
     let began = Instant::now();
     while !std::fs::read_to_string(&log)
         .unwrap()
-        .contains("no node of the cluster is found there yet")
+        .contains("no cluster member found at this seed yet")
     {
         assert!(began.elapsed() < Duration::from_secs(20));
         std::thread::sleep(Duration::from_millis(20));

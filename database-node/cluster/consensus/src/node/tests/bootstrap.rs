@@ -125,7 +125,7 @@ fn lost_inherited_state_is_not_recreated_empty() {
     cluster.advance(300);
     let report = cluster.node(0).replicas();
     let report = report.iter().find(|report| report.group == GROUP).unwrap();
-    assert_eq!(report.halted.as_deref(), Some("its state is gone"));
+    assert_eq!(report.halted.as_deref(), Some("the replica's state is missing"));
     assert!(!cluster.finds(0, Freshness::Linearizable));
     let (_, applier) = cluster.hosts[0].process.as_ref().unwrap();
     assert!(applier.snapshot(GROUP).is_none());
