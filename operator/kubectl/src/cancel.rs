@@ -131,7 +131,7 @@ mod tests {
     #[test]
     fn aborting_or_finishing_switch_cannot_be_cancelled() {
         let mode = |phase| json!({"mode": {"current": "OneLeader", "desired": "OneLeader", "phase": phase}});
-        assert!(message(&cluster(Value::Null, mode("Aborting")), None).contains("already"));
+        assert!(message(&cluster(Value::Null, mode("Aborting")), None).contains("already cancelled"));
         assert!(
             message(&cluster(Value::Null, mode("Running")), None).contains("kubectl pliant switch shop MODE")
         );

@@ -222,9 +222,13 @@ mod tests {
         assert_eq!(chosen(&["a"], None), Ok("a".to_owned()));
         assert_eq!(chosen(&["a", "b"], Some("b")), Ok("b".to_owned()));
         for (pending, name, part) in [
-            (&["a", "b"][..], None, "say which: a, b"),
-            (&["a", "b"], Some("c"), "\"c\" does not wait; what does: a, b"),
-            (&[], Some("c"), "nothing of shop waits"),
+            (&["a", "b"][..], None, "specify one of: a, b"),
+            (
+                &["a", "b"],
+                Some("c"),
+                "\"c\" is not a pending operation; choose one of: a, b",
+            ),
+            (&[], Some("c"), "shop has no pending operations"),
         ] {
             let message = chosen(pending, name).expect_err(part);
             assert!(message.contains(part), "{message}");

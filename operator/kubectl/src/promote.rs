@@ -204,13 +204,13 @@ mod tests {
         let cluster = cluster("a", json!({"leader": "shop-0", "members": members}));
         assert_eq!(
             data_loss_warning(&cluster, Some("shop-1"), ForceMode::AcceptSplitBrain),
-            "What only shop-0 has is lost: shop-1 was last seen 10000 changes or more behind. shop-0 may go on \
-             acknowledging writes until it is stopped: they are lost too."
+            "Writes that shop-0 has not replicated will be lost: shop-1 was last seen at least 10000 changes behind. \
+             shop-0 may keep acknowledging writes until it is stopped, and those will be lost too."
         );
         let text = data_loss_warning(&cluster, Some("shop-2"), ForceMode::OldLeaderIsGone);
         assert_eq!(
             text,
-            "What only shop-0 has is lost: nobody knows how far shop-2 is behind."
+            "Writes that shop-0 has not replicated will be lost: the replication lag of shop-2 is unknown."
         );
     }
 }

@@ -161,7 +161,7 @@ mod tests {
         let mode =
             json!({"current": "OneLeader", "desired": "Quorum", "phase": "Running", "progress": "2/3"});
         let running = json!({"conditions": reached("False"), "mode": mode});
-        let expected = "it goes on, 2/3 databases are where they are to be";
+        let expected = "in progress, 2/3 replication groups done";
         assert_eq!(state_of(running), SwitchState::Pending(expected.to_owned()));
 
         let operation = json!({"name": "mode-7", "kind": "ModeSwitch", "reason": "x", "expectedSeconds": 60});

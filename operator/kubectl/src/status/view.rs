@@ -295,8 +295,8 @@ mod tests {
         assert_eq!(
             view(status, json!([])).summary(),
             "mode          OneLeader, led by shop-0\n\
-             under way     to Quorum: it goes on, 1/3 databases are where they are to be\n\
-             not yet seen  the operator has not taken up the newest spec"
+             in progress   to Quorum: in progress, 1/3 replication groups done\n\
+             outdated      the operator has not reconciled the latest spec"
         );
     }
 }

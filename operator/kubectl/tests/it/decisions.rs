@@ -18,7 +18,10 @@ fn decision_is_written_despite_conflicts() {
     let api = Api::with(&json!({ "maintenance": maintenance }), pending(&["mode-7"]));
     api.inject_conflicts(2);
     let output = api.run(&["approve", "shop"]);
-    assert_eq!(output.stdout, "mode-7 begins at once\n", "{output:?}");
+    assert_eq!(
+        output.stdout, "mode-7 is approved and starts immediately\n",
+        "{output:?}"
+    );
     let written = api.cluster()["spec"]["maintenance"].clone();
     assert_eq!(
         written,
@@ -27,7 +30,7 @@ fn decision_is_written_despite_conflicts() {
 
     let output = api.run(&["defer", "shop", "mode-7", "--until", "2126-12-24"]);
     assert_eq!(
-        output.stdout, "mode-7 does not begin before Tue 2126-12-24 00:00 UTC\n",
+        output.stdout, "mode-7 will not start before Tue 2126-12-24 00:00 UTC\n",
         "{output:?}"
     );
     let decisions = &api.cluster()["spec"]["maintenance"]["decisions"];
@@ -41,9 +44,12 @@ fn decision_is_written_despite_conflicts() {
 fn decision_needs_a_pending_operation_and_a_future_time() {
     let api = Api::with(&json!({}), pending(&["mode-7", "mode-8"]));
     for (arguments, part) in [
-        (&["approve", "shop"][..], "say which: mode-7, mode-8"),
-        (&["defer", "shop", "mode-7", "--until", "2020-01-01"], "is past"),
-        (&["defer", "shop", "mode-7", "--until", "soon"], "write a time"),
+        (&["approve", "shop"][..], "specify one of: mode-7, mode-8"),
+        (
+            &["defer", "shop", "mode-7", "--until", "2020-01-01"],
+            "is in the past",
+        ),
+        (&["defer", "shop", "mode-7", "--until", "soon"], "expected a time"),
     ] {
         let output = api.run(arguments);
         assert_eq!(output.code, Some(3), "{output:?}");
@@ -57,7 +63,7 @@ fn pending_switch_is_cancelled() {
     let api = Api::with(&json!({"mode": "Quorum"}), pending(&["mode-7"]));
     let output = api.run(&["cancel", "shop"]);
     assert_eq!(
-        output.stdout, "the mode is to be OneLeader as before\n",
+        output.stdout, "cancelled the switch; spec.mode is OneLeader again\n",
         "{output:?}"
     );
     assert_eq!(api.cluster()["spec"]["mode"], "OneLeader");
@@ -72,7 +78,7 @@ fn pending_upgrade_is_cancelled_until_approved() {
     let decisions = || api.cluster()["spec"]["maintenance"]["decisions"].clone();
     let output = api.run(&["cancel", "shop"]);
     assert_eq!(
-        output.stdout, "upgrade-shop-1 does not begin until it is approved\n",
+        output.stdout, "upgrade-shop-1 is cancelled and will not start until it is approved\n",
         "{output:?}"
     );
     assert_eq!(
@@ -101,6 +107,6 @@ fn windows_are_listed_with_their_scheduled_operations() {
     assert_eq!(operations, [json!([]), json!(["mode-7"]), json!([])]);
     let output = api.run(&["windows", "shop", "--count", "1"]);
     let heading =
-        "OPENS                     HERE                      FOR  WINDOWS  ALLOWS      WOULD BEGIN\n";
+        "OPENS                     LOCAL TIME                DURATION  WINDOWS  ALLOWS      SCHEDULED\n";
     assert!(output.stdout.starts_with(heading), "{}", output.stdout);
 }

@@ -9,7 +9,7 @@ fn promote_waits_for_completion() {
     let earlier = json!({"request": "a", "node": "shop-0", "force": "AcceptSplitBrain"});
     let api = Api::with(&json!({ "promotion": earlier }), Value::Null);
     let mut promote = api.start(&["promote", "shop", "shop-1"]);
-    promote.wait_for_stderr("has not taken it up yet");
+    promote.wait_for_stderr("waiting for the operator to reconcile");
     let requested = api.cluster()["spec"]["promotion"].clone();
     assert_eq!(
         requested,
@@ -58,7 +58,9 @@ fn forced_promotion_needs_confirmation() {
     let output = api.run(&gone);
     assert_eq!(output.code, Some(3));
     assert!(
-        output.stderr.contains("What only shop-0 has is lost"),
+        output
+            .stderr
+            .contains("Writes that shop-0 has not replicated will be lost"),
         "{output:?}"
     );
     assert!(output.stderr.contains("add --yes"), "{output:?}");
@@ -73,11 +75,11 @@ fn forced_promotion_needs_confirmation() {
 fn switch_waits_until_the_mode_is_reached() {
     let api = Api::with(&json!({}), json!({"observedGeneration": 1}));
     let mut switch = api.start(&["switch", "shop", "quorum", "--wait"]);
-    switch.wait_for_stderr("has not taken it up yet");
+    switch.wait_for_stderr("waiting for the operator to reconcile");
     assert_eq!(api.cluster()["spec"]["mode"], "Quorum");
     let mode = json!({"current": "OneLeader", "desired": "Quorum", "phase": "Running", "progress": "1/2"});
     api.change(|cluster| cluster["status"] = json!({"observedGeneration": 2, "mode": mode}));
-    switch.wait_for_stderr("1/2 databases are where they are to be");
+    switch.wait_for_stderr("1/2 replication groups done");
     let reached = json!({
         "type": "ModeReached", "status": "True", "reason": "x", "message": "x", "lastTransitionTime": "2026-12-18T12:00:00Z",
     });
@@ -103,7 +105,7 @@ fn switch_waiting_for_a_window_returns_immediately() {
     let output = switch.wait();
     assert_eq!(
         output.stdout,
-        "the mode is to be Quorum: it waits for a maintenance window (Sat 2026-12-19 01:00 UTC); to begin at once: kubectl \
+        "switching to Quorum: waiting for a maintenance window (Sat 2026-12-19 01:00 UTC); to start now, run: kubectl \
          pliant approve shop mode-7\n"
     );
 }

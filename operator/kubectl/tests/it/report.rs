@@ -56,7 +56,7 @@ fn a_report_has_everything_but_secrets() {
         );
     }
     let json = |file| serde_json::from_str::<Value>(&read(file)).unwrap();
-    assert_eq!(read("shop-0.log"), "the key (blanked out) is wrong\n");
+    assert_eq!(read("shop-0.log"), "the key (redacted) is wrong\n");
     assert_eq!(
         json("secrets.json"),
         json!([{"name": "shop-admin", "created": "2026-12-18T12:00:00Z"}])

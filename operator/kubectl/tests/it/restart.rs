@@ -37,7 +37,7 @@ fn wait_ignores_the_status_of_the_previous_generation() {
     let up_to_date = [condition("Progressing", "False", "UpToDate", "done")];
     let api = Api::with(&json!({}), status(1, &up_to_date));
     let mut restart = api.start(&["restart", "shop", "--wait"]);
-    restart.wait_for_stderr("has not taken it up yet");
+    restart.wait_for_stderr("waiting for the operator to reconcile");
     let restarting = [condition("Progressing", "True", "Restarting", "shop-2 restarts")];
     api.change(|cluster| cluster["status"] = status(2, &restarting));
     restart.wait_for_stderr("shop-2 restarts");

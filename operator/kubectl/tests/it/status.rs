@@ -41,8 +41,8 @@ shop-1  no     Replica  Active  <1000  0.1.0
 CONDITION    STATUS  REASON            MESSAGE
 ModeReached  False   WaitingForWindow  it waits
 
-OPERATION  MAY BEGIN                 TAKES   WHY
-mode-7     Sat 2026-12-19 01:00 UTC  1m 30s  spec.mode is Quorum
+OPERATION  EARLIEST START            DURATION  REASON
+mode-7     Sat 2026-12-19 01:00 UTC  1m 30s    spec.mode is Quorum
 ",
         "{output:?}"
     );
@@ -71,7 +71,7 @@ fn exit_code_identifies_the_failure() {
     assert!(
         output
             .stderr
-            .contains("no PliantCluster \"shipping\" in the namespace \"sales\""),
+            .contains("PliantCluster \"shipping\" not found in namespace \"sales\""),
         "{output:?}"
     );
 
