@@ -156,9 +156,9 @@ fn lost_write_fails_the_run() {
     write_history(folder.path(), true);
     let (_, failures) = check_run(folder.path(), &checker).unwrap();
     let found = |what: &str| failures.iter().filter(|failure| failure.contains(what)).count();
-    assert_eq!(found("ledger: on n1 0 of 3-0 are there"), 1, "{failures:#?}");
+    assert_eq!(found("ledger: on n1: 0 of 3-0 exist"), 1, "{failures:#?}");
     assert_eq!(
-        found("was not told of ledger/3-0 at 03: a gap"),
+        found("did not receive ledger/3-0 at 03: a gap"),
         3,
         "{failures:#?}"
     );
@@ -230,7 +230,7 @@ fn only_writes_in_the_failover_window_may_be_lost() {
     add_failover(folder.path(), 20);
     let (_, failures) = check_run(folder.path(), &checker).unwrap();
     for what in [
-        "ledger: on n1 0 of 3-0",
+        "ledger: on n1: 0 of 3-0",
         "a gap",
         "order: documents/a: illegal",
         "order: numbers/a: illegal",

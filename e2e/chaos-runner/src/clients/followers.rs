@@ -51,8 +51,8 @@ async fn follow(shared: Arc<Shared>, protocol: Protocol, first: usize) {
             Err(error) => {
                 failures += 1;
                 let is_over = shared.state.borrow().is_over;
-                // An expired cursor means that the node reports a gap.
-                if error.to_string().contains("no longer kept") || is_over && failures > 50 {
+                // An expired cursor means that the node reports a gap. Every release starts the message with this.
+                if error.to_string().contains("the changes after this cursor") || is_over && failures > 50 {
                     return shared
                         .recorder
                         .failure(&format!("feed: {name} could not resume: {error}"));

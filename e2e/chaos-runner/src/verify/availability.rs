@@ -169,7 +169,7 @@ mod tests {
         for result in [Outcome::Unknown, Outcome::Failed] {
             let found = check(&[put(4, 6, result)], &periods, &GUARANTEES).join("\n");
             assert!(
-                found.contains("client 1 by Http at n1 had no answer to Put documents/a"),
+                found.contains("client 1 over Http at n1 got no reply to Put documents/a"),
                 "{found}"
             );
         }

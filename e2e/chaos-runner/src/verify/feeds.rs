@@ -174,9 +174,9 @@ mod tests {
     fn detects_duplicate_and_reordering() {
         let writes = [put("a", "1", Outcome::Ok), put("b", "2", Outcome::Ok)];
         let twice = [read("1", &["a"]), read("1", &["a"]), read("2", &["b"])];
-        assert!(violations(&writes, &twice).contains("was told of 1 by n1 after 1"));
+        assert!(violations(&writes, &twice).contains("received 1 from n1 after 1"));
         let back = [read("2", &["b"]), read("1", &["a"])];
-        assert!(violations(&writes, &back).contains("was told of 1 by n1 after 2"));
+        assert!(violations(&writes, &back).contains("received 1 from n1 after 2"));
     }
 
     #[test]

@@ -163,7 +163,7 @@ mod tests {
         assert_eq!(check_single_node(append(&["a"], Outcome::Failed), &[]), "");
         assert!(check_single_node(append(&["a"], Outcome::Failed), &["a"]).contains("not written"));
         assert!(
-            check_single_node(append(&["a"], Outcome::Ok), &["a", "z"]).contains("z, which nobody wrote")
+            check_single_node(append(&["a"], Outcome::Ok), &["a", "z"]).contains("z, which no client wrote")
         );
     }
 
@@ -178,7 +178,7 @@ mod tests {
             &Losses::default(),
         )
         .join("\n");
-        assert!(found.contains("a is on one of n1 and n2 only"), "{found}");
+        assert!(found.contains("a exists on only one of n1 and n2"), "{found}");
     }
 
     #[test]

@@ -6,7 +6,7 @@ use e2e::{TESTBED_LOCK, Testbed};
 fn every_field_is_explained() {
     let _shared = TESTBED_LOCK.read();
     let whole = Testbed::kubectl(&["explain", "pliantcluster"]).ok();
-    assert!(whole.contains("A PliantDB database."), "{whole}");
+    assert!(whole.contains("A PliantDB cluster."), "{whole}");
     let spec = Testbed::kubectl(&["explain", "pliantcluster.spec"]).ok();
     for field in [
         "nodes",

@@ -82,7 +82,7 @@ fn node_groups_work_with_services_and_the_plugin() {
     let files = std::fs::read_dir(&report).expect("a report");
     let texts = files.map(|file| std::fs::read_to_string(file.expect("a file").path()).expect("a text"));
     let texts: Vec<_> = texts.collect();
-    assert!(texts.iter().any(|text| text.contains("the operator starts")));
+    assert!(texts.iter().any(|text| text.contains("Starting the operator")));
     assert!(
         texts.len() > 10 && texts.iter().all(|text| !text.contains(&token)),
         "the report must be complete and must not contain the token"

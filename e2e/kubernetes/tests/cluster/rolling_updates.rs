@@ -67,7 +67,7 @@ fn bad_image_halts_the_rollout_and_can_be_corrected() {
         .ok();
     let message = namespace.await_condition("db", "Degraded", "True", "NodesFailing");
     assert!(
-        message.contains("cannot get the image example.test/none:1"),
+        message.contains("cannot pull the image example.test/none:1"),
         "{message}"
     );
     let ready = database.status()["readyNodes"].clone();

@@ -42,7 +42,7 @@ fn name_conflict_is_reported_and_the_object_is_untouched() {
     namespace.apply(&Database::manifest("db", &json!({}))).ok();
     let message = namespace.await_condition("db", "Degraded", "True", "NameTaken");
     assert!(
-        message.contains("the Service db exists and does not belong to this PliantCluster"),
+        message.contains("the Service db already exists and does not belong to this PliantCluster"),
         "{message}"
     );
     assert_eq!(namespace.get("service", "db")["spec"]["ports"][0]["port"], 80);
@@ -92,7 +92,7 @@ fn unschedulable_pod_is_reported() {
     let unschedulable = json!({"podTemplate": {"nodeSelector": {"example.test/planet": "mars"}}});
     namespace.apply(&Database::manifest("db", &unschedulable)).ok();
     let message = namespace.await_condition("db", "Degraded", "True", "NodesFailing");
-    assert!(message.contains("db-0 finds no Kubernetes node"), "{message}");
+    assert!(message.contains("db-0 cannot be scheduled"), "{message}");
     assert!(
         Testbed::kubectl(&["-n", namespace.name(), "get", "plc"])
             .ok()

@@ -12,7 +12,7 @@ fn every_rule_rejects_with_its_message() {
         (
             "a quorum of two",
             json!({"mode": "Quorum", "nodes": 2}),
-            "the mode Quorum needs at least 3 nodes",
+            "Quorum mode needs at least 3 nodes",
         ),
         (
             "more replicas than nodes",
@@ -42,12 +42,12 @@ fn every_rule_rejects_with_its_message() {
         (
             "two sources of a certificate",
             json!({"tls": {"secretName": "mine", "issuer": "SelfManaged"}}),
-            "set secretName, for a certificate that you bring, or issuer",
+            "set exactly one of secretName (to use your own certificate) and issuer",
         ),
         (
             "cert-manager without an issuer",
             json!({"tls": {"issuer": "CertManager"}}),
-            "issuerRef names the issuer of cert-manager",
+            "issuerRef is required if issuer is CertManager",
         ),
         (
             "a start cutoff as long as the window",
@@ -129,17 +129,17 @@ fn every_rule_rejects_with_its_message() {
         (
             "a reserved label",
             json!({"podTemplate": {"labels": {"app.kubernetes.io/name": "x"}}}),
-            "belong to the operator",
+            "reserved for the operator",
         ),
         (
             "a reserved annotation",
             json!({"podTemplate": {"annotations": {"pliantdb.dev/build": "x"}}}),
-            "belong to the operator",
+            "reserved for the operator",
         ),
         (
             "a reserved variable",
             json!({"podTemplate": {"env": [{"name": "PLIANT_DATA", "value": "/tmp"}]}}),
-            "belong to the operator",
+            "reserved for the operator",
         ),
         (
             "a grace period that is too short",
@@ -159,7 +159,7 @@ fn every_rule_rejects_with_its_message() {
     for name in ["a.b", "9lives", &"a".repeat(41)] {
         let error = namespace.apply(&Database::manifest(name, &json!({}))).refused();
         assert!(
-            error.contains("metadata.name must be at most 40"),
+            error.contains("metadata.name must consist of at most 40"),
             "{name}: {error}"
         );
     }
@@ -176,8 +176,5 @@ fn scale_subresource_is_validated_too() {
     let error = namespace
         .kubectl(&["scale", "pliantcluster/db", "--replicas=2"])
         .refused();
-    assert!(
-        error.contains("the mode Quorum needs at least 3 nodes"),
-        "{error}"
-    );
+    assert!(error.contains("Quorum mode needs at least 3 nodes"), "{error}");
 }

@@ -36,7 +36,7 @@ fn a_volume_grows_without_a_restart() {
 
     let refused = namespace.patch("db", &size("256Mi")).refused();
     assert!(
-        refused.contains("spec.storage.size cannot be smaller than the volumes already are"),
+        refused.contains("spec.storage.size cannot be smaller than the current volume size"),
         "{refused}"
     );
 }
@@ -73,8 +73,11 @@ fn unsupported_expansion_is_reported_and_can_be_reverted() {
     let before = database.pod_uid();
     namespace.patch("db", &size("1Gi")).ok();
     let message = namespace.await_condition("db", "Degraded", "True", "ResizeRefused");
-    assert!(message.contains("data-db-0 cannot grow to 1Gi"), "{message}");
-    assert!(message.contains("set spec.storage.size back"), "{message}");
+    assert!(
+        message.contains("cannot expand the PVC data-db-0 to 1Gi"),
+        "{message}"
+    );
+    assert!(message.contains("revert spec.storage.size"), "{message}");
     // Other changes still reach the node.
     namespace
         .patch(

@@ -174,7 +174,10 @@ fn force_deleted_leader_is_not_replaced_until_its_node_is_out_of_service() {
     );
     assert_eq!(pending["phase"], "Waiting", "{pending}");
     let message = pending["message"].as_str().expect("a message");
-    assert!(message.contains(&format!("{old} may still run")), "{message}");
+    assert!(
+        message.contains(&format!("{old} may still be running")),
+        "{message}"
+    );
     std::thread::sleep(Duration::from_secs(5));
     assert_eq!(
         database.status()["leader"],

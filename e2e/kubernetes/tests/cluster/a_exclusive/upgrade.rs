@@ -37,7 +37,7 @@ fn helm_upgrade_restarts_no_database() {
     Testbed::upgrade_operator(&["node.version=99.0.0", "log.level=debug"]);
     let message = held();
     assert!(
-        message.contains("when spec.version, image, resources or podTemplate next change"),
+        message.contains("with the next change of spec.version, image, resources or podTemplate"),
         "{message}"
     );
     assert_eq!(observe(), before);
