@@ -16,11 +16,11 @@ spec:
   scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - description: Who acknowledges writes
+    - description: The current replication mode
       jsonPath: .status.mode.current
       name: Mode
       type: string
-    - description: How many nodes there are
+    - description: The number of database nodes
       jsonPath: .status.nodes
       name: Nodes
       type: integer
@@ -28,11 +28,11 @@ spec:
       jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Ready
       type: string
-    - description: The reason of the condition Ready
+    - description: The reason of the Ready condition
       jsonPath: .status.conditions[?(@.type=="Ready")].reason
       name: Status
       type: string
-    - description: The node that acknowledges writes, in the mode OneLeader
+    - description: The leader, in OneLeader mode
       jsonPath: .status.leader
       name: Leader
       type: string
@@ -41,7 +41,7 @@ spec:
       name: Image
       priority: 1
       type: string
-    - description: Where applications inside the Kubernetes cluster reach the database
+    - description: The client URL inside the Kubernetes cluster
       jsonPath: .status.endpoint
       name: Endpoint
       priority: 1
@@ -53,21 +53,23 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          A PliantDB database. The operator turns it into a StatefulSet of database nodes
-          with their volumes, Services, configuration and administrator token.
+          A PliantDB cluster. The operator creates a StatefulSet of database nodes with
+          their volumes, Services, configuration and admin token.
         properties:
           spec:
-            description: What the database should be.
+            description: The desired state of the cluster.
             properties:
               failover:
                 default:
                   delay: 30s
                   policy: Manual
-                description: What happens in the mode OneLeader when the leader is gone.
+                description: How a failed leader is replaced in OneLeader mode.
                 properties:
                   delay:
                     default: 30s
-                    description: "How long a leader that is not heard is waited for before another replaces it, with the policy Automatic: from 3s to 24h."
+                    description: >-
+                      How long the leader must be unreachable before an automatic failover, from 3s
+                      to 24h.
                     maxLength: 18
                     minLength: 2
                     pattern: ^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
@@ -77,21 +79,23 @@ spec:
                       rule: duration(self) >= duration('3s') && duration(self) <= duration('24h')
                   policy:
                     default: Manual
-                    description: "Who decides that another node leads. Manual: you do, with `kubectl pliant promote`. Automatic: the other nodes, after the delay; what the old leader had acknowledged and nobody else had is lost."
+                    description: "Manual: an administrator promotes a node with `kubectl pliant promote`. Automatic: the other nodes choose a new leader after the delay, and acknowledged writes that the old leader had not yet replicated are lost."
                     enum:
                     - Manual
                     - Automatic
                     type: string
                 type: object
               image:
-                description: The image that the nodes run, instead of the one that the version stands for.
+                description: The container image of the nodes. Mutually exclusive with version.
                 maxLength: 512
                 minLength: 1
                 nullable: true
                 pattern: ^[^\s]+$
                 type: string
               maintenance:
-                description: "When work may be done that can wait. Left out: everything is done at once."
+                description: >-
+                  Maintenance windows for non-urgent operations. If unset, all operations start
+                  immediately.
                 nullable: true
                 properties:
                   apply:
@@ -99,11 +103,13 @@ spec:
                       certificateRotation: Immediately
                       modeSwitch: Immediately
                       upgrade: Immediately
-                    description: What waits for a window, and what is done at once.
+                    description: Which kinds of operation wait for a window.
                     properties:
                       certificateRotation:
                         default: Immediately
-                        description: New certificates. One that is about to expire does not wait.
+                        description: >-
+                          Certificate rotation. A certificate that is about to expire is rotated without
+                          waiting.
                         enum:
                         - Immediately
                         - InWindow
@@ -117,7 +123,10 @@ spec:
                         type: string
                       upgrade:
                         default: Immediately
-                        description: "A change of what the nodes run: version, image, resources, podTemplate, and what the operator's own upgrade brings. Nodes that have not restarted when the window closes do so in the next one."
+                        description: >-
+                          A rolling update, caused by a change of version, image, resources or
+                          podTemplate, or by an operator upgrade. Nodes that have not restarted when the window
+                          closes restart in the next window.
                         enum:
                         - Immediately
                         - InWindow
@@ -125,31 +134,33 @@ spec:
                     type: object
                   decisions:
                     description: >-
-                      Decisions about single pieces of work that wait, by their name in
-                      status.pendingOperations. `kubectl pliant approve`, `defer` and `cancel` write them here. One
-                      whose work is done is of no account and can be removed.
+                      Approvals, deferrals and cancellations of individual operations, by their name
+                      in status.pendingOperations. Written by `kubectl pliant approve`, `defer` and
+                      `cancel`. An entry for a finished operation has no effect and can be removed.
                     items:
-                      description: What was decided about a piece of work that waits.
+                      description: An approval, deferral or cancellation of a pending operation.
                       properties:
                         cancelled:
                           description: >-
-                            Not at all, until it is approved. What was asked for stays in the spec;
-                            whatever else is asked for is other work. `kubectl pliant` writes a `notBefore` in the
-                            year 9999 beside it, for operators that do not know this field.
+                            Blocks the operation until it is approved. The requested change stays in the
+                            spec, and a different change counts as a new operation. `kubectl pliant` also sets
+                            `notBefore` to the year 9999, for older operators that ignore this field.
                           type: boolean
                         inWindow:
                           description: >-
-                            Approves the operation for the maintenance windows that allow it, instead of at
-                            once. With spec.rebalance.approval Manual, a decision with notBefore approves a
-                            plan only if this is true.
+                            Approves the operation for the maintenance windows that allow it, instead of
+                            starting it immediately. With spec.rebalance.approval Manual, a decision with
+                            notBefore approves a plan only if this is true.
                           type: boolean
                         notBefore:
-                          description: "Not before that moment, whatever the windows say. Left out: at once, whatever they say."
+                          description: >-
+                            Defers the operation until this time, even if a window opens earlier. If this
+                            and inWindow are unset, the operation starts immediately, even outside a window.
                           format: date-time
                           nullable: true
                           type: string
                         operation:
-                          description: The name of the work in status.pendingOperations.
+                          description: The name of the operation in status.pendingOperations.
                           maxLength: 128
                           minLength: 1
                           type: string
@@ -162,21 +173,21 @@ spec:
                     - operation
                     x-kubernetes-list-type: map
                   exclusions:
-                    description: Times at which nothing begins, whatever the windows say.
+                    description: Periods in which no operation starts, even if a window is open.
                     items:
-                      description: A time at which nothing begins.
+                      description: A period in which no operation starts.
                       properties:
                         from:
-                          description: From then on.
+                          description: The start of the exclusion, inclusive.
                           format: date-time
                           type: string
                         reason:
-                          description: Why.
+                          description: A free-form explanation.
                           maxLength: 256
                           nullable: true
                           type: string
                         to:
-                          description: Until then; work may begin at that moment.
+                          description: The end of the exclusion, exclusive.
                           format: date-time
                           type: string
                       required:
@@ -184,14 +195,16 @@ spec:
                       - to
                       type: object
                       x-kubernetes-validations:
-                      - message: an exclusion must end later than it begins
+                      - message: "an exclusion must end after it starts: to must be later than from"
                         rule: self.from < self.to
                     maxItems: 64
                     type: array
                   windows:
-                    description: The times at which work may begin. Windows that overlap or touch count as one.
+                    description: >-
+                      Recurring periods in which operations may start. Overlapping or adjacent
+                      windows are merged.
                     items:
-                      description: A time that comes again, in which work may be done.
+                      description: A recurring period in which operations may run.
                       properties:
                         allow:
                           default:
@@ -201,9 +214,9 @@ spec:
                           - ModeSwitch
                           - Upgrade
                           - CertificateRotation
-                          description: "What may be done in it. Left out: everything."
+                          description: The kinds of operation that may run in this window. Defaults to all.
                           items:
-                            description: A kind of work that can wait for a window.
+                            description: A kind of operation that can wait for a maintenance window.
                             enum:
                             - Rebalance
                             - Split
@@ -216,7 +229,7 @@ spec:
                           minItems: 1
                           type: array
                         duration:
-                          description: For how long it is open, in whole minutes, such as 3h.
+                          description: How long the window stays open, in whole minutes, such as 3h.
                           maxLength: 18
                           minLength: 2
                           pattern: ^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$
@@ -227,13 +240,13 @@ spec:
                           minLength: 1
                           type: string
                         start:
-                          description: "When it opens, as the schedule of a CronJob: five fields (minute, hour, day of the month, month, day of the week) such as 0 2 * * SAT, or one of @hourly, @daily, @midnight, @weekly, @monthly, @yearly and @annually. With both a day of the month and a day of the week, it opens on days that match either."
+                          description: "When the window opens, as a CronJob schedule: five fields (minute, hour, day of the month, month, day of the week) such as 0 2 * * SAT, or one of @hourly, @daily, @midnight, @weekly, @monthly, @yearly and @annually. If both day fields are set, the window opens on days that match either."
                           maxLength: 128
                           minLength: 6
                           pattern: ^(@[A-Za-z]+|\S+(\s+\S+){4})$
                           type: string
                         startCutoff:
-                          description: For how long before it closes nothing begins any more, in whole minutes.
+                          description: No operation starts within this time before the window closes. In whole minutes.
                           maxLength: 18
                           minLength: 2
                           nullable: true
@@ -241,7 +254,7 @@ spec:
                           type: string
                         timeZone:
                           default: UTC
-                          description: The time zone of start, by its name in the IANA database, such as Europe/Berlin.
+                          description: The IANA time zone of start, such as Europe/Berlin.
                           maxLength: 64
                           minLength: 1
                           type: string
@@ -255,7 +268,7 @@ spec:
                         rule: >-
                           duration(self.duration) >= duration('1m') && duration(self.duration) <=
                           duration('168h')
-                      - message: startCutoff must be shorter than duration, or nothing could begin
+                      - message: startCutoff must be shorter than duration, or no operation could ever start
                         rule: "!has(self.startCutoff) || duration(self.startCutoff) < duration(self.duration)"
                     maxItems: 32
                     type: array
@@ -265,39 +278,43 @@ spec:
                 type: object
               mode:
                 default: OneLeader
-                description: "Who acknowledges writes. It can be changed at any time, while clients write: nothing is lost and nothing stops."
+                description: >-
+                  The replication mode. It can be changed at any time, without downtime or data
+                  loss.
                 enum:
                 - OneLeader
                 - Quorum
                 type: string
               nodeGroups:
-                description: "Instead of nodes: groups of nodes that are alike, as those of a region."
+                description: >-
+                  Groups of identically configured nodes, for example one per region. Mutually
+                  exclusive with nodes.
                 items:
-                  description: "Nodes that are alike: one StatefulSet."
+                  description: A group of identically configured nodes, run as one StatefulSet.
                   properties:
                     labels:
                       additionalProperties:
                         maxLength: 63
                         pattern: ^[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$
                         type: string
-                      description: "What is said of the group's nodes, such as tier: fast. The database knows each node by these, beside group, zone and region, which it is told by itself. A change restarts the group's nodes."
+                      description: "Labels of the group's database nodes for placement rules, such as tier: fast. The labels group, zone and region are set automatically. A change restarts the group's nodes."
                       maxProperties: 16
                       type: object
                       x-kubernetes-validations:
-                      - message: the name of a label is 1 to 63 letters, digits, and - _ . between them
+                      - message: >-
+                          a label key must have 1 to 63 letters, digits, '-', '_' or '.', and start and
+                          end with a letter or digit
                         rule: >-
                           self.all(key, key.size() <= 63 &&
                           key.matches('^[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$'))
-                      - message: >-
-                          address, http, quic, fingerprint, version, understands, machine, group, zone
-                          and region are what is said of each node by itself
+                      - message: "the label keys address, http, quic, fingerprint, version, understands, machine, group, zone and region are reserved: they are set automatically"
                         rule: >-
                           self.all(key, !(key in ['address', 'http', 'quic', 'fingerprint', 'version',
                           'understands', 'machine', 'group', 'zone', 'region']))
                     name:
                       description: >-
-                        The name of the group. Its nodes are called CLUSTER-GROUP-0, CLUSTER-GROUP-1
-                        and so on.
+                        The name of the group. Its nodes are named CLUSTER-GROUP-0, CLUSTER-GROUP-1 and
+                        so on.
                       maxLength: 32
                       minLength: 1
                       pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
@@ -306,18 +323,18 @@ spec:
                       additionalProperties:
                         type: string
                       description: >-
-                        Labels that a Kubernetes node must carry to run a node of this group, beside
-                        those of podTemplate.nodeSelector.
+                        Labels that a Kubernetes node must have to run this group's pods, in addition
+                        to podTemplate.nodeSelector.
                       maxProperties: 32
                       type: object
                     nodes:
-                      description: How many nodes the group has.
+                      description: The number of nodes in the group.
                       format: int32
                       maximum: 100.0
                       minimum: 1.0
                       type: integer
                     resources:
-                      description: "The CPU and memory of each node of the group. Left out: those of the cluster."
+                      description: The CPU and memory of each node in the group. Defaults to spec.resources.
                       nullable: true
                       properties:
                         limits:
@@ -327,8 +344,8 @@ spec:
                             pattern: ^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                             x-kubernetes-int-or-string: true
                           description: >-
-                            What the node may use at most, by resource name. The memory limit also sizes
-                            the node's block cache and write buffers; it must be at least 128Mi.
+                            Resource limits by name. The memory limit also sizes the node's block cache and
+                            write buffers, and must be at least 128Mi.
                           maxProperties: 16
                           type: object
                           x-kubernetes-validations:
@@ -340,13 +357,13 @@ spec:
                             minimum: 0.0
                             pattern: ^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                             x-kubernetes-int-or-string: true
-                          description: "What the scheduler sets aside for the node, by resource name: cpu, memory, ephemeral-storage, hugepages-SIZE or a device's name. An amount is a whole number or a string, such as 2, 500m or \"0.5\"."
+                          description: "Resource requests by name: cpu, memory, ephemeral-storage, hugepages-SIZE or an extended resource. A quantity is an integer or a string, such as 2, 500m or \"0.5\"."
                           maxProperties: 16
                           type: object
                       type: object
                     storage:
                       description: >-
-                        The volume of each node of the group. Fields that are left out come from
+                        The volume of each node in the group. Unset fields default to those of
                         spec.storage.
                       nullable: true
                       properties:
@@ -359,7 +376,7 @@ spec:
                           pattern: ^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                           type: string
                           x-kubernetes-validations:
-                          - message: "size must be at least 256Mi: the node keeps 64Mi and more of it free"
+                          - message: "size must be at least 256Mi: the node reserves at least 64Mi of free space"
                             rule: "!quantity(self).isLessThan(quantity('256Mi'))"
                         storageClassName:
                           description: The storage class of the volumes. Immutable.
@@ -384,8 +401,8 @@ spec:
                 x-kubernetes-list-type: map
               nodes:
                 description: >-
-                  How many nodes the database has; 1 when left out. A node that comes takes part
-                  when it has caught up; one that goes does so when others have what it has.
+                  The number of database nodes. Defaults to 1. A new node becomes active once it
+                  has caught up. A node is removed only after its data is on other nodes.
                 format: int32
                 maximum: 100.0
                 minimum: 1.0
@@ -393,7 +410,9 @@ spec:
                 type: integer
               paused:
                 default: false
-                description: "True: the operator changes nothing of this cluster and only reports its status. The nodes go on."
+                description: >-
+                  If true, the operator only updates the status and changes nothing else. The
+                  nodes keep running.
                 type: boolean
               podTemplate:
                 description: Additions to the pods that run the nodes. A change restarts the nodes.
@@ -1241,22 +1260,22 @@ spec:
                     additionalProperties:
                       type: string
                     description: >-
-                      Annotations to add to the pods. Keys that begin with app.kubernetes.io/ or
-                      pliantdb.dev/ belong to the operator.
+                      Annotations to add to the pods. The prefixes app.kubernetes.io/ and
+                      pliantdb.dev/ are reserved.
                     maxProperties: 32
                     type: object
                     x-kubernetes-validations:
                     - message: >-
-                        annotations that begin with app.kubernetes.io/ or pliantdb.dev/ belong to the
-                        operator
+                        annotations that start with app.kubernetes.io/ or pliantdb.dev/ are reserved
+                        for the operator
                       rule: >-
                         self.all(key, !key.startsWith('app.kubernetes.io/') &&
                         !key.startsWith('pliantdb.dev/'))
                   env:
                     description: >-
                       Environment variables to add to the node's container, such as PLIANT_LOG_LEVEL.
-                      Those that would move the data, the ports, the configuration, the node's name or
-                      the token belong to the operator.
+                      Variables that set the data directory, ports, configuration file, node name or
+                      token are reserved.
                     items:
                       description: EnvVar represents an environment variable present in a Container.
                       properties:
@@ -1377,15 +1396,15 @@ spec:
                     - message: >-
                         PLIANT_ADMIN_LISTEN, PLIANT_ADVERTISE, PLIANT_CERTIFICATE_FILE, PLIANT_CONFIG,
                         PLIANT_DATA, PLIANT_JOIN, PLIANT_LISTEN, PLIANT_NODES_LISTEN,
-                        PLIANT_NODE_ATTRIBUTES, PLIANT_NODE_NAME, PLIANT_SHUTDOWN_TIMEOUT and PLIANT_TOKEN_FILE belong to
-                        the operator
+                        PLIANT_NODE_ATTRIBUTES, PLIANT_NODE_NAME, PLIANT_SHUTDOWN_TIMEOUT and PLIANT_TOKEN_FILE are reserved
+                        for the operator
                       rule: >-
                         self.all(variable, !(variable.name in ['PLIANT_ADMIN_LISTEN',
                         'PLIANT_ADVERTISE', 'PLIANT_CERTIFICATE_FILE', 'PLIANT_CONFIG', 'PLIANT_DATA', 'PLIANT_JOIN',
                         'PLIANT_LISTEN', 'PLIANT_NODES_LISTEN', 'PLIANT_NODE_ATTRIBUTES', 'PLIANT_NODE_NAME',
                         'PLIANT_SHUTDOWN_TIMEOUT', 'PLIANT_TOKEN_FILE']))
                   imagePullSecrets:
-                    description: Secrets with which the image is pulled.
+                    description: Secrets for pulling the image.
                     items:
                       description: >-
                         LocalObjectReference contains enough information to let you locate the
@@ -1410,13 +1429,13 @@ spec:
                     additionalProperties:
                       type: string
                     description: >-
-                      Labels to add to the pods. Keys that begin with app.kubernetes.io/ or
-                      pliantdb.dev/ belong to the operator.
+                      Labels to add to the pods. The prefixes app.kubernetes.io/ and pliantdb.dev/
+                      are reserved.
                     maxProperties: 32
                     type: object
                     x-kubernetes-validations:
                     - message: >-
-                        labels that begin with app.kubernetes.io/ or pliantdb.dev/ belong to the
+                        labels that start with app.kubernetes.io/ or pliantdb.dev/ are reserved for the
                         operator
                       rule: >-
                         self.all(key, !key.startsWith('app.kubernetes.io/') &&
@@ -1424,7 +1443,7 @@ spec:
                   nodeSelector:
                     additionalProperties:
                       type: string
-                    description: Labels that a Kubernetes node must carry to run a pod of this cluster.
+                    description: Labels that a Kubernetes node must have to run this cluster's pods.
                     maxProperties: 32
                     type: object
                   priorityClassName:
@@ -1440,8 +1459,8 @@ spec:
                     x-kubernetes-preserve-unknown-fields: true
                   sidecars:
                     description: >-
-                      Containers to run beside the node, as in a pod's containers. The operator
-                      validates them, and reports errors in the condition Degraded.
+                      Containers to run alongside the node, as in a pod's containers. The operator
+                      validates them and reports errors in the Degraded condition.
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
@@ -1630,26 +1649,30 @@ spec:
                     type: array
                 type: object
               promotion:
-                description: Asks for another leader, once. `kubectl pliant promote` writes it.
+                description: A one-time request to change the leader. Written by `kubectl pliant promote`.
                 nullable: true
                 properties:
                   force:
-                    description: What makes it permissible to lose what only the old leader has.
+                    description: The precondition of a forced promotion.
                     enum:
                     - OldLeaderIsGone
                     - AcceptSplitBrain
                     nullable: true
                     type: string
                   node:
-                    description: "The node that is to lead, such as quickstart-1. In the mode Quorum no node leads alone, and it is left out: with `force`, databases of which most voters are gone for good go on with what is left."
+                    description: >-
+                      The node to promote, such as quickstart-1. Leave it unset in Quorum mode, which
+                      has no single leader. There, a request with `force` recovers the databases that
+                      have permanently lost a majority of their voters from the surviving replicas.
                     maxLength: 63
                     minLength: 1
                     nullable: true
                     type: string
                   request:
                     description: >-
-                      A name for this request, such as the time at which it was made. It is carried
-                      out once, and status.promotion tells what came of it; another name asks again.
+                      A unique identifier of this request, such as a timestamp. Each request runs
+                      once and reports its result in status.promotion. Change the identifier to make a new
+                      request.
                     maxLength: 63
                     minLength: 1
                     pattern: ^[A-Za-z0-9]([A-Za-z0-9._:-]*[A-Za-z0-9])?$
@@ -1665,7 +1688,7 @@ spec:
                 properties:
                   approval:
                     default: Automatic
-                    description: Whether a plan needs the owner's approval. Repair and scale-in never do.
+                    description: Whether a plan needs manual approval. Repair and scale-in never do.
                     enum:
                     - Automatic
                     - Manual
@@ -1705,16 +1728,16 @@ spec:
                 type: object
               replicationFactor:
                 default: 3
-                description: >-
-                  On how many nodes the data is in the mode Quorum. With 3, any one node may be
-                  lost, with 5 any two, with 7 any three. In the mode OneLeader it is on all.
+                description: "The number of replicas of each database in Quorum mode: 3, 5 or 7, which tolerate the loss of one, two or three nodes. In OneLeader mode every node has a replica."
                 format: int32
                 type: integer
                 x-kubernetes-validations:
-                - message: "replicationFactor must be 3, 5 or 7: an even number more makes nothing safer"
+                - message: "replicationFactor must be 3, 5 or 7: an even number adds no fault tolerance"
                   rule: self in [3, 5, 7]
               resources:
-                description: "The CPU and memory of each node. Left out: requests of 100m CPU and 256Mi memory, and a memory limit of 512Mi. A change restarts the nodes."
+                description: >-
+                  The CPU and memory of each node. Defaults to requests of 100m CPU and 256Mi
+                  memory, and a memory limit of 512Mi. A change restarts the nodes.
                 nullable: true
                 properties:
                   limits:
@@ -1724,8 +1747,8 @@ spec:
                       pattern: ^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                       x-kubernetes-int-or-string: true
                     description: >-
-                      What the node may use at most, by resource name. The memory limit also sizes
-                      the node's block cache and write buffers; it must be at least 128Mi.
+                      Resource limits by name. The memory limit also sizes the node's block cache and
+                      write buffers, and must be at least 128Mi.
                     maxProperties: 16
                     type: object
                     x-kubernetes-validations:
@@ -1737,7 +1760,7 @@ spec:
                       minimum: 0.0
                       pattern: ^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                       x-kubernetes-int-or-string: true
-                    description: "What the scheduler sets aside for the node, by resource name: cpu, memory, ephemeral-storage, hugepages-SIZE or a device's name. An amount is a whole number or a string, such as 2, 500m or \"0.5\"."
+                    description: "Resource requests by name: cpu, memory, ephemeral-storage, hugepages-SIZE or an extended resource. A quantity is an integer or a string, such as 2, 500m or \"0.5\"."
                     maxProperties: 16
                     type: object
                 type: object
@@ -1745,7 +1768,7 @@ spec:
                 - message: requests cannot be greater than limits
                   rule: "!has(self.limits) || !has(self.requests) || ['cpu', 'memory', 'ephemeral-storage'].all(name, !(name in self.requests) || !(name in self.limits) || !(type(self.requests[name]) == int ? quantity('0').add(int(self.requests[name])) : quantity(self.requests[name])).isGreaterThan(type(self.limits[name]) == int ? quantity('0').add(int(self.limits[name])) : quantity(self.limits[name])))"
               serviceAccount:
-                description: Additions to the pods' ServiceAccount. A change restarts no node.
+                description: Additions to the pods' ServiceAccount. A change does not restart the nodes.
                 nullable: true
                 properties:
                   annotations:
@@ -1758,17 +1781,19 @@ spec:
                     type: object
                 type: object
               services:
-                description: "How clients outside of the Kubernetes cluster reach the database. Left out: not at all."
+                description: >-
+                  Exposes the database outside the Kubernetes cluster. By default it is not
+                  exposed.
                 nullable: true
                 properties:
                   any:
-                    description: The Service NAME, which leads to any node.
+                    description: The Service NAME, which routes to any node.
                     nullable: true
                     properties:
                       annotations:
                         additionalProperties:
                           type: string
-                        description: Annotations for the Service, such as those that a load balancer asks for.
+                        description: Annotations for the Service, such as load balancer settings.
                         maxProperties: 32
                         type: object
                       externalTrafficPolicy:
@@ -1799,7 +1824,7 @@ spec:
                         type: array
                       type:
                         default: ClusterIP
-                        description: "ClusterIP: from within the Kubernetes cluster only. NodePort: also by a port of every machine. LoadBalancer: also by a load balancer of whoever runs the Kubernetes cluster."
+                        description: "The Service type: ClusterIP (internal only), NodePort or LoadBalancer."
                         enum:
                         - ClusterIP
                         - NodePort
@@ -1813,14 +1838,14 @@ spec:
                       rule: "!has(self.externalTrafficPolicy) || self.type != 'ClusterIP'"
                   leader:
                     description: >-
-                      The Service NAME-leader, which leads to the node that acknowledges writes; in
-                      the mode Quorum, to any.
+                      The Service NAME-leader, which routes to the leader, or to any node in Quorum
+                      mode.
                     nullable: true
                     properties:
                       annotations:
                         additionalProperties:
                           type: string
-                        description: Annotations for the Service, such as those that a load balancer asks for.
+                        description: Annotations for the Service, such as load balancer settings.
                         maxProperties: 32
                         type: object
                       externalTrafficPolicy:
@@ -1851,7 +1876,7 @@ spec:
                         type: array
                       type:
                         default: ClusterIP
-                        description: "ClusterIP: from within the Kubernetes cluster only. NodePort: also by a port of every machine. LoadBalancer: also by a load balancer of whoever runs the Kubernetes cluster."
+                        description: "The Service type: ClusterIP (internal only), NodePort or LoadBalancer."
                         enum:
                         - ClusterIP
                         - NodePort
@@ -1865,14 +1890,14 @@ spec:
                       rule: "!has(self.externalTrafficPolicy) || self.type != 'ClusterIP'"
                   replicas:
                     description: >-
-                      The Service NAME-replicas, which leads to the nodes that follow; in the mode
-                      Quorum, to any.
+                      The Service NAME-replicas, which routes to the followers, or to any node in
+                      Quorum mode.
                     nullable: true
                     properties:
                       annotations:
                         additionalProperties:
                           type: string
-                        description: Annotations for the Service, such as those that a load balancer asks for.
+                        description: Annotations for the Service, such as load balancer settings.
                         maxProperties: 32
                         type: object
                       externalTrafficPolicy:
@@ -1903,7 +1928,7 @@ spec:
                         type: array
                       type:
                         default: ClusterIP
-                        description: "ClusterIP: from within the Kubernetes cluster only. NodePort: also by a port of every machine. LoadBalancer: also by a load balancer of whoever runs the Kubernetes cluster."
+                        description: "The Service type: ClusterIP (internal only), NodePort or LoadBalancer."
                         enum:
                         - ClusterIP
                         - NodePort
@@ -1921,24 +1946,28 @@ spec:
                 properties:
                   retention:
                     default: Retain
-                    description: "What happens to the volumes when this PliantCluster is deleted. Retain keeps them: a PliantCluster of the same name finds its data again. Delete removes them, and the data with them."
+                    description: >-
+                      What happens to the volumes when this PliantCluster is deleted. Retain keeps
+                      them, and a new PliantCluster with the same name reuses the data. Delete deletes
+                      the volumes and their data.
                     enum:
                     - Retain
                     - Delete
                     type: string
                   size:
                     description: >-
-                      The size of each node's volume, such as 10Gi. It can grow later where the
-                      storage class allows expansion (allowVolumeExpansion); it cannot become smaller than
-                      the volumes already are.
+                      The size of each node's volume, such as 10Gi. It can be increased if the
+                      storage class sets allowVolumeExpansion. Existing volumes cannot shrink.
                     maxLength: 24
                     pattern: ^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                     type: string
                     x-kubernetes-validations:
-                    - message: "size must be at least 256Mi: the node keeps 64Mi and more of it free"
+                    - message: "size must be at least 256Mi: the node reserves at least 64Mi of free space"
                       rule: "!quantity(self).isLessThan(quantity('256Mi'))"
                   storageClassName:
-                    description: "The storage class of the volumes. Left out: the default class of the Kubernetes cluster. It cannot be changed later."
+                    description: >-
+                      The storage class of the volumes. Defaults to the Kubernetes cluster's default
+                      class. Immutable.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -1947,17 +1976,23 @@ spec:
                 - size
                 type: object
                 x-kubernetes-validations:
-                - message: "storageClassName cannot be changed: a volume keeps the class it was made with. Create a PliantCluster with the new class and copy the documents over"
+                - message: >-
+                    storageClassName cannot be changed, because a volume's storage class is
+                    immutable. Create a PliantCluster with the new class and copy the documents over
                   reason: FieldValueForbidden
                   rule: >-
                     has(self.storageClassName) == has(oldSelf.storageClassName) &&
                     (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
               tls:
-                description: "The certificate that the nodes show their clients. Left out: HTTP and WebSocket without TLS, and QUIC with a certificate that the node makes itself and whose fingerprint it logs. A change restarts the nodes, but for one of names. Among each other the nodes always use certificates."
+                description: >-
+                  The TLS certificate for client connections. If unset, HTTP and WebSocket are
+                  unencrypted, and QUIC uses a self-signed certificate whose fingerprint the node
+                  logs. Changing any field except names restarts the nodes. Traffic between nodes
+                  always uses mutual TLS.
                 nullable: true
                 properties:
                   issuer:
-                    description: Who issues certificates.
+                    description: The issuer of certificates.
                     enum:
                     - SelfManaged
                     - CertManager
@@ -1965,8 +2000,8 @@ spec:
                     type: string
                   issuerRef:
                     description: >-
-                      The issuer of cert-manager. It must put its authority into ca.crt and allow
-                      URIs and client authentication, as its CA issuers do.
+                      The cert-manager issuer. It must populate ca.crt and allow URI SANs and client
+                      authentication, as CA issuers do.
                     nullable: true
                     properties:
                       kind:
@@ -1977,7 +2012,7 @@ spec:
                         - ClusterIssuer
                         type: string
                       name:
-                        description: Its name.
+                        description: The name of the issuer.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -1985,7 +2020,7 @@ spec:
                     - name
                     type: object
                   names:
-                    description: "By what else clients know the database, as by the name of a load balancer: IP addresses, and DNS names such as db.example.com or *.db.example.com. They go into the certificate that is issued for clients, in which the names of the Services are always. A change restarts nothing."
+                    description: "Additional subject alternative names for the server certificate, such as a load balancer's address: IP addresses, or DNS names such as db.example.com or *.db.example.com. The Service names are always included. A change does not restart the nodes."
                     items:
                       maxLength: 253
                       minLength: 1
@@ -1997,16 +2032,16 @@ spec:
                     x-kubernetes-list-type: set
                     x-kubernetes-validations:
                     - message: >-
-                        what has a colon or ends in a number is an IP address, such as 192.0.2.10 or
-                        2001:db8::1
+                        a name that contains a colon or ends in a numeric label must be a valid IP
+                        address, such as 192.0.2.10 or 2001:db8::1
                       rule: >-
                         self.all(name, isIP(name) || (!name.contains(':') &&
                         !name.matches('(^|[.])[0-9]+$')))
                   secretName:
                     description: >-
                       A Secret of type kubernetes.io/tls in the cluster's namespace, with the keys
-                      tls.crt and tls.key. When it changes, the nodes take it up within two minutes,
-                      without a restart.
+                      tls.crt and tls.key. The nodes reload it within two minutes of a change, without a
+                      restart.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -2015,15 +2050,18 @@ spec:
                 type: object
                 x-kubernetes-validations:
                 - message: >-
-                    set secretName, for a certificate that you bring, or issuer, for one that is
-                    made for you
+                    set exactly one of secretName (to use your own certificate) and issuer (to have
+                    one issued)
                   rule: has(self.secretName) != has(self.issuer)
-                - message: "issuerRef names the issuer of cert-manager: set it with issuer CertManager, and only then"
+                - message: issuerRef is required if issuer is CertManager, and not allowed otherwise
                   rule: (has(self.issuer) && self.issuer == 'CertManager') == has(self.issuerRef)
-                - message: "names are for a certificate that is made for you: one that you bring has its own"
+                - message: "names requires issuer: the operator cannot add names to your own certificate"
                   rule: "!has(self.names) || has(self.issuer)"
               version:
-                description: "The version of PliantDB that the nodes run, such as 0.1.0. Left out, and without an image: the version that came with the operator when this spec was last changed."
+                description: >-
+                  The PliantDB version to run, such as 0.1.0. If version and image are both
+                  unset, the nodes run the version that was the operator's default when this spec last
+                  changed.
                 nullable: true
                 pattern: ^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$
                 type: string
@@ -2031,24 +2069,22 @@ spec:
             - storage
             type: object
             x-kubernetes-validations:
-            - message: "set version or image, not both: an image already names its version"
+            - message: "set version or image, not both: the image determines the version"
               rule: "!(has(self.version) && has(self.image))"
-            - message: "set nodes or nodeGroups, not both: with groups each says how many nodes it has"
+            - message: "set nodes or nodeGroups, not both: each node group has its own node count"
               rule: "!(has(self.nodes) && has(self.nodeGroups))"
-            - message: "the mode Quorum needs at least 3 nodes: with fewer, none can be lost"
+            - message: "Quorum mode needs at least 3 nodes: a smaller cluster cannot tolerate a node failure"
               rule: "self.mode != 'Quorum' || (has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : (has(self.nodes) ? self.nodes : 1)) >= 3"
             - message: replicationFactor cannot be greater than the number of nodes
               rule: "self.mode != 'Quorum' || (has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : (has(self.nodes) ? self.nodes : 1)) >= self.replicationFactor"
-            - message: "failover.policy Automatic needs at least 3 nodes: of two, neither can tell that the other is gone"
+            - message: "failover.policy Automatic needs at least 3 nodes: two nodes cannot tell a failed peer from a network partition"
               rule: "!has(self.failover) || !has(self.failover.policy) || self.failover.policy != 'Automatic' || (has(self.nodeGroups) ? self.nodeGroups.map(group, group.nodes).sum() : (has(self.nodes) ? self.nodes : 1)) >= 3"
           status:
-            description: What the operator last saw of the cluster.
+            description: The observed state of the cluster.
             nullable: true
             properties:
               cluster:
-                description: >-
-                  The number of the database cluster, as its nodes know it. Once it is known, no
-                  node ever founds another.
+                description: The cluster ID. Once it is set, no node bootstraps a new cluster.
                 nullable: true
                 type: string
               conditions:
@@ -2105,7 +2141,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               endpoint:
-                description: Where applications inside the Kubernetes cluster reach the database.
+                description: The client URL inside the Kubernetes cluster.
                 nullable: true
                 type: string
               image:
@@ -2113,25 +2149,25 @@ spec:
                 nullable: true
                 type: string
               lastWindow:
-                description: The maintenance window that was open last.
+                description: The most recently closed maintenance window.
                 nullable: true
                 properties:
                   closed:
-                    description: When it closed.
+                    description: When the window closed.
                     format: date-time
                     type: string
                   done:
-                    description: The work that was begun in it.
+                    description: The operations started in this window.
                     items:
                       type: string
                     type: array
                   left:
-                    description: The work that still waited when it closed.
+                    description: The operations that were still pending when the window closed.
                     items:
                       type: string
                     type: array
                   opened:
-                    description: When it opened.
+                    description: When the window opened.
                     format: date-time
                     type: string
                 required:
@@ -2139,31 +2175,34 @@ spec:
                 - opened
                 type: object
               leader:
-                description: The node that acknowledges writes, in the mode OneLeader.
+                description: The leader, in OneLeader mode.
                 nullable: true
                 type: string
               members:
-                description: The nodes as the cluster knows them.
+                description: The cluster's members, as reported by the database.
                 items:
-                  description: A node as the cluster knows it.
+                  description: A cluster member, as reported by the database.
                   properties:
                     lag:
                       default: 0
-                      description: "By how many changes it is behind the leader, in steps: 0 for fewer than 1000, then 1000, 10000 and so on. It comes down from a step at half of it."
+                      description: >-
+                        The number of changes by which the node trails the leader, rounded down to 0,
+                        1000, 10000 and so on. To avoid flapping, the value drops only once the lag is
+                        below half of it.
                       format: int64
                       type: integer
                     name:
-                      description: Its name, which is that of its pod.
+                      description: The node name, which is also the name of its pod.
                       type: string
                     role:
-                      description: What it does for the cluster.
+                      description: The node's role in replication.
                       enum:
                       - Leader
                       - Voter
                       - Replica
                       type: string
                     state:
-                      description: How it is.
+                      description: The node's state.
                       enum:
                       - Active
                       - Leaving
@@ -2171,11 +2210,11 @@ spec:
                       - Halted
                       type: string
                     version:
-                      description: The version that it runs.
+                      description: The PliantDB version of the node.
                       nullable: true
                       type: string
                     zone:
-                      description: The zone that it runs in.
+                      description: The zone of the node.
                       nullable: true
                       type: string
                   required:
@@ -2188,35 +2227,37 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               mode:
-                description: Who acknowledges writes, and the change of that which is under way.
+                description: The replication mode, and any mode switch or leader change in progress.
                 nullable: true
                 properties:
                   changes:
                     default: 0
                     description: >-
-                      How often the mode has changed. A decision about a change of the mode is for
-                      the next one alone, however often the leader changes before.
+                      The number of mode changes so far. It ties a maintenance decision to the next
+                      mode switch only. Leader changes do not count.
                     format: int64
                     type: integer
                   current:
-                    description: The mode of the cluster. During a change, the one before.
+                    description: The current mode. During a switch, this is the old mode.
                     enum:
                     - OneLeader
                     - Quorum
                     type: string
                   desired:
-                    description: The mode that the spec asks for.
+                    description: The mode in the spec.
                     enum:
                     - OneLeader
                     - Quorum
                     type: string
                   forced:
                     default: 0
-                    description: "How often, of all databases together, one went on without what only nodes had that were gone: by a forced promotion, or as spec.failover says."
+                    description: >-
+                      The number of forced failovers across all databases, by forced promotion or by
+                      spec.failover. Each may have lost unreplicated writes.
                     format: int64
                     type: integer
                   phase:
-                    description: How a change of the mode or of the leader is.
+                    description: The phase of a mode switch or leader change.
                     enum:
                     - Running
                     - Aborting
@@ -2224,12 +2265,12 @@ spec:
                     type: string
                   progress:
                     description: >-
-                      How many databases have come to where they are to be, and how many there are,
-                      as 2/3.
+                      The number of replication groups that have completed the switch, out of the
+                      total, such as 2/3. There is one group per database, plus the meta group.
                     nullable: true
                     type: string
                   switchId:
-                    description: "The number of that change, or of the last: each attempt has another."
+                    description: The ID of the current or most recent switch. Each attempt gets a new ID.
                     format: int64
                     nullable: true
                     type: integer
@@ -2238,29 +2279,29 @@ spec:
                 - desired
                 type: object
               nextWindow:
-                description: The maintenance window that is open, or opens next.
+                description: The current or next maintenance window.
                 nullable: true
                 properties:
                   begun:
-                    description: The work that was begun in it so far.
+                    description: The operations started in this window so far.
                     items:
                       type: string
                     type: array
                   closes:
-                    description: When it closes; nothing when that is more than eight days later.
+                    description: When the window closes. Absent if it stays open for more than eight days.
                     format: date-time
                     nullable: true
                     type: string
                   open:
                     default: false
-                    description: Whether it is open.
+                    description: Whether the window is open.
                     type: boolean
                   opens:
-                    description: When it opens, or has opened.
+                    description: When the window opens or opened.
                     format: date-time
                     type: string
                   windows:
-                    description: The names of the windows that it is made of.
+                    description: The names of the configured windows that were merged into this one.
                     items:
                       type: string
                     type: array
@@ -2270,11 +2311,13 @@ spec:
                 type: object
               nodes:
                 default: 0
-                description: How many nodes there are, ready or not.
+                description: The number of nodes, ready or not.
                 format: int32
                 type: integer
               observedGeneration:
-                description: "The generation of the spec that this status speaks of. Smaller than metadata.generation: the operator has not yet seen the newest spec."
+                description: >-
+                  The generation of the spec that this status describes. If it is less than
+                  metadata.generation, the operator has not reconciled the latest spec yet.
                 format: int64
                 nullable: true
                 type: integer
@@ -2283,7 +2326,7 @@ spec:
                   Operations that wait for a maintenance window or for approval. A rebalancing
                   plan is listed until it ends.
                 items:
-                  description: Work that waits for a maintenance window.
+                  description: An operation that is waiting for a maintenance window or for approval.
                   properties:
                     bytes:
                       description: The bytes that a rebalancing plan copies.
@@ -2291,14 +2334,14 @@ spec:
                       nullable: true
                       type: integer
                     cancelled:
-                      description: Whether its owner has cancelled it.
+                      description: Whether the operation is cancelled.
                       type: boolean
                     expectedSeconds:
-                      description: How long it is expected to take.
+                      description: The expected duration in seconds.
                       format: int64
                       type: integer
                     kind:
-                      description: What kind of work it is.
+                      description: The kind of operation.
                       enum:
                       - Rebalance
                       - Split
@@ -2312,17 +2355,17 @@ spec:
                       nullable: true
                       type: string
                     name:
-                      description: Its name, by which spec.maintenance.decisions knows it.
+                      description: The name to use in spec.maintenance.decisions.
                       type: string
                     nextWindow:
                       description: >-
-                        When it may begin. Absent if it was cancelled, if no window can hold it, or for
-                        the reason in message.
+                        When the operation may start. Absent if it is cancelled, if no window is long
+                        enough, or for the reason in message.
                       format: date-time
                       nullable: true
                       type: string
                     reason:
-                      description: What is to be done and why.
+                      description: What the operation changes, and why.
                       type: string
                   required:
                   - expectedSeconds
@@ -2335,14 +2378,14 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               promotion:
-                description: What came of spec.promotion.
+                description: The progress or result of spec.promotion.
                 nullable: true
                 properties:
                   message:
-                    description: What is waited for, or what came of it.
+                    description: What the promotion is waiting for, or its result.
                     type: string
                   phase:
-                    description: How it is.
+                    description: The phase of the promotion.
                     enum:
                     - Waiting
                     - Running
@@ -2350,7 +2393,7 @@ spec:
                     - Refused
                     type: string
                   request:
-                    description: The request that this speaks of.
+                    description: The value of spec.promotion.request that this status describes.
                     type: string
                 required:
                 - message
@@ -2359,11 +2402,11 @@ spec:
                 type: object
               readyNodes:
                 default: 0
-                description: How many nodes serve requests.
+                description: The number of ready nodes.
                 format: int32
                 type: integer
               rebalance:
-                description: The state of rebalancing, in the mode Quorum.
+                description: The state of rebalancing, in Quorum mode.
                 nullable: true
                 properties:
                   blocked:
@@ -2460,8 +2503,8 @@ spec:
                 type: string
               volumeSize:
                 description: >-
-                  The size that every volume has reached, not counting node groups with a size of
-                  their own. spec.storage.size cannot go below it.
+                  The size that every volume has reached, excluding node groups that set their
+                  own size. spec.storage.size cannot be less than this.
                 maxLength: 24
                 nullable: true
                 pattern: ^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
@@ -2472,13 +2515,18 @@ spec:
         title: PliantCluster
         type: object
         x-kubernetes-validations:
-        - message: "metadata.name must be at most 40 lower-case letters, digits and hyphens, begin with a letter and not end with a hyphen: Services and pod names are made from it"
+        - message: >-
+            metadata.name must consist of at most 40 lower-case letters, digits and
+            hyphens, start with a letter and not end with a hyphen, because Service and pod names
+            are derived from it
           rule: >-
             size(self.metadata.name) <= 40 &&
             self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
-        - message: "spec.storage.size cannot be smaller than the volumes already are (status.volumeSize): a volume only grows"
+        - message: "spec.storage.size cannot be smaller than the current volume size (status.volumeSize): volumes cannot shrink"
           rule: "!has(self.status) || !has(self.status.volumeSize) || !quantity(self.spec.storage.size).isLessThan(quantity(self.status.volumeSize))"
-        - message: "the names of the cluster and of each node group have at most 51 characters together: pod names are made from them"
+        - message: >-
+            the cluster name and each node group name must have at most 51 characters
+            together, because pod names are derived from them
           rule: "!has(self.spec.nodeGroups) || self.spec.nodeGroups.all(group, size(self.metadata.name) + size(group.name) <= 51)"
     served: true
     storage: true

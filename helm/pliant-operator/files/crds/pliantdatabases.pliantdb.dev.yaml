@@ -28,7 +28,7 @@ spec:
       jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Ready
       type: string
-    - description: The reason of the condition Ready
+    - description: The reason of the Ready condition
       jsonPath: .status.conditions[?(@.type=="Ready")].reason
       name: Status
       type: string
@@ -71,15 +71,16 @@ spec:
                 type: string
               placement:
                 description: >-
-                  Which nodes get the replicas in the mode Quorum. By default they spread over
-                  zones, then over Kubernetes nodes.
+                  Which nodes get the replicas in Quorum mode. By default they spread over zones,
+                  then over Kubernetes nodes.
                 nullable: true
                 properties:
                   filter:
                     description: >-
                       A CEL expression over node.name and node.labels, such as node.labels.region ==
                       'eu'. Only nodes for which it is true get a replica. The labels are zone, region,
-                      machine, group and those of the node group. Needs the mode Quorum.
+                      machine (the Kubernetes node), group and those of the node group. Requires
+                      Quorum mode.
                     maxLength: 1024
                     minLength: 1
                     nullable: true
@@ -98,7 +99,7 @@ spec:
                     type: string
                 type: object
               replicationFactor:
-                description: "The number of replicas in the mode Quorum: 3, 5 or 7. Defaults to the cluster's replication factor."
+                description: "The number of replicas in Quorum mode: 3, 5 or 7. Defaults to the cluster's replication factor."
                 format: int32
                 nullable: true
                 type: integer
@@ -190,7 +191,7 @@ spec:
                       description: Whether the node has a voting replica.
                       type: boolean
                     name:
-                      description: The node.
+                      description: The node name.
                       type: string
                     preferred:
                       default: false
@@ -206,7 +207,7 @@ spec:
                 nullable: true
                 type: integer
               replicationFactor:
-                description: The replication factor that the spec results in.
+                description: The effective replication factor.
                 format: int32
                 nullable: true
                 type: integer

@@ -188,7 +188,7 @@ spec:
                 type: string
               phase:
                 default: Proposed
-                description: How far the plan is.
+                description: The phase of the plan.
                 enum:
                 - Proposed
                 - Scheduled
