@@ -116,7 +116,7 @@ fn encrypted_backup_restore_rotate_and_dump() {
     assert!(by_variable.status.success(), "{}", text(&by_variable.stderr));
     let found = text(&by_variable.stdout);
     assert!(
-        found.contains("\"default\": 1 documents") && found.ends_with("no faults found\n"),
+        found.contains("\"default\": read 1 documents") && found.ends_with("no faults found\n"),
         "{found}"
     );
 

@@ -145,7 +145,7 @@ fn reports_invalid_records() {
         r#"of kind document has version 2"#,
         "later than the last commit",
         "unknown record kind 238",
-        "unknown account kind 9",
+        "unknown change kind 9",
         "1 records of the database with id 9",
         "has the same id 1 as the database",
         "of the directory: unknown record kind",

@@ -93,7 +93,7 @@ fn exit_code_identifies_the_failure() {
     assert!(
         output
             .stderr
-            .starts_with("kubectl pliant: the API server does not answer"),
+            .starts_with("kubectl pliant: cannot reach the API server"),
         "{output:?}"
     );
 }

@@ -199,7 +199,10 @@ async fn unresponsive_peer_blocks_nothing_and_its_queue_is_bounded() {
     assert!(counters.dropped_full > 0, "{counters:?}");
     assert_eq!(counters.dropped_no_address, 200);
     wait_until("both connection attempts fail", || {
-        one.peers()[1].reason.contains("connection attempt timed out") && one.peers()[2].failures > 0
+        // Either the dialer's timeout or QUIC's idle timeout may expire first.
+        let reason = &one.peers()[1].reason;
+        (reason.contains("connection attempt timed out") || reason.contains("not responding"))
+            && one.peers()[2].failures > 0
     })
     .await;
 }

@@ -105,7 +105,7 @@ fn runs_every_basic_command_against_a_server() {
         ("view users by-name", "no view by-name"),
         ("call greet {}", "no API greet"),
         ("kv get counters nothing", "key not found"),
-        ("use elsewhere", "database \"elsewhere\" does not exist"),
+        ("use elsewhere", "no database \"elsewhere\""),
     ] {
         let error = failed(&shop(&[line]), 1);
         assert!(error["message"].as_str().unwrap().contains(reason), "{error}");

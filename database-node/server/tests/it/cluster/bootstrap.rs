@@ -74,7 +74,7 @@ impl Hosts {
 
 /// Waits until the node awaits a bootstrap request. Returns whether it has databases.
 fn wait_until_pending(node: &Node) -> bool {
-    node.wait_for_log("waiting for an instruction");
+    node.wait_for_log("Waiting for an instruction");
     let problem = node.admin_get(ADMIN, &[]).problem(409, "awaits-formation");
     problem["hasDatabases"].as_bool().unwrap()
 }

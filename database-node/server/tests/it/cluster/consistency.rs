@@ -300,7 +300,7 @@ fn switch_to_quorum_is_rejected_with_full_disk() {
         let refused = administer(node, "PUT", "/mode", &json!({"mode": "Quorum"}));
         expect(&refused, 409);
         assert!(
-            refused.body.contains("the disk of c is too full"),
+            refused.body.contains("the disk of c is nearly full"),
             "{}",
             refused.body
         );
