@@ -8,10 +8,11 @@ use pliantdb_client::{
     TakeSnapshot,
 };
 use pliantdb_server::config::{Inputs, Settings};
-use pliantdb_server::{Server, StorageError};
+use pliantdb_server::Server;
+use pliantdb_testkit::{InProcessServer, local_inputs};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
-use tokio::runtime::Runtime;
+use tokio::runtime::{Handle, Runtime};
 
 use crate::node::Node;
 use crate::raw_quic::RawQuic;
@@ -92,52 +93,38 @@ fn multi_get_has_a_size_limit() {
 /// An in-process server with an 8 MiB pool for large messages, which equals its maximum message size.
 struct SmallServer {
     http: SocketAddr,
-    quic: SocketAddr,
     quic_url: String,
     websocket_url: String,
     data: TempDir,
-    stop: tokio::sync::oneshot::Sender<()>,
-    serving: tokio::task::JoinHandle<Result<(), StorageError>>,
+    server: InProcessServer,
 }
 
 impl SmallServer {
     async fn start(request_timeout: &str) -> Self {
         let data = tempfile::tempdir().unwrap();
-        let any_port = || Some("127.0.0.1:0".to_owned());
         let inputs = Inputs {
-            data: Some(data.path().to_owned()),
-            listen: any_port(),
-            quic_listen: any_port(),
-            admin_listen: any_port(),
             max_body_size: Some("8Mi".parse().unwrap()),
             request_timeout: Some(request_timeout.to_owned()),
-            ..Inputs::default()
+            ..local_inputs(data.path())
         };
         let builder = Server::builder(Settings::load(inputs, None).unwrap());
         let server = builder.memory_limit(64 << 20).start().await.unwrap();
-        let (addresses, fingerprint) = (server.addresses(), server.fingerprint());
-        let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
-        let stopped = async {
-            let _ = stopped.await;
-        };
+        let server = InProcessServer::spawn(server, &Handle::current());
         Self {
-            http: addresses.http,
-            quic: addresses.quic,
-            quic_url: format!("pliant://{}?fingerprint={fingerprint}", addresses.quic),
-            websocket_url: format!("ws://{}", addresses.http),
+            http: server.addresses.http,
+            quic_url: server.quic_url(),
+            websocket_url: server.websocket_url(),
             data,
-            stop,
-            serving: tokio::spawn(server.run(stopped)),
+            server,
         }
     }
 
     async fn raw(&self) -> RawQuic {
-        RawQuic::connect(self.quic, self.data.path()).await
+        RawQuic::connect(self.server.addresses.quic, self.data.path()).await
     }
 
     async fn shutdown(self) {
-        self.stop.send(()).unwrap();
-        self.serving.await.unwrap().unwrap();
+        self.server.stop().await.unwrap();
     }
 }
 

@@ -1,20 +1,18 @@
 //! A `pliant-node` process, and a client for it.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::ops::{Deref, DerefMut};
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Output, Stdio};
-use std::sync::{Arc, Mutex};
+use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use nix::sys::ptrace;
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 use pliantdb_conformance::ports::reserved_address;
+use pliantdb_testkit::{NodeProcess, TIMEOUT, serve_command};
 use serde_json::Value;
-
-/// The timeout of every wait in these tests.
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A `pliant-node` command with an empty environment.
 pub(crate) fn command() -> Command {
@@ -25,17 +23,7 @@ pub(crate) fn command() -> Command {
 
 /// The command that serves `data`, on free loopback ports unless `arguments` name others.
 pub(crate) fn serve(data: &Path, arguments: &[&str]) -> Command {
-    let mut command = command();
-    command
-        .args(["serve", "--log-format", "json", "--data"])
-        .arg(data);
-    for flag in ["--listen", "--quic-listen", "--admin-listen"] {
-        if !arguments.contains(&flag) {
-            command.args([flag, &reserved_address().to_string()]);
-        }
-    }
-    command.args(arguments);
-    command
+    serve_command(command(), data, arguments, reserved_address)
 }
 
 /// Runs a command to completion.
@@ -43,14 +31,9 @@ pub(crate) fn run(arguments: &[&str]) -> Output {
     command().args(arguments).output().unwrap()
 }
 
-/// A running node; killed when dropped.
+/// A running node and an HTTP client for it.
 pub(crate) struct Node {
-    child: Child,
-    log: Arc<Mutex<String>>,
-    pub(crate) address: SocketAddr,
-    pub(crate) admin: SocketAddr,
-    pub(crate) quic: SocketAddr,
-    pub(crate) fingerprint: String,
+    process: NodeProcess,
     /// The bearer token for admin requests.
     pub(crate) token: Option<&'static str>,
     agent: ureq::Agent,
@@ -65,10 +48,17 @@ impl Drop for SuspendedThread {
     }
 }
 
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+impl Deref for Node {
+    type Target = NodeProcess;
+
+    fn deref(&self) -> &NodeProcess {
+        &self.process
+    }
+}
+
+impl DerefMut for Node {
+    fn deref_mut(&mut self) -> &mut NodeProcess {
+        &mut self.process
     }
 }
 
@@ -90,87 +80,21 @@ impl Node {
     }
 
     /// Spawns `command`, which must log JSON, and waits only for the admin listener.
-    pub(crate) fn launch(mut command: Command) -> Self {
-        let mut child = command
-            .stderr(Stdio::piped())
-            .stdout(Stdio::null())
-            .spawn()
-            .unwrap();
-        let stderr = child.stderr.take().unwrap();
-        let log = Arc::new(Mutex::new(String::new()));
-        collect_log(stderr, Arc::clone(&log));
-        let unknown = SocketAddr::from(([0, 0, 0, 0], 0));
-        let agent = agent();
-        // From here on, `Drop` kills the process if anything panics.
-        let mut node = Self {
-            child,
-            log,
-            address: unknown,
-            admin: unknown,
-            quic: unknown,
-            fingerprint: String::new(),
+    pub(crate) fn launch(command: Command) -> Self {
+        Self {
+            process: NodeProcess::launch(command).unwrap_or_else(|error| panic!("{error}")),
             token: None,
-            agent,
-        };
-        let starting = node.wait_for_message("starting");
-        node.admin = starting["admin_address"].as_str().unwrap().parse().unwrap();
-        node
+            agent: agent(),
+        }
     }
 
-    /// Waits until the client listeners are up, and records their addresses.
     pub(crate) fn wait_for_listeners(&mut self) {
-        let listening = self.wait_for_message("listening");
-        self.address = listening["address"].as_str().unwrap().parse().unwrap();
-        self.quic = listening["quic_address"].as_str().unwrap().parse().unwrap();
-        self.fingerprint = listening["fingerprint"].as_str().unwrap().to_owned();
-    }
-
-    /// Waits for a log line with exactly this message, and returns it.
-    fn wait_for_message(&mut self, message: &str) -> Value {
-        let start = Instant::now();
-        loop {
-            let has_exited = self.child.try_wait().unwrap().is_some();
-            let log = self.log();
-            let mut lines = log
-                .lines()
-                .map(|line| serde_json::from_str::<Value>(line).unwrap_or_default());
-            if let Some(line) = lines.find(|line| line["message"] == message) {
-                return line;
-            }
-            assert!(
-                !has_exited && start.elapsed() < TIMEOUT,
-                "not logged: {message}: {log}"
-            );
-            std::thread::sleep(Duration::from_millis(5));
-        }
-    }
-
-    pub(crate) fn pid(&self) -> u32 {
-        self.child.id()
-    }
-
-    /// The log so far.
-    pub(crate) fn log(&self) -> String {
-        self.log.lock().unwrap().clone()
-    }
-
-    /// Waits until the log contains `text`.
-    pub(crate) fn wait_for_log(&self, text: &str) {
-        let start = Instant::now();
-        while !self.log().contains(text) {
-            assert!(start.elapsed() < TIMEOUT, "not logged: {text}: {}", self.log());
-            std::thread::sleep(Duration::from_millis(5));
-        }
-    }
-
-    pub(crate) fn signal(&self, signal: rustix::process::Signal) {
-        let id = rustix::process::Pid::from_child(&self.child);
-        rustix::process::kill_process(id, signal).unwrap();
+        self.process.wait_for_listeners().unwrap_or_else(|error| panic!("{error}"));
     }
 
     /// Calls `run` while the node's thread `name` is suspended. Its other threads keep running.
     pub(crate) fn with_thread_suspended<T>(&self, name: &str, run: impl FnOnce() -> T) -> T {
-        let threads = std::fs::read_dir(format!("/proc/{}/task", self.child.id())).unwrap();
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.pid())).unwrap();
         let mut threads = threads.map(|thread| thread.unwrap().path());
         let thread = threads.find(|thread| {
             let comm = std::fs::read_to_string(thread.join("comm"));
@@ -183,41 +107,6 @@ impl Node {
         let _suspended = SuspendedThread(id);
         waitpid(id, Some(WaitPidFlag::__WALL)).unwrap();
         run()
-    }
-
-    pub(crate) fn terminate(&self) {
-        self.signal(rustix::process::Signal::TERM);
-    }
-
-    /// Sends SIGKILL and waits for the exit.
-    pub(crate) fn kill(&mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
-    }
-
-    /// Shuts the node down gracefully and waits for the exit.
-    pub(crate) fn stop(&mut self) {
-        self.terminate();
-        self.wait();
-    }
-
-    pub(crate) fn quic_url(&self) -> String {
-        format!("pliant://{}?fingerprint={}", self.quic, self.fingerprint)
-    }
-
-    pub(crate) fn websocket_url(&self) -> String {
-        format!("ws://{}", self.address)
-    }
-
-    pub(crate) fn wait(&mut self) -> ExitStatus {
-        let start = Instant::now();
-        while start.elapsed() < TIMEOUT {
-            if let Some(status) = self.child.try_wait().unwrap() {
-                return status;
-            }
-            std::thread::sleep(Duration::from_millis(5));
-        }
-        panic!("the node did not exit: {}", self.log());
     }
 
     /// Sends a request to the client listener. Panics if there is no response.
@@ -239,7 +128,7 @@ impl Node {
         headers: &[(&str, &str)],
         body: &str,
     ) -> Result<HttpResponse, ureq::Error> {
-        self.send_to(self.address, method, path, headers, body)
+        http_request(&self.agent, self.address, method, path, headers, body)
     }
 
     pub(crate) fn get(&self, path: &str) -> HttpResponse {
@@ -285,18 +174,7 @@ impl Node {
         let bearer = self.token.map(|token| format!("Bearer {token}"));
         let bearer = bearer.iter().map(|bearer| ("Authorization", bearer.as_str()));
         let headers: Vec<_> = headers.iter().copied().chain(bearer).collect();
-        self.send_to(self.admin, method, path, &headers, body).unwrap()
-    }
-
-    fn send_to(
-        &self,
-        address: SocketAddr,
-        method: &str,
-        path: &str,
-        headers: &[(&str, &str)],
-        body: &str,
-    ) -> Result<HttpResponse, ureq::Error> {
-        http_request(&self.agent, address, method, path, headers, body)
+        http_request(&self.agent, self.admin, method, path, &headers, body).unwrap()
     }
 
     /// Sends raw bytes and reads until the node closes the connection.
@@ -349,17 +227,6 @@ pub(crate) fn http_request(
         headers: response.headers().clone(),
         body,
     })
-}
-
-fn collect_log(stderr: impl Read + Send + 'static, log: Arc<Mutex<String>>) {
-    std::thread::spawn(move || {
-        for line in BufReader::new(stderr).lines() {
-            let Ok(line) = line else { return };
-            let mut log = log.lock().unwrap();
-            log.push_str(&line);
-            log.push('\n');
-        }
-    });
 }
 
 #[derive(Debug)]

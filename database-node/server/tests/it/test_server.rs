@@ -1,13 +1,13 @@
 //! An in-process server with a custom schema and API.
 
 use std::net::SocketAddr;
-use std::thread::JoinHandle;
 
-use pliantdb_server::config::{Inputs, Settings};
+use pliantdb_server::config::Settings;
 use pliantdb_server::{Api, Collection, DocumentId, Emit, Map, Reduce, Schema, Server, View};
+use pliantdb_testkit::{InProcessServer, local_inputs};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
-use tokio::sync::oneshot;
+use tokio::runtime::Runtime;
 
 use crate::node::{HttpResponse, agent, http_request};
 
@@ -82,8 +82,8 @@ fn add(request: &Add) -> Result<i64, Refusal> {
 pub(crate) struct TestServer {
     pub(crate) address: SocketAddr,
     agent: ureq::Agent,
-    stop: Option<oneshot::Sender<()>>,
-    thread: Option<JoinHandle<()>>,
+    server: Option<InProcessServer>,
+    runtime: Runtime,
     _data: TempDir,
 }
 
@@ -91,36 +91,15 @@ impl TestServer {
     /// Starts a server and creates the database `shop` with the [`Shop`] schema.
     pub(crate) fn start() -> Self {
         let data = tempfile::tempdir().unwrap();
-        let any_port = || Some("127.0.0.1:0".parse().unwrap());
-        let inputs = Inputs {
-            data: Some(data.path().to_owned()),
-            listen: any_port(),
-            quic_listen: any_port(),
-            admin_listen: any_port(),
-            ..Inputs::default()
-        };
-        let settings = Settings::load(inputs, None).unwrap();
-        let (started, address) = std::sync::mpsc::channel();
-        let (stop, stopped) = oneshot::channel::<()>();
-        let thread = std::thread::spawn(move || {
-            let runtime = tokio::runtime::Runtime::new().unwrap();
-            runtime.block_on(async {
-                let server = Server::builder(settings)
-                    .schema::<Shop>()
-                    .api(|_, request: Add| add(&request));
-                let server = server.start().await.unwrap();
-                started.send(server.addresses().http).unwrap();
-                let stop = async {
-                    let _ = stopped.await;
-                };
-                server.run(stop).await.unwrap();
-            });
-        });
+        let settings = Settings::load(local_inputs(data.path()), None).unwrap();
+        let builder = Server::builder(settings).schema::<Shop>().api(|_, request: Add| add(&request));
+        let runtime = Runtime::new().unwrap();
+        let server = InProcessServer::spawn(runtime.block_on(builder.start()).unwrap(), runtime.handle());
         let test_server = Self {
-            address: address.recv().unwrap(),
+            address: server.addresses.http,
             agent: agent(),
-            stop: Some(stop),
-            thread: Some(thread),
+            server: Some(server),
+            runtime,
             _data: data,
         };
         let created = test_server.send("PUT", "/v1/shop", "{\"schema\": \"shop\"}");
@@ -139,7 +118,6 @@ impl TestServer {
 
 impl Drop for TestServer {
     fn drop(&mut self) {
-        let _ = self.stop.take().map(|stop| stop.send(()));
-        let _ = self.thread.take().map(JoinHandle::join);
+        let _ = self.server.take().map(|server| self.runtime.block_on(server.stop()));
     }
 }

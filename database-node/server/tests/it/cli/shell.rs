@@ -3,8 +3,9 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 
-use pliantdb_server::config::{Inputs, Settings};
+use pliantdb_server::config::Settings;
 use pliantdb_server::{Collection, DocumentId, Emit, Map, Reduce, Server, StorageConnection, View};
+use pliantdb_testkit::{InProcessServer, local_inputs};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -261,15 +262,7 @@ impl Reduce for ByCountry {
 #[test]
 fn queries_views_with_json_keys() {
     let data = tempfile::tempdir().unwrap();
-    let any_port = || Some("127.0.0.1:0".to_owned());
-    let inputs = Inputs {
-        data: Some(data.path().to_owned()),
-        listen: any_port(),
-        quic_listen: any_port(),
-        admin_listen: any_port(),
-        ..Inputs::default()
-    };
-    let settings = Settings::load(inputs, None).unwrap();
+    let settings = Settings::load(local_inputs(data.path()), None).unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let server = runtime
         .block_on(Server::builder(settings).schema::<User>().start())
@@ -277,17 +270,15 @@ fn queries_views_with_json_keys() {
     let storage = server.databases();
     runtime.block_on(storage.database::<User>("default")).unwrap();
     drop(storage);
-    let (address, fingerprint) = (server.addresses().quic, server.fingerprint());
-    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
-    let running = runtime.spawn(server.run(async move { drop(stopped.await) }));
+    let running = InProcessServer::spawn(server, runtime.handle());
     let view = |line: &str| {
-        let server = format!("pliant://{address}");
+        let server = format!("pliant://{}", running.addresses.quic);
         let arguments = [
             "shell",
             "--output",
             "json",
             "--fingerprint",
-            &fingerprint,
+            &running.fingerprint,
             "--server",
             &server,
             "-c",
@@ -332,6 +323,5 @@ fn queries_views_with_json_keys() {
     );
     let groups = view("reduce users by-country --group [\"UK\", 36]");
     assert_eq!(groups, [json!({"key": ["UK", 36], "value": 1})]);
-    stop.send(()).unwrap();
-    runtime.block_on(running).unwrap().unwrap();
+    runtime.block_on(running.stop()).unwrap();
 }

@@ -11,6 +11,9 @@
 mod balancer;
 mod failover;
 mod nodes;
+#[allow(dead_code, reason = "other backends use the rest")]
+#[path = "../serving/mod.rs"]
+mod serving;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};

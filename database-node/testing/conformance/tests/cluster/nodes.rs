@@ -10,14 +10,14 @@ use pliantdb_cluster::Mode;
 use pliantdb_cluster::meta::MetaCommand;
 use pliantdb_cluster_member::{DatabaseStatus, Member, Status};
 use pliantdb_conformance::ports::reserved_address;
-use pliantdb_conformance::{feed, schema};
-use pliantdb_core::{Schema, StorageConnection};
-use pliantdb_server::config::{Inputs, Settings};
-use pliantdb_server::{Addresses, Builder, Local, Server};
+use pliantdb_core::StorageConnection;
+use pliantdb_server::config::Inputs;
+use pliantdb_server::{Addresses, Local};
+use pliantdb_testkit::InProcessServer;
 use tempfile::TempDir;
-use tokio::runtime::{Builder as RuntimeBuilder, Runtime};
-use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
+use tokio::runtime::Runtime;
+
+use crate::serving::{builder, inputs, runtime};
 
 /// The number of nodes.
 pub const NODES: usize = 3;
@@ -34,11 +34,8 @@ pub enum Kind {
 
 /// A running node.
 struct Running {
-    stop: oneshot::Sender<()>,
-    task: JoinHandle<()>,
-    addresses: Addresses,
+    server: InProcessServer,
     nodes_address: SocketAddr,
-    fingerprint: String,
     databases: Local,
     member: Arc<Member>,
 }
@@ -52,24 +49,9 @@ pub struct Nodes {
     running: Vec<Running>,
 }
 
-struct Registrar(Builder);
-
-impl schema::Register for Registrar {
-    fn schema<S: Schema>(self) -> Self {
-        Self(self.0.schema::<S>())
-    }
-}
-
 impl Nodes {
     /// Starts a new cluster. The first node bootstraps it and the others join.
     pub fn start(kind: Kind) -> Self {
-        let runtime = || {
-            RuntimeBuilder::new_multi_thread()
-                .worker_threads(2)
-                .enable_all()
-                .build()
-                .unwrap()
-        };
         let mut nodes = Self {
             directory: tempfile::tempdir().unwrap(),
             runtime: runtime(),
@@ -99,16 +81,9 @@ impl Nodes {
             None => (reserved_address(), reserved_address(), reserved_address()),
         };
         let mut inputs = Inputs {
-            data: Some(self.data(number)),
-            listen: Some(http.to_string()),
-            quic_listen: Some(quic.to_string()),
-            admin_listen: Some("127.0.0.1:0".to_owned()),
-            max_body_size: Some("64Mi".parse().unwrap()),
-            // Building a large view can take longer than the default on a busy machine.
-            request_timeout: Some("10m".to_owned()),
             nodes_listen: Some(nodes_address.to_string()),
             node_name: Some(format!("node-{number}")),
-            ..Inputs::default()
+            ..inputs(&self.data(number), http, quic)
         };
         if let (Some(first), None) = (self.running.first(), previous) {
             let token = first.member.create_join_token(SETTLE_TIMEOUT);
@@ -118,30 +93,15 @@ impl Nodes {
             inputs.join = Some(vec![first.nodes_address.to_string()]);
             inputs.join_token_file = Some(file);
         }
-        let settings = Settings::load(inputs, None).unwrap();
-        let builder = Server::builder(settings)
-            .change_retention(feed::RETENTION)
-            // Many servers share this process.
-            .memory_limit(256 << 20)
-            .api(schema::greet)
-            .api(schema::enrol);
-        let Registrar(builder) = schema::register(Registrar(builder));
+        // Many servers share this process.
+        let builder = builder(inputs).memory_limit(256 << 20);
         let server = self.runtime.block_on(builder.start()).unwrap();
         let member = server.member().unwrap();
-        let (stop, stopped) = oneshot::channel();
         Running {
-            stop,
-            addresses: server.addresses(),
             nodes_address: member.network().local_address(),
-            fingerprint: server.fingerprint(),
             databases: server.databases(),
             member,
-            task: self.runtime.spawn(async move {
-                let stop = async {
-                    let _ = stopped.await;
-                };
-                server.run(stop).await.unwrap();
-            }),
+            server: InProcessServer::spawn(server, self.runtime.handle()),
         }
     }
 
@@ -173,9 +133,8 @@ impl Nodes {
     fn stop_all(&mut self) -> Vec<(Addresses, SocketAddr)> {
         let mut ended = Vec::new();
         for running in self.running.drain(..) {
-            let _ = running.stop.send(());
-            self.runtime.block_on(running.task).unwrap();
-            ended.push((running.addresses, running.nodes_address));
+            ended.push((running.server.addresses, running.nodes_address));
+            self.runtime.block_on(running.server.stop()).unwrap();
         }
         ended
     }
@@ -183,8 +142,7 @@ impl Nodes {
     /// Stops one node. The later nodes are renumbered, and the cluster cannot be reused.
     pub fn stop(&mut self, number: usize) {
         let running = self.running.remove(number);
-        let _ = running.stop.send(());
-        self.runtime.block_on(running.task).unwrap();
+        self.runtime.block_on(running.server.stop()).unwrap();
     }
 
     /// Deletes all databases and recreates an empty `default`.
@@ -205,29 +163,21 @@ impl Nodes {
 
     /// The nodes' QUIC addresses.
     pub fn quic(&self) -> Vec<String> {
-        let address = |running: &Running| {
-            let Running {
-                addresses,
-                fingerprint,
-                ..
-            } = running;
-            format!("pliant://{}?fingerprint={fingerprint}", addresses.quic)
-        };
-        self.running.iter().map(address).collect()
+        self.servers().map(InProcessServer::quic_url).collect()
     }
 
     /// The nodes' WebSocket addresses.
     pub fn websocket(&self) -> Vec<String> {
-        let addresses = self.http().into_iter();
-        addresses.map(|address| format!("ws://{address}")).collect()
+        self.servers().map(InProcessServer::websocket_url).collect()
     }
 
     /// The nodes' HTTP addresses.
     pub fn http(&self) -> Vec<SocketAddr> {
-        self.running
-            .iter()
-            .map(|running| running.addresses.http)
-            .collect()
+        self.servers().map(|server| server.addresses.http).collect()
+    }
+
+    fn servers(&self) -> impl Iterator<Item = &InProcessServer> {
+        self.running.iter().map(|running| &running.server)
     }
 
     /// The runtime for clients.

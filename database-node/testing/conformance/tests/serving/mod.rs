@@ -1,30 +1,16 @@
 //! An in-process server for the remote backends.
 
 use std::net::SocketAddr;
+use std::path::Path;
 
 use pliantdb_conformance::ports::reserved_address;
 use pliantdb_conformance::{feed, schema};
 use pliantdb_core::Schema;
 use pliantdb_server::config::{Inputs, Settings};
 use pliantdb_server::{Addresses, Builder, Server};
+use pliantdb_testkit::{InProcessServer, local_inputs};
 use tempfile::TempDir;
 use tokio::runtime::{Builder as RuntimeBuilder, Runtime};
-use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
-
-/// A server that keeps its data and addresses across restarts.
-pub struct TestServer {
-    directory: TempDir,
-    runtime: Runtime,
-    running: Option<Running>,
-}
-
-struct Running {
-    stop: oneshot::Sender<()>,
-    task: JoinHandle<()>,
-    addresses: Addresses,
-    fingerprint: String,
-}
 
 struct Registrar(Builder);
 
@@ -34,88 +20,77 @@ impl schema::Register for Registrar {
     }
 }
 
+/// The inputs of a server under test.
+pub fn inputs(data: &Path, http: SocketAddr, quic: SocketAddr) -> Inputs {
+    Inputs {
+        listen: Some(http.to_string()),
+        quic_listen: Some(quic.to_string()),
+        max_body_size: Some("64Mi".parse().unwrap()),
+        // Building a large view can take longer than the default on a busy machine.
+        request_timeout: Some("10m".to_owned()),
+        ..local_inputs(data)
+    }
+}
+
+/// A server with the suite's schemas and APIs.
+pub fn builder(inputs: Inputs) -> Builder {
+    let builder = Server::builder(Settings::load(inputs, None).unwrap())
+        .change_retention(feed::RETENTION)
+        .api(schema::greet)
+        .api(schema::enrol);
+    schema::register(Registrar(builder)).0
+}
+
+pub fn runtime() -> Runtime {
+    RuntimeBuilder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
+}
+
+/// A server that keeps its data and addresses across restarts.
+pub struct TestServer {
+    directory: TempDir,
+    runtime: Runtime,
+    running: Option<InProcessServer>,
+}
+
 impl TestServer {
     /// Starts a new, empty server.
     pub fn start() -> Self {
-        let runtime = RuntimeBuilder::new_multi_thread()
-            .worker_threads(2)
-            .enable_all()
-            .build()
-            .unwrap();
         let mut test_server = Self {
             directory: tempfile::tempdir().unwrap(),
-            runtime,
+            runtime: runtime(),
             running: None,
         };
         test_server.run(reserved_address(), reserved_address());
         test_server
     }
 
-    fn run(&mut self, listen: SocketAddr, quic_listen: SocketAddr) {
-        let inputs = Inputs {
-            data: Some(self.directory.path().join("data")),
-            listen: Some(listen.to_string()),
-            quic_listen: Some(quic_listen.to_string()),
-            admin_listen: Some("127.0.0.1:0".to_owned()),
-            max_body_size: Some("64Mi".parse().unwrap()),
-            // Building a large view can take longer than the default on a busy machine.
-            request_timeout: Some("10m".to_owned()),
-            ..Inputs::default()
-        };
-        let settings = Settings::load(inputs, None).unwrap();
-        let builder = Server::builder(settings)
-            .change_retention(feed::RETENTION)
-            .api(schema::greet)
-            .api(schema::enrol);
-        let Registrar(builder) = schema::register(Registrar(builder));
+    fn run(&mut self, http: SocketAddr, quic: SocketAddr) {
+        let builder = builder(inputs(&self.directory.path().join("data"), http, quic));
         let server = self.runtime.block_on(builder.start()).unwrap();
-        let (stop, stopped) = oneshot::channel();
-        let (addresses, fingerprint) = (server.addresses(), server.fingerprint());
-        let task = self.runtime.spawn(async move {
-            let stop = async {
-                let _ = stopped.await;
-            };
-            server.run(stop).await.unwrap();
-        });
-        self.running = Some(Running {
-            stop,
-            task,
-            addresses,
-            fingerprint,
-        });
+        self.running = Some(InProcessServer::spawn(server, self.runtime.handle()));
     }
 
     /// Stops the server and restarts it with the same addresses and data.
     pub fn restart(&mut self) {
-        let Addresses { http, quic, .. } = self.shut_down();
+        let Addresses { http, quic, .. } = self.running.as_ref().unwrap().addresses;
+        self.stop();
         self.run(http, quic);
     }
 
-    fn shut_down(&mut self) -> Addresses {
-        let Running {
-            stop,
-            task,
-            addresses,
-            ..
-        } = self.running.take().unwrap();
-        let _ = stop.send(());
-        self.runtime.block_on(task).unwrap();
-        addresses
+    fn stop(&mut self) {
+        if let Some(running) = self.running.take() {
+            self.runtime.block_on(running.stop()).unwrap();
+        }
     }
 
     /// The QUIC address.
     pub fn quic(&self) -> String {
-        let Running {
-            addresses,
-            fingerprint,
-            ..
-        } = self.running.as_ref().unwrap();
-        format!("pliant://{}?fingerprint={fingerprint}", addresses.quic)
+        self.running.as_ref().unwrap().quic_url()
     }
 
     /// The WebSocket address.
     pub fn websocket(&self) -> String {
-        format!("ws://{}", self.http())
+        self.running.as_ref().unwrap().websocket_url()
     }
 
     /// The HTTP address.
@@ -131,8 +106,6 @@ impl TestServer {
 
 impl Drop for TestServer {
     fn drop(&mut self) {
-        if self.running.is_some() {
-            self.shut_down();
-        }
+        self.stop();
     }
 }
