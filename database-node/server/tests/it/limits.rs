@@ -7,8 +7,8 @@ use pliantdb_client::{
     AsyncClient, AsyncRemoteDatabase, Collection, Connection, DocumentId, Error, Options, StorageConnection,
     TakeSnapshot,
 };
-use pliantdb_server::config::{Inputs, Settings};
 use pliantdb_server::Server;
+use pliantdb_server::config::{Inputs, Settings};
 use pliantdb_testkit::{InProcessServer, local_inputs};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;

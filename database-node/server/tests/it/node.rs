@@ -89,7 +89,9 @@ impl Node {
     }
 
     pub(crate) fn wait_for_listeners(&mut self) {
-        self.process.wait_for_listeners().unwrap_or_else(|error| panic!("{error}"));
+        self.process
+            .wait_for_listeners()
+            .unwrap_or_else(|error| panic!("{error}"));
     }
 
     /// Calls `run` while the node's thread `name` is suspended. Its other threads keep running.

@@ -92,7 +92,9 @@ impl TestServer {
     pub(crate) fn start() -> Self {
         let data = tempfile::tempdir().unwrap();
         let settings = Settings::load(local_inputs(data.path()), None).unwrap();
-        let builder = Server::builder(settings).schema::<Shop>().api(|_, request: Add| add(&request));
+        let builder = Server::builder(settings)
+            .schema::<Shop>()
+            .api(|_, request: Add| add(&request));
         let runtime = Runtime::new().unwrap();
         let server = InProcessServer::spawn(runtime.block_on(builder.start()).unwrap(), runtime.handle());
         let test_server = Self {
@@ -118,6 +120,9 @@ impl TestServer {
 
 impl Drop for TestServer {
     fn drop(&mut self) {
-        let _ = self.server.take().map(|server| self.runtime.block_on(server.stop()));
+        let _ = self
+            .server
+            .take()
+            .map(|server| self.runtime.block_on(server.stop()));
     }
 }

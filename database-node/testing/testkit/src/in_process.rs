@@ -44,7 +44,10 @@ impl InProcessServer {
 
     /// The URL for QUIC clients.
     pub fn quic_url(&self) -> String {
-        format!("pliant://{}?fingerprint={}", self.addresses.quic, self.fingerprint)
+        format!(
+            "pliant://{}?fingerprint={}",
+            self.addresses.quic, self.fingerprint
+        )
     }
 
     /// The URL for WebSocket clients.

@@ -27,7 +27,9 @@ pub fn serve_command(
     arguments: &[&str],
     free_address: fn() -> SocketAddr,
 ) -> Command {
-    command.args(["serve", "--log-format", "json", "--data"]).arg(data);
+    command
+        .args(["serve", "--log-format", "json", "--data"])
+        .arg(data);
     for flag in ["--listen", "--quic-listen", "--admin-listen"] {
         if !arguments.contains(&flag) {
             command.args([flag, &free_address().to_string()]);
@@ -179,5 +181,7 @@ impl Drop for NodeProcess {
 }
 
 fn field<'a>(line: &'a Value, name: &str) -> Result<&'a str, String> {
-    line[name].as_str().ok_or_else(|| format!("the log line has no {name}: {line}"))
+    line[name]
+        .as_str()
+        .ok_or_else(|| format!("the log line has no {name}: {line}"))
 }

@@ -42,7 +42,11 @@ pub fn builder(inputs: Inputs) -> Builder {
 }
 
 pub fn runtime() -> Runtime {
-    RuntimeBuilder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
+    RuntimeBuilder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build()
+        .unwrap()
 }
 
 /// A server that keeps its data and addresses across restarts.
@@ -90,7 +94,7 @@ impl TestServer {
 
     /// The WebSocket address.
     pub fn websocket(&self) -> String {
-        self.running.as_ref().unwrap().websocket_url()
+        format!("ws://{}", self.http())
     }
 
     /// The HTTP address.

@@ -1,0 +1,127 @@
+//! Compares embedded PliantDB with BonsaiDb and raw RocksDB on the same disk. Each job runs on every contender in turn,
+//! for several rounds. Prints one JSON line per metric.
+//!
+//! `e2e/bench engine` passes the paths of the binaries. Environment: `ENGINE_ROUNDS`, `ENGINE_MILLISECONDS` (per timed
+//! run), `ENGINE_DOCUMENTS`, `ENGINE_MEMORY_DOCUMENTS`, `ENGINE_DIRECTORY`.
+
+mod pliantdb;
+mod raw_rocksdb;
+
+use std::path::Path;
+
+use load::job::Job;
+use load::{Failure, env_number};
+
+use crate::contender::{Contender, Deployment, run_jobs};
+use crate::data_directory;
+
+const BONSAIDB: &str = "BonsaiDb 0.5";
+const ROCKSDB_ASYNC: &str = "raw RocksDB, tasks";
+const ROCKSDB_BLOCKING: &str = "raw RocksDB, threads";
+
+/// The job, the PliantDB contender, the peer, and the target throughput ratio.
+const GOALS: [(&str, &str, &str, Option<f64>); 18] = [
+    ("insert_64", "async", BONSAIDB, Some(25.0)),
+    ("insert_64", "async", ROCKSDB_ASYNC, Some(0.7)),
+    ("insert_64", "blocking", BONSAIDB, Some(25.0)),
+    ("insert_64", "blocking", ROCKSDB_BLOCKING, Some(0.7)),
+    ("insert_1", "async", BONSAIDB, Some(2.5)),
+    ("insert_1", "async", ROCKSDB_ASYNC, Some(0.85)),
+    ("insert_1", "blocking", BONSAIDB, Some(2.5)),
+    ("insert_1", "blocking", ROCKSDB_BLOCKING, Some(0.85)),
+    ("get_64", "async", BONSAIDB, Some(3.0)),
+    ("get_64", "async", ROCKSDB_ASYNC, Some(0.6)),
+    ("get_64", "blocking", BONSAIDB, Some(3.0)),
+    ("get_64", "blocking", ROCKSDB_BLOCKING, Some(0.6)),
+    ("get_1", "async", BONSAIDB, Some(10.0)),
+    ("get_1", "async", ROCKSDB_ASYNC, Some(0.6)),
+    ("get_1", "blocking", BONSAIDB, Some(10.0)),
+    ("get_1", "blocking", ROCKSDB_BLOCKING, Some(0.6)),
+    ("view_1", "async", BONSAIDB, Some(5.0)),
+    ("reduce", "async", BONSAIDB, None),
+];
+
+pub fn run(arguments: &[&str]) -> Result<(), Failure> {
+    match arguments {
+        ["pliantdb", directory, api] => pliantdb::run(directory, api, None),
+        ["pliantdb", directory, api, limit] => pliantdb::run(directory, api, Some(limit.parse()?)),
+        ["rocksdb", directory, api] => raw_rocksdb::run(directory, api),
+        [bonsaidb, with_jemalloc] => compare(bonsaidb.as_ref(), with_jemalloc.as_ref()),
+        _ => Err("usage: benchmarks engine CONTENDER-BONSAIDB BENCHMARKS-WITH-JEMALLOC".into()),
+    }
+}
+
+fn compare(bonsaidb: &Path, with_jemalloc: &Path) -> Result<(), Failure> {
+    let rounds = env_number("ENGINE_ROUNDS", 7)?.max(1);
+    let milliseconds = env_number("ENGINE_MILLISECONDS", 1000)?;
+    let documents = env_number("ENGINE_DOCUMENTS", 1_000_000)?;
+    let directory = data_directory("ENGINE_DIRECTORY", "pliantdb-engine-")?;
+    let data = |name: &str| format!("{}/{name}", directory.path().display());
+    let this = std::env::current_exe()?;
+    let start = |name, engine, api| {
+        Contender::start(
+            name,
+            &this,
+            &["engine", engine, &data(&format!("{engine}-{api}")), api],
+        )
+    };
+    let contenders = vec![
+        start("async", "pliantdb", "async")?,
+        start(ROCKSDB_ASYNC, "rocksdb", "async")?,
+        start("blocking", "pliantdb", "blocking")?,
+        start(ROCKSDB_BLOCKING, "rocksdb", "blocking")?,
+        Contender::start(BONSAIDB, bonsaidb, &[&data("bonsaidb")])?,
+    ];
+    let jobs = [
+        ("load", Job::Load { documents }),
+        ("get_1", Job::get(1, milliseconds)),
+        ("get_64", Job::get(64, milliseconds)),
+        ("insert_1", Job::insert(1, milliseconds)),
+        ("insert_64", Job::insert(64, milliseconds)),
+        ("load_view", Job::LoadView { documents }),
+        (
+            "view_1",
+            Job::View {
+                clients: 1,
+                milliseconds,
+            },
+        ),
+        ("reduce", Job::Reduce { milliseconds }),
+    ];
+    let samples = run_jobs(contenders, &jobs, rounds, Deployment::Embedded)?;
+    for (job, ours, peer, ratio) in GOALS {
+        let goal = ratio.map(|ratio| ("per_s", ratio));
+        for line in samples.lines("engine", job, ours, peer, goal.as_slice()) {
+            println!("{line}");
+        }
+    }
+    for (allocator, program) in [("glibc", this.as_path()), ("jemalloc", with_jemalloc)] {
+        println!("{}", memory(allocator, program, &data(allocator))?);
+    }
+    Ok(())
+}
+
+/// Measures peak memory while a process with a 1 GiB limit loads and uses many small documents. The goal is the cache
+/// size of that memory plan plus 150 MiB.
+fn memory(allocator: &'static str, program: &Path, data: &str) -> Result<serde_json::Value, Failure> {
+    const LIMIT: u64 = 1 << 30;
+    let documents = env_number("ENGINE_MEMORY_DOCUMENTS", 10_000_000)?;
+    let arguments = ["engine", "pliantdb", data, "blocking", &LIMIT.to_string()];
+    let mut contender = Contender::start(allocator, program, &arguments)?;
+    let mut peak = 0;
+    for (name, job) in [
+        ("load", Job::Load { documents }),
+        ("get_64", Job::get(64, 10_000)),
+        ("insert_64", Job::insert(64, 5_000)),
+    ] {
+        peak = contender.run_and_report(name, job, 0, Deployment::Embedded)?.peak;
+    }
+    drop(contender);
+    std::fs::remove_dir_all(data)?;
+    let goal = ((LIMIT / 4) >> 20) + 150;
+    let peak = peak >> 20;
+    Ok(serde_json::json!({
+        "bench": "engine", "metric": format!("peak_mib_{documents}_documents_{allocator}"), "pliantdb": peak, "peer": null,
+        "peer_name": null, "ratio": null, "spread": null, "goal": goal, "met": peak <= goal,
+    }))
+}

@@ -1,0 +1,207 @@
+//! A local cluster of `pliant-node` processes.
+
+use std::net::{SocketAddr, UdpSocket};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use load::Failure;
+use load::process::Process;
+use pliantdb_testkit::NodeProcess;
+use serde_json::Value;
+
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    OneLeader,
+    Quorum,
+}
+
+impl Mode {
+    fn argument(self) -> &'static str {
+        match self {
+            Self::OneLeader => "one-leader",
+            Self::Quorum => "quorum",
+        }
+    }
+}
+
+struct Member {
+    name: String,
+    data: PathBuf,
+    /// The address for node-to-node traffic.
+    listen: SocketAddr,
+    node: Option<NodeProcess>,
+}
+
+/// Three or more nodes. Dropping the cluster kills them.
+pub struct Cluster {
+    program: PathBuf,
+    directory: PathBuf,
+    members: Vec<Member>,
+}
+
+impl Cluster {
+    /// Bootstraps a three-node cluster in a new directory, and waits until it has settled.
+    pub fn bootstrap(program: &Path, directory: &Path, mode: Mode) -> Result<Self, Failure> {
+        std::fs::create_dir_all(directory)?;
+        let mut cluster = Self {
+            program: program.to_owned(),
+            directory: directory.to_owned(),
+            members: Vec::new(),
+        };
+        for _ in 0..3 {
+            cluster.add_node()?;
+        }
+        if mode == Mode::Quorum {
+            cluster.switch(mode)?;
+        }
+        cluster.wait_until_settled()?;
+        Ok(cluster)
+    }
+
+    /// Starts the next node, `db-N`. The first bootstraps the cluster, and the others join it.
+    pub fn add_node(&mut self) -> Result<(), Failure> {
+        let number = self.members.len() + 1;
+        let name = format!("db-{number}");
+        let token_file = self.directory.join(format!("token-{number}"));
+        let mut join_arguments = Vec::new();
+        if let Some(first) = self.members.first() {
+            let seed = first.listen.to_string();
+            let output: Value = serde_json::from_str(&self.control(&["join", "--name", &name])?)?;
+            std::fs::write(
+                &token_file,
+                output["token"]
+                    .as_str()
+                    .ok_or("`cluster join` printed no token")?,
+            )?;
+            join_arguments = vec!["--join".to_owned(), seed];
+            join_arguments.extend(["--join-token-file".to_owned(), token_file.display().to_string()]);
+        }
+        let mut member = Member {
+            data: self.directory.join(&name),
+            name,
+            // Pick a free port up front, because other nodes need the address.
+            listen: UdpSocket::bind("127.0.0.1:0")?.local_addr()?,
+            node: None,
+        };
+        member.start(&self.program, &join_arguments)?;
+        self.members.push(member);
+        Ok(())
+    }
+
+    /// The admin address of the first running node.
+    pub fn admin(&self) -> Result<SocketAddr, Failure> {
+        let node = self.members.iter().find_map(|member| member.node.as_ref());
+        Ok(node.ok_or("no node is running")?.admin)
+    }
+
+    /// Runs `pliant-node cluster` against each node until one succeeds.
+    fn control(&self, arguments: &[&str]) -> Result<String, Failure> {
+        let mut last_error = Failure::from("no node is running");
+        for node in self.members.iter().filter_map(|member| member.node.as_ref()) {
+            let output = Command::new(&self.program)
+                .arg("cluster")
+                .args(arguments)
+                .args(["--output", "json", "--admin", &format!("http://{}", node.admin)])
+                .output()?;
+            if output.status.success() {
+                return Ok(String::from_utf8(output.stdout)?);
+            }
+            last_error = String::from_utf8_lossy(&output.stderr).into_owned().into();
+        }
+        Err(last_error)
+    }
+
+    /// Switches the mode and waits for completion.
+    pub fn switch(&self, mode: Mode) -> Result<(), Failure> {
+        self.control(&["switch", mode.argument()]).map(drop)
+    }
+
+    fn status(&self) -> Result<Value, Failure> {
+        Ok(serde_json::from_str(&self.control(&["status"])?)?)
+    }
+
+    /// Waits until no change is in progress and every node is reachable and caught up.
+    pub fn wait_until_settled(&self) -> Result<(), Failure> {
+        let began = Instant::now();
+        loop {
+            let status = self.status()?;
+            let empty = Vec::new();
+            let nodes = status["nodes"].as_array().unwrap_or(&empty);
+            let is_caught_up = |node: &Value| {
+                node["lag"].as_u64().is_some_and(|lag| lag < 100)
+                    && node["silentSeconds"]
+                        .as_f64()
+                        .is_some_and(|seconds| seconds < 2.0)
+            };
+            let is_settled = status["switch"].is_null() && status["groups"] == status["settled"];
+            if is_settled && nodes.iter().all(is_caught_up) {
+                return Ok(());
+            }
+            if began.elapsed() > SETTLE_TIMEOUT {
+                return Err(format!("timed out waiting for the cluster to settle: {status}").into());
+            }
+            std::thread::sleep(Duration::from_millis(200));
+        }
+    }
+
+    /// The index of the node that leads the `default` database.
+    pub fn leader(&self) -> Result<usize, Failure> {
+        let status = self.status()?;
+        let empty = Vec::new();
+        let databases = status["databases"].as_array().unwrap_or(&empty);
+        let database = databases.iter().find(|database| database["name"] == "default");
+        let leader = database.ok_or("the status does not list the default database")?["leader"].clone();
+        let member = self
+            .members
+            .iter()
+            .position(|member| leader == member.name.as_str());
+        member.ok_or_else(|| format!("the leader {leader} is not one of the started nodes").into())
+    }
+
+    /// The index and HTTP address of each running node.
+    pub fn http(&self) -> Vec<(usize, SocketAddr)> {
+        let nodes = self.members.iter().enumerate();
+        nodes
+            .filter_map(|(number, member)| Some((number, member.node.as_ref()?.address)))
+            .collect()
+    }
+
+    /// The comma-separated QUIC URLs of all running nodes.
+    pub fn quic(&self) -> String {
+        let nodes = self.members.iter().filter_map(|member| member.node.as_ref());
+        nodes.map(NodeProcess::quic_url).collect::<Vec<_>>().join(",")
+    }
+
+    /// The total CPU seconds of each running node.
+    pub fn cpu(&self) -> Vec<f64> {
+        let nodes = self.members.iter().filter_map(|member| member.node.as_ref());
+        nodes
+            .map(|node| Process::with_pid(node.pid()).cpu().unwrap_or(f64::NAN))
+            .collect()
+    }
+
+    pub fn kill(&mut self, index: usize) {
+        if let Some(member) = self.members.get_mut(index) {
+            member.node = None;
+        }
+    }
+
+    /// Restarts a killed node.
+    pub fn start(&mut self, index: usize) -> Result<(), Failure> {
+        let member = self.members.get_mut(index).ok_or("there is no such node")?;
+        member.start(&self.program, &[])
+    }
+}
+
+impl Member {
+    fn start(&mut self, program: &Path, join_arguments: &[String]) -> Result<(), Failure> {
+        let listen = self.listen.to_string();
+        let mut arguments = vec!["--nodes-listen", &listen, "--node-name", &self.name];
+        arguments.extend(join_arguments.iter().map(String::as_str));
+        self.node = Some(NodeProcess::start(program, &self.data, &arguments)?);
+        Ok(())
+    }
+}
