@@ -6,7 +6,8 @@ use std::fmt;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
-/// The pattern that the API server enforces. It matches what [`Duration::seconds`] parses.
+/// The pattern that the API server enforces. It matches what [`Duration::seconds`] parses, and is
+/// stricter than [`pliantdb_core::units::parse_duration`].
 const PATTERN: &str = r"^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,5}s)?$";
 
 /// The units in their required order, each with its length in seconds.

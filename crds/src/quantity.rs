@@ -4,27 +4,14 @@ use std::borrow::Cow;
 use std::fmt;
 
 use k8s_openapi::apimachinery::pkg::api::resource;
+use pliantdb_core::units::parse_quantity_milli;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// The suffixes and their factors. Milli is handled separately, because it divides.
-const SUFFIXES: [(&str, u128); 12] = [
-    ("Ki", 1 << 10),
-    ("Mi", 1 << 20),
-    ("Gi", 1 << 30),
-    ("Ti", 1 << 40),
-    ("Pi", 1 << 50),
-    ("Ei", 1 << 60),
-    ("k", 1_000),
-    ("M", 1_000_000),
-    ("G", 1_000_000_000),
-    ("T", 1_000_000_000_000),
-    ("P", 1_000_000_000_000_000),
-    ("E", 1_000_000_000_000_000_000),
-];
-
 /// The pattern that the API server enforces. It matches what [`Quantity::milli`] parses.
 const PATTERN: &str = r"^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$";
+/// The digits that [`PATTERN`] allows before the decimal point.
+const MAX_WHOLE_DIGITS: usize = 15;
 
 /// An amount such as `10Gi`, `500m` or `1.5`. A number deserializes to the same value as its string.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -38,33 +25,10 @@ impl Quantity {
     /// # Errors
     /// If the string is not a valid quantity.
     pub fn milli(&self) -> Result<u128, InvalidQuantity> {
-        self.parse().ok_or_else(|| InvalidQuantity(self.0.clone()))
-    }
-
-    fn parse(&self) -> Option<u128> {
-        let digits = self.0.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-        let suffix = &self.0[digits.len()..];
-        let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-        let fraction_given = digits.contains('.');
-        if whole.is_empty()
-            || whole.len() > 15
-            || fraction.len() > 3
-            || (fraction_given && fraction.is_empty())
-        {
-            return None;
-        }
-        if !whole.bytes().chain(fraction.bytes()).all(|b| b.is_ascii_digit()) {
-            return None;
-        }
-        let milli: u128 = format!("{whole}{fraction:0<3}").parse().ok()?;
-        match suffix {
-            "" => Some(milli),
-            "m" => Some(milli.div_ceil(1_000)),
-            _ => {
-                let (_, factor) = SUFFIXES.iter().find(|(name, _)| *name == suffix)?;
-                milli.checked_mul(*factor)
-            }
-        }
+        let whole_digits = self.0.bytes().take_while(u8::is_ascii_digit).count();
+        parse_quantity_milli(&self.0)
+            .filter(|_| whole_digits <= MAX_WHOLE_DIGITS)
+            .ok_or_else(|| InvalidQuantity(self.0.clone()))
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use pliantdb_core::backoff::Backoff;
 use pliantdb_core::protocol::{Reply, SchemaOffer, Secret, ServerRequest};
 use pliantdb_core::sync::{Mutex, MutexGuard};
 use pliantdb_core::{Consistency, DatabaseName, Error, Request, Schema, Schematic, StorageConnection};
@@ -24,8 +25,7 @@ use crate::runtime;
 use crate::session::{Outcome, Session};
 use subscriptions::Subscription;
 
-/// Initial and maximum backoff between attempts.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), MAX_BACKOFF);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -50,6 +50,8 @@ extern crate self as pliantdb_core;
 pub mod access;
 pub mod admin;
 pub mod api;
+#[doc(hidden)]
+pub mod backoff;
 pub mod body;
 pub mod collection;
 pub mod command;
@@ -83,6 +85,8 @@ pub mod sync;
 pub mod timestamp;
 pub mod topic;
 pub mod transaction;
+#[doc(hidden)]
+pub mod units;
 pub mod view;
 pub mod view_query;
 

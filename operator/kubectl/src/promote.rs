@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use pliant_crds::{ForceMode, PliantCluster, PromotionPhase};
+use pliantdb_core::units::parse_positive_duration;
 use serde_json::json;
 
 use crate::access::Access;
 use crate::failure::Failure;
 use crate::output::Output;
+use crate::wait;
 use crate::wait::NOT_OBSERVED;
-use crate::{times, wait};
 
 pub(crate) const ABOUT_FORCE: &str = "Without --force, the node catches up before it becomes the leader, and no data is lost. With --force, \
      writes that the old leader has not replicated are lost.";
@@ -49,7 +50,7 @@ pub(crate) struct PromoteArgs {
     no_wait: bool,
 
     /// Stop waiting after this time; the promotion continues [default: no limit]
-    #[arg(long, value_name = "DURATION", value_parser = times::parse_duration, conflicts_with = "no_wait")]
+    #[arg(long, value_name = "DURATION", value_parser = parse_positive_duration, conflicts_with = "no_wait")]
     timeout: Option<Duration>,
 }
 

@@ -6,13 +6,14 @@ use std::time::Duration;
 use jiff::Timestamp;
 use kube::ResourceExt;
 use pliant_crds::{ConditionType, PliantCluster};
+use pliantdb_core::units::parse_positive_duration;
 use serde_json::json;
 
 use crate::access::Access;
 use crate::failure::Failure;
 use crate::output::Output;
+use crate::wait;
 use crate::wait::NOT_OBSERVED;
-use crate::{times, wait};
 
 /// The annotation that `kubectl rollout restart` sets on workloads.
 const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
@@ -33,7 +34,7 @@ pub(crate) struct RestartArgs {
     wait: bool,
 
     /// Stop waiting after this time; the restart continues [default: no limit]
-    #[arg(long, value_name = "DURATION", value_parser = times::parse_duration, requires = "wait")]
+    #[arg(long, value_name = "DURATION", value_parser = parse_positive_duration, requires = "wait")]
     timeout: Option<Duration>,
 }
 

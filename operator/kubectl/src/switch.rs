@@ -7,13 +7,14 @@ use kube::ResourceExt;
 use pliant_crds::{
     ConditionType, Mode, ModeStatus, OperationKind, PliantCluster, PliantClusterStatus, SwitchPhase,
 };
+use pliantdb_core::units::parse_positive_duration;
 use serde_json::json;
 
 use crate::access::Access;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::wait::NOT_OBSERVED;
-use crate::{decision, times, wait};
+use crate::{decision, wait};
 
 /// How long to wait for the operator to observe the new spec, without `--wait`.
 const OBSERVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,7 +36,7 @@ pub(crate) struct SwitchArgs {
     wait: bool,
 
     /// Stop waiting after this time; the switch continues [default: no limit]
-    #[arg(long, value_name = "DURATION", value_parser = times::parse_duration, requires = "wait")]
+    #[arg(long, value_name = "DURATION", value_parser = parse_positive_duration, requires = "wait")]
     timeout: Option<Duration>,
 }
 

@@ -1,10 +1,8 @@
-//! Parsing and formatting of timestamps and durations.
+//! Parsing and formatting of timestamps.
 
-use std::time::Duration;
-
+use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Timestamp};
 
 /// Formats a timestamp in a time zone, as in `Sat 2026-12-19 02:00 CET`.
 pub(crate) fn format_in(zone: &TimeZone, time: Timestamp) -> String {
@@ -19,15 +17,6 @@ pub(crate) fn local_zone() -> TimeZone {
 
 pub(crate) fn format_local(time: Timestamp) -> String {
     format_in(&local_zone(), time)
-}
-
-/// Parses a positive duration argument.
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let parsed = text.parse::<SignedDuration>().ok();
-    let parsed = parsed.and_then(|length| Duration::try_from(length).ok());
-    parsed
-        .filter(|length| !length.is_zero())
-        .ok_or_else(|| "expected a positive duration, such as 30s or 10m".to_owned())
 }
 
 /// Parses a timestamp argument. Without an offset, it is in local time.
@@ -63,13 +52,5 @@ mod tests {
             format_in(&berlin, "2026-12-19T01:00:00Z".parse().expect("a time")),
             "Sat 2026-12-19 02:00 CET"
         );
-    }
-
-    #[test]
-    fn duration_must_be_positive() {
-        assert_eq!(parse_duration("1h30m"), Ok(Duration::from_secs(5_400)));
-        for invalid in ["", "0s", "-5s", "5"] {
-            assert!(parse_duration(invalid).is_err(), "{invalid}");
-        }
     }
 }

@@ -7,7 +7,7 @@ use pliantdb_core::protocol::{AccountsRequest, ServerRequest};
 use pliantdb_core::{Consistency, Error, Request, RequestId};
 use web_time::Instant;
 
-use super::{INITIAL_BACKOFF, MAX_BACKOFF, Shared, is_transient, lock};
+use super::{BACKOFF, Shared, is_transient, lock};
 use crate::address::Address;
 use crate::runtime;
 use crate::session::{Outcome, Session};
@@ -40,7 +40,7 @@ impl Shared {
         consistency: Consistency,
         deadline: Option<Duration>,
     ) -> Result<Outcome, Error> {
-        let (start, mut backoff) = (Instant::now(), INITIAL_BACKOFF);
+        let (start, mut backoff) = (Instant::now(), BACKOFF);
         // All attempts use the same ID, so that the cluster can deduplicate them.
         let mut request_id: Option<RequestId> = None;
         let mut is_sent = false;
@@ -65,8 +65,8 @@ impl Shared {
                             let Err(error) = &outcome.result else {
                                 return Ok(outcome);
                             };
-                            let is_expired =
-                                deadline.is_some_and(|deadline| start.elapsed() + backoff >= deadline);
+                            let next_attempt = start.elapsed() + backoff.delay_after(0);
+                            let is_expired = deadline.is_some_and(|deadline| next_attempt >= deadline);
                             if is_expired || !self.should_fail_over(&call, error, &session) {
                                 return Ok(match unknown_outcome {
                                     // This attempt had no effect, but an earlier one may have.
@@ -112,8 +112,7 @@ impl Shared {
                 }
                 Err(error) => return Err(unknown_outcome.unwrap_or(error)),
             }
-            runtime::sleep(backoff).await;
-            backoff = (backoff * 2).min(MAX_BACKOFF);
+            runtime::sleep(backoff.next_delay()).await;
         }
     }
 

@@ -7,7 +7,7 @@ use pliantdb_core::protocol::{DatabaseHandle, ServerRequest};
 use pliantdb_core::{Consistency, Error, Inbox, TopicPattern};
 use web_time::Instant;
 
-use super::{INITIAL_BACKOFF, MAX_BACKOFF, Shared, is_transient, lock};
+use super::{BACKOFF, MAX_BACKOFF, Shared, is_transient, lock};
 use crate::runtime;
 use crate::session::{Outcome, Session};
 
@@ -28,7 +28,7 @@ impl Shared {
         }
         let client = Arc::downgrade(self);
         runtime::spawn(async move {
-            let mut backoff = INITIAL_BACKOFF;
+            let mut backoff = BACKOFF;
             while let Some(client) = client.upgrade() {
                 match client.session().await {
                     // The connection may have been opened before the subscription was registered.
@@ -39,8 +39,7 @@ impl Shared {
                     Err(error) => return client.end_subscriptions(&error),
                 }
                 drop(client);
-                runtime::sleep(backoff).await;
-                backoff = (backoff * 2).min(MAX_BACKOFF);
+                runtime::sleep(backoff.next_delay()).await;
             }
         });
     }
@@ -68,7 +67,7 @@ impl Shared {
         patterns: Vec<TopicPattern>,
     ) -> Result<(u64, Arc<Inbox>), Error> {
         let inbox = Arc::new(Inbox::default());
-        let (start, mut backoff) = (Instant::now(), INITIAL_BACKOFF);
+        let (start, mut backoff) = (Instant::now(), BACKOFF);
         loop {
             let session = match self.session().await {
                 Ok(session) => session,
@@ -77,8 +76,7 @@ impl Shared {
                     if start.elapsed() >= self.options.connect_timeout {
                         return Err(error);
                     }
-                    runtime::sleep(backoff).await;
-                    backoff = (backoff * 2).min(MAX_BACKOFF);
+                    runtime::sleep(backoff.next_delay()).await;
                     continue;
                 }
                 Err(error) => return Err(error),
@@ -103,8 +101,7 @@ impl Shared {
                     if self.can_fail_over(&session) {
                         continue;
                     }
-                    runtime::sleep(backoff).await;
-                    backoff = (backoff * 2).min(MAX_BACKOFF);
+                    runtime::sleep(backoff.next_delay()).await;
                     continue;
                 }
             }

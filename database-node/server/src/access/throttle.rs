@@ -13,6 +13,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use pliantdb_core::backoff::Backoff;
 use pliantdb_core::sync::{Mutex, MutexGuard};
 use pliantdb_core::{Error, UserName};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -82,9 +83,9 @@ impl Failures {
     }
 
     fn delay(&self, free: u32) -> Duration {
-        let doubled = |excess: u32| FIRST_DELAY.saturating_mul(1 << excess.min(16));
+        let backoff = Backoff::new(FIRST_DELAY, MAX_DELAY);
         let excess = self.recent().checked_sub(free);
-        excess.map_or(Duration::ZERO, |excess| doubled(excess).min(MAX_DELAY))
+        excess.map_or(Duration::ZERO, |excess| backoff.delay_after(excess))
     }
 }
 

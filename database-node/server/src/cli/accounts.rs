@@ -6,9 +6,9 @@ use std::io::{IsTerminal, stdin};
 use std::time::Duration;
 
 use clap::Subcommand;
-use jiff::SignedDuration;
 use pliantdb_core::access::{KeyOwner, Permission};
 use pliantdb_core::protocol::{AccountsReply, AccountsRequest, ApiKeyInfo, Reply, Secret, ServerRequest};
+use pliantdb_core::units::parse_positive_duration;
 use pliantdb_core::{ApiKeyName, Error, RoleName, UserName};
 use serde_json::json;
 
@@ -366,11 +366,7 @@ fn to_strings(permissions: &[Permission]) -> Vec<String> {
 }
 
 fn parse_lifetime(text: &str) -> Result<Duration, Failure> {
-    let duration = text
-        .parse::<SignedDuration>()
-        .ok()
-        .and_then(|duration| Duration::try_from(duration).ok());
-    duration.filter(|duration| !duration.is_zero()).ok_or_else(|| {
+    parse_positive_duration(text).map_err(|_| {
         let text = pliantdb_core::shorten(text);
         Failure::usage(format!(
             "invalid --lifetime {text:?}: expected a positive duration such as 720h"

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures::future::join_all;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use pliantdb_cluster::meta::{Consent, Failover, MetaCommand, MetaOutcome, NodeState};
 use pliantdb_cluster::{META, Meta, Mode, NodeId};
 use pliantdb_cluster_member::{ChangeError, NodeStatus, Status};
 use pliantdb_cluster_transport::TokenError;
 use pliantdb_core::admin;
+use pliantdb_core::units::parse_positive_duration;
 
 use super::{Cluster, status};
 
@@ -387,10 +388,7 @@ pub(super) fn invalid(field: &'static str, value: &str, hint: String) -> AdminEr
 }
 
 fn parse_duration(field: &'static str, text: &str, hint: &str) -> AdminResult<Duration> {
-    let parsed = text.parse::<SignedDuration>().ok();
-    let parsed = parsed.and_then(|duration| Duration::try_from(duration).ok());
-    let parsed = parsed.filter(|duration| !duration.is_zero());
-    parsed.ok_or_else(|| invalid(field, text, hint.to_owned()))
+    parse_positive_duration(text).map_err(|_| invalid(field, text, hint.to_owned()))
 }
 
 pub(super) fn from_change(error: ChangeError, meta: &Meta) -> AdminError {

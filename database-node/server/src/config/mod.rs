@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use axum::http::Uri;
 use axum::http::uri::PathAndQuery;
-use jiff::SignedDuration;
 use pliantdb_cluster_transport::socket::canonical;
 use pliantdb_core::shorten;
+use pliantdb_core::units::parse_duration;
 
 #[doc(hidden)]
 pub use clustering::BootstrapMode as Forming;
@@ -373,11 +373,8 @@ fn duration_up_to(
         return Ok(Duration::from_secs(default_s));
     };
     let range = Duration::from_millis(1)..=Duration::from_secs(max_s);
-    let parsed = value
-        .parse::<SignedDuration>()
+    parse_duration(&value)
         .ok()
-        .and_then(|duration| Duration::try_from(duration).ok());
-    parsed
         .filter(|duration| range.contains(duration))
         .ok_or_else(|| invalid_value(setting, &value, hint))
 }

@@ -4,19 +4,8 @@ use std::fmt;
 use std::str::FromStr;
 
 use pliantdb_core::shorten;
+use pliantdb_core::units::parse_quantity_milli;
 use serde::de::{Deserialize, Deserializer, Visitor};
-
-/// The suffixes that Kubernetes quantities have for sizes.
-const SUFFIXES: [(&str, u64); 8] = [
-    ("Ki", 1 << 10),
-    ("Mi", 1 << 20),
-    ("Gi", 1 << 30),
-    ("Ti", 1 << 40),
-    ("k", 1_000),
-    ("M", 1_000_000),
-    ("G", 1_000_000_000),
-    ("T", 1_000_000_000_000),
-];
 
 /// A string is not a valid size.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -51,16 +40,9 @@ impl FromStr for Quantity {
     type Err = InvalidQuantity;
 
     fn from_str(value: &str) -> Result<Self, InvalidQuantity> {
-        let suffixed = SUFFIXES
-            .iter()
-            .find_map(|(suffix, factor)| Some((value.strip_suffix(suffix)?, *factor)));
-        let (digits, factor) = suffixed.unwrap_or((value, 1));
-        let only_digits = digits.bytes().all(|byte| byte.is_ascii_digit());
-        let bytes = digits
-            .parse::<u64>()
-            .ok()
-            .filter(|_| only_digits)
-            .and_then(|number| number.checked_mul(factor));
+        // A size is a whole number, and its largest suffix is Ti.
+        let milli = parse_quantity_milli(value).filter(|_| !value.contains(['.', 'm', 'P', 'E']));
+        let bytes = milli.and_then(|milli| u64::try_from(milli / 1_000).ok());
         bytes.map(Self).ok_or_else(|| InvalidQuantity {
             value: shorten(value).into_owned(),
         })
@@ -123,6 +105,8 @@ mod tests {
             "1 Mi",
             "99999999999Ti",
             "m",
+            "1000m",
+            "1Pi",
         ] {
             assert!(text.parse::<Quantity>().is_err(), "{text}");
         }

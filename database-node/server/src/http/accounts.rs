@@ -9,11 +9,11 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post, put};
 use axum::{Extension, Json};
-use jiff::SignedDuration;
 use pliantdb_core::access::{KeyOwner, Permission};
 use pliantdb_core::protocol::{
     AccountsReply, AccountsRequest, ApiKeyInfo, Credentials, Reply, Secret, ServerRequest,
 };
+use pliantdb_core::units::parse_positive_duration;
 use pliantdb_core::{ApiKeyName, Body, Error, RoleName, UserName};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -451,9 +451,7 @@ async fn create_key(
 }
 
 fn lifetime(text: String) -> Result<Duration, Problem> {
-    let parsed = text.parse::<SignedDuration>().ok();
-    let parsed = parsed.and_then(|duration| Duration::try_from(duration).ok());
-    parsed.filter(|duration| !duration.is_zero()).ok_or_else(|| {
+    parse_positive_duration(&text).map_err(|_| {
         let detail = "use a duration such as 30m, 12h or 720h, or omit it for a key that does not expire";
         Problem::invalid("expiresIn", &text, detail)
     })

@@ -7,6 +7,7 @@ use axum::extract::RawQuery;
 use jiff::SignedDuration;
 use percent_encoding::percent_decode_str;
 use pliantdb_core::Order;
+use pliantdb_core::units::parse_duration;
 
 use super::Problem;
 
@@ -125,8 +126,7 @@ impl Parameters {
 
 /// Parses a duration such as `10s`.
 pub(super) fn duration(field: &str, value: &str, max: Duration) -> Result<Duration, Problem> {
-    let parsed = value.parse::<SignedDuration>().ok();
-    let parsed = parsed.and_then(|parsed| Duration::try_from(parsed).ok());
+    let parsed = parse_duration(value).ok();
     parsed.filter(|parsed| *parsed <= max).ok_or_else(|| {
         let max = SignedDuration::try_from(max).unwrap_or(SignedDuration::MAX);
         let detail = format!("{field} must be a duration up to {max:#}, such as 500ms, 10s or 1h 30m");

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use pliantdb_cluster::seeded_bugs::SeededBug;
 use pliantdb_core::sync::Mutex;
+use pliantdb_core::units::parse_duration;
 use pliantdb_simulator::steps::Step;
 use pliantdb_simulator::world::MoveEvent;
 use pliantdb_simulator::{RunReport, Scenario, run};
@@ -44,19 +45,6 @@ struct Arguments {
 fn parse_bug(name: &str) -> Result<SeededBug, String> {
     let found = SeededBug::ALL.into_iter().find(|bug| format!("{bug:?}") == name);
     found.ok_or_else(|| format!("unknown seeded bug {name:?}; choose one of {:?}", SeededBug::ALL))
-}
-
-fn parse_duration(text: &str) -> Result<Duration, String> {
-    let invalid = || format!("invalid duration {text:?}; use a form such as 90s, 10m or 8h");
-    let (number, unit) = text.split_at(text.len().saturating_sub(1));
-    let number: u64 = number.parse().map_err(|_| invalid())?;
-    let seconds = match unit {
-        "s" => number,
-        "m" => number * 60,
-        "h" => number * 3600,
-        _ => return Err(invalid()),
-    };
-    Ok(Duration::from_secs(seconds))
 }
 
 #[derive(Default)]

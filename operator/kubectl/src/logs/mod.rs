@@ -10,11 +10,12 @@ use futures::{AsyncBufReadExt, StreamExt};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use kube::api::LogParams;
+use pliantdb_core::units::parse_positive_duration;
 
 use crate::access::Access;
 use crate::failure::{Failure, Kind};
+use crate::objects;
 use crate::output::Output;
-use crate::{objects, times};
 use line::Line;
 
 /// The arguments of `logs`.
@@ -35,7 +36,7 @@ pub(crate) struct LogsArgs {
     previous: bool,
 
     /// Only print lines newer than this, such as 10m
-    #[arg(long, value_name = "DURATION", value_parser = times::parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_positive_duration)]
     since: Option<Duration>,
 }
 

@@ -7,11 +7,12 @@ use std::time::Duration;
 use kube::ResourceExt;
 use kube::api::ListParams;
 use pliant_crds::{PliantRebalance, RebalancePhase};
+use pliantdb_core::units::parse_positive_duration;
 
 use crate::access::Access;
 use crate::failure::{Failure, Kind};
+use crate::objects;
 use crate::output::Output;
-use crate::{objects, times};
 use view::View;
 pub(crate) use view::unplanned;
 
@@ -31,7 +32,7 @@ pub(crate) enum Command {
         name: String,
 
         /// Stop watching after this long, as in 10m; the plan continues
-        #[arg(long, value_name = "DURATION", value_parser = times::parse_duration)]
+        #[arg(long, value_name = "DURATION", value_parser = parse_positive_duration)]
         timeout: Option<Duration>,
     },
 }

@@ -10,11 +10,11 @@ mod status;
 use std::time::Duration;
 
 use clap::Subcommand;
-use jiff::SignedDuration;
 use pliantdb_core::admin::{
     ClusterStatus, DesiredMode, Failover, FailoverPolicy, LostWrite, LostWrites, Mode, Promotion,
     ReplicationFactor, StartedSwitch,
 };
+use pliantdb_core::units::parse_positive_duration as parse_duration;
 use serde_json::json;
 
 use super::failure::{Failure, Kind};
@@ -484,12 +484,4 @@ fn wait_for_switch(
 /// Percent-encodes a name as a URL path segment.
 fn path_segment(name: &str) -> String {
     percent_encoding::utf8_percent_encode(name, percent_encoding::NON_ALPHANUMERIC).to_string()
-}
-
-fn parse_duration(text: &str) -> Result<Duration, String> {
-    let parsed = text.parse::<SignedDuration>().ok();
-    let parsed = parsed.and_then(|duration| Duration::try_from(duration).ok());
-    parsed
-        .filter(|duration| !duration.is_zero())
-        .ok_or_else(|| "expected a positive duration such as 30s or 10m".to_owned())
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jiff::SignedDuration;
+use pliantdb_core::units::parse_duration;
 use pliantdb_core::{Body, key_json, shorten};
 use serde_json::value::RawValue;
 
@@ -117,13 +117,9 @@ impl<'l> Words<'l> {
         let Some(value) = self.value(option) else {
             return Ok(None);
         };
-        let duration = value
-            .parse::<SignedDuration>()
-            .ok()
-            .and_then(|duration| Duration::try_from(duration).ok());
-        match duration {
-            Some(duration) => Ok(Some(duration)),
-            None => Err(self.usage_error(format!(
+        match parse_duration(value) {
+            Ok(duration) => Ok(Some(duration)),
+            Err(_) => Err(self.usage_error(format!(
                 "invalid {option} {:?}: expected a duration such as 500ms, 20s or 1h",
                 shorten(value)
             ))),

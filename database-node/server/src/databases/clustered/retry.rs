@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use pliantdb_core::backoff::Backoff;
 use pliantdb_core::{Error, Rejection, RequestId};
 use pliantdb_storage::AsyncDatabase;
 use tokio::time::{Instant, sleep};
@@ -11,9 +12,9 @@ use super::{AttemptError, Clustered};
 
 /// How long a request is retried.
 pub(super) const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
-/// The backoff doubles after each retry, up to [`MAX_BACKOFF`].
 const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
 pub(super) const MAX_BACKOFF: Duration = Duration::from_millis(250);
+
 /// A request id generated for a forwarded write that has none, so that the write can be retried if the target fails
 /// before responding.
 #[derive(Default)]
@@ -42,7 +43,7 @@ impl GeneratedId {
 /// The deadline and backoff of one request.
 pub(super) struct RetryBudget {
     deadline: Instant,
-    backoff: Duration,
+    backoff: Backoff,
     /// Whether an earlier attempt has an unknown outcome and may have written.
     may_have_written: bool,
 }
@@ -51,7 +52,7 @@ impl RetryBudget {
     pub(super) fn new() -> Self {
         Self {
             deadline: Instant::now() + RETRY_TIMEOUT,
-            backoff: INITIAL_BACKOFF,
+            backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
             may_have_written: false,
         }
     }
@@ -101,8 +102,7 @@ impl RetryBudget {
                 Error::Unavailable(format!("no node can serve the request right now: {reason}"))
             });
         }
-        sleep(self.backoff).await;
-        self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
+        sleep(self.backoff.next_delay()).await;
         Ok(())
     }
 }
