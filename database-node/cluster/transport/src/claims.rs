@@ -8,15 +8,14 @@ use std::time::Duration;
 use pliantdb_cluster::NodeId;
 use pliantdb_core::sync::Mutex;
 
-use crate::hooks::TransportEvent;
-use crate::shared::Shared;
 use crate::tls::IDLE_TIMEOUT;
 
 /// How long a duplicate must persist before it is reported. A dead process's connection times out sooner.
 const GRACE: Duration = Duration::from_secs(IDLE_TIMEOUT.as_secs() + 1);
 
-#[derive(Debug, Default)]
-pub(crate) struct Claims(Mutex<State>);
+/// The claims of all open connections. Clones share them.
+#[derive(Debug, Default, Clone)]
+pub(crate) struct Claims(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -33,18 +32,30 @@ struct ClaimRecord {
 
 /// A connection's claim to a node ID, withdrawn on drop.
 pub(crate) struct Claim {
-    shared: Arc<Shared>,
+    claims: Claims,
     node: NodeId,
     number: u64,
 }
 
-impl Claim {
-    /// Registers a claim. If another process at another address keeps claiming the same ID for [`GRACE`], reports both.
-    pub(crate) fn register(shared: &Arc<Shared>, node: NodeId, process: u64, address: SocketAddr) -> Self {
-        let mut state = shared.claims.0.lock();
+/// Two claims to one node ID, by different processes at different addresses.
+pub(crate) struct Conflict {
+    claims: Claims,
+    node: NodeId,
+    pair: [ClaimRecord; 2],
+}
+
+impl Claims {
+    /// Registers a claim, and returns any conflict with an earlier one.
+    pub(crate) fn register(
+        &self,
+        node: NodeId,
+        process: u64,
+        address: SocketAddr,
+    ) -> (Claim, Option<Conflict>) {
+        let mut state = self.0.lock();
         state.last += 1;
         let number = state.last;
-        let claim = ClaimRecord {
+        let record = ClaimRecord {
             number,
             process,
             address,
@@ -53,25 +64,20 @@ impl Claim {
         let others = records
             .iter()
             .filter(|other| other.process != process && other.address != address);
-        let other = others.copied().last();
-        records.push(claim);
-        drop(state);
-        if let Some(other) = other {
-            shared
-                .runtime
-                .spawn(report_duplicate(Arc::clone(shared), node, [other, claim]));
-        }
-        Self {
-            shared: Arc::clone(shared),
+        let conflict = others.copied().last().map(|other| Conflict {
+            claims: self.clone(),
             node,
-            number,
-        }
+            pair: [other, record],
+        });
+        records.push(record);
+        let claims = self.clone();
+        (Claim { claims, node, number }, conflict)
     }
 }
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        let mut state = self.shared.claims.0.lock();
+        let mut state = self.claims.0.lock();
         if let Some(records) = state.by_node.get_mut(&self.node) {
             records.retain(|record| record.number != self.number);
             if records.is_empty() {
@@ -81,26 +87,13 @@ impl Drop for Claim {
     }
 }
 
-async fn report_duplicate(shared: Arc<Shared>, node: NodeId, pair: [ClaimRecord; 2]) {
-    tokio::select! {
-        () = tokio::time::sleep(GRACE) => {}
-        () = shared.stop.cancelled() => return,
-    }
-    let both_remain = {
-        let state = shared.claims.0.lock();
-        let records = state.by_node.get(&node);
-        records.is_some_and(|records| pair.iter().all(|one| records.contains(one)))
-    };
-    if !both_remain {
-        return;
-    }
-    let addresses = pair.map(|record| record.address);
-    tracing::error!(
-        %node,
-        addresses = ?addresses,
-        "two processes claim the same node identity; stop the one that runs on a copy of the other's data directory"
-    );
-    if let Some(hooks) = shared.hooks.get() {
-        (hooks.event_handler)(TransportEvent::DuplicateNode { node, addresses });
+impl Conflict {
+    /// Waits for [`GRACE`], and returns both addresses if neither claim has been withdrawn.
+    pub(crate) async fn confirm(self) -> Option<[SocketAddr; 2]> {
+        tokio::time::sleep(GRACE).await;
+        let state = self.claims.0.lock();
+        let records = state.by_node.get(&self.node)?;
+        let both_remain = self.pair.iter().all(|record| records.contains(record));
+        both_remain.then(|| self.pair.map(|record| record.address))
     }
 }

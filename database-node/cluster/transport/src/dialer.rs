@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use aws_lc_rs::rand;
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::wire::Peer;
+use pliantdb_core::backoff::Backoff;
 use quinn::{Connection, VarInt};
 use tokio::sync::watch;
 
@@ -25,8 +26,25 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// A connection that lasts this long resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(2);
 
+/// Records a node's address, and starts a dialer if the node is new. An existing address is replaced only if
+/// `is_authoritative`. Returns `false` if the address is too long.
+pub(crate) fn set_address(
+    shared: &Arc<Shared>,
+    node: NodeId,
+    address: String,
+    is_authoritative: bool,
+) -> bool {
+    if address.len() > address::MAX_LENGTH {
+        return false;
+    }
+    if let Some(remote) = shared.upsert_remote(node, address, is_authoritative) {
+        shared.runtime.spawn(maintain(Arc::clone(shared), remote));
+    }
+    true
+}
+
 /// Maintains the connection to a node: connects on demand, and backs off after a failure.
-pub(crate) async fn maintain(shared: Arc<Shared>, remote: Arc<Remote>) {
+async fn maintain(shared: Arc<Shared>, remote: Arc<Remote>) {
     let dialer = Dialer {
         identity: shared.identity.subscribe(),
         address: remote.address_changes(),
@@ -164,9 +182,7 @@ impl Dialer {
 
 /// Exponential backoff with jitter, so that nodes do not reconnect in lockstep.
 fn backoff(failures: u32) -> Duration {
-    let longest = INITIAL_BACKOFF
-        .saturating_mul(1 << failures.min(10).saturating_sub(1))
-        .min(MAX_BACKOFF);
+    let longest = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF).delay_after(failures.saturating_sub(1));
     let mut random = [0];
     // If this fails, there is merely no jitter.
     let _ = rand::fill(&mut random);

@@ -22,7 +22,7 @@
 //! - `seeds`: peer discovery for a joining node
 //! - `claims`: detection of two processes with the same node ID
 //! - [`socket`]: dual-stack sockets and canonical peer addresses
-//! - `shared`, `remote`, `address`, `tls`, `diagnostics`, `counters`
+//! - `options`, `shared`, `remote`, `address`, `tls`, `diagnostics`, `counters`
 
 #![cfg_attr(not(test), warn(clippy::indexing_slicing, clippy::string_slice))]
 
@@ -39,6 +39,7 @@ mod hooks;
 mod join;
 mod listener;
 mod network;
+mod options;
 mod outbox;
 mod reader;
 mod remote;
@@ -58,5 +59,6 @@ pub use hooks::{Hooks, TransportEvent};
 pub use join::{
     JoinError, JoinService, JoinToken, JoinTokens, MalformedToken, TokenError, obtain_certificate,
 };
-pub use network::{BindError, Network, Options, PeerStatus, Sender};
+pub use network::{BindError, Network, PeerStatus, Sender};
+pub use options::Options;
 pub use requests::{MAX_REQUEST, MAX_RESPONSE, RequestError};

@@ -3,16 +3,18 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use pliantdb_cluster::NodeId;
 use pliantdb_cluster::wire::Peer;
 use quinn::crypto::rustls::HandshakeData;
 use quinn::{Connection, Incoming, VarInt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 
-use crate::claims::Claim;
+use crate::claims::Conflict;
 use crate::codes::CloseCode;
 use crate::diagnostics::{LogLimiter, describe_error, failure_reason};
 use crate::hello::{Hello, Identity, MAX_HELLO, Welcome};
+use crate::hooks::TransportEvent;
 use crate::join::{self, JoinLimiter};
 use crate::outbox::{Class, Outbox};
 use crate::reader::{self, CloseReason};
@@ -186,9 +188,15 @@ fn verify_hello(us: Identity, process: u64, hello: &Hello) -> Result<(), String>
 async fn serve(shared: &Arc<Shared>, connection: &Connection, hello: &Hello) -> CloseReason {
     let from = hello.from;
     let remote = canonical(connection.remote_address());
-    let _claim = from
-        .node()
-        .map(|node| Claim::register(shared, node, hello.process, remote));
+    let _claim = from.node().map(|node| {
+        let (claim, conflict) = shared.claims.register(node, hello.process, remote);
+        if let Some(conflict) = conflict {
+            shared
+                .runtime
+                .spawn(report_duplicate(Arc::clone(shared), node, conflict));
+        }
+        claim
+    });
     let mut streams = JoinSet::new();
     // The peer is evidently up, so let the dialer skip its backoff.
     if let Some(dialed) = from.node().and_then(|node| shared.remote(node)) {
@@ -228,6 +236,20 @@ async fn serve(shared: &Arc<Shared>, connection: &Connection, hello: &Hello) -> 
                 Err(error) => tracing::error!(%error, "a task handling a peer's request or envelopes failed"),
             },
         }
+    }
+}
+
+async fn report_duplicate(shared: Arc<Shared>, node: NodeId, conflict: Conflict) {
+    let Some(Some(addresses)) = shared.stop.run_until_cancelled(conflict.confirm()).await else {
+        return;
+    };
+    tracing::error!(
+        %node,
+        addresses = ?addresses,
+        "two processes claim the same node identity; stop the one that runs on a copy of the other's data directory"
+    );
+    if let Some(hooks) = shared.hooks.get() {
+        (hooks.event_handler)(TransportEvent::DuplicateNode { node, addresses });
     }
 }
 

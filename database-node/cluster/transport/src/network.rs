@@ -17,53 +17,15 @@ use crate::counters::{Counters, DropReason};
 use crate::hello::Identity;
 use crate::hooks::Hooks;
 use crate::join::JoinService;
-use crate::outbox::Bounds;
+use crate::options::Options;
 use crate::requests::{self, RequestError};
 use crate::shared::{Parts, Shared};
-use crate::{listener, seeds, socket, tls};
+use crate::{dialer, listener, seeds, socket, tls};
 
 /// The length of a connection ID, which is fully random.
 const CONNECTION_ID_LENGTH: usize = 12;
 /// How long [`Network::close`] waits for peers to be notified.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Transport limits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Options {
-    /// The maximum queued bytes of log replication messages per peer. A message that does not fit is dropped, unless it
-    /// is the first in the queue.
-    pub max_queued_log: usize,
-    /// The same limit for all other consensus messages.
-    pub max_queued_control: usize,
-    /// The same limit for snapshot chunks.
-    pub max_queued_bulk: usize,
-    /// The maximum number of incoming connections.
-    pub max_connections: usize,
-    /// The maximum total size of incoming requests in progress. Should be at least twice [`crate::MAX_REQUEST`].
-    pub max_request_memory: usize,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self {
-            max_queued_log: 32 << 20,
-            max_queued_control: 4 << 20,
-            max_queued_bulk: 4 << 20,
-            max_connections: 4096,
-            max_request_memory: 160 << 20,
-        }
-    }
-}
-
-impl Options {
-    pub(crate) fn bounds(&self) -> Bounds {
-        Bounds {
-            control: self.max_queued_control,
-            log: self.max_queued_log,
-            bulk: self.max_queued_bulk,
-        }
-    }
-}
 
 /// An error binding the network.
 #[derive(Debug, thiserror::Error)]
@@ -194,7 +156,7 @@ impl Network {
     /// Sets or updates a node's `host:port`, which is resolved for each connection. Returns `false` if the address
     /// exceeds 261 bytes.
     pub fn set_address(&self, node: NodeId, address: &str) -> bool {
-        self.shared.set_address(node, address.to_owned(), true)
+        dialer::set_address(&self.shared, node, address.to_owned(), true)
     }
 
     /// Forgets a node that has left the cluster.

@@ -9,7 +9,7 @@ use pliantdb_cluster::wire::Peer;
 use tokio::task::JoinSet;
 
 use crate::codes::CloseCode;
-use crate::dialer::connect;
+use crate::dialer::{connect, set_address};
 use crate::hello::Identity;
 use crate::shared::Shared;
 
@@ -88,7 +88,7 @@ async fn probe(
     // These addresses are hints; the cluster metadata overrides them later.
     let known = welcome.addresses().chain([(node, seed.clone())]);
     let registered =
-        known.filter_map(|(node, address)| shared.set_address(node, address, false).then_some(node));
+        known.filter_map(|(node, address)| set_address(&shared, node, address, false).then_some(node));
     let registered = registered.collect();
     (seed, Ok(registered))
 }

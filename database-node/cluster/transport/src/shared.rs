@@ -6,23 +6,21 @@ use std::sync::{Arc, OnceLock};
 
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::wire::Envelope;
-use pliantdb_core::sync::{Mutex, MutexGuard};
+use pliantdb_core::sync::Mutex;
 use quinn::Endpoint;
 use tokio::runtime;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::address::MAX_LENGTH;
 use crate::certificates::Credentials;
 use crate::claims::Claims;
 use crate::codes::CloseCode;
 use crate::counters::AtomicCounters;
-use crate::dialer;
 use crate::hello::{Identity, MAX_ADDRESSES};
 use crate::hooks::Hooks;
 use crate::join::JoinService;
-use crate::network::Options;
+use crate::options::Options;
 use crate::outbox::Outbox;
 use crate::remote::Remote;
 
@@ -84,12 +82,12 @@ impl Shared {
 
     /// The QUIC endpoint; `None` once closed.
     pub(crate) fn endpoint(&self) -> Option<Endpoint> {
-        lock(&self.endpoint).clone()
+        self.endpoint.lock().clone()
     }
 
     pub(crate) fn close(&self) -> Option<Endpoint> {
         self.stop.cancel();
-        let endpoint = lock(&self.endpoint).take();
+        let endpoint = self.endpoint.lock().take();
         if let Some(endpoint) = &endpoint {
             endpoint.close(CloseCode::Done.into(), b"the node is shutting down");
         }
@@ -111,31 +109,29 @@ impl Shared {
     }
 
     pub(crate) fn remote(&self, node: NodeId) -> Option<Arc<Remote>> {
-        lock(&self.remotes).get(&node).cloned()
+        self.remotes.lock().get(&node).cloned()
     }
 
     pub(crate) fn remotes(&self) -> Vec<Arc<Remote>> {
-        let mut remotes: Vec<_> = lock(&self.remotes).values().cloned().collect();
+        let mut remotes: Vec<_> = self.remotes.lock().values().cloned().collect();
         remotes.sort_by_key(|remote| remote.node);
         remotes
     }
 
-    /// Records a node's address. An existing address is replaced only if `is_authoritative`.
-    pub(crate) fn set_address(
-        self: &Arc<Self>,
+    /// Records a node's address. An existing address is replaced only if `is_authoritative`. Returns the peer if it is
+    /// new and therefore needs a dialer.
+    pub(crate) fn upsert_remote(
+        &self,
         node: NodeId,
         address: String,
         is_authoritative: bool,
-    ) -> bool {
-        if address.len() > MAX_LENGTH {
-            return false;
-        }
-        let mut remotes = lock(&self.remotes);
+    ) -> Option<Arc<Remote>> {
+        let mut remotes = self.remotes.lock();
         if let Some(remote) = remotes.get(&node) {
             if is_authoritative {
                 remote.set_address(address);
             }
-            return true;
+            return None;
         }
         let remote = Arc::new(Remote::new(
             node,
@@ -144,13 +140,11 @@ impl Shared {
             self.stop.child_token(),
         ));
         remotes.insert(node, Arc::clone(&remote));
-        drop(remotes);
-        self.runtime.spawn(dialer::maintain(Arc::clone(self), remote));
-        true
+        Some(remote)
     }
 
     pub(crate) fn remove_address(&self, node: NodeId) {
-        let removed = lock(&self.remotes).remove(&node);
+        let removed = self.remotes.lock().remove(&node);
         if let Some(removed) = removed {
             removed.stop.cancel();
         }
@@ -164,27 +158,27 @@ impl Shared {
     }
 
     pub(crate) fn joiner(&self, token: u128) -> Option<Arc<Outbox>> {
-        lock(&self.joiners).get(&token).cloned()
+        self.joiners.lock().get(&token).cloned()
     }
 
     /// Responses to a joining node use the connection of its latest request.
     pub(crate) fn add_joiner(&self, token: u128, outbox: &Arc<Outbox>) {
-        lock(&self.joiners).insert(token, Arc::clone(outbox));
+        self.joiners.lock().insert(token, Arc::clone(outbox));
     }
 
     pub(crate) fn remove_joiner(&self, token: u128, outbox: &Arc<Outbox>) {
-        let mut joiners = lock(&self.joiners);
+        let mut joiners = self.joiners.lock();
         if joiners.get(&token).is_some_and(|last| Arc::ptr_eq(last, outbox)) {
             joiners.remove(&token);
         }
     }
 
     pub(crate) fn join_service(&self) -> Option<Arc<JoinService>> {
-        lock(&self.join_service).clone()
+        self.join_service.lock().clone()
     }
 
     pub(crate) fn set_join_service(&self, join_service: Option<Arc<JoinService>>) {
-        *lock(&self.join_service) = join_service;
+        *self.join_service.lock() = join_service;
     }
 
     pub(crate) fn receive(&self, envelope: Envelope, bytes: usize) {
@@ -193,8 +187,4 @@ impl Shared {
             (hooks.receive)(envelope, bytes);
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }

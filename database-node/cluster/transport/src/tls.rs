@@ -10,7 +10,8 @@ use rustls::client::ResolvesClientCert;
 use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
-use crate::certificates::trust::{NodeVerifier, PinnedCaVerifier, provider};
+use crate::certificates::trust::provider;
+use crate::certificates::verifiers::{NodeVerifier, PinnedCaVerifier};
 use crate::certificates::{CertificateError, Credentials};
 
 /// The protocol between members.

@@ -5,7 +5,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use aws_lc_rs::digest;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SanType, SerialNumber,
@@ -15,43 +14,13 @@ use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer};
 use x509_parser::prelude::{FromDer, X509Certificate};
 use zeroize::Zeroizing;
 
-use super::credentials::{CertificateFiles, Credentials};
+use super::credentials::{BACKDATE, CertificateFiles, Credentials};
 use super::error::CertificateError;
+use super::fingerprint::Fingerprint;
 use super::trust::NODE_URI;
 use super::{NodeKey, files, key};
 
 const AUTHORITY_LIFETIME: Duration = Duration::from_secs(20 * 365 * 24 * 60 * 60);
-
-/// How far new certificates are backdated, to tolerate a verifier's slow clock.
-pub(super) const BACKDATE: Duration = Duration::from_secs(10 * 60);
-
-/// The SHA-256 digest of a certificate.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Fingerprint(pub(crate) [u8; 32]);
-
-impl Fingerprint {
-    pub(crate) fn of(certificate: &[u8]) -> Self {
-        let mut bytes = [0; 32];
-        let digest = digest::digest(&digest::SHA256, certificate);
-        bytes
-            .iter_mut()
-            .zip(digest.as_ref())
-            .for_each(|(to, from)| *to = *from);
-        Self(bytes)
-    }
-}
-
-impl fmt::Display for Fingerprint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
-    }
-}
-
-impl fmt::Debug for Fingerprint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
 
 /// A cluster's built-in CA, with its private key (ECDSA P-256). Holding the key is enough to admit nodes to the
 /// cluster.

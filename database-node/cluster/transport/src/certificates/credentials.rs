@@ -12,10 +12,13 @@ use rustls::sign::CertifiedKey;
 use x509_parser::prelude::{FromDer, X509Certificate};
 use x509_parser::time::ASN1Time;
 
-use super::authority::{BACKDATE, Fingerprint};
 use super::error::CertificateError;
 use super::files;
+use super::fingerprint::Fingerprint;
 use super::trust::{Role, Trust, provider};
+
+/// How far new certificates are backdated, to tolerate a verifier's slow clock.
+pub(super) const BACKDATE: Duration = Duration::from_secs(10 * 60);
 
 /// The paths of a node's PEM files.
 #[derive(Debug, Clone, PartialEq, Eq)]

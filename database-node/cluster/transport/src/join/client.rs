@@ -10,7 +10,7 @@ use rustls::pki_types::pem::PemObject;
 use super::protocol::{JoinRequest, JoinResponse, MAX_BYTES};
 use super::token::JoinToken;
 use crate::address;
-use crate::certificates::trust::PinnedCaVerifier;
+use crate::certificates::verifiers::PinnedCaVerifier;
 use crate::certificates::{CertificateError, CertificateFiles, Credentials, Fingerprint, NodeKey};
 use crate::codes::CloseCode;
 use crate::{framing, tls};
