@@ -21,6 +21,7 @@ use chaos::testbed::{PREFIX, cleanup};
 use chaos::verify::availability::Guarantees;
 use clap::Parser;
 use load::Failure;
+use pliantdb_core::units::parse_positive_duration;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -33,7 +34,7 @@ const MAJORITY_MAX_GAP: Duration = Duration::from_secs(15);
 #[command(name = "e2e/chaos")]
 struct Arguments {
     /// Duration of the run, such as 90s, 10m or 2h.
-    #[arg(long = "for", value_name = "TIME", default_value = "10m", value_parser = duration)]
+    #[arg(long = "for", value_name = "TIME", default_value = "10m", value_parser = parse_positive_duration)]
     duration: Duration,
     /// Seed for the faults and the workload. Defaults to a new seed for each run.
     #[arg(long)]
@@ -65,7 +66,7 @@ struct Arguments {
     #[arg(long, default_value = "manual")]
     failover: Failover,
     /// Time limit for every node to serve again after a fault.
-    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration)]
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_positive_duration)]
     recovery: Duration,
     /// Size of each node's disk in MiB. Disks are tmpfs mounts and consume only the memory in use.
     #[arg(long, value_name = "MIB", default_value_t = 4096)]
@@ -74,8 +75,8 @@ struct Arguments {
     #[arg(long)]
     keep: bool,
     /// Stop, as on an interrupt, when the process with this PID exits.
-    #[arg(long = "while", value_name = "PID")]
-    only_while: Option<u32>,
+    #[arg(long, alias = "while", value_name = "PID")]
+    parent_pid: Option<u32>,
     /// Print the fault schedule and exit.
     #[arg(long)]
     plan: bool,
@@ -108,26 +109,6 @@ const FAILOVER_DELAY_SECONDS: u64 = 4;
 enum Failover {
     Manual,
     Automatic,
-}
-
-fn duration(text: &str) -> Result<Duration, String> {
-    let unit = match text.chars().last() {
-        Some('s') => 1,
-        Some('m') => 60,
-        Some('h') => 3600,
-        _ => 0,
-    };
-    let number = text.get(..text.len().saturating_sub(1)).unwrap_or_default();
-    match number
-        .parse::<u64>()
-        .ok()
-        .and_then(|number| number.checked_mul(unit))
-    {
-        Some(seconds) if seconds > 0 => Ok(Duration::from_secs(seconds)),
-        _ => Err(format!(
-            "invalid duration {text:?}: use a whole number with s, m or h, such as 90s or 10m"
-        )),
-    }
 }
 
 fn main() -> ExitCode {
@@ -216,7 +197,7 @@ fn run(arguments: &Arguments) -> Result<bool, Failure> {
         .build()?;
     let interrupted = {
         let _entered = signal_runtime.enter();
-        interrupted(arguments.only_while)?
+        interrupted(arguments.parent_pid)?
     };
     cleanup::remove_leftovers()?;
     let folder = std::env::temp_dir().join(format!("{PREFIX}{}", std::process::id()));
@@ -437,15 +418,15 @@ async fn wait_until_serving(
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Returns a flag that is set on SIGINT, on SIGTERM, or when the process `only_while` exits.
-fn interrupted(only_while: Option<u32>) -> Result<watch::Receiver<bool>, Failure> {
+/// Returns a flag that is set on SIGINT, on SIGTERM, or when the process `parent_pid` exits.
+fn interrupted(parent_pid: Option<u32>) -> Result<watch::Receiver<bool>, Failure> {
     let (sender, interrupted) = watch::channel(false);
     let (mut int, mut term) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     tokio::spawn(async move {
         tokio::select! {
             _ = int.recv() => {}
             _ = term.recv() => {}
-            () = wait_for_exit(only_while) => {}
+            () = wait_for_exit(parent_pid) => {}
         }
         sender.send_replace(true);
         // Keep the sender alive while there are receivers.

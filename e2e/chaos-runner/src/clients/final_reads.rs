@@ -1,9 +1,10 @@
 //! Reads the final state from every node after the writers have stopped.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use load::Failure;
+use pliantdb_core::sync::Mutex;
 use serde::Deserialize;
 
 use super::Shared;
@@ -28,7 +29,7 @@ pub async fn objects(shared: &Arc<Shared>) -> Result<(), Failure> {
             let number = 10_000 + u32::try_from(node)? * READERS + reader;
             let (mut client, pending) = (Writer::pinned(shared, number, node), Arc::clone(&pending));
             running.push(tokio::spawn(async move {
-                let next = || pending.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
+                let next = || pending.lock().pop_front();
                 while let Some(key) = next() {
                     let command = match key.split_once('/') {
                         Some(("documents", id)) => Command::Get { id: id.to_owned() },

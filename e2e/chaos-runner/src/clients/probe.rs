@@ -1,10 +1,10 @@
 //! Health checks for nodes, subscribers and followers.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use load::Failure;
+use pliantdb_core::sync::Mutex;
 use tokio::time::timeout;
 
 use super::Shared;
@@ -47,18 +47,14 @@ pub async fn serves(shared: &Shared, node: usize) -> Result<(), Failure> {
 pub struct LastContact(Mutex<BTreeMap<String, u64>>);
 
 impl LastContact {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Registers a subscriber or follower.
     pub fn register(&self, name: &str) {
-        self.lock().entry(name.to_owned()).or_default();
+        self.0.lock().entry(name.to_owned()).or_default();
     }
 
     /// Records that `name` received data that was published or requested at `at`.
     pub fn record(&self, name: &str, at: u64) {
-        let mut contacts = self.lock();
+        let mut contacts = self.0.lock();
         let last = contacts.entry(name.to_owned()).or_default();
         *last = at.max(*last);
     }
@@ -66,7 +62,7 @@ impl LastContact {
     /// The subscribers and followers that have received no data from `time` or later.
     #[must_use]
     pub fn stalled_since(&self, time: u64) -> Vec<String> {
-        let contacts = self.lock();
+        let contacts = self.0.lock();
         let stalled = contacts.iter().filter(|(_, last)| **last < time);
         stalled.map(|(name, _)| name.clone()).collect()
     }

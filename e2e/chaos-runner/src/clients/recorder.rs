@@ -5,10 +5,10 @@ use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use load::Failure;
+use pliantdb_core::sync::Mutex;
 use serde::Serialize;
 
 use crate::history::{
@@ -32,10 +32,6 @@ pub struct Recorder {
     count: AtomicU64,
     /// The first write error. An incomplete history proves nothing, so it fails the run.
     write_error: Mutex<Option<String>>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Recorder {
@@ -75,7 +71,7 @@ impl Recorder {
     /// Records an operation that finished or timed out.
     pub fn operation(&self, operation: &Operation) {
         self.count.fetch_add(1, Ordering::Relaxed);
-        let mut keys = lock(&self.keys);
+        let mut keys = self.keys.lock();
         if !keys.contains(&operation.key) {
             keys.insert(operation.key.clone());
         }
@@ -92,7 +88,7 @@ impl Recorder {
     /// The keys of all objects in the history.
     #[must_use]
     pub fn keys(&self) -> Vec<String> {
-        lock(&self.keys).iter().cloned().collect()
+        self.keys.lock().iter().cloned().collect()
     }
 
     /// Records a finished round of faults.
@@ -128,9 +124,11 @@ impl Recorder {
     fn line<T: Serialize>(&self, lines: &Lines, value: &T) {
         let written = serde_json::to_string(value)
             .map_err(std::io::Error::from)
-            .and_then(|line| writeln!(lock(lines), "{line}"));
+            .and_then(|line| writeln!(lines.lock(), "{line}"));
         if let Err(error) = written {
-            lock(&self.write_error).get_or_insert_with(|| format!("cannot write the history: {error}"));
+            self.write_error
+                .lock()
+                .get_or_insert_with(|| format!("cannot write the history: {error}"));
         }
     }
 
@@ -149,9 +147,9 @@ impl Recorder {
             &self.failures,
         ];
         for lines in all {
-            lock(lines).flush()?;
+            lines.lock().flush()?;
         }
-        match lock(&self.write_error).take() {
+        match self.write_error.lock().take() {
             Some(reason) => Err(reason.into()),
             None => Ok(()),
         }

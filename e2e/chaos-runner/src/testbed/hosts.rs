@@ -5,9 +5,9 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Stdio};
-use std::sync::{Mutex, PoisonError};
 
 use load::Failure;
+use pliantdb_core::sync::Mutex;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde::Serialize;
 
@@ -78,7 +78,7 @@ impl Hosts {
             run("ip", &["netns", "add", &hosts.namespace(host)])?;
         }
         let emulator = hosts.connect(program, seed)?;
-        *hosts.emulator.lock().unwrap_or_else(PoisonError::into_inner) = Some(emulator);
+        *hosts.emulator.lock() = Some(emulator);
         let clients = hosts.namespace(Host::Clients);
         for host in hosts.all() {
             let (namespace, device) = (hosts.namespace(host), host.to_string());
@@ -166,7 +166,7 @@ impl Hosts {
     /// # Errors
     /// If the network emulator has exited.
     pub fn impair(&self, links: &[Link], impairment: Impairment) -> Result<(), Failure> {
-        let mut emulator = self.emulator.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut emulator = self.emulator.lock();
         let emulator = emulator.as_mut().ok_or("the network emulator is not running")?;
         for (from, to) in links {
             let rule = Rule {
@@ -195,7 +195,7 @@ impl Emulator {
 
 impl Drop for Hosts {
     fn drop(&mut self) {
-        *self.emulator.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.emulator.lock() = None;
         for host in self.all() {
             // The namespace may not have been created.
             let _ = run("ip", &["netns", "delete", &self.namespace(host)]);

@@ -6,11 +6,12 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ExitStatus, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use load::Failure;
+use pliantdb_core::sync::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::child_command;
@@ -33,10 +34,6 @@ pub struct Endpoint {
     starts: AtomicU64,
     panics: Mutex<Vec<String>>,
     transitions: Mutex<Vec<(Instant, Transition, String)>>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Endpoint {
@@ -71,7 +68,7 @@ impl Endpoint {
         format!(
             "pliant://{}:{QUIC_PORT}?fingerprint={}",
             self.address,
-            lock(&self.fingerprint)
+            self.fingerprint.lock()
         )
     }
 
@@ -84,21 +81,23 @@ impl Endpoint {
     /// The log lines that report a panic.
     #[must_use]
     pub fn panics(&self) -> Vec<String> {
-        lock(&self.panics).clone()
+        self.panics.lock().clone()
     }
 
     /// The logged failover transitions, each with its time and incarnation.
     #[must_use]
     pub fn transitions(&self) -> Vec<(Instant, Transition, String)> {
-        lock(&self.transitions).clone()
+        self.transitions.lock().clone()
     }
 
     fn observe_log_line(&self, line: &str) {
         if let Some((transition, incarnation)) = Transition::parse(line) {
-            lock(&self.transitions).push((Instant::now(), transition, incarnation));
+            self.transitions
+                .lock()
+                .push((Instant::now(), transition, incarnation));
         }
         if line.contains("panicked at") {
-            lock(&self.panics).push(line.to_owned());
+            self.panics.lock().push(line.to_owned());
         }
         let is_listening = line.contains("\"listening\"");
         if let Some(line) = is_listening
@@ -106,7 +105,7 @@ impl Endpoint {
             .flatten()
             && let Some(fingerprint) = line.get("fingerprint").and_then(serde_json::Value::as_str)
         {
-            fingerprint.clone_into(&mut lock(&self.fingerprint));
+            fingerprint.clone_into(&mut self.fingerprint.lock());
             self.starts.fetch_add(1, Ordering::Release);
         }
     }
