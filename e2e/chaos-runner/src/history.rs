@@ -197,6 +197,20 @@ pub struct Entry {
     pub value: i64,
 }
 
+// The log message of each transition, in the current and the released wording. Mixed-version runs read both.
+const FORCED: [&str; 2] = [
+    "forcing a failover to the local replica",
+    "the group is to go on with the replica of this node alone",
+];
+const CONFIRMED: [&str; 2] = [
+    "forced failover confirmed; the group has a new incarnation",
+    "the group goes on in another life",
+];
+const LOST: [&str; 2] = [
+    "removed the local replica; its unreplicated entries are lost",
+    "entries that only this node had are lost with its replica",
+];
+
 /// A step of a group's forced failover, parsed from a node's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -216,22 +230,17 @@ impl Transition {
     /// Parses a log line into a transition and its incarnation. Chaos runs only force database groups.
     #[must_use]
     pub fn parse(line: &str) -> Option<(Self, String)> {
-        const LINES: [&str; 3] = [
-            "the group is to go on with the replica of this node alone",
-            "the group goes on in another life",
-            "entries that only this node had are lost with its replica",
-        ];
         // Skip JSON parsing for most lines. Other lines may quote these messages, so compare exactly below.
-        LINES.iter().find(|known| line.contains(**known))?;
+        let mut known = FORCED.iter().chain(&CONFIRMED).chain(&LOST);
+        known.find(|known| line.contains(**known))?;
         let line: serde_json::Value = serde_json::from_str(line).ok()?;
-        let message = line.get("message")?.as_str()?;
-        let index = LINES.iter().position(|index| *index == message)?;
-        let transition = match index {
-            0 => Self::Forced,
-            1 => Self::Confirmed,
-            _ => Self::Lost {
-                entries: line.get("entries")?.as_u64()?,
+        let transition = match line.get("message")?.as_str()? {
+            message if FORCED.contains(&message) => Self::Forced,
+            message if CONFIRMED.contains(&message) => Self::Confirmed,
+            message if LOST.contains(&message) => Self::Lost {
+                entries: line.get("lost")?.as_u64()?,
             },
+            _ => return None,
         };
         let incarnation = line.get("incarnation").and_then(serde_json::Value::as_str);
         Some((transition, incarnation.unwrap_or_default().to_owned()))
@@ -280,19 +289,23 @@ mod tests {
             let line = format!(r#"{{"level":"WARN","message":"{message}","group":"1",{more}"target":"t"}}"#);
             Transition::parse(&line)
         };
-        let forced = "the group is to go on with the replica of this node alone";
-        let of = |turn| Some((turn, "2/n1".to_owned()));
-        assert_eq!(read(forced, r#""incarnation":"2/n1","#), of(Transition::Forced));
-        let confirmed = "the group goes on in another life";
-        assert_eq!(
-            read(confirmed, r#""incarnation":"2/n1","#),
-            of(Transition::Confirmed)
-        );
-        let lost = "entries that only this node had are lost with its replica";
-        let entries = Some((Transition::Lost { entries: 4 }, String::new()));
-        assert_eq!(read(lost, r#""from":17,"entries":4,"#), entries);
-        let quoted = format!(r#""error":"the replica has stopped: {confirmed}","#);
-        assert_eq!(read("the storage failed", &quoted), None);
+        let incarnation = r#""incarnation":"2/n1","#;
+        for (messages, fields, transition, expected) in [
+            (FORCED, incarnation, Transition::Forced, "2/n1"),
+            (CONFIRMED, incarnation, Transition::Confirmed, "2/n1"),
+            (
+                LOST,
+                r#""from":17,"lost":4,"#,
+                Transition::Lost { entries: 4 },
+                "",
+            ),
+        ] {
+            for message in messages {
+                assert_eq!(read(message, fields), Some((transition, expected.to_owned())));
+                let quoted = format!(r#""error":"replica halted: {message}",{fields}"#);
+                assert_eq!(read("the storage failed", &quoted), None);
+            }
+        }
     }
 
     #[test]

@@ -11,6 +11,11 @@ use serde_json::Value;
 use crate::database::Database;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
+/// The log message of a switch, in the current and the released wording. Upgrade tests read both.
+const MESSAGES: [&str; 2] = [
+    "mode or leader switch entered a new phase",
+    "the mode or the leader changes",
+];
 
 /// The logs of a database's nodes since a point in time.
 #[derive(Debug)]
@@ -70,7 +75,7 @@ impl<'a> SwitchLog<'a> {
 
 /// The time of a log line, if it reports the completion of a switch.
 fn completed_at(line: &str) -> Option<Timestamp> {
-    if !line.contains("the mode or the leader changes") {
+    if !MESSAGES.iter().any(|message| line.contains(message)) {
         return None;
     }
     let line: Value = serde_json::from_str(line).ok()?;

@@ -11,7 +11,7 @@ use pliantdb_cluster_transport::{
 use crate::directory::Directory;
 use crate::issuer::Issuer;
 use crate::options::{Certificates, Startup};
-use crate::start::StartError;
+use crate::start_error::StartError;
 
 /// Delay between attempts when no seed responds.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

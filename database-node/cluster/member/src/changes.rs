@@ -13,8 +13,7 @@ use pliantdb_storage::StateStore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::disk_space::DiskSpaceMonitor;
-use crate::issuer::Issuer;
-use crate::renewal::is_ca_holder;
+use crate::issuer::{Issuer, is_ca_holder};
 use crate::rpc::{
     MemberRequest, MemberResponse, NodeReport, SecretString, decode, decode_response, encode, encode_response,
 };

@@ -4,12 +4,23 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use pliantdb_cluster::{META, Meta, NodeId};
 use pliantdb_cluster_transport::{
     Authority, CertificateError, JoinService, JoinToken, JoinTokens, TokenError,
 };
 use pliantdb_core::sync::RwLock;
 
 use crate::directory::Directory;
+
+/// With fewer meta voters than this, every node holds the CA.
+const MIN_CA_HOLDERS: usize = 3;
+
+/// Whether a node is designated to hold the CA.
+pub(crate) fn is_ca_holder(meta: &Meta, node: NodeId) -> bool {
+    let voters = meta.group(META).map(|group| &group.voters);
+    voters.is_some_and(|voters| voters.contains(&node) || voters.len() < MIN_CA_HOLDERS)
+        && meta.nodes().contains_key(&node)
+}
 
 /// This node's copy of the built-in cluster CA, if it has one, and the join tokens that it has issued.
 pub(crate) struct Issuer {

@@ -1,7 +1,7 @@
 //! Runs a process as a cluster member: opens the data directory, obtains certificates, listens for peers, bootstraps or
 //! joins a cluster, and then follows the cluster metadata.
 //!
-//! - `options`, `directory`, `opening`, `start`: configuration, file layout and startup
+//! - `options`, `directory`, `opening`, `start`, `start_error`: configuration, file layout and startup
 //! - `certificates`, `issuer`, `renewal`: obtaining, issuing and renewing certificates, and replicating the CA
 //! - `member`: the running member and its shutdown
 //! - `membership`: keeps peer addresses and this node's attributes in sync with the metadata
@@ -28,6 +28,7 @@ mod rpc;
 mod services;
 mod size_estimate;
 mod start;
+mod start_error;
 mod status;
 mod usage;
 
@@ -39,5 +40,5 @@ pub use member::Member;
 pub use opening::PendingMember;
 pub use options::{ADDRESS, Certificates, Options, Startup};
 pub use services::Services;
-pub use start::StartError;
+pub use start_error::StartError;
 pub use status::{DatabaseStatus, NodeStatus, Status};

@@ -25,11 +25,9 @@ use crate::changes::{ChangeError, MetaClient};
 use crate::disk_space::DiskSpaceMonitor;
 use crate::events::{AtomicCounters, EventCounters};
 use crate::issuer::Issuer;
-use crate::opening::PendingMember;
-use crate::options::{ADDRESS, Options};
+use crate::options::ADDRESS;
 use crate::renewal::request_any;
 use crate::rpc::{MemberRequest, MemberResponse};
-use crate::start::StartError;
 use crate::status::{Status, status};
 
 /// How often [`Member::joined`] checks for membership.
@@ -60,16 +58,6 @@ pub struct Member {
 }
 
 impl Member {
-    /// Opens the data directory and starts listening. Resumes as the node stored there, or bootstraps or joins a
-    /// cluster. A joining node waits here for its certificate, then joins in the background ([`Member::joined`]).
-    /// Requires a Tokio runtime.
-    ///
-    /// # Errors
-    /// [`StartError`].
-    pub async fn start(options: Options) -> Result<Self, StartError> {
-        PendingMember::open(options).await?.start().await
-    }
-
     /// Returns the handle to the node.
     #[must_use]
     pub fn handle(&self) -> &Handle<StateStore> {
@@ -278,7 +266,7 @@ impl Member {
         self.client.rebalance_progress().await
     }
 
-    /// Sends a request to the [`Services`] of another node and waits up to `deadline` for the response.
+    /// Sends a request to the [`crate::Services`] of another node and waits up to `deadline` for the response.
     ///
     /// # Errors
     /// [`RequestError`]. After [`RequestError::Unknown`], the request may have been executed.

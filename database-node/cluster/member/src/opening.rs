@@ -6,9 +6,8 @@ use pliantdb_cluster::log::{Identity, read_identity};
 use pliantdb_storage::node::{NodeDirectory, NodeOptions, Opened};
 use tokio::task::spawn_blocking;
 
-use crate::member::Member;
 use crate::options::{Options, Startup};
-use crate::start::{StartError, start};
+use crate::start_error::StartError;
 
 /// A member whose data directory is open and locked, but which has not started. The caller can check whether the node
 /// already belongs to a cluster before deciding whether to bootstrap or join.
@@ -69,13 +68,5 @@ impl PendingMember {
     /// Overrides [`Options::startup`].
     pub fn set_startup(&mut self, startup: Startup) {
         self.options.startup = startup;
-    }
-
-    /// Continues the startup; see [`Member::start`].
-    ///
-    /// # Errors
-    /// [`StartError`].
-    pub async fn start(self) -> Result<Member, StartError> {
-        start(self).await
     }
 }

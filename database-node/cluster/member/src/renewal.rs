@@ -6,14 +6,14 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use pliantdb_cluster::{META, Meta, NodeId};
+use pliantdb_cluster::{Meta, NodeId};
 use pliantdb_cluster_transport::{Authority, Credentials, NodeKey, RequestError};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use crate::certificates::renew_locally;
 use crate::changes::MetaClient;
-use crate::issuer::Issuer;
+use crate::issuer::{Issuer, is_ca_holder};
 use crate::rpc::{MemberRequest, MemberResponse, decode, encode};
 
 /// Timeout for a request to one node.
@@ -22,15 +22,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_SLEEP: Duration = Duration::from_secs(60);
 /// Delay between attempts to fetch the CA.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// With fewer meta voters than this, every node holds the CA.
-const MIN_CA_HOLDERS: usize = 3;
-
-/// Whether a node is designated to hold the CA.
-pub(crate) fn is_ca_holder(meta: &Meta, node: NodeId) -> bool {
-    let voters = meta.group(META).map(|group| &group.voters);
-    voters.is_some_and(|voters| voters.contains(&node) || voters.len() < MIN_CA_HOLDERS)
-        && meta.nodes().contains_key(&node)
-}
 
 /// The other nodes, CA holders first.
 pub(crate) fn others(meta: &Meta, own: Option<NodeId>) -> Vec<NodeId> {

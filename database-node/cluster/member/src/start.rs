@@ -1,25 +1,21 @@
-//! Member startup.
+//! The second phase of startup: certificates, the network, the driver and the background tasks.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use pliantdb_cluster::Settings;
 use pliantdb_cluster::log::{Identity, read_identity};
-use pliantdb_cluster::meta::MetaRejection;
 use pliantdb_cluster::node::{BootstrapNode, Event};
 use pliantdb_cluster::wire::{MESSAGE_LEVEL, MESSAGE_LEVEL_ATTRIBUTE};
-use pliantdb_cluster_driver::{Driver, Handle, OpenError, Options as DriverOptions};
-use pliantdb_cluster_transport::{
-    BindError, CertificateError, Hooks, JoinError, Network, Options as NetworkOptions, TokenError,
-    TransportEvent,
-};
+use pliantdb_cluster_driver::{Driver, Handle, Options as DriverOptions};
+use pliantdb_cluster_transport::{Hooks, Network, Options as NetworkOptions, TransportEvent};
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{DatabaseName, SlotCount};
 use pliantdb_storage::node::{NodeDirectory, Opened};
-use pliantdb_storage::store::{Durability, OrderedStore, StoreError};
+use pliantdb_storage::store::{Durability, OrderedStore};
 use pliantdb_storage::{StateStore, StorageError};
 use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
@@ -38,172 +34,149 @@ use crate::opening::PendingMember;
 use crate::options::{ADDRESS, Options, Startup};
 use crate::renewal::{renew, replicate_authority};
 use crate::services::Services;
+use crate::start_error::StartError;
 use crate::usage::measure_usage;
 
 /// How often the certificate files are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
-/// An error starting a member.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The data directory is unusable.
-    #[error("cannot use the data directory {}: {reason}", path.display())]
-    Directory {
-        /// The directory.
-        path: PathBuf,
-        /// The underlying error.
-        reason: io::Error,
-    },
-    /// A store is unusable.
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    /// The data is unusable, for example because it is encrypted with another master key.
-    #[error(transparent)]
-    Storage(#[from] StorageError),
-    /// The node cannot be opened.
-    #[error(transparent)]
-    Open(#[from] OpenError),
-    /// The certificate or the CA is unusable.
-    #[error(transparent)]
-    Certificate(#[from] CertificateError),
-    /// The join token file is unusable.
-    #[error(transparent)]
-    Tokens(#[from] TokenError),
-    /// The node could not obtain a certificate.
-    #[error(transparent)]
-    Join(#[from] JoinError),
-    /// The node has neither a certificate nor a join token.
-    #[error(
-        "to join a cluster this node needs a token or its own certificates; create a join token on a cluster member"
-    )]
-    NoToken,
-    /// The peer address cannot be bound.
-    #[error(transparent)]
-    Bind(#[from] BindError),
-    /// Bootstrapping the cluster failed.
-    #[error(transparent)]
-    Found(#[from] MetaRejection),
+impl Member {
+    /// Opens the data directory and starts listening. Resumes as the node stored there, or bootstraps or joins a
+    /// cluster. A joining node waits here for its certificate, then joins in the background ([`Member::joined`]).
+    /// Requires a Tokio runtime.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub async fn start(options: Options) -> Result<Self, StartError> {
+        PendingMember::open(options).await?.start().await
+    }
 }
 
-pub(crate) async fn start(pending: PendingMember) -> Result<Member, StartError> {
-    let PendingMember {
-        options,
-        opened,
-        identity,
-    } = pending;
-    let Options {
-        directory: path,
-        name,
-        mut attributes,
-        listen,
-        advertise,
-        startup,
-        certificates,
-        memory: _,
-        min_free_space,
-        encryption: _,
-        watch,
-        services,
-        timing,
-        limits,
-    } = options;
-    let unusable = |reason| StartError::Directory {
-        path: path.clone(),
-        reason,
-    };
-    let directory = Directory::open(&path).map_err(unusable)?;
-    let join_nonce = directory.join_nonce().map_err(unusable)?;
-    let CertificateSetup { credentials, issuer } =
-        load_or_obtain(&directory, &certificates, &startup).await?;
-    let network = Network::bind_named(&name, listen, credentials.clone(), NetworkOptions::default())?;
-    let address = advertise.unwrap_or_else(|| network.local_address().to_string());
-    attributes.insert(ADDRESS.to_owned(), address);
-    attributes.insert(MESSAGE_LEVEL_ATTRIBUTE.to_owned(), MESSAGE_LEVEL.to_string());
-    let settings = Settings {
-        name,
-        attributes: attributes.clone(),
-        apply_version: pliantdb_core::APPLY_VERSION,
-        seed: rand::random(),
-        timing,
-        limits,
-    };
-    let sender = network.sender();
-    let joined = Arc::new(Notify::new());
-    let notify_joined = Arc::clone(&joined);
-    let events = Arc::new(AtomicCounters::default());
-    let counters = Arc::clone(&events);
-    let on_event = move |event: Event| {
-        if let Event::Joined(_) = event {
-            notify_joined.notify_one();
+impl PendingMember {
+    /// Continues the startup; see [`Member::start`].
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub async fn start(self) -> Result<Member, StartError> {
+        let Self {
+            options,
+            opened,
+            identity,
+        } = self;
+        let Options {
+            directory: path,
+            name,
+            mut attributes,
+            listen,
+            advertise,
+            startup,
+            certificates,
+            memory: _,
+            min_free_space,
+            encryption: _,
+            watch,
+            services,
+            timing,
+            limits,
+        } = options;
+        let unusable = |reason| StartError::Directory {
+            path: path.clone(),
+            reason,
+        };
+        let directory = Directory::open(&path).map_err(unusable)?;
+        let join_nonce = directory.join_nonce().map_err(unusable)?;
+        let CertificateSetup { credentials, issuer } =
+            load_or_obtain(&directory, &certificates, &startup).await?;
+        let network = Network::bind_named(&name, listen, credentials.clone(), NetworkOptions::default())?;
+        let address = advertise.unwrap_or_else(|| network.local_address().to_string());
+        attributes.insert(ADDRESS.to_owned(), address);
+        attributes.insert(MESSAGE_LEVEL_ATTRIBUTE.to_owned(), MESSAGE_LEVEL.to_string());
+        let settings = Settings {
+            name,
+            attributes: attributes.clone(),
+            apply_version: pliantdb_core::APPLY_VERSION,
+            seed: rand::random(),
+            timing,
+            limits,
+        };
+        let sender = network.sender();
+        let joined = Arc::new(Notify::new());
+        let notify_joined = Arc::clone(&joined);
+        let events = Arc::new(AtomicCounters::default());
+        let counters = Arc::clone(&events);
+        let on_event = move |event: Event| {
+            if let Event::Joined(_) = event {
+                notify_joined.notify_one();
+            }
+            counters.count(&event);
+            log_event(event);
+        };
+        let bootstrap = startup.is_bootstrap().then(|| BootstrapNode {
+            cluster: rand::random(),
+            token: join_nonce,
+            name: settings.name.clone(),
+            attributes: settings.attributes.clone(),
+            apply_version: settings.apply_version.min(limits.max_apply_version),
+        });
+        let data_path = path.clone();
+        let open_driver = move || -> Result<_, StartError> {
+            let (directory, identity) = prepare_directory(&data_path, opened, identity, bootstrap)?;
+            let (log, state) = (Arc::clone(directory.log()), Arc::clone(directory.state()));
+            let disk_space = DiskSpaceMonitor::new(&directory, min_free_space);
+            let options = DriverOptions::default();
+            let driver = Driver::open(settings, options, log, state, sender, watch, on_event)?;
+            Ok((driver, disk_space, directory, identity))
+        };
+        let result = spawn_blocking(open_driver).await;
+        let (driver, disk_space, directory, identity) =
+            result.map_err(|error| unusable(io::Error::other(error)))??;
+        let handle = driver.handle().clone();
+        network.start(hooks(&handle, issuer.clone(), disk_space.clone(), services));
+        network.set_join_service(issuer.as_ref().and_then(|issuer| issuer.join_service()));
+        let network = Arc::new(network);
+        let client = MetaClient { handle, network };
+        let desired_attributes = watch::Sender::new(attributes);
+        let mut tasks = vec![
+            tokio::spawn(credentials.clone().reload_periodically(RELOAD_INTERVAL)),
+            tokio::spawn(sync_addresses(client.clone(), joined)),
+            tokio::spawn(publish_attributes(client.clone(), desired_attributes.subscribe())),
+            tokio::spawn(watch_disk_space(client.handle.clone(), disk_space.clone())),
+            tokio::spawn(log_moves(client.handle.meta_view())),
+            tokio::spawn(measure_usage(
+                client.handle.clone(),
+                disk_space.clone(),
+                Arc::downgrade(directory.state()),
+            )),
+        ];
+        if let Some(issuer) = &issuer {
+            let (renewal_client, issuer) = (client.clone(), Arc::clone(issuer));
+            tasks.push(tokio::spawn(renew(
+                renewal_client,
+                credentials.clone(),
+                Arc::clone(&issuer),
+            )));
+            tasks.push(tokio::spawn(replicate_authority(
+                client.clone(),
+                credentials.clone(),
+                issuer,
+            )));
         }
-        counters.count(&event);
-        log_event(event);
-    };
-    let bootstrap = startup.is_bootstrap().then(|| BootstrapNode {
-        cluster: rand::random(),
-        token: join_nonce,
-        name: settings.name.clone(),
-        attributes: settings.attributes.clone(),
-        apply_version: settings.apply_version.min(limits.max_apply_version),
-    });
-    let data_path = path.clone();
-    let open_driver = move || -> Result<_, StartError> {
-        let (directory, identity) = prepare_directory(&data_path, opened, identity, bootstrap)?;
-        let (log, state) = (Arc::clone(directory.log()), Arc::clone(directory.state()));
-        let disk_space = DiskSpaceMonitor::new(&directory, min_free_space);
-        let options = DriverOptions::default();
-        let driver = Driver::open(settings, options, log, state, sender, watch, on_event)?;
-        Ok((driver, disk_space, directory, identity))
-    };
-    let result = spawn_blocking(open_driver).await;
-    let (driver, disk_space, directory, identity) =
-        result.map_err(|error| unusable(io::Error::other(error)))??;
-    let handle = driver.handle().clone();
-    network.start(hooks(&handle, issuer.clone(), disk_space.clone(), services));
-    network.set_join_service(issuer.as_ref().and_then(|issuer| issuer.join_service()));
-    let network = Arc::new(network);
-    let client = MetaClient { handle, network };
-    let desired_attributes = watch::Sender::new(attributes);
-    let mut tasks = vec![
-        tokio::spawn(credentials.clone().reload_periodically(RELOAD_INTERVAL)),
-        tokio::spawn(sync_addresses(client.clone(), joined)),
-        tokio::spawn(publish_attributes(client.clone(), desired_attributes.subscribe())),
-        tokio::spawn(watch_disk_space(client.handle.clone(), disk_space.clone())),
-        tokio::spawn(log_moves(client.handle.meta_view())),
-        tokio::spawn(measure_usage(
-            client.handle.clone(),
-            disk_space.clone(),
-            Arc::downgrade(directory.state()),
-        )),
-    ];
-    if let Some(issuer) = &issuer {
-        let (renewal_client, issuer) = (client.clone(), Arc::clone(issuer));
-        tasks.push(tokio::spawn(renew(
-            renewal_client,
-            credentials.clone(),
-            Arc::clone(&issuer),
-        )));
-        tasks.push(tokio::spawn(replicate_authority(
-            client.clone(),
-            credentials.clone(),
+        if let (None, Startup::Join { seeds, .. }) = (identity, startup) {
+            tasks.push(tokio::spawn(join(client.clone(), join_nonce, seeds)));
+        }
+        Ok(Member {
+            client,
+            driver: Mutex::new(Some(driver)),
             issuer,
-        )));
+            disk_space,
+            directory: Mutex::new(Some(directory)),
+            attributes: desired_attributes,
+            events,
+            credentials,
+            transfer_requested: AtomicBool::new(false),
+            tasks: Mutex::new(tasks.into_iter().map(AbortOnDropHandle::new).collect()),
+        })
     }
-    if let (None, Startup::Join { seeds, .. }) = (identity, startup) {
-        tasks.push(tokio::spawn(join(client.clone(), join_nonce, seeds)));
-    }
-    Ok(Member {
-        client,
-        driver: Mutex::new(Some(driver)),
-        issuer,
-        disk_space,
-        directory: Mutex::new(Some(directory)),
-        attributes: desired_attributes,
-        events,
-        credentials,
-        transfer_requested: AtomicBool::new(false),
-        tasks: Mutex::new(tasks.into_iter().map(AbortOnDropHandle::new).collect()),
-    })
 }
 
 /// Returns the node directory and, if it belongs to a cluster, the node's identity. Bootstraps the cluster first if
@@ -289,19 +262,21 @@ fn log_event(event: Event) {
         Event::Forced {
             group, incarnation, ..
         } => {
-            tracing::warn!(%group, %incarnation, "the group is to go on with the replica of this node alone");
+            tracing::warn!(%group, %incarnation, "forcing a failover to the local replica");
         }
         Event::ForceConfirmed { group, incarnation } => {
-            tracing::warn!(%group, %incarnation, "the group goes on in another life");
+            tracing::warn!(%group, %incarnation, "forced failover confirmed; the group has a new incarnation");
         }
         Event::Removed {
             group, from, lost, ..
         } if lost > 0 => {
             let hint = "pliant-node cluster lost";
-            tracing::warn!(%group, from, lost, hint, "entries that only this node had are lost with its replica");
+            tracing::warn!(%group, from, lost, hint, "removed the local replica; its unreplicated entries are lost");
         }
         Event::Removed { group, .. } => tracing::info!(%group, "removed the local replica"),
-        Event::Switch { id, phase } => tracing::info!(%id, ?phase, "the mode or the leader changes"),
+        Event::Switch { id, phase } => {
+            tracing::info!(%id, ?phase, "mode or leader switch entered a new phase");
+        }
         Event::Installed { group, at, .. } => {
             tracing::info!(%group, index = at.index, "installed a snapshot");
         }
