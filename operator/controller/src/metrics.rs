@@ -218,3 +218,26 @@ impl Default for Metrics {
         Self::new()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use expect_test::expect_file;
+
+    use super::*;
+
+    /// `e2e/docs` builds the metrics reference from the snapshot. A metric with labels appears only once it has a
+    /// sample.
+    #[test]
+    fn exported_metrics_match_the_snapshot() {
+        let metrics = Metrics::new();
+        metrics.record_reconcile(Outcome::Success, Duration::ZERO);
+        metrics.record_write(Verb::Create, "Service");
+        metrics.rebalance_event(RebalanceEvent::Started);
+        metrics.rebalance_progress("default", "shop", true, 1);
+        let text = metrics.text().replace(env!("CARGO_PKG_VERSION"), "VERSION");
+        let lines = text
+            .split_inclusive('\n')
+            .filter(|line| !line.contains("_bucket{"));
+        expect_file!["metrics.txt"].assert_eq(&lines.collect::<String>());
+    }
+}

@@ -49,13 +49,14 @@ fn check_framing(request: &Request) -> Result<(), Problem> {
     let encodings = text(headers, TRANSFER_ENCODING);
     if !encodings.is_empty() && !encodings.eq_ignore_ascii_case("chunked") {
         let detail = "the only supported Transfer-Encoding is chunked";
-        let (name, title) = (
+        return Err(Problem::new(
+            StatusCode::NOT_IMPLEMENTED,
             "unsupported-transfer-encoding",
             "The transfer encoding is not supported",
-        );
-        return Err(Problem::new(StatusCode::NOT_IMPLEMENTED, name, title, detail)
-            .with("field", "Transfer-Encoding")
-            .with("value", pliantdb_core::shorten(&encodings)));
+            detail,
+        )
+        .with("field", "Transfer-Encoding")
+        .with("value", pliantdb_core::shorten(&encodings)));
     }
     // RFC 9110, section 14.5: partial content must not be mistaken for the full representation.
     if matches!(*request.method(), Method::PUT | Method::PATCH) && headers.contains_key(CONTENT_RANGE) {
@@ -99,14 +100,13 @@ fn check_browser(request: &Request, Unprotected(unprotected): Unprotected) -> Re
     if writes && headers.contains_key(ORIGIN) && !headers.contains_key(CONTENT_TYPE) {
         let detail =
             "a write from a browser must declare its content type: add Content-Type: application/json";
-        let (name, title) = (
+        return Err(Problem::new(
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
             "unsupported-media-type",
             "The content type or encoding is not supported",
-        );
-        return Err(
-            Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, name, title, detail)
-                .with("field", "Content-Type"),
-        );
+            detail,
+        )
+        .with("field", "Content-Type"));
     }
     Ok(())
 }

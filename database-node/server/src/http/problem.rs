@@ -16,6 +16,8 @@ use serde_json::{Map, Value};
 const TYPE_BASE: &str = "https://pliantdb.dev/problems/";
 
 /// An error response that states what failed and how to fix it.
+///
+/// `e2e/docs` builds the error reference from the constructor calls, so pass the name and title as literals.
 #[derive(Debug)]
 pub(crate) struct Problem {
     status: StatusCode,
@@ -128,9 +130,13 @@ impl Problem {
     }
 
     fn stopping(detail: &str) -> Self {
-        let title = "The server is shutting down";
-        Self::new(StatusCode::SERVICE_UNAVAILABLE, "shutting-down", title, detail)
-            .with_header(RETRY_AFTER, HeaderValue::from_static("1"))
+        Self::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "shutting-down",
+            "The server is shutting down",
+            detail,
+        )
+        .with_header(RETRY_AFTER, HeaderValue::from_static("1"))
     }
 
     /// The request body did not arrive in time.
@@ -170,13 +176,14 @@ impl Problem {
 
     /// A body in a format that the route does not accept, according to the header `field`.
     pub(crate) fn unsupported_media_type(field: &'static str, value: &str, detail: &str) -> Self {
-        let (name, title) = (
+        Self::new(
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
             "unsupported-media-type",
             "The content type or encoding is not supported",
-        );
-        Self::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, name, title, detail)
-            .with("field", field)
-            .with("value", shorten(value))
+            detail,
+        )
+        .with("field", field)
+        .with("value", shorten(value))
     }
 
     /// The credentials are missing or invalid.

@@ -1,6 +1,5 @@
 //! Observability: probes, metrics, logs, and behaviour on a full disk.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -85,47 +84,8 @@ fn metrics_count_what_happened() {
     );
 }
 
-/// The metric names in docs/metrics.md: either the cluster-only ones or all others.
-fn documented(cluster_only: bool) -> BTreeSet<String> {
-    let page = include_str!("../../../../docs/metrics.md");
-    let cells = page
-        .lines()
-        .filter_map(|line| line.strip_prefix("| `")?.split(" |").next());
-    let series = cells.flat_map(|cell| cell.split("`, `"));
-    series
-        .map(|series| series.split(['{', '`']).next().unwrap().to_owned())
-        .filter(|series| series.starts_with("pliantdb_cluster_") == cluster_only)
-        .collect()
-}
-
-/// The metric names that a node exports.
-fn exported(node: &Node) -> BTreeSet<String> {
-    let metrics = node.admin_get("/metrics", &[]).body;
-    let types = metrics
-        .lines()
-        .filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
-    types
-        .map(|(name, kind)| match kind {
-            "counter" => format!("{name}_total"),
-            "info" => format!("{name}_info"),
-            _ => name.to_owned(),
-        })
-        .collect()
-}
-
 #[test]
-fn cluster_metrics_match_docs() {
-    let data = tempfile::tempdir().unwrap();
-    let clustering = ["--nodes-listen", "127.0.0.1:0", "--node-name", "first"];
-    let node = Node::start_with(&data.path().join("data"), &clustering);
-    node.put("/v1/default/c/a", "1");
-    let is_cluster_metric = |name: &String| name.starts_with("pliantdb_cluster_");
-    let exported: BTreeSet<_> = exported(&node).into_iter().filter(is_cluster_metric).collect();
-    assert_eq!(exported, documented(true));
-}
-
-#[test]
-fn node_metrics_match_docs() {
+fn operations_and_connections_are_counted_by_protocol() {
     let data = tempfile::tempdir().unwrap();
     let node = Node::start_with(data.path(), &["--max-connections", "1"]);
     node.put("/v1/default/c/a", "1");
@@ -141,7 +101,6 @@ fn node_metrics_match_docs() {
     assert!(Client::connect(&node.quic_url(), options()).is_err());
 
     let metrics = node.admin_get("/metrics", &[]).body;
-    assert_eq!(exported(&node), documented(false));
     for (series, count) in [
         (
             "pliantdb_operation_duration_seconds_count{door=\"Http\",operation=\"transact\"}",

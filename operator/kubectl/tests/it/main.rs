@@ -4,7 +4,6 @@
 
 mod api;
 mod decisions;
-mod help;
 mod leadership;
 mod nodes;
 mod rebalance;
