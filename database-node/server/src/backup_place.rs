@@ -49,8 +49,8 @@ pub(crate) fn check(allowed: &[String], destination: &str) -> Result<(), Error> 
         Ok(())
     } else {
         Err(Error::Invalid(format!(
-            "backups to {:?} are not allowed: this node's setting backupPlaces (--backup-places, \
-         PLIANT_BACKUP_PLACES) {}",
+            "backups to {:?} are not allowed: this node's setting backupDestinations (--backup-destinations, \
+         PLIANT_BACKUP_DESTINATIONS) {}",
             redact(destination),
             match allowed {
                 [] => "allows none; add the destination to it".to_owned(),
@@ -92,7 +92,8 @@ mod tests {
         ] {
             let error = check(&allowed, destination).unwrap_err().to_string();
             assert!(
-                error.contains("backupPlaces allows") || error.contains("PLIANT_BACKUP_PLACES) allows"),
+                error.contains("backupDestinations allows")
+                    || error.contains("PLIANT_BACKUP_DESTINATIONS) allows"),
                 "{error}"
             );
         }

@@ -25,7 +25,7 @@ impl fmt::Display for Stage {
             Self::Opening => "the server is starting: opening the data directory",
             Self::Awaiting { .. } => {
                 "the node is waiting for an instruction to bootstrap or join a cluster: POST \
-                 /admin/v1/cluster/formation"
+                 /admin/v1/cluster/bootstrap"
             }
             Self::Bootstrapping(Bootstrap::Found) => "the node is bootstrapping a cluster",
             Self::Bootstrapping(Bootstrap::Join(_)) => "the node is joining a cluster",

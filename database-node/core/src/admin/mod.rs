@@ -3,7 +3,7 @@
 //! | Method | Path | Request | Response |
 //! |---|---|---|---|
 //! | `GET` | `/admin/v1/cluster` | | [`ClusterStatus`] |
-//! | `POST` | `…/formation` | [`Bootstrap`] | |
+//! | `POST` | `…/bootstrap` | [`Bootstrap`] | |
 //! | `POST` | `…/join-tokens` | [`NewJoinToken`] | [`JoinToken`] |
 //! | `POST` | `…/nodes/{name}/drain`, `…/undrain` | | |
 //! | `DELETE` | `…/nodes/{name}` (`?lost=true`) | | |
@@ -192,11 +192,12 @@ pub struct DatabaseStatus {
     pub forcing: bool,
 }
 
-/// Tells a node started with `awaitFormation` how to enter a cluster: `"found"`, or `{"join": ["db-1:6482"]}`.
+/// Tells a node started with `awaitBootstrap` how to enter a cluster: `"bootstrap"`, or `{"join": ["db-1:6482"]}`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Bootstrap {
-    /// Bootstrap a new cluster with the node's existing databases.
+    /// Bootstrap a new cluster with the node's existing databases. Serialized as `"found"`, which older nodes require.
+    #[serde(alias = "bootstrap")]
     Found,
     /// Join an existing cluster through these seed nodes, given as `host:port`. At least one is required.
     Join(Vec<String>),
@@ -261,8 +262,8 @@ pub struct Promotion {
     #[serde(default)]
     pub accept_split_brain: bool,
     /// Unsafe recovery after a majority of the meta group is permanently lost: the node continues on its own. Send the
-    /// request directly to that node.
-    #[serde(default)]
+    /// request directly to that node. In JSON, `unsafeRecovery` is accepted too; older nodes accept only `alone`.
+    #[serde(default, alias = "unsafeRecovery")]
     pub alone: bool,
 }
 
@@ -417,6 +418,14 @@ mod tests {
         };
         let text = serde_json::to_string(&failover).unwrap();
         assert_eq!(text, r#"{"policy":"Automatic","delay":"30s"}"#);
+    }
+
+    #[test]
+    fn renamed_fields_are_accepted_and_serialized_with_their_old_names() {
+        let bootstrap: Bootstrap = serde_json::from_str(r#""bootstrap""#).unwrap();
+        assert_eq!(serde_json::to_value(bootstrap).unwrap(), "found");
+        let promotion: Promotion = serde_json::from_str(r#"{"unsafeRecovery": true}"#).unwrap();
+        assert_eq!(serde_json::to_value(promotion).unwrap()["alone"], true);
     }
 
     #[test]

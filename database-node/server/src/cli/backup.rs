@@ -15,7 +15,7 @@ use super::target::{Target, TargetArgs};
 pub(crate) const LOCATIONS_HELP: &str = "A backup location is a directory or a URL such as s3://bucket/path. Configure object store access with \
      AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT and related variables (set \
      AWS_ALLOW_HTTP=true for an endpoint without TLS). A running node performs the backup itself: it resolves \
-     the location, uses its own environment, and requires its backupPlaces setting to allow the location.";
+     the location, uses its own environment, and requires its backupDestinations setting to allow the location.";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct BackupArgs {

@@ -194,7 +194,7 @@ impl Cluster {
             )),
             (false, None) => Err(invalid("node", "", "name the node to promote".to_owned())),
             (false, Some(_)) if request.old_leader_is_gone || request.accept_split_brain || request.alone => {
-                let hint = "oldLeaderIsGone, acceptSplitBrain and alone require force".to_owned();
+                let hint = "oldLeaderIsGone, acceptSplitBrain and unsafeRecovery require force".to_owned();
                 Err(invalid("force", "false", hint))
             }
             (false, Some(leader)) => {
@@ -240,7 +240,7 @@ impl Cluster {
         let outcome = match request.alone {
             false => self.member.force_failover(node, consent).await,
             true if node.is_some() && node != self.member.node() => {
-                let hint = "with alone, send the request directly to the node to promote".to_owned();
+                let hint = "with unsafeRecovery, send the request directly to the node to promote".to_owned();
                 let name = request.node.as_deref().unwrap_or_default();
                 return Err(invalid("node", name, hint));
             }
@@ -249,7 +249,7 @@ impl Cluster {
         outcome.map_err(|error| match from_change(error, meta) {
             AdminError::Unavailable(reason) if !request.alone => AdminError::Unavailable(format!(
                 "{reason}. If a majority of the meta group is permanently lost, send this request to a \
-                 surviving node with `alone: true`"
+                 surviving node with `unsafeRecovery: true`"
             )),
             error => error,
         })?;

@@ -184,7 +184,7 @@ fn bootstrap_mode(inputs: &Inputs, certificate: &NodeCertificate) -> Result<Boot
                  the bootstrap instruction"
             }
         };
-        return Err(invalid_value("awaitFormation", "true", hint));
+        return Err(invalid_value("awaitBootstrap", "true", hint));
     }
     if join.is_empty() {
         return match inputs.join_token_file {
@@ -207,7 +207,7 @@ fn first_given(inputs: &Inputs) -> Option<&'static str> {
         ("advertise", inputs.advertise.is_some()),
         ("nodeName", inputs.node_name.is_some()),
         ("nodeAttributes", inputs.node_attributes.is_some()),
-        ("awaitFormation", inputs.await_formation == Some(true)),
+        ("awaitBootstrap", inputs.await_formation == Some(true)),
         ("clusterName", inputs.cluster_name.is_some()),
         ("nodesCertificateFile", inputs.nodes_certificate_file.is_some()),
         ("nodesKeyFile", inputs.nodes_key_file.is_some()),

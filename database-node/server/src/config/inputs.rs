@@ -1,5 +1,6 @@
 //! Unvalidated settings. Flags, environment variables and the configuration file share the same set.
 
+use std::env;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
@@ -85,11 +86,13 @@ pub struct Inputs {
     /// The destinations that clients may back up to, including their subpaths: directories, or URLs such as
     /// s3://bucket/path [default: none]
     #[arg(
-        long,
-        env = "PLIANT_BACKUP_PLACES",
-        value_name = "PLACE,…",
+        long = "backup-destinations",
+        alias = "backup-places",
+        env = env_with_alias("PLIANT_BACKUP_DESTINATIONS", "PLIANT_BACKUP_PLACES"),
+        value_name = "DESTINATION,…",
         value_delimiter = ','
     )]
+    #[serde(rename = "backupDestinations", alias = "backupPlaces")]
     pub backup_places: Option<Vec<String>>,
 
     /// Refuse writes when the free disk space drops below this [default: 5% of the disk, from 64Mi to 1Gi]
@@ -170,13 +173,15 @@ pub struct Inputs {
     /// Wait for an instruction on --admin-listen to bootstrap or join a cluster; ignored once the node is a member
     /// [default: false]
     #[arg(
-        long,
-        env = "PLIANT_AWAIT_FORMATION",
+        long = "await-bootstrap",
+        alias = "await-formation",
+        env = env_with_alias("PLIANT_AWAIT_BOOTSTRAP", "PLIANT_AWAIT_FORMATION"),
         value_name = "BOOL",
         num_args = 0..=1,
         require_equals = true,
         default_missing_value = "true"
     )]
+    #[serde(rename = "awaitBootstrap", alias = "awaitFormation")]
     pub await_formation: Option<bool>,
 
     /// The name of the cluster, if this node bootstraps it [default: pliantdb]
@@ -195,6 +200,15 @@ pub struct Inputs {
     /// A PEM file with the CA certificate that verifies the nodes' certificates
     #[arg(long, env = "PLIANT_NODES_AUTHORITY_FILE", value_name = "FILE")]
     pub nodes_authority_file: Option<PathBuf>,
+}
+
+/// Selects the environment variable to read, because clap supports only one per argument. `name` takes precedence.
+fn env_with_alias(name: &'static str, alias: &'static str) -> &'static str {
+    if env::var_os(name).is_none() && env::var_os(alias).is_some() {
+        alias
+    } else {
+        name
+    }
 }
 
 impl Inputs {

@@ -24,6 +24,8 @@ use crate::cluster::{AdminError, Cluster};
 pub(super) fn router() -> Router<Arc<App>> {
     Router::new()
         .route("/admin/v1/cluster", get(status))
+        .route("/admin/v1/cluster/bootstrap", post(bootstrap))
+        // An alias, which the operator uses because older nodes have no other route.
         .route("/admin/v1/cluster/formation", post(bootstrap))
         .route("/admin/v1/cluster/join-tokens", post(create_join_token))
         .route("/admin/v1/cluster/nodes/{name}", delete(remove))
@@ -52,7 +54,7 @@ async fn status(
     Ok(Json(cluster(&app)?.status().await?).into_response())
 }
 
-/// `POST /admin/v1/cluster/formation` on a running node, which always refuses. It only applies during
+/// `POST /admin/v1/cluster/bootstrap` on a running node, which always refuses. It only applies during
 /// [`super::startup`].
 async fn bootstrap(
     State(app): State<Arc<App>>,

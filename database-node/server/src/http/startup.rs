@@ -26,6 +26,8 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) fn router(access: Access) -> Router<Arc<StartupProgress>> {
     let cluster = Router::new()
         .route("/admin/v1/cluster", get(status))
+        .route("/admin/v1/cluster/bootstrap", post(bootstrap))
+        // An alias, which the operator uses because older nodes have no other route.
         .route("/admin/v1/cluster/formation", post(bootstrap))
         .layer(from_fn_with_state(access, auth::authenticate));
     Router::new()
@@ -53,16 +55,18 @@ async fn status(
 ) -> Result<Problem, Problem> {
     caller.check_need(&Need::Action(Action::Monitor, Resource::Server))?;
     Ok(match startup.stage() {
-        stage @ Stage::Awaiting { has_databases } => {
-            let title = "The node is waiting for a bootstrap instruction";
-            Problem::new(StatusCode::CONFLICT, "awaits-formation", title, stage.to_string())
-                .with("hasDatabases", has_databases)
-        }
+        stage @ Stage::Awaiting { has_databases } => Problem::new(
+            StatusCode::CONFLICT,
+            "awaits-formation",
+            "The node is waiting for a bootstrap instruction",
+            stage.to_string(),
+        )
+        .with("hasDatabases", has_databases),
         stage => still_starting(&stage),
     })
 }
 
-/// `POST /admin/v1/cluster/formation`
+/// `POST /admin/v1/cluster/bootstrap`
 async fn bootstrap(
     State(startup): State<Arc<StartupProgress>>,
     Extension(caller): Extension<Caller>,
@@ -107,11 +111,10 @@ fn refusal(stage: Stage) -> AdminError {
 }
 
 fn still_starting(stage: &Stage) -> Problem {
-    let title = "The server is starting";
     Problem::new(
         StatusCode::SERVICE_UNAVAILABLE,
         "starting",
-        title,
+        "The server is starting",
         stage.to_string(),
     )
     .with_header(RETRY_AFTER, HeaderValue::from_static("1"))

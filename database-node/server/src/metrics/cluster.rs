@@ -156,6 +156,8 @@ fn counters(cluster: &Cluster, encoder: &mut DescriptorEncoder<'_>) -> Result<()
     let help = "Times that a replica on this node halted";
     counter("cluster_halts", help, None, events.halted)?;
     let help = "Forced failovers of a group to this node's replica. Each may have lost unreplicated writes";
+    counter("cluster_forced_failovers", help, None, events.forced)?;
+    let help = "Deprecated: use pliantdb_cluster_forced_failovers_total";
     counter("cluster_forced", help, None, events.forced)?;
     let help = "Unreplicated log entries on this node that were lost in a forced failover";
     counter("cluster_entries_lost", help, None, events.entries_lost)?;
@@ -176,6 +178,8 @@ fn replicas(sample: &Sample, encoder: &mut DescriptorEncoder<'_>) -> Result<(), 
         metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
     };
     let help = "Whether this node is the meta leader: 1 or 0";
+    gauge("cluster_is_meta_leader", help, usize::from(sample.is_meta_leader))?;
+    let help = "Deprecated: use pliantdb_cluster_is_meta_leader";
     gauge("cluster_supervises", help, usize::from(sample.is_meta_leader))?;
     let leads = sample
         .local
@@ -231,15 +235,14 @@ fn replicas(sample: &Sample, encoder: &mut DescriptorEncoder<'_>) -> Result<(), 
             }
         }
     }
+    let mut seconds = |name: &str, help: &str| {
+        let kind = last_contact.metric_type();
+        last_contact.encode(encoder.encode_descriptor(name, help, Some(&Unit::Seconds), kind)?)
+    };
     let help = "Time since the last contact with a node. Reported by the meta leader only";
-    let unit = Some(Unit::Seconds);
-    let descriptor = encoder.encode_descriptor(
-        "cluster_node_silent",
-        help,
-        unit.as_ref(),
-        last_contact.metric_type(),
-    )?;
-    last_contact.encode(descriptor)?;
+    seconds("cluster_node_last_contact", help)?;
+    let help = "Deprecated: use pliantdb_cluster_node_last_contact_seconds";
+    seconds("cluster_node_silent", help)?;
     let help = "Log entries by which a node's replica of a database lags its leader. Reported by the meta leader only";
     let descriptor =
         encoder.encode_descriptor("cluster_replica_lag_entries", help, None, lag.metric_type())?;

@@ -25,6 +25,15 @@ fn startup_error(data: &Path, arguments: &[&str]) -> String {
 }
 
 #[test]
+fn renamed_variables_work_under_both_names() {
+    for variable in ["PLIANT_AWAIT_BOOTSTRAP", "PLIANT_AWAIT_FORMATION"] {
+        let output = command().arg("check").env(variable, "true").output().unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert!(error.contains("awaitBootstrap is set"), "{variable}: {error}");
+    }
+}
+
+#[test]
 fn refuses_a_directory_in_use() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Node::start(data.path());

@@ -123,28 +123,28 @@ fn errors_name_the_setting_and_the_fix() {
         ),
         (
             "awaitFormation: true",
-            &["awaitFormation is set and nodesListen is not"],
+            &["awaitBootstrap is set and nodesListen is not"],
         ),
         (
-            "{nodesListen: 10.0.0.1, awaitFormation: true, join: [a]}",
-            &["awaitFormation is true", "leave out join"],
+            "{nodesListen: 10.0.0.1, awaitBootstrap: true, join: [a]}",
+            &["awaitBootstrap is true", "leave out join"],
         ),
         (
-            "{nodesListen: 10.0.0.1, awaitFormation: true, joinTokenFile: /t, nodesKeyFile: /k, nodesAuthorityFile: /a, \
+            "{nodesListen: 10.0.0.1, awaitBootstrap: true, joinTokenFile: /t, nodesKeyFile: /k, nodesAuthorityFile: /a, \
              nodesCertificateFile: /c}",
             &["joinTokenFile is /t", "leave it out"],
         ),
         (
-            "{nodesListen: 10.0.0.1, awaitFormation: true, tokenFile: /t}",
+            "{nodesListen: 10.0.0.1, awaitBootstrap: true, tokenFile: /t}",
             &[
-                "awaitFormation is true",
+                "awaitBootstrap is true",
                 "nodesCertificateFile, nodesKeyFile and nodesAuthorityFile",
             ],
         ),
         (
-            "{nodesListen: 10.0.0.1, awaitFormation: true, nodesKeyFile: /k, nodesAuthorityFile: /a, \
+            "{nodesListen: 10.0.0.1, awaitBootstrap: true, nodesKeyFile: /k, nodesAuthorityFile: /a, \
              nodesCertificateFile: /c}",
-            &["awaitFormation is true", "set tokenFile"],
+            &["awaitBootstrap is true", "set tokenFile"],
         ),
         (
             "{nodesListen: 10.0.0.1, nodesKeyFile: /k, nodesAuthorityFile: /a}",

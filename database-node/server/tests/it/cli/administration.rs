@@ -12,7 +12,7 @@ fn running_node_backs_up_only_to_allowed_locations() {
     let root = tempfile::tempdir().unwrap();
     let path = |name: &str| root.path().join(name).to_str().unwrap().to_owned();
     let (data, allowed, restored) = (root.path().join("data"), path("backups"), path("restored"));
-    let mut node = Node::start_with(&data, &["--backup-places", &allowed]);
+    let mut node = Node::start_with(&data, &["--backup-destinations", &allowed]);
     ok(&run_at(
         &node,
         &["shell", "-c", "put users 1 {\"name\": \"Ada\"}"],
@@ -29,7 +29,7 @@ fn running_node_backs_up_only_to_allowed_locations() {
         let error = failed(&run_at(&node, &["backup", "--to", &elsewhere]), 1);
         let message = error["message"].as_str().unwrap();
         assert!(
-            message.contains("backupPlaces") && message.contains(&allowed),
+            message.contains("backupDestinations") && message.contains(&allowed),
             "{error}"
         );
     }

@@ -240,7 +240,7 @@ fn forced_promotion_requires_explicit_confirmation() {
         &json!({"node": "b", "acceptSplitBrain": true}),
     );
     without.invalid("force", "false");
-    let recovery = json!({"node": "b", "force": true, "oldLeaderIsGone": true, "alone": true});
+    let recovery = json!({"node": "b", "force": true, "oldLeaderIsGone": true, "unsafeRecovery": true});
     send(&c, "POST", "/promote", &recovery).invalid("node", "b");
     let unknown = send(&b, "POST", "/promote", &json!({"node": "d"})).problem(404, "unknown-node");
     assert_eq!(unknown["known"], json!(["a", "b", "c"]));
@@ -285,10 +285,7 @@ fn unsafe_recovery_of_two_node_cluster() {
     if response.status != 504 {
         let undecided = response.problem(503, "undecided");
         assert!(
-            undecided["detail"]
-                .as_str()
-                .unwrap()
-                .contains("with `alone: true`"),
+            undecided["detail"].as_str().unwrap().contains("unsafeRecovery"),
             "{undecided}"
         );
     }
@@ -395,6 +392,7 @@ fn malformed_input_gets_bounded_client_error() {
         &long,
     ];
     let paths = [
+        ("POST", "/bootstrap"),
         ("POST", "/formation"),
         ("POST", "/join-tokens"),
         ("PUT", "/mode"),

@@ -38,7 +38,7 @@ impl Hosts {
         let host = self.folder.path().join(name);
         let mut command = command();
         command
-            .args(["serve", "--log-format", "json", "--await-formation"])
+            .args(["serve", "--log-format", "json", "--await-bootstrap"])
             .args(["--nodes-listen", "127.0.0.1:0", "--node-name", name])
             .args(certificate_flags(&self.authority, &host.join("certificate")))
             .arg("--token-file")
@@ -82,10 +82,10 @@ fn wait_until_pending(node: &Node) -> bool {
 /// Requests a join through these seeds, or a bootstrap if there are none.
 fn request_bootstrap(node: &Node, join: &[&str]) -> HttpResponse {
     let request = match join {
-        [] => json!("found"),
+        [] => json!("bootstrap"),
         seeds => json!({ "join": seeds }),
     };
-    send(node, "POST", "/formation", &request)
+    send(node, "POST", "/bootstrap", &request)
 }
 
 /// The node's peer address.
