@@ -62,7 +62,7 @@ build_release() {
         fail "the build failed: see the messages above"
 }
 
-# need_cargo_tool NAME VERSION: puts a cargo subcommand on PATH. Installs conda-forge's build if possible, else compiles it.
+# need_cargo_tool NAME VERSION: puts a tool from crates.io on PATH. Installs conda-forge's build if possible, else compiles it.
 need_cargo_tool() {
     local directory=$CACHE/tools/$1-$2
     if [[ ! -x $directory/bin/$1 ]]; then

@@ -31,7 +31,7 @@
 //! - Names are ASCII, terminated by 00. Ids and key-value keys are UTF-8 without control characters, and extend to the
 //!   end of the key. View keys are self-delimiting ([`pliantdb_core::Key`]).
 //! - A document and its view entries are stored in the slot of its id. Lazy view entries of all slots are stored in the
-//!   local slot (`docs/decisions/0007`). Before version 2 of the lazy view record, they were in the document's slot.
+//!   local slot (docs/decisions/0007-lazy-views-outside-slots.md). Before version 2 of the lazy view record, they were in the document's slot.
 //! - A unique key's slot is derived from its view id followed by its bytes. A key-value pair's slot is derived from its
 //!   namespace and key. Numbers are big-endian.
 //! - A write's outcome is stored in the slot of its first document or key, and moves with that slot to another shard. A

@@ -3,7 +3,7 @@
 //! All queued writes become one batch with one sync. If a write arrived during the last sync, there are concurrent
 //! writers, and those that the sync acknowledged are about to write again. The thread then waits half a sync duration,
 //! so that they share the next sync instead of just missing it. With 64 writers this cuts the syncs per 1,000 commits
-//! from 51–65 to 30–54, at the same throughput and latency (docs/performance.md). A single writer never waits.
+//! from 51–65 to 30–54, at the same throughput and latency. A single writer never waits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
