@@ -85,10 +85,12 @@ def options_table(options):
 
 # A group of options that several commands share is listed once, and so are the global options.
 def commands:
+  # Different groups can have the same title.
+  def title: "\(.title) (\(.options[0].name | capture("--(?<flag>[a-z-]+)").flag))";
   map(command) | .[0] as $root | [$root.sections[].options[]] as $global
   | .[1:] | map(.sections |= map(.options -= $global | select(.options != [])))
   | ([.[].sections[] | select(.title | IN("Options", "Arguments") | not)] | group_by(.) | map(select(length > 1))
-     | group_by(.[0].title) | map(max_by(length)[0])) as $shared
+     | group_by(.[0] | title) | map(max_by(length)[0])) as $shared
   | "# \($root.name)", paragraph("\($root.about | prose | rtrimstr(".")). Every command accepts these options:"),
     options_table($global[]), paragraph($root.notes[] | prose),
     (.[] | heading(if .name | ltrimstr("\($root.name) ") | contains(" ") then 3 else 2 end; .name),
@@ -98,10 +100,10 @@ def commands:
       else
         options_table((.sections - $shared)[].options[]),
         (.sections[] | select(IN($shared[]))
-          | paragraph("Shared options: [\(.title)](#\(.title | ascii_downcase | gsub("[^a-z -]"; "") | gsub(" "; "-")))."))
+          | paragraph("Shared options: [\(title)](#\(title | ascii_downcase | gsub("[^a-z -]"; "") | gsub(" "; "-")))."))
       end,
       paragraph(.notes[] | prose)),
-    ($shared[] | heading(2; .title), options_table(.options[]));
+    ($shared[] | heading(2; title), options_table(.options[]));
 
 # `$keys` is the error for an unknown key in the configuration file.
 def configuration($keys):
