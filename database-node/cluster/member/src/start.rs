@@ -270,7 +270,7 @@ fn log_event(event: Event) {
         Event::Removed {
             group, from, lost, ..
         } if lost > 0 => {
-            let hint = "pliant-node cluster lost";
+            let hint = "pliant-node cluster lost-writes";
             tracing::warn!(%group, from, lost, hint, "removed the local replica; its unreplicated entries are lost");
         }
         Event::Removed { group, .. } => tracing::info!(%group, "removed the local replica"),
