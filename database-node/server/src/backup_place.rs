@@ -9,23 +9,13 @@ use pliantdb_storage::backup::{BackupError, BackupReport, BackupTarget};
 /// # Errors
 /// [`BackupError::InvalidTarget`].
 pub fn open(destination: &str) -> Result<BackupTarget, BackupError> {
-    let settings = std::env::vars_os().filter_map(|(name, value)| {
-        let name = name.into_string().ok().filter(|name| name.starts_with("AWS_"))?;
-        Some((name, value.into_string().ok()?))
-    });
-    BackupTarget::open(destination, settings)
+    BackupTarget::from_env(destination)
 }
 
 /// Summarizes a backup report.
 #[must_use]
 pub fn summary(report: &BackupReport) -> BackupSummary {
-    BackupSummary {
-        id: report.backup.id.clone(),
-        files: report.backup.files.len() as u64,
-        bytes: report.backup.bytes(),
-        sent_files: report.sent_files as u64,
-        sent_bytes: report.sent_bytes,
-    }
+    report.summary()
 }
 
 /// Formats a destination for logs and errors: shortened, and without any embedded credentials.

@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use futures::future::Either;
 use pliantdb_core::access::{Action, Need, Resource};
-use pliantdb_core::protocol::{BackupSummary, DatabaseHandle, Reply, SchemaOffer, ServerRequest};
+use pliantdb_core::protocol::{
+    BackupSummary, COLLECTIONS_API, DatabaseHandle, Reply, SchemaOffer, ServerRequest,
+};
 use pliantdb_core::{
     CollectionName, Consistency, DatabaseName, Document, DocumentId, Error, Message, Position, Request,
     RequestId, Response, SchemaName, TopicPattern,
@@ -23,7 +25,6 @@ use crate::detach::DetachOnDrop;
 use crate::idempotency;
 use crate::request_memory::Reserved;
 use crate::schemas::{self, Schemas};
-pub(crate) use collections::COLLECTIONS_API;
 pub(crate) use writes::Write;
 
 pub(crate) struct Dispatcher {

@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use pliantdb_storage::encryption::{KeyVault, MasterKey, MasterKeyError};
+use pliantdb_storage::encryption::key_source::{self, KeySourceError};
+use pliantdb_storage::encryption::{KeyVault, MasterKeyError};
 
 /// The environment variable that can hold the master key.
-pub const VARIABLE: &str = "PLIANT_MASTER_KEY";
+pub const VARIABLE: &str = key_source::VARIABLE;
 
 /// The configured master key cannot be loaded.
 #[derive(Debug, thiserror::Error)]
@@ -15,7 +16,7 @@ pub enum KeyError {
     #[error(transparent)]
     Invalid(#[from] MasterKeyError),
     /// Both the file and the environment variable are set.
-    #[error("both masterKeyFile ({}) and the variable {VARIABLE} are set; use only one of them", .0.display())]
+    #[error("{}", KeySourceError::Conflict(.0.clone()))]
     Twice(std::path::PathBuf),
 }
 
@@ -24,11 +25,8 @@ pub enum KeyError {
 /// # Errors
 /// [`KeyError`], which names the file or variable.
 pub fn master_key(file: Option<&Path>) -> Result<Option<Arc<dyn KeyVault>>, KeyError> {
-    let key = match (file, std::env::var_os(VARIABLE)) {
-        (None, None) => return Ok(None),
-        (Some(file), Some(_)) => return Err(KeyError::Twice(file.to_owned())),
-        (Some(file), None) => MasterKey::from_file(file)?,
-        (None, Some(_)) => MasterKey::from_variable(VARIABLE)?,
-    };
-    Ok(Some(Arc::new(key)))
+    key_source::master_key(file).map_err(|error| match error {
+        KeySourceError::Invalid(error) => KeyError::Invalid(error),
+        KeySourceError::Conflict(file) => KeyError::Twice(file),
+    })
 }

@@ -31,6 +31,10 @@ use crate::{CollectionName, DatabaseName, DocumentId, KeyName, NamespaceName};
 /// The path prefix of all routes.
 pub const PATH: &str = "/admin/v1/cluster";
 
+/// The node attribute that is set if the node encrypts data at rest.
+#[doc(hidden)]
+pub const ENCRYPTED: &str = "encrypted";
+
 #[doc(hidden)]
 pub use self::{Bootstrap as Formation, DesiredMode as WantedMode, StartedSwitch as Begun};
 

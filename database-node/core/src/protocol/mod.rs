@@ -41,6 +41,10 @@ pub const WEBSOCKET_PROTOCOL: &str = "pliantdb";
 /// The path of WebSocket connections.
 pub const WEBSOCKET_PATH: &str = "/v1/_websocket";
 
+/// A built-in API that returns the collection names as a JSON array. Protocol version 3 has no request for this.
+#[doc(hidden)]
+pub const COLLECTIONS_API: &str = "pliantdb.collections";
+
 /// The maximum size of a client's first message, in bytes. It is small because the client is not authenticated yet.
 pub const MAX_HELLO: usize = 16 << 10;
 

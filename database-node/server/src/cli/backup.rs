@@ -2,10 +2,9 @@
 
 use std::path::PathBuf;
 
-use crate::backup_place;
 use pliantdb_core::Error;
 use pliantdb_core::protocol::{BackupSummary, Reply, ServerRequest};
-use pliantdb_storage::backup;
+use pliantdb_storage::backup::{self, BackupTarget};
 use serde_json::json;
 
 use super::failure::{Failure, Kind};
@@ -56,14 +55,14 @@ pub(crate) fn backup(args: &BackupArgs, out: Output) -> Result<(), Failure> {
     let summary = match &args.target.data {
         Some(_) => {
             // Open the destination first, to fail fast if it is invalid.
-            let location = backup_place::open(&args.to).map_err(anyhow::Error::from)?;
+            let location = BackupTarget::from_env(&args.to).map_err(anyhow::Error::from)?;
             let target = args.target.open()?;
             let Target::Directory(storage) = &target else {
                 return Err(Error::unexpected_response().into());
             };
             let report = backup::backup(storage, &location).map_err(anyhow::Error::from)?;
             target.close()?;
-            backup_place::summary(&report)
+            report.summary()
         }
         None => {
             // A backup can take arbitrarily long, so there is no timeout.
@@ -94,7 +93,7 @@ pub(crate) fn backup(args: &BackupArgs, out: Output) -> Result<(), Failure> {
 pub(crate) fn restore(args: &RestoreArgs, out: Output) -> Result<(), Failure> {
     let failed = |error: backup::BackupError| Failure::new(Kind::Failed, error);
     let (location, id) = (
-        backup_place::open(&args.from).map_err(failed)?,
+        BackupTarget::from_env(&args.from).map_err(failed)?,
         args.backup.as_deref(),
     );
     let (backup, outcome) = match &args.data {

@@ -4,10 +4,10 @@ use std::fs::File;
 use std::io::{BufReader, BufWriter};
 use std::path::PathBuf;
 
-use crate::encryption::{VARIABLE, master_key};
 use anyhow::Context;
 use pliantdb_storage::dump::{self, Totals};
 use pliantdb_storage::encryption::MasterKey;
+use pliantdb_storage::encryption::key_source::{VARIABLE, master_key};
 use pliantdb_storage::{Options, Storage, check, encryption as keys};
 use serde_json::json;
 

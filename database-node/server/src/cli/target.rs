@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::certificate;
-use crate::encryption::master_key;
 use pliantdb_client::{
     Client, Credentials, Options, RemoteDatabase, RemoteSnapshot, RemoteSubscription, Secret, Trust,
 };
@@ -15,6 +14,7 @@ use pliantdb_core::{
     Connection, DatabaseName, Error, Message, Request, Response, Schema, Step, StorageConnection, Subscriber,
     TakeSnapshot, TopicPattern,
 };
+use pliantdb_storage::encryption::key_source::master_key;
 use pliantdb_storage::{Database, DatabaseSnapshot, Storage, Subscription};
 
 use super::failure::Failure;

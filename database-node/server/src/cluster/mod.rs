@@ -20,7 +20,7 @@ use pliantdb_cluster::{Meta, Timing};
 use pliantdb_cluster_driver::Failure;
 use pliantdb_cluster_member::{ADDRESS, Certificates, Member, Options, PendingMember, StartError, Startup};
 use pliantdb_cluster_transport::CertificateFiles;
-use pliantdb_core::admin;
+use pliantdb_core::admin::{self, ENCRYPTED};
 use pliantdb_storage::memory::MemoryPlan;
 use pliantdb_storage::{Options as StorageOptions, StorageError};
 use tokio::sync::oneshot;
@@ -51,8 +51,6 @@ pub(crate) const FINGERPRINT: &str = "fingerprint";
 const VERSION: &str = "version";
 /// Node attribute: the fingerprint of the registered schemas.
 pub(crate) const SCHEMAS: &str = "schemas";
-/// Node attribute: set if the node encrypts data at rest.
-pub(crate) const ENCRYPTED: &str = "encrypted";
 /// The attributes that a node sets itself.
 const INTERNAL_ATTRIBUTES: [&str; 9] = [
     ADDRESS,

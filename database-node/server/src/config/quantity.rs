@@ -3,16 +3,12 @@
 use std::fmt;
 use std::str::FromStr;
 
-use pliantdb_core::shorten;
-use pliantdb_core::units::parse_quantity_milli;
+use pliantdb_core::{shorten, size};
 use serde::de::{Deserialize, Deserializer, Visitor};
 
 /// A string is not a valid size.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "{value:?} is not a size in bytes; use a whole number with an optional suffix Ki, Mi, Gi, Ti, k, M, G or \
-     T, such as 16Mi"
-)]
+#[error("{}", size::error_message(.value))]
 pub struct InvalidQuantity {
     /// The string, shortened.
     pub value: String,
@@ -40,10 +36,7 @@ impl FromStr for Quantity {
     type Err = InvalidQuantity;
 
     fn from_str(value: &str) -> Result<Self, InvalidQuantity> {
-        // A size is a whole number, and its largest suffix is Ti.
-        let milli = parse_quantity_milli(value).filter(|_| !value.contains(['.', 'm', 'P', 'E']));
-        let bytes = milli.and_then(|milli| u64::try_from(milli / 1_000).ok());
-        bytes.map(Self).ok_or_else(|| InvalidQuantity {
+        size::parse(value).map(Self).ok_or_else(|| InvalidQuantity {
             value: shorten(value).into_owned(),
         })
     }

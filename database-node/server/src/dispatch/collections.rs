@@ -7,9 +7,6 @@ use pliantdb_core::{Body, CollectionName, Consistency, Error, Position, Response
 use super::{Dispatcher, Outcome};
 use crate::access::Caller;
 
-/// A built-in API that returns the collection names as a JSON array. Client protocol 3 has no request for this.
-pub(crate) const COLLECTIONS_API: &str = "pliantdb.collections";
-
 impl Dispatcher {
     /// The collections that hold documents and that the caller may read, write or delete in.
     ///
@@ -32,7 +29,7 @@ impl Dispatcher {
         Ok((names, position))
     }
 
-    /// Serves [`COLLECTIONS_API`].
+    /// Serves [`pliantdb_core::protocol::COLLECTIONS_API`].
     pub(super) async fn call_collections(
         &self,
         caller: &Caller,

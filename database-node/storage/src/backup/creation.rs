@@ -6,6 +6,7 @@ use std::path::Path;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use pliantdb_core::GroupId;
+use pliantdb_core::protocol::BackupSummary;
 
 use super::manifest::{BackupFile, BackupInfo, hex};
 use super::{BackupError, BackupTarget};
@@ -26,6 +27,20 @@ pub struct BackupReport {
     pub sent_files: usize,
     /// The total size of those files in bytes.
     pub sent_bytes: u64,
+}
+
+impl BackupReport {
+    /// The totals that a client receives.
+    #[must_use]
+    pub fn summary(&self) -> BackupSummary {
+        BackupSummary {
+            id: self.backup.id.clone(),
+            files: self.backup.files.len() as u64,
+            bytes: self.backup.bytes(),
+            sent_files: self.sent_files as u64,
+            sent_bytes: self.sent_bytes,
+        }
+    }
 }
 
 /// Takes a point-in-time backup of an open storage, and returns once it is complete in `target`. Reads and writes

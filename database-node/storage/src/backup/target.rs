@@ -58,6 +58,18 @@ pub(super) enum FetchError {
 }
 
 impl BackupTarget {
+    /// Like [`BackupTarget::open`], with the `AWS_*` environment variables as the settings.
+    ///
+    /// # Errors
+    /// [`BackupError::InvalidTarget`].
+    pub fn from_env(location: &str) -> Result<Self, BackupError> {
+        let settings = std::env::vars_os().filter_map(|(name, value)| {
+            let name = name.into_string().ok().filter(|name| name.starts_with("AWS_"))?;
+            Some((name, value.into_string().ok()?))
+        });
+        Self::open(location, settings)
+    }
+
     /// Opens `location`: a directory, which is created if missing, or a URL such as `s3://bucket/path`. `settings` are
     /// object store options such as `aws_access_key_id` and `aws_endpoint`. Unknown options are ignored.
     ///

@@ -8,6 +8,8 @@
 //! ```
 
 mod header;
+#[doc(hidden)]
+pub mod key_source;
 mod master_key;
 mod secret_key;
 

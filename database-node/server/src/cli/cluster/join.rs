@@ -2,13 +2,12 @@
 
 use std::net::IpAddr;
 
-use pliantdb_core::admin::{JoinToken, NewJoinToken};
+use pliantdb_core::admin::{ENCRYPTED, JoinToken, NewJoinToken};
 use serde_json::json;
 
 use super::connection::{AdminArgs, parse_json};
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::cluster::ENCRYPTED;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct JoinArgs {

@@ -8,6 +8,7 @@ use pliantdb_core::admin::display;
 use pliantdb_core::admin::rebalance::{
     Approval, Move, MoveKind, Permit, Phase, Plan, PlannerState, RebalanceStatus, Settings, SettingsPatch,
 };
+use pliantdb_core::{shorten, size};
 use serde_json::json;
 
 use super::connection::{AdminArgs, AdminClient, parse_json};
@@ -15,7 +16,6 @@ use super::parse_duration;
 use super::poller::Poller;
 use crate::cli::failure::{Failure, Kind};
 use crate::cli::output::{Output, Row};
-use crate::config::Quantity;
 
 /// The time between two requests of `watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -75,8 +75,8 @@ pub(crate) enum RebalanceCommand {
         approval: Option<ApprovalArg>,
 
         /// Bytes per second for all moves together, such as 32Mi
-        #[arg(long, value_name = "SIZE")]
-        bandwidth: Option<Quantity>,
+        #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+        bandwidth: Option<u64>,
 
         /// The maximum number of moves that run at once
         #[arg(long, value_name = "COUNT")]
@@ -108,6 +108,10 @@ pub(crate) enum ApprovalArg {
     Automatic,
     /// Plans wait for `approve`
     Manual,
+}
+
+fn parse_size(value: &str) -> Result<u64, String> {
+    size::parse(value).ok_or_else(|| size::error_message(&shorten(value)))
 }
 
 pub(super) fn run(command: &RebalanceCommand, out: Output) -> Result<(), Failure> {
@@ -166,7 +170,7 @@ pub(super) fn run(command: &RebalanceCommand, out: Output) -> Result<(), Failure
                     ApprovalArg::Automatic => Approval::Automatic,
                     ApprovalArg::Manual => Approval::Manual,
                 }),
-                bandwidth: bandwidth.map(Quantity::bytes),
+                bandwidth: *bandwidth,
                 max_concurrent_moves: *max_concurrent_moves,
                 repair_delay_seconds: repair_delay.map(|delay| delay.as_secs()),
             };

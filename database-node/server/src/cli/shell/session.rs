@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use pliantdb_core::protocol::COLLECTIONS_API;
 use pliantdb_core::{
     Body, CollectionName, Connection, DatabaseName, Error, FeedStart, KeyListing, Listing, Query, Request,
     Response, StorageConnection, Subscriber, TopicPattern,
@@ -18,7 +19,6 @@ use super::render;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Output, Row};
 use crate::cli::target::{Target, TargetDatabase, execute};
-use crate::dispatch::COLLECTIONS_API;
 
 /// How often an idle subscription checks for messages and for Ctrl-C.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
