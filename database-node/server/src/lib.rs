@@ -3,7 +3,7 @@
 //! Call [`main`] to build a binary that works like `pliant-node` and adds your schemas and APIs. To embed the server in
 //! a larger process, use [`config::Settings`] → [`Server::builder`] → [`Server::run`].
 //!
-//! - `cli`: the commands of `pliant-node`
+//! - `cli`: the entry point of `pliant-node`, and `serve`; most other commands are in the crate `pliantdb-cli`
 //! - module [`config`]: settings from flags, environment variables and a file
 //! - module [`certificate`]: TLS certificates; module [`backup_place`]: backup destinations
 //! - module [`encryption`]: loading the master key; module [`logging`] and `traces`: log output and span export

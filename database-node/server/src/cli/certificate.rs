@@ -3,15 +3,14 @@
 use std::fs;
 use std::path::PathBuf;
 
-use crate::certificate;
 use clap::Subcommand;
+use pliantdb_cli::{Failure, Kind, Output};
 use serde::Serialize;
 use x509_parser::extensions::GeneralName;
 use x509_parser::pem::parse_x509_pem;
 use x509_parser::time::ASN1Time;
 
-use super::failure::{Failure, Kind};
-use super::output::Output;
+use crate::certificate;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertificateCommand {

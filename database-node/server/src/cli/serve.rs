@@ -3,14 +3,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::config::{BootstrapMode, Inputs, Settings};
-use crate::{Builder, Server, logging};
 use anyhow::Context;
+use pliantdb_cli::{Failure, Output};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::failure::Failure;
-use super::output::Output;
+use crate::config::{BootstrapMode, Inputs, Settings};
+use crate::{Builder, Server, logging};
 
 /// How long aborted tasks get to release the storage. Must be less than the operator's allowance for closing it.
 const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -59,7 +58,7 @@ pub(crate) fn check(
     configure: impl FnOnce(Builder) -> Builder,
     out: Output,
 ) -> Result<(), Failure> {
-    let settings = Settings::load(args.inputs, args.config.as_deref())?;
+    let settings = Settings::load(args.inputs, args.config.as_deref()).map_err(Failure::usage)?;
     // `configure` may need a runtime, as it does in `serve`.
     let runtime = tokio::runtime::Runtime::new().context("cannot start the runtime")?;
     let checked = {
@@ -74,7 +73,7 @@ pub(crate) fn check(
 
 /// Runs the server until SIGTERM or SIGINT.
 pub(crate) fn serve(args: ServeArgs, configure: impl FnOnce(Builder) -> Builder) -> Result<(), Failure> {
-    let settings = Settings::load(args.inputs, args.config.as_deref())?;
+    let settings = Settings::load(args.inputs, args.config.as_deref()).map_err(Failure::usage)?;
     let (format, level) = (settings.log_format, settings.log_level);
     // Traces are exported until this guard is dropped.
     let traces = match &settings.otlp_endpoint {

@@ -33,7 +33,7 @@ enum FileFormat {
 }
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct ExportArgs {
+pub struct ExportArgs {
     /// The collection
     collection: CollectionName,
 

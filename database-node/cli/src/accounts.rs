@@ -21,7 +21,7 @@ use super::target::{Target, TargetArgs};
 const NEW_PASSWORD: &str = "PLIANT_NEW_PASSWORD";
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum UserCommand {
+pub enum UserCommand {
     /// List the users
     List {
         #[command(flatten)]
@@ -50,7 +50,7 @@ pub(crate) enum UserCommand {
 }
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct SetUserArgs {
+pub struct SetUserArgs {
     /// User name
     name: UserName,
 
@@ -75,7 +75,7 @@ pub(crate) struct SetUserArgs {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum RoleCommand {
+pub enum RoleCommand {
     /// List the roles with their permissions
     List {
         #[command(flatten)]
@@ -104,7 +104,7 @@ pub(crate) enum RoleCommand {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum ApiKeyCommand {
+pub enum ApiKeyCommand {
     /// List the API keys, without their secrets
     List {
         #[command(flatten)]
@@ -123,7 +123,7 @@ pub(crate) enum ApiKeyCommand {
 }
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct CreateKeyArgs {
+pub struct CreateKeyArgs {
     /// Key name
     name: ApiKeyName,
 

@@ -6,8 +6,8 @@ use serde_json::json;
 
 use super::connection::{AdminArgs, parse_json};
 use super::path_segment;
-use crate::cli::failure::{Failure, Kind};
-use crate::cli::output::{Output, Row};
+use crate::failure::{Failure, Kind};
+use crate::output::{Output, Row};
 
 /// The subcommands of `cluster placement`.
 #[derive(Debug, Subcommand)]

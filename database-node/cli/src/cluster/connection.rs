@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::Uri;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use pliantdb_client::Credentials;
@@ -14,10 +13,11 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::{self, PemObject};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use ureq::http::Uri;
 use ureq::tls::{Certificate, TlsConfig};
 
-use crate::cli::failure::{Failure, Kind};
-use crate::cli::target::TargetArgs;
+use crate::failure::{Failure, Kind};
+use crate::target::TargetArgs;
 
 /// Long enough for the node to find the meta leader.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(45);

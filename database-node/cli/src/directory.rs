@@ -15,7 +15,7 @@ use super::failure::{Failure, Kind};
 use super::output::Output;
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct DataArgs {
+pub struct DataArgs {
     /// The data directory
     #[arg(long, env = "PLIANT_DATA", value_name = "DIR")]
     pub(crate) data: PathBuf,
@@ -26,7 +26,7 @@ pub(crate) struct DataArgs {
 }
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct DumpArgs {
+pub struct DumpArgs {
     #[command(flatten)]
     data: DataArgs,
 
@@ -36,7 +36,7 @@ pub(crate) struct DumpArgs {
 }
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct LoadArgs {
+pub struct LoadArgs {
     #[command(flatten)]
     data: DataArgs,
 
@@ -46,7 +46,7 @@ pub(crate) struct LoadArgs {
 }
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct RotateArgs {
+pub struct RotateArgs {
     #[command(flatten)]
     data: DataArgs,
 

@@ -7,7 +7,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use pliantdb_core::{CollectionName, DatabaseName};
 use pliantdb_import::{ColumnTypes, DateOrder, Decimal, Delimiter, Encoding, Format, Options, Zone};
 
-use crate::cli::target::TargetArgs;
+use crate::target::TargetArgs;
 
 const TABLES: &str = "CSV and TSV";
 
@@ -23,7 +23,7 @@ pub(super) enum OnConflict {
 }
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct ImportArgs {
+pub struct ImportArgs {
     /// The collection
     pub(super) collection: CollectionName,
 

@@ -7,7 +7,7 @@ use pliantdb_import::Document;
 
 use super::args::OnConflict;
 use super::batches::Origin;
-use crate::cli::target::{TargetDatabase, execute};
+use crate::target::{TargetDatabase, execute};
 
 /// What happened to a document.
 pub(super) enum Outcome {

@@ -16,9 +16,9 @@ use super::commands::{COMMANDS, Command, Value};
 use super::completion::KnownNames;
 use super::line::Line;
 use super::render;
-use crate::cli::failure::Failure;
-use crate::cli::output::{Output, Row};
-use crate::cli::target::{Target, TargetDatabase, execute};
+use crate::failure::Failure;
+use crate::output::{Output, Row};
+use crate::target::{Target, TargetDatabase, execute};
 
 /// How often an idle subscription checks for messages and for Ctrl-C.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

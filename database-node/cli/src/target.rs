@@ -6,7 +6,7 @@ use std::io::{IsTerminal, stdin};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::certificate;
+use aws_lc_rs::digest::{SHA256, digest};
 use pliantdb_client::{
     Client, Credentials, Options, RemoteDatabase, RemoteSnapshot, RemoteSubscription, Secret, Trust,
 };
@@ -16,6 +16,8 @@ use pliantdb_core::{
 };
 use pliantdb_storage::encryption::key_source::master_key;
 use pliantdb_storage::{Database, DatabaseSnapshot, Storage, Subscription};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 
 use super::failure::Failure;
 use super::password;
@@ -26,9 +28,12 @@ const DEFAULT_SERVER: &str = "pliant://127.0.0.1:6481";
 /// The default data directory of `serve`.
 const DEFAULT_DATA: &str = "pliantdb-data";
 
+/// Where `serve` writes its self-signed certificate, relative to the data directory.
+const SELF_SIGNED_CERTIFICATE: &str = "tls/certificate.pem";
+
 /// A server, or a data directory.
 #[derive(Debug, Clone, Default, clap::Args)]
-pub(crate) struct TargetArgs {
+pub struct TargetArgs {
     /// Server URL: pliant://HOST[:6481] for QUIC, wss://HOST[:443] or ws://HOST[:80] for WebSocket [env: PLIANT_SERVER]
     /// [default: pliant://127.0.0.1:6481, trusting the local node's certificate]
     #[arg(
@@ -215,16 +220,17 @@ fn local_node_trust() -> Result<Trust, Failure> {
         Some(file) => PathBuf::from(file),
         None => {
             let data = env_var("PLIANT_DATA").unwrap_or_else(|| DEFAULT_DATA.to_owned());
-            certificate::own_files(Path::new(&data)).certificate
+            Path::new(&data).join(SELF_SIGNED_CERTIFICATE)
         }
     };
-    if file.exists() {
-        certificate::fingerprint_of(&file)
-            .map(Trust::Fingerprint)
-            .map_err(Failure::usage)
-    } else {
-        Ok(Trust::System)
+    if !file.exists() {
+        return Ok(Trust::System);
     }
+    let certificate = CertificateDer::from_pem_file(&file)
+        .map_err(|error| Failure::usage(format!("cannot use {}: {error}", file.display())))?;
+    let hash = digest(&SHA256, &certificate);
+    let fingerprint = hash.as_ref().iter().map(|byte| format!("{byte:02x}"));
+    Ok(Trust::Fingerprint(fingerprint.collect()))
 }
 
 /// An open server connection or data directory.

@@ -5,41 +5,43 @@ use std::io::{Write, stdout};
 use std::path::PathBuf;
 
 use anyhow::Context;
-use clap::CommandFactory;
+use clap::Command;
 use clap_complete::Shell;
 
-use super::Cli;
-
+/// The arguments of `pliant-node completions`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct CompletionsArgs {
+pub struct CompletionsArgs {
     /// Shell to generate completions for
     shell: Shell,
 }
 
+/// The arguments of `pliant-node man`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct ManArgs {
+pub struct ManArgs {
     /// Directory for one page per command, created if missing [default: print the pliant-node page to standard output]
     #[arg(value_name = "DIR")]
     to: Option<PathBuf>,
 }
 
-pub(crate) fn completions(args: &CompletionsArgs) -> anyhow::Result<()> {
+/// Prints the completion script for `root`.
+pub fn completions(args: &CompletionsArgs, mut root: Command) -> anyhow::Result<()> {
     // Generate into a buffer, because `clap_complete` panics on a write error.
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut Cli::command(), "pliant-node", &mut script);
+    clap_complete::generate(args.shell, &mut root, "pliant-node", &mut script);
     stdout()
         .write_all(&script)
         .context("cannot write to standard output")
 }
 
-pub(crate) fn man(args: &ManArgs) -> anyhow::Result<()> {
+/// Writes the man pages of `root`.
+pub fn man(args: &ManArgs, root: Command) -> anyhow::Result<()> {
     if let Some(folder) = &args.to {
         return fs::create_dir_all(folder)
-            .and_then(|()| clap_mangen::generate_to(Cli::command(), folder))
+            .and_then(|()| clap_mangen::generate_to(root, folder))
             .with_context(|| format!("cannot write man pages to {}", folder.display()));
     }
     let mut page = Vec::new();
-    clap_mangen::Man::new(Cli::command())
+    clap_mangen::Man::new(root)
         .render(&mut page)
         .context("cannot render the man page")?;
     stdout()

@@ -26,7 +26,7 @@ use completion::KnownNames;
 use session::{Flow, Session};
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct ShellArgs {
+pub struct ShellArgs {
     /// Command to run; repeatable [default: read commands from standard input, interactively on a terminal]
     #[arg(short, long = "command", value_name = "COMMAND")]
     commands: Vec<String>,

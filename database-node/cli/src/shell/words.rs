@@ -7,7 +7,7 @@ use pliantdb_core::{Body, key_json, shorten};
 use serde_json::value::RawValue;
 
 use super::commands::{Command, Value};
-use crate::cli::failure::Failure;
+use crate::failure::Failure;
 
 /// The unparsed rest of a line, after the command name.
 ///

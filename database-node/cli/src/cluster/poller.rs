@@ -7,8 +7,8 @@ use pliantdb_core::admin::ClusterStatus;
 
 use super::connection::AdminClient;
 use super::status::describe_progress;
-use crate::cli::failure::{Failure, Kind};
-use crate::cli::output::Output;
+use crate::failure::{Failure, Kind};
+use crate::output::Output;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 

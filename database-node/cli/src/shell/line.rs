@@ -10,7 +10,7 @@ use pliantdb_core::{
 
 use super::commands::{self, Command, KEY_COMMANDS};
 use super::words::Words;
-use crate::cli::failure::Failure;
+use crate::failure::Failure;
 
 /// The default `--limit`.
 const DEFAULT_LIMIT: usize = 100;
@@ -412,7 +412,7 @@ mod tests {
             ("help frob", "unknown command"),
         ] {
             let failure = parse_line(line).unwrap_err();
-            assert_eq!(failure.kind, crate::cli::failure::Kind::Usage);
+            assert_eq!(failure.kind, crate::failure::Kind::Usage);
             assert!(failure.message.contains(reason), "{line}: {}", failure.message);
         }
     }

@@ -6,8 +6,8 @@ use pliantdb_core::admin::{ENCRYPTED, JoinToken, NewJoinToken};
 use serde_json::json;
 
 use super::connection::{AdminArgs, parse_json};
-use crate::cli::failure::Failure;
-use crate::cli::output::Output;
+use crate::failure::Failure;
+use crate::output::Output;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct JoinArgs {

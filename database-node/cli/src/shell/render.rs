@@ -8,8 +8,8 @@ use serde::Serialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use crate::cli::failure::{Failure, Kind};
-use crate::cli::output::{Output, Row};
+use crate::failure::{Failure, Kind};
+use crate::output::{Output, Row};
 
 /// One line of JSON output. Values stay raw, so that numbers keep all their digits.
 #[derive(Default, Serialize)]

@@ -17,7 +17,7 @@ pub(crate) const LOCATIONS_HELP: &str = "A backup location is a directory or a U
      the location, uses its own environment, and requires its backupDestinations setting to allow the location.";
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct BackupArgs {
+pub struct BackupArgs {
     /// Backup destination
     #[arg(long, value_name = "LOCATION")]
     to: String,
@@ -27,7 +27,7 @@ pub(crate) struct BackupArgs {
 }
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct RestoreArgs {
+pub struct RestoreArgs {
     /// Backup location to read from
     #[arg(long, value_name = "LOCATION")]
     from: String,

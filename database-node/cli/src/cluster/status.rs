@@ -2,8 +2,8 @@
 
 use pliantdb_core::admin::{ClusterStatus, Mode, NodeState, Switch, SwitchPhase};
 
-use crate::cli::failure::Failure;
-use crate::cli::output::{Output, Row};
+use crate::failure::Failure;
+use crate::output::{Output, Row};
 
 /// Time without contact after which a node is shown as unreachable.
 const UNREACHABLE_AFTER_SECONDS: f64 = 3.0;

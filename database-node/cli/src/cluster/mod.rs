@@ -22,8 +22,15 @@ use super::output::Output;
 use connection::{AdminArgs, AdminResponse};
 use poller::Poller;
 
+/// The arguments of `pliant-node cluster`.
+#[derive(Debug, clap::Args)]
+pub struct ClusterArgs {
+    #[command(subcommand)]
+    command: ClusterCommand,
+}
+
 #[derive(Debug, Subcommand)]
-pub(crate) enum ClusterCommand {
+enum ClusterCommand {
     /// Show the cluster's nodes, databases and operations in progress
     Status {
         #[command(flatten)]
@@ -196,8 +203,9 @@ pub(crate) enum Policy {
     Automatic,
 }
 
-pub(crate) fn run(command: &ClusterCommand, out: Output) -> Result<(), Failure> {
-    match command {
+/// Runs a `cluster` command.
+pub fn run(args: &ClusterArgs, out: Output) -> Result<(), Failure> {
+    match &args.command {
         ClusterCommand::Status { admin } => status::show(&admin.connect()?.status()?, out),
         ClusterCommand::Join(args) => join::run(args, out),
         ClusterCommand::Rebalance(command) => rebalance::run(command, out),

@@ -3,15 +3,15 @@
 use std::fmt;
 use std::process::ExitCode;
 
-use crate::config::ConfigError;
 use pliantdb_core::Error;
 
-pub(crate) const EXIT_CODES: &str = "Exit codes: 0 success; 1 failure; 2 partial success (some lines were rejected); 3 invalid arguments, \
+/// The help text that lists the exit codes.
+pub const EXIT_CODES: &str = "Exit codes: 0 success; 1 failure; 2 partial success (some lines were rejected); 3 invalid arguments, \
      settings or input; 4 server unreachable; 5 access denied.";
 
 /// The category of a failure, which determines the exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// The operation was attempted and failed.
     Failed,
     /// The operation succeeded only in part.
@@ -49,17 +49,19 @@ impl Kind {
 
 /// A command error with a one-line message.
 #[derive(Debug)]
-pub(crate) struct Failure {
+pub struct Failure {
     pub(crate) kind: Kind,
     pub(crate) message: String,
 }
 
 impl Failure {
-    pub(crate) fn usage(message: impl fmt::Display) -> Self {
+    /// A failure of kind [`Kind::Usage`].
+    pub fn usage(message: impl fmt::Display) -> Self {
         Self::new(Kind::Usage, message)
     }
 
-    pub(crate) fn new(kind: Kind, message: impl fmt::Display) -> Self {
+    /// A failure of any kind.
+    pub fn new(kind: Kind, message: impl fmt::Display) -> Self {
         Self {
             kind,
             message: message.to_string(),
@@ -74,7 +76,8 @@ impl Failure {
         }
     }
 
-    pub(crate) fn exit_code(&self) -> ExitCode {
+    /// The exit code of the process.
+    pub fn exit_code(&self) -> ExitCode {
         ExitCode::from(self.kind.code())
     }
 }
@@ -92,12 +95,6 @@ fn kind_of(error: &Error) -> Kind {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         Self::new(kind_of(&error), &error)
-    }
-}
-
-impl From<ConfigError> for Failure {
-    fn from(error: ConfigError) -> Self {
-        Self::usage(error)
     }
 }
 

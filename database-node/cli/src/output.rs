@@ -10,8 +10,9 @@ use serde::Serialize;
 
 use super::failure::Failure;
 
+/// The value of `--output`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
-pub(crate) enum Format {
+pub enum Format {
     /// Human-readable lines and tables; tab-separated when standard output is not a terminal
     #[default]
     Text,
@@ -21,7 +22,7 @@ pub(crate) enum Format {
 
 /// Prints results and errors in the selected format.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Output {
+pub struct Output {
     format: Format,
 }
 
@@ -51,7 +52,8 @@ fn to_json(value: &impl Serialize) -> Result<String, Failure> {
 }
 
 impl Output {
-    pub(crate) fn new(format: Format) -> Self {
+    /// Creates an output that prints in `format`.
+    pub fn new(format: Format) -> Self {
         Self { format }
     }
 
@@ -85,7 +87,7 @@ impl Output {
     }
 
     /// Prints one result to standard output.
-    pub(crate) fn result(self, text: &str, json: &impl Serialize) -> Result<(), Failure> {
+    pub fn result(self, text: &str, json: &impl Serialize) -> Result<(), Failure> {
         match self.format {
             Format::Text => print(text),
             Format::Json => print(&to_json(json)?),
@@ -122,7 +124,7 @@ impl Output {
     }
 
     /// Prints an error to standard error.
-    pub(crate) fn failure(self, failure: &Failure) {
+    pub fn failure(self, failure: &Failure) {
         let line = match self.format {
             Format::Text => format!("pliant-node: {}", failure.message),
             Format::Json => serde_json::json!({

@@ -14,8 +14,8 @@ use serde_json::json;
 use super::connection::{AdminArgs, AdminClient, parse_json};
 use super::parse_duration;
 use super::poller::Poller;
-use crate::cli::failure::{Failure, Kind};
-use crate::cli::output::{Output, Row};
+use crate::failure::{Failure, Kind};
+use crate::output::{Output, Row};
 
 /// The time between two requests of `watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);

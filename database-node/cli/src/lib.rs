@@ -1,0 +1,80 @@
+//! The `pliant-node` commands that are clients of a node or work on a data directory.
+//!
+//! `pliantdb_server::main` combines them with `serve`. This crate has no stable API.
+//!
+//! Each command has its own module. They share `target` (a server or a data directory), `password` (prompts), `output`
+//! (text or JSON) and `failure` (errors and exit codes).
+
+mod accounts;
+mod backup;
+pub mod cluster;
+mod directory;
+mod export;
+mod failure;
+mod import;
+pub mod manual;
+mod output;
+mod parse_error;
+mod password;
+mod shell;
+mod target;
+
+pub use failure::{EXIT_CODES, Failure, Kind};
+pub use output::{Format, Output};
+pub use parse_error::report_parse_error;
+
+/// The commands that work on data and accounts.
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// Run database commands interactively, from the command line or from standard input
+    #[command(after_help = shell::COMMANDS_HELP)]
+    Shell(shell::ShellArgs),
+    /// Import a CSV, TSV or JSON file into a collection
+    Import(import::ImportArgs),
+    /// Export a collection as JSON lines or CSV
+    Export(export::ExportArgs),
+    /// Back up a running node, or a stopped node's data directory, to a directory or an object store
+    #[command(after_help = backup::LOCATIONS_HELP)]
+    Backup(backup::BackupArgs),
+    /// Restore a backup into a new data directory
+    #[command(after_help = backup::LOCATIONS_HELP)]
+    Restore(backup::RestoreArgs),
+    /// Dump a stopped node's data directory as JSON lines
+    Dump(directory::DumpArgs),
+    /// Validate a dump, then load it into a data directory, which is created if missing
+    Load(directory::LoadArgs),
+    /// Check the integrity of a stopped node's data directory and report every fault
+    #[command(after_help = "Exits with code 1 if it finds a fault.")]
+    CheckData(directory::DataArgs),
+    /// Re-encrypt a data directory's key with a new master key, without rewriting the data
+    RotateMasterKey(directory::RotateArgs),
+    /// Manage users
+    #[command(subcommand)]
+    User(accounts::UserCommand),
+    /// Manage roles
+    #[command(subcommand)]
+    Role(accounts::RoleCommand),
+    /// Manage API keys
+    #[command(subcommand)]
+    ApiKey(accounts::ApiKeyCommand),
+}
+
+impl Command {
+    /// Runs the command.
+    pub fn run(self, out: Output) -> Result<(), Failure> {
+        match self {
+            Self::Shell(args) => shell::run(args, out),
+            Self::Import(args) => import::run(&args, out),
+            Self::Export(args) => export::run(&args, out),
+            Self::Backup(args) => backup::backup(&args, out),
+            Self::Restore(args) => backup::restore(&args, out),
+            Self::Dump(args) => Ok(directory::dump(&args)?),
+            Self::Load(args) => directory::load(&args, out),
+            Self::CheckData(args) => directory::check_data(&args, out),
+            Self::RotateMasterKey(args) => directory::rotate_master_key(&args, out),
+            Self::User(command) => accounts::user(&command, out),
+            Self::Role(command) => accounts::role(&command, out),
+            Self::ApiKey(command) => accounts::api_key(&command, out),
+        }
+    }
+}
