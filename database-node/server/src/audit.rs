@@ -7,12 +7,11 @@ use std::net::SocketAddr;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use pliantdb_core::DatabaseName;
 use pliantdb_core::protocol::{AccountsRequest, ServerRequest};
 use pliantdb_core::sync::{Mutex, MutexGuard};
-use pliantdb_core::{DatabaseName, Error};
 use serde::Serialize;
 
-use crate::access::Caller;
 use crate::backup_place;
 
 /// The audit log cannot be opened.
@@ -67,9 +66,9 @@ pub(crate) struct Entry<'a> {
 
 /// An operation that must be audited.
 pub(crate) struct AuditedAction {
-    action: &'static str,
-    database: Option<DatabaseName>,
-    resource: Option<String>,
+    pub(crate) action: &'static str,
+    pub(crate) database: Option<DatabaseName>,
+    pub(crate) resource: Option<String>,
 }
 
 impl AuditedAction {
@@ -117,11 +116,6 @@ impl AuditedAction {
             | ServerRequest::Subscribe { .. }
             | ServerRequest::Snapshot { .. } => return None,
         })
-    }
-
-    pub(crate) fn record(&self, caller: &Caller, error: Option<&Error>) {
-        let database = self.database.as_ref().map(DatabaseName::as_str);
-        caller.record(self.action, database, self.resource.as_deref(), error);
     }
 }
 

@@ -12,7 +12,7 @@ use pliantdb_core::protocol::{
 };
 use pliantdb_core::{
     CollectionName, Consistency, DatabaseName, Document, DocumentId, Error, Message, Position, Request,
-    RequestId, Response, SchemaName, TopicPattern,
+    Response, SchemaName, TopicPattern,
 };
 use pliantdb_storage::Found;
 
@@ -20,7 +20,7 @@ use crate::access::Caller;
 use crate::accounts;
 use crate::audit::AuditedAction;
 use crate::backup_place;
-use crate::databases::{Databases, HeldSnapshot, Messages};
+use crate::databases::{Databases, HeldSnapshot, Messages, RequestOptions};
 use crate::detach::DetachOnDrop;
 use crate::idempotency;
 use crate::request_memory::Reserved;
@@ -32,13 +32,6 @@ pub(crate) struct Dispatcher {
     schemas: Arc<Schemas>,
     /// The allowed backup destinations.
     backup_places: Vec<String>,
-}
-
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct RequestOptions {
-    /// Deduplicates a retried write.
-    pub(crate) id: Option<RequestId>,
-    pub(crate) consistency: Consistency,
 }
 
 /// The result of a successful request.
@@ -93,7 +86,13 @@ impl Dispatcher {
         let change = AuditedAction::of(&command);
         let result = self.execute(caller, command, options).await;
         if let Some(change) = change {
-            change.record(caller, result.as_ref().err());
+            let database = change.database.as_ref().map(DatabaseName::as_str);
+            caller.record(
+                change.action,
+                database,
+                change.resource.as_deref(),
+                result.as_ref().err(),
+            );
         }
         result
     }

@@ -14,6 +14,7 @@
 //! - `databases`: standalone or clustered databases; `executor`: executes a request on a local database
 //! - `dispatch`: authorizes and executes every request; `detach`: finishes a write after its client cancels
 //! - `access`: authentication; `accounts`: users, roles and API keys; `audit`: the audit log; `schemas`: view code
+//! - `login_sessions`: the sessions of logged-in users; `secrets`: random tokens and their hashes
 //! - `patch`: atomic partial updates; `idempotency`: binding idempotency keys to request ids
 //! - `quic`, `websocket`: the transports of the binary protocol; `session`: the protocol logic that they share
 //! - `connections`, `http`: the HTTP listener and its routes
@@ -40,12 +41,14 @@ mod http;
 mod idempotency;
 mod local;
 pub mod logging;
+mod login_sessions;
 mod metrics;
 mod patch;
 mod quic;
 mod read_budget;
 mod request_memory;
 mod schemas;
+mod secrets;
 mod server;
 mod session;
 mod startup_progress;

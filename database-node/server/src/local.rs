@@ -10,8 +10,7 @@ use pliantdb_core::{
     run_steps_async,
 };
 
-use crate::databases::{Databases, HeldSnapshot, Messages};
-use crate::dispatch::RequestOptions;
+use crate::databases::{Databases, HeldSnapshot, Messages, RequestOptions};
 
 type Future<T> = Pin<Box<dyn std::future::Future<Output = Result<T, Error>> + Send>>;
 

@@ -9,8 +9,8 @@ use pliantdb_core::sync::RwLock;
 use pliantdb_core::{ApiKeyName, Error, UserName};
 
 use super::Access;
-use super::sessions::Session;
 use crate::audit::{Entry, Outcome};
+use crate::login_sessions::Session;
 
 /// An authenticated caller. Permissions are checked on every request, so changes to users and roles also apply
 /// immediately to open connections. Clones share state.

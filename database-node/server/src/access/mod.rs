@@ -4,8 +4,6 @@ mod caller;
 mod jwks;
 mod jwt;
 mod passwords;
-mod secrets;
-mod sessions;
 mod throttle;
 
 use std::net::SocketAddr;
@@ -20,13 +18,13 @@ use pliantdb_storage::SharedAccounts;
 use crate::audit::{Audit, AuditError, Entry, Outcome};
 use crate::config::Settings;
 use crate::databases::Databases;
+use crate::login_sessions::{self, Session, Sessions};
 use crate::metrics::Metrics;
+use crate::secrets;
 use crate::token::{TokenError, TokenFile};
 use caller::VerifiedCredential;
 use jwt::JwtVerifier;
 use passwords::Passwords;
-use sessions::Session;
-pub(crate) use sessions::{Sessions, SharedSession};
 use throttle::Throttle;
 
 pub(crate) use caller::Caller;
@@ -274,7 +272,7 @@ impl Access {
         } = self.0.as_ref();
         let hash = secrets::hash(token.expose().as_bytes());
         let remote = self.databases().ok().filter(|databases| {
-            token.expose().starts_with(sessions::PREFIX)
+            token.expose().starts_with(login_sessions::PREFIX)
                 && databases.cluster().is_some()
                 && sessions.find(token).is_none()
                 && !sessions.was_ended(hash)
@@ -315,10 +313,10 @@ impl Access {
             self.audit_login("unknown", peer, Some(&reason));
             Err(Error::Unauthenticated(reason))
         };
-        if text.starts_with(sessions::PREFIX) || text.starts_with(API_KEY_PREFIX) {
+        if text.starts_with(login_sessions::PREFIX) || text.starts_with(API_KEY_PREFIX) {
             self.databases()?;
         }
-        if text.starts_with(sessions::PREFIX) {
+        if text.starts_with(login_sessions::PREFIX) {
             let Some(session) = self.0.sessions.find(token) else {
                 return refuse("the session is unknown or has ended: log in again".to_owned());
             };

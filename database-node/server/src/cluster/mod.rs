@@ -29,12 +29,12 @@ pub(crate) use changes::AdminError;
 pub use join_token::{JoinTokenError, VARIABLE as JOIN_TOKEN_VARIABLE};
 pub use placement::{PlacementNode, PlacementRule, Suitability};
 
-use crate::access::Sessions;
 use crate::certificate::{self, Certificate};
 use crate::config::{BootstrapMode, Clustering, Host, NodeCertificate, Settings};
 use crate::databases::{Clustered, ReplicaContext};
 use crate::encryption::{self, KeyError};
 use crate::executor::Executor;
+use crate::login_sessions::Sessions;
 use crate::schemas::Schemas;
 use crate::startup_progress::{Stage, StartupProgress};
 

@@ -23,11 +23,17 @@ use clustered::RemoteSnapshot;
 pub(crate) use clustered::{Clustered, ReplicaContext};
 pub(crate) use standalone::Standalone;
 
-use crate::access::SharedSession;
 use crate::cluster::Cluster;
-use crate::dispatch::RequestOptions;
 use crate::executor::{MAX_PAGE_BYTES, bounded, too_large};
+use crate::login_sessions::SharedSession;
 use crate::patch::Patch;
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct RequestOptions {
+    /// Deduplicates a retried write.
+    pub(crate) id: Option<RequestId>,
+    pub(crate) consistency: Consistency,
+}
 
 /// The served databases. Clones share state.
 #[derive(Clone)]

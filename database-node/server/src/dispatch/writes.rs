@@ -6,8 +6,9 @@ use pliantdb_core::access::{Action, Need, Resource};
 use pliantdb_core::protocol::{DatabaseHandle, Reply, ServerRequest};
 use pliantdb_core::{Error, RequestId};
 
-use super::{Dispatcher, Outcome, RequestOptions};
+use super::{Dispatcher, Outcome};
 use crate::access::Caller;
+use crate::databases::RequestOptions;
 use crate::detach::DetachOnDrop;
 use crate::idempotency::{self, Claim, IdempotencyKey};
 use crate::patch::Patch;

@@ -25,7 +25,7 @@ use super::{Problem, body};
 use crate::access::Caller;
 use crate::app::App;
 use crate::connections::Peer;
-use crate::dispatch::RequestOptions;
+use crate::databases::RequestOptions;
 use crate::metrics::{self, Protocol};
 
 const DONE: Success = Success {

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{Builder, StartError};
-use crate::access::{Access, AccessFiles, Sessions};
+use crate::access::{Access, AccessFiles};
 use crate::app::{App, Capacity};
 use crate::certificate::Certificate;
 use crate::cluster::{self, ClientEndpoints, Dependencies, MemberOptions};
@@ -21,6 +21,7 @@ use crate::databases::{Databases, Standalone};
 use crate::encryption;
 use crate::executor::Executor;
 use crate::file_limit;
+use crate::login_sessions::Sessions;
 use crate::metrics::Metrics;
 use crate::quic;
 use crate::schemas::Schemas;

@@ -25,8 +25,7 @@ use super::rpc::{
 };
 use super::rpc_handler::UNKNOWN_REQUEST;
 use super::{AttemptError, Clustered};
-use crate::databases::{HeldSnapshot, outdated_node, read_collections};
-use crate::dispatch::RequestOptions;
+use crate::databases::{HeldSnapshot, RequestOptions, outdated_node, read_collections};
 use crate::executor::{MAX_PAGE_BYTES, too_large};
 
 const RPC_TIMEOUT: Duration = Duration::from_secs(90);

@@ -48,9 +48,9 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::access::Sessions;
 use crate::cluster::{Cluster, FINGERPRINT, HTTP, QUIC};
 use crate::executor::Executor;
+use crate::login_sessions::Sessions;
 use crate::schemas::Schemas;
 use backup_source::BackupSnapshots;
 use groups::{Groups, ReplicaWatcher};

@@ -7,8 +7,7 @@ use pliantdb_core::{Consistency, Error, LatestPosition, Position, RequestId, Res
 
 use super::Clustered;
 use super::rpc::{Work, WorkOutput};
-use crate::databases::outdated_node;
-use crate::dispatch::RequestOptions;
+use crate::databases::{RequestOptions, outdated_node};
 use crate::patch::Patch;
 
 impl Clustered {

@@ -15,7 +15,7 @@ use pliantdb_core::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::access::SharedSession;
+use crate::login_sessions::SharedSession;
 use crate::patch::Patch;
 
 /// The format version that precedes every message.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Clustered;
 use super::rpc::{PeerRequest, PeerResponse};
-use crate::access::SharedSession;
+use crate::login_sessions::SharedSession;
 
 impl Clustered {
     /// Looks up a session on the other nodes by its token hash.

@@ -11,9 +11,9 @@ use pliantdb_core::{Error, UserName};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::secrets::{TokenHash, hash, new_token};
+use crate::secrets::{TokenHash, hash, new_token};
 
-pub(super) const PREFIX: &str = "session_";
+pub(crate) const PREFIX: &str = "session_";
 const IDLE_TIMEOUT: Duration = Duration::from_secs(12 * 60 * 60);
 /// The maximum age, even for a session in use.
 const LIFETIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
@@ -38,11 +38,11 @@ pub(crate) struct Sessions {
 }
 
 #[derive(Debug)]
-pub(super) struct Session {
+pub(crate) struct Session {
     hash: TokenHash,
-    pub(super) user: UserName,
+    pub(crate) user: UserName,
     /// The password hash at login. Changing the password invalidates the session.
-    pub(super) password: Secret,
+    pub(crate) password: Secret,
     created: Instant,
     /// The time of last use, in milliseconds after creation.
     used_ms: AtomicU64,
@@ -51,7 +51,7 @@ pub(super) struct Session {
 
 impl Session {
     /// Returns whether the session is alive, and if so records the use.
-    pub(super) fn touch(&self) -> bool {
+    pub(crate) fn touch(&self) -> bool {
         let is_alive = self.is_alive();
         if is_alive {
             self.used_ms.store(self.age_ms(), Ordering::Relaxed);
@@ -68,7 +68,7 @@ impl Session {
         u64::try_from(self.created.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    pub(super) fn shared(&self) -> SharedSession {
+    pub(crate) fn shared(&self) -> SharedSession {
         SharedSession {
             user: self.user.clone(),
             password: self.password.clone(),
@@ -78,7 +78,7 @@ impl Session {
     }
 
     /// The session's id, which does not reveal its token.
-    pub(super) fn hash(&self) -> TokenHash {
+    pub(crate) fn hash(&self) -> TokenHash {
         self.hash
     }
 
@@ -89,7 +89,7 @@ impl Session {
 
 impl Sessions {
     /// Creates a session and returns it with its token.
-    pub(super) fn create(&self, user: UserName, password: Secret) -> Result<(Arc<Session>, Secret), Error> {
+    pub(crate) fn create(&self, user: UserName, password: Secret) -> Result<(Arc<Session>, Secret), Error> {
         let token = new_token(PREFIX)?;
         let session = Arc::new(Session {
             hash: hash(token.expose().as_bytes()),
@@ -176,7 +176,7 @@ impl Sessions {
     }
 
     /// Looks up a live session by its token and records the use.
-    pub(super) fn find(&self, token: &Secret) -> Option<Arc<Session>> {
+    pub(crate) fn find(&self, token: &Secret) -> Option<Arc<Session>> {
         let hash = hash(token.expose().as_bytes());
         let mut sessions = self.sessions();
         let session = Arc::clone(sessions.get(&hash)?);
@@ -187,7 +187,7 @@ impl Sessions {
         Some(session)
     }
 
-    pub(super) fn end(&self, session: &Session) {
+    pub(crate) fn end(&self, session: &Session) {
         self.record_ended(session.hash);
         end(&mut self.sessions(), session);
     }

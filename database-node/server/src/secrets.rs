@@ -8,10 +8,10 @@ use pliantdb_core::Error;
 use pliantdb_core::protocol::Secret;
 
 /// The SHA-256 of a token. A fast hash suffices, because tokens have 256 random bits.
-pub(super) type TokenHash = [u8; 32];
+pub(crate) type TokenHash = [u8; 32];
 
 /// Cryptographically secure random bytes.
-pub(super) fn random<const N: usize>() -> Result<[u8; N], Error> {
+pub(crate) fn random<const N: usize>() -> Result<[u8; N], Error> {
     let mut bytes = [0; N];
     rand::fill(&mut bytes)
         .map_err(|_| Error::Storage("the system's random number generator failed".to_owned()))?;
@@ -19,14 +19,14 @@ pub(super) fn random<const N: usize>() -> Result<[u8; N], Error> {
 }
 
 /// Generates a token of 256 random bits, with a prefix that identifies its kind.
-pub(super) fn new_token(prefix: &str) -> Result<Secret, Error> {
+pub(crate) fn new_token(prefix: &str) -> Result<Secret, Error> {
     Ok(Secret::new(format!(
         "{prefix}{}",
         URL_SAFE_NO_PAD.encode(random::<32>()?)
     )))
 }
 
-pub(super) fn hash(bytes: &[u8]) -> TokenHash {
+pub(crate) fn hash(bytes: &[u8]) -> TokenHash {
     let mut hash = [0; 32];
     hash.copy_from_slice(digest(&SHA256, bytes).as_ref());
     hash
