@@ -1,5 +1,6 @@
 //! Starting, running and stopping a server.
 
+mod member;
 mod open;
 mod shutdown;
 

@@ -13,17 +13,19 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pliantdb_cluster::applier::StateObserver;
 use pliantdb_cluster::meta::MANAGED;
 use pliantdb_cluster::node::Limits;
 use pliantdb_cluster::wire::MESSAGE_LEVEL_ATTRIBUTE;
 use pliantdb_cluster::{Meta, Timing};
 use pliantdb_cluster_driver::Failure;
-use pliantdb_cluster_member::{ADDRESS, Certificates, Member, Options, PendingMember, StartError, Startup};
+use pliantdb_cluster_member::{
+    ADDRESS, Certificates, Member, Options, PendingMember, Services, StartError, Startup,
+};
 use pliantdb_cluster_transport::CertificateFiles;
 use pliantdb_core::admin::{self, ENCRYPTED};
+use pliantdb_storage::StateStore;
 use pliantdb_storage::memory::MemoryPlan;
-use pliantdb_storage::{Options as StorageOptions, StorageError};
-use tokio::sync::oneshot;
 
 pub(crate) use changes::AdminError;
 pub use join_token::{JoinTokenError, VARIABLE as JOIN_TOKEN_VARIABLE};
@@ -31,11 +33,7 @@ pub use placement::{PlacementNode, PlacementRule, Suitability};
 
 use crate::certificate::{self, Certificate};
 use crate::config::{BootstrapMode, Clustering, Host, NodeCertificate, Settings};
-use crate::databases::{Clustered, ReplicaContext};
 use crate::encryption::{self, KeyError};
-use crate::executor::Executor;
-use crate::login_sessions::Sessions;
-use crate::schemas::Schemas;
 use crate::startup_progress::{Stage, StartupProgress};
 
 /// The lifetime of node certificates issued by the cluster's built-in CA.
@@ -97,68 +95,14 @@ pub(crate) struct ClientEndpoints {
     pub(crate) fingerprint: Option<String>,
 }
 
-/// The dependencies for serving a cluster's databases.
-pub(crate) struct Dependencies {
-    /// The custom API handlers and the change retention.
-    pub(crate) options: StorageOptions,
-    pub(crate) member_options: MemberOptions,
-    pub(crate) schemas: Arc<Schemas>,
-    pub(crate) executor: Arc<Executor>,
-    pub(crate) sessions: Arc<Sessions>,
-    /// The memory budget of the log store and the state store.
-    pub(crate) memory: MemoryPlan,
-    /// Notified if the node fails permanently.
-    pub(crate) failure: oneshot::Sender<StorageError>,
-    /// Reports startup progress and delivers the bootstrap instruction.
-    pub(crate) startup: Arc<StartupProgress>,
-}
-
-/// Opens the data directory as a cluster member. Returns the databases once the node belongs to a cluster.
-pub(crate) async fn open(
-    settings: &Settings,
-    clustering: &Clustering,
-    endpoints: &ClientEndpoints,
-    dependencies: Dependencies,
-) -> Result<Arc<Clustered>, ClusterError> {
-    let Dependencies {
-        options,
-        member_options,
-        schemas,
-        executor,
-        sessions,
-        memory,
-        failure,
-        startup,
-    } = dependencies;
-    let context = ReplicaContext::new(options.apis, schemas);
-    let cluster = Cluster::start(
-        settings,
-        clustering,
-        endpoints,
-        memory,
-        &context,
-        &startup,
-        member_options,
-    )
-    .await?;
-    let cluster = Arc::new(cluster);
-    tokio::spawn(Cluster::refresh_placements(Arc::downgrade(&cluster)));
-    let nodes_address = cluster.member().network().local_address();
-    tracing::info!(%nodes_address, name = clustering.name, "Listening for other nodes");
-    let retention = options
-        .change_retention
-        .unwrap_or(pliantdb_storage::CHANGE_RETENTION);
-    let clustered = Clustered::start(
-        context,
-        cluster,
-        executor,
-        sessions,
-        retention,
-        settings.snapshot_lifetime,
-    )
-    .await?;
-    tokio::spawn(clustered.clone().watch_failure(failure));
-    Ok(clustered)
+/// Connects a member to the layer that serves its databases.
+pub(crate) struct ReplicaHooks {
+    /// The fingerprint of the registered schemas. `None` without schemas.
+    pub(crate) schemas_fingerprint: Option<String>,
+    /// Notified when replicas open and close.
+    pub(crate) observer: Box<dyn StateObserver<StateStore>>,
+    /// Handles requests from other nodes.
+    pub(crate) services: Services,
 }
 
 /// A running cluster member.
@@ -176,7 +120,7 @@ impl Cluster {
         clustering: &Clustering,
         endpoints: &ClientEndpoints,
         memory: MemoryPlan,
-        context: &ReplicaContext,
+        hooks: ReplicaHooks,
         startup: &StartupProgress,
         member_options: MemberOptions,
     ) -> Result<Self, ClusterError> {
@@ -196,8 +140,8 @@ impl Cluster {
         };
         let mut attributes = attributes(clustering, endpoints);
         attributes.extend(
-            context
-                .schemas_fingerprint()
+            hooks
+                .schemas_fingerprint
                 .map(|fingerprint| (SCHEMAS.to_owned(), fingerprint)),
         );
         let encryption = encryption::master_key(settings.master_key_file.as_deref())?;
@@ -220,8 +164,8 @@ impl Cluster {
             memory,
             min_free_space: settings.min_free_space,
             encryption,
-            watch: context.watch(),
-            services: Some(context.services()),
+            watch: hooks.observer,
+            services: Some(hooks.services),
             timing: Timing::default(),
             limits: Limits {
                 max_apply_version: member_options.max_apply_version.unwrap_or(u16::MAX),

@@ -11,11 +11,12 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::member::{self, Dependencies};
 use super::{Builder, StartError};
 use crate::access::{Access, AccessFiles};
 use crate::app::{App, Capacity};
 use crate::certificate::Certificate;
-use crate::cluster::{self, ClientEndpoints, Dependencies, MemberOptions};
+use crate::cluster::{ClientEndpoints, MemberOptions};
 use crate::config::{Clustering, Settings};
 use crate::databases::{Databases, Standalone};
 use crate::encryption;
@@ -152,7 +153,7 @@ impl Prepared {
                     failure,
                     startup,
                 };
-                let clustered = cluster::open(&settings, &clustering, &endpoints, dependencies).await?;
+                let clustered = member::open(&settings, &clustering, &endpoints, dependencies).await?;
                 metrics.watch_cluster(&clustered);
                 Databases::Clustered(clustered)
             }

@@ -137,7 +137,7 @@ impl Cluster {
     }
 
     /// Keeps the stored results of all rules current while this node leads the meta group.
-    pub(super) async fn refresh_placements(cluster: Weak<Self>) {
+    pub(crate) async fn refresh_placements(cluster: Weak<Self>) {
         let mut refreshed = None;
         loop {
             tokio::time::sleep(REFRESH_INTERVAL).await;

@@ -1,0 +1,84 @@
+//! Starts a cluster member and the databases on top of it.
+
+use std::sync::Arc;
+
+use pliantdb_storage::memory::MemoryPlan;
+use pliantdb_storage::{Options, StorageError};
+use tokio::sync::oneshot;
+
+use crate::cluster::{ClientEndpoints, Cluster, ClusterError, MemberOptions, ReplicaHooks};
+use crate::config::{Clustering, Settings};
+use crate::databases::{Clustered, ReplicaContext};
+use crate::executor::Executor;
+use crate::login_sessions::Sessions;
+use crate::schemas::Schemas;
+use crate::startup_progress::StartupProgress;
+
+/// The dependencies for serving a cluster's databases.
+pub(super) struct Dependencies {
+    /// The custom API handlers and the change retention.
+    pub(super) options: Options,
+    pub(super) member_options: MemberOptions,
+    pub(super) schemas: Arc<Schemas>,
+    pub(super) executor: Arc<Executor>,
+    pub(super) sessions: Arc<Sessions>,
+    /// The memory budget of the log store and the state store.
+    pub(super) memory: MemoryPlan,
+    /// Notified if the node fails permanently.
+    pub(super) failure: oneshot::Sender<StorageError>,
+    /// Reports startup progress and delivers the bootstrap instruction.
+    pub(super) startup: Arc<StartupProgress>,
+}
+
+/// Opens the data directory as a cluster member. Returns the databases once the node belongs to a cluster.
+pub(super) async fn open(
+    settings: &Settings,
+    clustering: &Clustering,
+    endpoints: &ClientEndpoints,
+    dependencies: Dependencies,
+) -> Result<Arc<Clustered>, ClusterError> {
+    let Dependencies {
+        options,
+        member_options,
+        schemas,
+        executor,
+        sessions,
+        memory,
+        failure,
+        startup,
+    } = dependencies;
+    let context = ReplicaContext::new(options.apis, schemas);
+    let hooks = ReplicaHooks {
+        schemas_fingerprint: context.schemas_fingerprint(),
+        observer: context.watch(),
+        services: context.services(),
+    };
+    let cluster = Cluster::start(
+        settings,
+        clustering,
+        endpoints,
+        memory,
+        hooks,
+        &startup,
+        member_options,
+    )
+    .await?;
+    let cluster = Arc::new(cluster);
+    tokio::spawn(Cluster::refresh_placements(Arc::downgrade(&cluster)));
+    let nodes_address = cluster.member().network().local_address();
+    tracing::info!(%nodes_address, name = clustering.name, "Listening for other nodes");
+    let retention = options
+        .change_retention
+        .unwrap_or(pliantdb_storage::CHANGE_RETENTION);
+    let clustered = Clustered::start(
+        context,
+        cluster,
+        executor,
+        sessions,
+        retention,
+        settings.snapshot_lifetime,
+    )
+    .await?;
+    tokio::spawn(clustered.clone().watch_failure(failure));
+    Ok(clustered)
+}
