@@ -8,7 +8,8 @@
 //! - module [`certificate`]: TLS certificates; module [`backup_place`]: backup destinations
 //! - module [`encryption`]: loading the master key; module [`logging`] and `traces`: log output and span export
 //! - `cluster`: cluster membership and administration
-//! - [`Server`]: listeners, startup and shutdown; `app`: shared request state; `metrics`; `request_memory`
+//! - [`Server`]: listeners, startup and shutdown; `app`: shared request state; `request_memory`
+//! - `metrics`: counters that requests update; `collectors`: metrics that are sampled on each scrape
 //! - `admin`: the admin listener, which starts first and reports the `startup_progress`
 //! - `file_limit`: divides the file descriptors between storage and connections
 //! - `databases`: standalone or clustered databases; `executor`: executes a request on a local database
@@ -29,6 +30,7 @@ pub mod backup_place;
 pub mod certificate;
 mod cli;
 mod cluster;
+mod collectors;
 pub mod config;
 mod connections;
 mod databases;

@@ -1,17 +1,13 @@
 //! Metrics, in the OpenMetrics text format.
 
-mod cluster;
-mod storage;
-
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use pliantdb_core::protocol::ServerRequest;
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{Error, Request};
-use pliantdb_storage::{Commit, Storage};
+use pliantdb_storage::Commit;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue, text};
 use prometheus_client::metrics::counter::Counter;
@@ -22,8 +18,6 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::VERSION;
-use crate::databases::Clustered;
-use storage::{Source, StorageCollector};
 
 /// The content type of [`Metrics::text`].
 pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -191,18 +185,8 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// Adds the storage and process metrics of a standalone node.
-    pub(crate) fn watch_storage(&self, storage: &Storage) {
-        self.register(StorageCollector::new(Source::Storage(storage.clone())));
-    }
-
-    /// Adds the cluster, storage and process metrics of a cluster node.
-    pub(crate) fn watch_cluster(&self, cluster: &Arc<Clustered>) {
-        self.register(cluster::ClusterCollector::new(cluster.cluster()));
-        self.register(StorageCollector::new(Source::Node(Arc::downgrade(cluster))));
-    }
-
-    fn register(&self, collector: impl Collector) {
+    /// Adds metrics that are sampled on each scrape.
+    pub(crate) fn register(&self, collector: impl Collector) {
         let mut registry = self.registry.lock();
         registry.register_collector(Box::new(collector));
     }

@@ -17,6 +17,7 @@ use crate::access::{Access, AccessFiles};
 use crate::app::{App, Capacity};
 use crate::certificate::Certificate;
 use crate::cluster::{ClientEndpoints, MemberOptions};
+use crate::collectors;
 use crate::config::{Clustering, Settings};
 use crate::databases::{Databases, Standalone};
 use crate::encryption;
@@ -130,7 +131,7 @@ impl Prepared {
         let databases = match backend {
             Backend::Storage(storage) => {
                 schemas.define_all(&storage).map_err(StartError::Schemas)?;
-                metrics.watch_storage(&storage);
+                collectors::register_standalone(&metrics, &storage);
                 Databases::Standalone(Arc::new(Standalone::new(storage, Arc::clone(&schemas), executor)))
             }
             Backend::Member(clustering, options, failure) => {
@@ -154,7 +155,7 @@ impl Prepared {
                     startup,
                 };
                 let clustered = member::open(&settings, &clustering, &endpoints, dependencies).await?;
-                metrics.watch_cluster(&clustered);
+                collectors::register_clustered(&metrics, &clustered);
                 Databases::Clustered(clustered)
             }
         };
