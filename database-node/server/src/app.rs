@@ -15,7 +15,6 @@ use crate::cluster::Cluster;
 use crate::config::Settings;
 use crate::databases::Databases;
 use crate::dispatch::Dispatcher;
-use crate::http::Problem;
 use crate::metrics::Metrics;
 use crate::request_memory::{RequestMemory, Reserved};
 use crate::schemas::Schemas;
@@ -179,17 +178,5 @@ impl App {
     pub(crate) async fn wait_for_memory(&self, bytes: usize, copies: usize) -> Result<Reserved, Error> {
         let reserved = self.memory.reserve(bytes, copies).await;
         reserved.map_err(|AcquireError { .. }| Error::Closed)
-    }
-
-    /// Like [`App::reserve_memory`], with an HTTP error.
-    pub(crate) async fn reserve(&self, bytes: usize, copies: usize) -> Result<Reserved, Problem> {
-        self.reserve_memory(bytes, copies)
-            .await
-            .map_err(|error| match error {
-                Error::Busy => {
-                    Problem::busy("the memory limit for in-flight requests is reached; retry shortly")
-                }
-                error => error.into(),
-            })
     }
 }

@@ -5,11 +5,9 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Extension;
 use axum::body::Bytes;
-use axum::extract::State;
 use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade, close_code};
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use futures::stream::{SplitSink, SplitStream};
 use futures::{SinkExt, StreamExt};
 use pliantdb_core::protocol::{MAX_HELLO, WEBSOCKET_PROTOCOL, encode};
@@ -17,9 +15,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::app::App;
+use crate::app::{App, OpenWebSocket};
 use crate::connections::Peer;
-use crate::http::Problem;
 use crate::metrics::Protocol;
 use crate::read_budget::ReadBudget;
 use crate::session::{self, Outgoing, Session};
@@ -42,21 +39,15 @@ const READ_BUFFER: usize = 16 << 10;
 /// messages wait in the socket.
 const HELLO_BYTES: usize = 4 * MAX_HELLO;
 
-/// `GET /v1/_websocket`
-pub(crate) async fn upgrade(
-    State(app): State<Arc<App>>,
-    peer: Option<Extension<Peer>>,
-    budget: Option<Extension<ReadBudget>>,
+/// Completes the upgrade, and serves the connection in the background.
+pub(crate) fn accept(
     upgrade: WebSocketUpgrade,
+    app: Arc<App>,
+    peer: Peer,
+    budget: ReadBudget,
+    guard: OpenWebSocket,
 ) -> Response {
-    let peer = peer.map_or(Peer::UNKNOWN, |Extension(peer)| peer);
     let max_message_size = app.max_body_size.max(MAX_HELLO);
-    let budget = budget.map_or_else(ReadBudget::default, |Extension(budget)| budget);
-    let Some(guard) = app.websockets.open() else {
-        app.metrics.connection_refused(Protocol::WebSocket);
-        let detail = "the connection limit is reached; retry shortly, or use another node";
-        return Problem::busy(detail).into_response();
-    };
     upgrade
         .protocols([WEBSOCKET_PROTOCOL])
         .max_message_size(max_message_size)

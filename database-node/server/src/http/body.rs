@@ -7,7 +7,7 @@ use axum::extract::Request;
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
 use http_body_util::BodyExt;
-use pliantdb_core::{Body, InvalidBody, shorten};
+use pliantdb_core::{Body, Error, InvalidBody, shorten};
 
 use super::{Problem, gzip};
 use crate::app::App;
@@ -16,6 +16,16 @@ use crate::request_memory::{Reserved, SMALL, shrink};
 /// How many copies of a body are in memory during a commit: as received, as a value, in the engine's batch and in its
 /// memtable.
 const COPIES: usize = 4;
+
+/// Like [`App::reserve_memory`], with an HTTP error.
+pub(super) async fn reserve(app: &App, bytes: usize, copies: usize) -> Result<Reserved, Problem> {
+    app.reserve_memory(bytes, copies)
+        .await
+        .map_err(|error| match error {
+            Error::Busy => Problem::busy("the memory limit for in-flight requests is reached; retry shortly"),
+            error => error.into(),
+        })
+}
 
 /// Reads a body and validates it as one JSON value. Memory is reserved before reading.
 pub(super) async fn document(app: &App, request: Request) -> Result<(Body, Reserved), Problem> {
@@ -80,7 +90,7 @@ async fn bytes(app: &App, request: Request) -> Result<(Vec<u8>, Reserved), Probl
     } else {
         length
     };
-    let reserved = app.reserve(max_length, COPIES).await?;
+    let reserved = reserve(app, max_length, COPIES).await?;
     let receiving = tokio::time::timeout(app.request_timeout, receive(request.into_body(), length, limit));
     let bytes = receiving
         .await

@@ -84,7 +84,7 @@ async fn look_up(
         Found::Nothing => Ok((None, None)),
         Found::Document(found) => Ok((Some(found), None)),
         Found::Larger(size) => {
-            let reserved = exchange.app.reserve(size, READ_COPIES).await?;
+            let reserved = exchange.reserve(size, READ_COPIES).await?;
             match look_up(usize::MAX).await? {
                 Found::Document(found) => Ok((Some(found), Some(reserved))),
                 Found::Nothing | Found::Larger(_) => Ok((None, None)),
@@ -112,7 +112,7 @@ pub(super) async fn read_many(exchange: Exchange, request: Request) -> Result<Re
     }
     // The response may need the whole pool, including the part that the body holds.
     drop((text, memory));
-    let reserved = exchange.app.reserve(MAX_PAGE_BYTES, READ_COPIES).await?;
+    let reserved = exchange.reserve(MAX_PAGE_BYTES, READ_COPIES).await?;
     let Some(documents) = exchange.read_many(database, collection, ids).await? else {
         let detail = format!(
             "the documents exceed the response limit of {MAX_PAGE_BYTES} bytes: request fewer at a time"

@@ -16,7 +16,7 @@ use pliantdb_core::{
 use pliantdb_storage::Found;
 
 use super::parameters::parse;
-use super::{Problem, conditions, consistency};
+use super::{Problem, body, conditions, consistency};
 use crate::access::Caller;
 use crate::app::App;
 use crate::databases::{RequestOptions, outdated_node};
@@ -161,6 +161,11 @@ impl Exchange {
     /// Starts tracking an operation in the metrics.
     pub(super) fn track(&self, operation: &'static str) -> OperationTracker<'_> {
         self.app.metrics.track_operation(Protocol::Http, operation)
+    }
+
+    /// Reserves memory for `copies` copies of a response body.
+    pub(super) async fn reserve(&self, bytes: usize, copies: usize) -> Result<Reserved, Problem> {
+        body::reserve(&self.app, bytes, copies).await
     }
 
     /// Executes a server-level request within the request timeout.

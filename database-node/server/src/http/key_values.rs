@@ -36,7 +36,7 @@ pub(super) async fn read(exchange: Exchange) -> Result<Response, Problem> {
             // The reservation bounds the memory that slow clients can hold.
             let body = match value.len() {
                 ..=SMALL => value.into(),
-                length => with_reservation(value, exchange.app.reserve(length, 1).await?),
+                length => with_reservation(value, exchange.reserve(length, 1).await?),
             };
             Ok(([(CONTENT_TYPE, "application/json")], body).into_response())
         }
@@ -64,7 +64,7 @@ pub(super) async fn list(exchange: Exchange, query: RawQuery) -> Result<Response
     };
     // Room for the page and its encoded response. The first value may exceed `max_bytes`.
     let bytes = 2 * listing.max_bytes + exchange.app.max_body_size;
-    let reserved = exchange.app.reserve(bytes, 1).await?;
+    let reserved = exchange.reserve(bytes, 1).await?;
     let request = DatabaseRequest::ListKeys { namespace, listing };
     match exchange.read(database, request).await? {
         DatabaseResponse::Keys(page) => {

@@ -23,7 +23,7 @@ pub(super) async fn list(exchange: Exchange, query: RawQuery) -> Result<Response
     loop {
         // The page, its encoded response, and the one document that the engine holds.
         let bytes = 2 * listing.max_bytes.max(listing.max_first) + exchange.app.max_body_size;
-        let reserved = exchange.app.reserve(bytes, 1).await?;
+        let reserved = exchange.reserve(bytes, 1).await?;
         let request = Request::List {
             collection: collection.clone(),
             listing: listing.clone(),

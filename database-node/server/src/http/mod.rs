@@ -32,6 +32,7 @@ mod startup;
 mod test_hooks;
 mod transactions;
 mod unread_body;
+mod upgrade;
 mod views;
 
 use std::sync::Arc;
@@ -47,7 +48,6 @@ use crate::access::Access;
 use crate::app::App;
 use crate::metrics::Metrics;
 use crate::startup_progress::StartupProgress;
-use crate::websocket;
 pub(crate) use problem::Problem;
 
 /// The routes of the client listener.
@@ -59,7 +59,7 @@ pub(crate) fn api(app: Arc<App>) -> Router {
     let unprotected = framing::Unprotected(app.access().is_open());
     // WebSocket clients authenticate in their first message.
     let websocket = Router::new()
-        .route(WEBSOCKET_PATH, get(websocket::upgrade))
+        .route(WEBSOCKET_PATH, get(upgrade::to_websocket))
         .method_not_allowed_fallback(problem::method_not_allowed);
     with_middleware(
         protected

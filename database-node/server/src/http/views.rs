@@ -77,7 +77,7 @@ async fn rows(
     } else {
         0
     };
-    let reserved = exchange.app.reserve(2 * MAX_BYTES + documents, 1).await?;
+    let reserved = exchange.reserve(2 * MAX_BYTES + documents, 1).await?;
     let request = Request::Query {
         query,
         with_documents,
@@ -99,7 +99,7 @@ async fn reduce(
     query: Query,
     is_grouped: bool,
 ) -> Result<Response, Problem> {
-    let reserved = exchange.app.reserve(2 * MAX_BYTES, 1).await?;
+    let reserved = exchange.reserve(2 * MAX_BYTES, 1).await?;
     let request = if is_grouped {
         Request::ReduceGrouped(query)
     } else {
