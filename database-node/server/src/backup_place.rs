@@ -20,9 +20,13 @@ pub fn summary(report: &BackupReport) -> BackupSummary {
 
 /// Formats a destination for logs and errors: shortened, and without any embedded credentials.
 pub(crate) fn redact(destination: &str) -> String {
+    shorten(&without_credentials(destination)).into_owned()
+}
+
+fn without_credentials(destination: &str) -> String {
     match destination.split_once("://") {
         Some((scheme, rest)) if rest.contains('@') => format!("{scheme}://…"),
-        _ => shorten(destination).into_owned(),
+        _ => destination.to_owned(),
     }
 }
 
@@ -46,7 +50,11 @@ pub(crate) fn check(allowed: &[String], destination: &str) -> Result<(), Error> 
                 [] => "allows none; add the destination to it".to_owned(),
                 allowed => format!(
                     "allows only these destinations and their subpaths: {}",
-                    allowed.join(", ")
+                    allowed
+                        .iter()
+                        .map(|allowed| without_credentials(allowed))
+                        .collect::<Vec<_>>()
+                        .join(", ")
                 ),
             }
         )))
@@ -95,5 +103,13 @@ mod tests {
                 .to_string()
                 .contains("allows none")
         );
+    }
+
+    #[test]
+    fn refusal_hides_credentials_of_allowed_destinations() {
+        let allowed = ["s3://ada:hunter2@bucket/db".to_owned(), "/backups".to_owned()];
+        let error = check(&allowed, "/etc").unwrap_err().to_string();
+        assert!(error.contains("s3://…, /backups"), "{error}");
+        assert!(!error.contains("hunter2"), "{error}");
     }
 }
