@@ -138,6 +138,12 @@ impl Cluster {
                 authority: authority.clone(),
             }),
         };
+        for name in internal_attributes(&clustering.attributes) {
+            tracing::warn!(
+                attribute = name,
+                "nodeAttributes sets an attribute that the cluster uses internally; rename it"
+            );
+        }
         let mut attributes = attributes(clustering, endpoints);
         attributes.extend(
             hooks
@@ -250,6 +256,14 @@ async fn resolve_bootstrap(
     }
 }
 
+/// The configured attributes that the cluster also interprets. The settings accept `encrypted`, `schemas` and
+/// [`MANAGED`] for compatibility, and the node overwrites them only if it has a value of its own.
+fn internal_attributes(configured: &BTreeMap<String, String>) -> impl Iterator<Item = &'static str> {
+    INTERNAL_ATTRIBUTES
+        .into_iter()
+        .filter(|name| configured.contains_key(*name))
+}
+
 /// The attributes that the node publishes to other nodes and clients, apart from its peer address.
 fn attributes(clustering: &Clustering, endpoints: &ClientEndpoints) -> BTreeMap<String, String> {
     let advertised = |address: SocketAddr| {
@@ -280,6 +294,13 @@ fn attributes(clustering: &Clustering, endpoints: &ClientEndpoints) -> BTreeMap<
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn detects_configured_internal_attributes() {
+        let configured = ["zone", ENCRYPTED, MANAGED, SCHEMAS].map(|name| (name.to_owned(), "a".to_owned()));
+        let found: Vec<_> = internal_attributes(&BTreeMap::from(configured)).collect();
+        assert_eq!(found, [ENCRYPTED, MANAGED, SCHEMAS]);
+    }
 
     #[test]
     fn attributes_advertise_client_endpoints() {
