@@ -171,6 +171,7 @@ impl Exchange {
     /// Executes a server-level request within the request timeout.
     pub(super) async fn execute(&self, command: ServerRequest) -> Result<Reply, Problem> {
         self.refuse_key()?;
+        let is_read = is_read(&command);
         let tracker = self.track(metrics::operation(&command));
         let execution = tracker.observe(self.app.dispatcher().dispatch(
             &self.caller,
@@ -179,6 +180,7 @@ impl Exchange {
         ));
         match tokio::time::timeout(self.app.request_timeout, execution).await {
             Ok(outcome) => Ok(self.finish(outcome?)),
+            Err(_) if is_read => Err(Problem::timed_out(self.app.request_timeout)),
             Err(_) => Err(Problem::unknown_outcome()),
         }
     }
@@ -361,6 +363,14 @@ impl Exchange {
     }
 }
 
+/// Whether a request of [`Exchange::execute`] changes nothing, so that a timeout leaves no outcome unknown.
+fn is_read(command: &ServerRequest) -> bool {
+    matches!(
+        command,
+        ServerRequest::Databases | ServerRequest::OpenDatabase { schema: None, .. }
+    )
+}
+
 /// Reports errors about an opaque key in terms of that key, because the client never sees its request id.
 fn key_problem(key: &str, error: Error) -> Problem {
     let problem = match error {
@@ -393,4 +403,24 @@ fn response(reply: Reply) -> Result<Response, Problem> {
 /// A response of the wrong kind, which indicates a bug in the server.
 pub(super) fn unexpected() -> Problem {
     Error::unexpected_response().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listing_and_describing_databases_are_reads() {
+        let name = DatabaseName::default_database;
+        assert!(is_read(&ServerRequest::Databases));
+        assert!(is_read(&ServerRequest::OpenDatabase {
+            name: name(),
+            schema: None
+        }));
+        assert!(!is_read(&ServerRequest::CreateDatabase {
+            name: name(),
+            schema: None
+        }));
+        assert!(!is_read(&ServerRequest::DeleteDatabase { name: name() }));
+    }
 }
