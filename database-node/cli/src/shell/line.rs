@@ -65,12 +65,7 @@ pub(super) fn parse_line(line: &str) -> Result<Option<Line>, Failure> {
         "exit" => commands::find("quit"),
         name => commands::find(name),
     };
-    let Some(command) = command else {
-        return Err(Failure::usage(format!(
-            "unknown command {:?}; run help to list the commands",
-            shorten(name)
-        )));
-    };
+    let command = command.ok_or_else(|| unknown_command(name))?;
     let mut words = Words::new(command, rest);
     let line = parse_command(command.name, &mut words)?;
     words.end()?;
@@ -191,8 +186,16 @@ fn parse_command(name: &str, words: &mut Words<'_>) -> Result<Line, Failure> {
                 None => return Err(words.usage_error(format!("unknown command {:?}", shorten(&name)))),
             },
         },
-        _ => Line::Quit,
+        "quit" => Line::Quit,
+        _ => return Err(unknown_command(name)),
     })
+}
+
+fn unknown_command(name: &str) -> Failure {
+    Failure::usage(format!(
+        "unknown command {:?}; run help to list the commands",
+        shorten(name)
+    ))
 }
 
 fn parsed<T: FromStr<Err: std::fmt::Display>>(words: &Words<'_>, word: &str) -> Result<T, Failure> {
@@ -415,6 +418,13 @@ mod tests {
             assert_eq!(failure.kind, crate::failure::Kind::Usage);
             assert!(failure.message.contains(reason), "{line}: {}", failure.message);
         }
+    }
+
+    #[test]
+    fn command_without_a_parser_does_not_quit() {
+        let mut words = Words::new(commands::find("quit").unwrap(), "");
+        assert_eq!(parse_command("quit", &mut words).unwrap(), Line::Quit);
+        assert!(parse_command("frob", &mut words).is_err());
     }
 
     #[test]
