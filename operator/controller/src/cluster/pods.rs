@@ -187,7 +187,7 @@ mod tests {
         assert_eq!(failure_message(&waiting("ContainerCreating", json!({}))), None);
         assert_eq!(
             failure_message(&waiting("ImagePullBackOff", json!({}))).as_deref(),
-            Some("shop-0 cannot get the image example.test/node:9")
+            Some("shop-0 cannot pull the image example.test/node:9")
         );
         let killed = json!({"terminated": {"exitCode": 137, "reason": "OOMKilled"}});
         assert_eq!(
@@ -199,7 +199,7 @@ mod tests {
         ]}));
         assert_eq!(
             failure_message(&unschedulable).as_deref(),
-            Some("shop-0 finds no Kubernetes node: 0/3 nodes are available")
+            Some("shop-0 cannot be scheduled: 0/3 nodes are available")
         );
     }
 
@@ -232,7 +232,7 @@ mod tests {
         let sidecar = pod(json!({"containerStatuses": [unpulled, running]}));
         assert_eq!(
             failure_message(&sidecar).as_deref(),
-            Some("the container log of shop-0 cannot get the image i:1")
+            Some("the container log of shop-0 cannot pull the image i:1")
         );
         assert!(is_failing(&sidecar), "a correction must not wait for a window");
         let init = pod(json!({"initContainerStatuses": [status("seed", false, terminated("no bucket"))]}));

@@ -285,7 +285,7 @@ mod tests {
         assert!(is_growing(&size("2Gi"), &unfinished));
         assert_eq!(
             growth(&unfinished).as_deref(),
-            Some("the volume data-shop-0 grows from 1Gi to 2Gi")
+            Some("expanding the PVC data-shop-0 from 1Gi to 2Gi")
         );
         assert!(!is_growing(&size("1Gi"), &unfinished), "reverted");
         assert!(

@@ -134,14 +134,14 @@ async fn invalid_responses_count_as_unreachable() {
         (Reply::Bytes(b"SSH-2.0-OpenSSH\r\n".to_vec()), "invalid HTTP"),
         (
             response(200, &json!({"cluster": vec!["x"; 1000]})),
-            "cannot be read",
+            "cannot parse the response",
         ),
         (
             Reply::Bytes(b"HTTP/1.1 404 Not Found\r\ncontent-length: 2\r\n\r\nhm".to_vec()),
             "404",
         ),
         (Reply::Endless(endless), "limit"),
-        (Reply::Hang, "no answer within 5s"),
+        (Reply::Hang, "no response within 5s"),
     ];
     for (reply, expected) in replies {
         let NodeReport::Unreachable(reason) = report_for(reply).await else {

@@ -168,7 +168,7 @@ fn forced_promotion_waits_while_the_old_leader_may_run() {
         .expect("a promotion");
     assert_eq!(promotion.phase, PromotionPhase::Waiting);
     assert!(
-        promotion.message.contains("shop-0 may still run"),
+        promotion.message.contains("shop-0 may still be running"),
         "{}",
         promotion.message
     );
@@ -424,7 +424,7 @@ fn mode_switch_preflight_fails_on_an_unreachable_node() {
         let plan = model.plan(&desired_cluster(4, other));
         assert_eq!(
             plan.mode,
-            ModeState::PreflightFailed(vec!["shop-3 is not heard".into()])
+            ModeState::PreflightFailed(vec!["shop-3 is unreachable".into()])
         );
         assert!(!matches!(plan.next, Next::Do(_)), "{plan:?}");
     }

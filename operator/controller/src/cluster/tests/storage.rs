@@ -42,7 +42,7 @@ async fn failed_expansion_is_reported_and_can_be_reverted() {
     run_reconcile(&context, &cluster(true)).await;
     let (reason, message) = condition(&api, "Degraded");
     assert!(
-        reason == "ResizeFailed" && message.contains("data-shop-0 does not grow: too large"),
+        reason == "ResizeFailed" && message.contains("cannot expand the PVC data-shop-0: too large"),
         "{reason}: {message}"
     );
 

@@ -51,7 +51,7 @@ async fn load_balancer_failure_is_reported_until_there_is_an_address() {
     let service = format!("{CORE}/services/shop");
     warn(&api, &service, "no subnet");
     run_reconcile(&context, &cluster(true)).await;
-    let message = "the Service shop gets no load balancer: no subnet";
+    let message = "cannot provision a load balancer for the Service shop: no subnet";
     assert_eq!(
         condition(&api, "Degraded"),
         ("LoadBalancerFailed".into(), message.into())
