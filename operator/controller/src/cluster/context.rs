@@ -1,7 +1,6 @@
 //! State shared by all reconciliations.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use k8s_openapi::NamespaceResourceScope;
 use kube::runtime::events::{Recorder, Reporter};
@@ -10,16 +9,13 @@ use tokio::sync::{OnceCell, Semaphore};
 
 use super::apply_cache::ApplyCache;
 use super::failures::Failures;
-use super::names;
 use super::poller::StatusPoller;
 use super::topology::TopologyCache;
+use super::{intervals, names};
 use crate::metrics::Metrics;
 use crate::settings::Settings;
 
 const MAX_CONCURRENT_RECONCILES: usize = 16;
-const MAX_BACKOFF: Duration = Duration::from_secs(300);
-/// Shorter, because all auxiliary objects go unreconciled during this backoff.
-const MAX_AUXILIARY_BACKOFF: Duration = Duration::from_secs(60);
 
 /// State shared by all reconciliations.
 pub struct Context {
@@ -52,8 +48,8 @@ impl Context {
             settings,
             metrics,
             apply_cache: ApplyCache::default(),
-            failures: Failures::new(MAX_BACKOFF),
-            auxiliary_failures: Failures::new(MAX_AUXILIARY_BACKOFF),
+            failures: Failures::new(intervals::MAX_BACKOFF),
+            auxiliary_failures: Failures::new(intervals::MAX_AUXILIARY_BACKOFF),
             poller,
             topology: TopologyCache::default(),
             is_openshift: OnceCell::new(),

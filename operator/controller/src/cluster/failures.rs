@@ -8,8 +8,7 @@ use pliant_crds::PliantCluster;
 use pliantdb_core::sync::{Mutex, MutexGuard};
 
 use super::error::Failure;
-
-const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+use super::intervals;
 
 /// The clusters whose last reconciliation failed.
 pub struct Failures {
@@ -119,7 +118,7 @@ impl Failures {
 }
 
 fn backoff(failures: u32) -> Duration {
-    INITIAL_BACKOFF.saturating_mul(1 << failures.saturating_sub(1).min(16))
+    intervals::INITIAL_BACKOFF.saturating_mul(1 << failures.saturating_sub(1).min(16))
 }
 
 #[cfg(test)]

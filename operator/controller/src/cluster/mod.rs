@@ -20,6 +20,7 @@ mod failures;
 mod fencing;
 mod fetch;
 mod fingerprint;
+mod intervals;
 mod inventory;
 mod members;
 mod names;
@@ -52,7 +53,6 @@ mod windows;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -74,8 +74,6 @@ use context::Context;
 use error::{Error, api_message};
 use poller::StatusPoller;
 
-/// How often the readiness check retries listing PliantClusters.
-const READINESS_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// The page size of the initial list of owned objects. A whole page is held in memory.
 const PAGE_SIZE: u32 = 25;
 
@@ -161,7 +159,7 @@ async fn watch_readiness(context: Arc<Context>, ready: Arc<AtomicBool>) {
             error = api_message(&error),
             "Cannot list PliantClusters; retrying"
         );
-        tokio::time::sleep(READINESS_RETRY_INTERVAL).await;
+        tokio::time::sleep(intervals::POLL_READINESS).await;
     }
     ready.store(true, Ordering::Relaxed);
 }

@@ -4,7 +4,6 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::channel::mpsc;
 use futures::{StreamExt, stream};
@@ -12,11 +11,11 @@ use kube::runtime::reflector::ObjectRef;
 use pliant_crds::{Mode, PliantCluster};
 use pliantdb_core::sync::{Mutex, MutexGuard};
 
+use super::intervals;
 use super::members::MembershipStatus;
 use super::rebalance::Digest;
 use crate::nodes::{Address, NodeClient, NodeReport};
 
-const POLL_INTERVAL: Duration = Duration::from_secs(10);
 const CONCURRENCY: usize = 16;
 
 /// The clusters to poll, and the channel that triggers reconciliations.
@@ -56,7 +55,7 @@ impl StatusPoller {
 
     /// Polls forever.
     pub async fn run(&self) {
-        let mut ticks = tokio::time::interval(POLL_INTERVAL);
+        let mut ticks = tokio::time::interval(intervals::POLL_NODES);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;

@@ -18,6 +18,7 @@ use super::credentials::AdminCredentials;
 use super::error::{Error, FailureKind, is_not_found, is_unknown_field};
 use super::failures::{ActiveBackoff, FailureKey, Failures};
 use super::fetch::{Observed, fetch};
+use super::intervals;
 use super::planner::{self, PlannerInput};
 use super::poller::PollTarget;
 use super::reconcile_result::{Activity, ClusterReport, Problem, ReconcileResult};
@@ -31,12 +32,6 @@ use super::{
 };
 use crate::metrics::{Outcome, Verb};
 
-/// The requeue interval while a change is in progress that no watch reports.
-const REQUEUE_IN_PROGRESS: Duration = Duration::from_secs(2);
-/// The requeue interval while waiting for human intervention, which may touch unwatched objects such as PVCs.
-const REQUEUE_STUCK: Duration = Duration::from_secs(15);
-/// The requeue interval of an idle cluster, which catches unwatched changes such as a deleted Secret.
-const REQUEUE_IDLE: Duration = Duration::from_secs(600);
 
 /// Reconciles one cluster, after waiting for a free slot in FIFO order.
 ///
@@ -190,7 +185,7 @@ async fn attempt(
                 (requeue_after, Some(auxiliary)) => requeue_after.min(auxiliary.retry_in),
                 // The backoff has already expired.
                 (requeue_after, None) if matches!(result.activity, Activity::Retrying(_)) => {
-                    requeue_after.min(REQUEUE_IN_PROGRESS)
+                    requeue_after.min(intervals::REQUEUE_IN_PROGRESS)
                 }
                 (requeue_after, None) => requeue_after,
             };
@@ -219,12 +214,12 @@ pub fn record_failure(failures: &Failures, cluster: &PliantCluster, error: &Erro
 fn requeue_interval(result: &ReconcileResult, observed: &Observed) -> Duration {
     let is_resize_stuck = !observed.diagnosis.expansions.is_empty();
     if result.is_in_progress() || (observed.growing_pvc().is_some() && !is_resize_stuck) {
-        return REQUEUE_IN_PROGRESS;
+        return intervals::REQUEUE_IN_PROGRESS;
     }
     let idle = if diagnosis::has_suspects(observed) {
-        REQUEUE_STUCK
+        intervals::REQUEUE_STUCK
     } else {
-        REQUEUE_IDLE
+        intervals::REQUEUE_IDLE
     };
     let Some(cluster_report) = &result.cluster else {
         return idle;
@@ -233,7 +228,7 @@ fn requeue_interval(result: &ReconcileResult, observed: &Observed) -> Duration {
     let longest = if result.activity == Activity::Blocked
         || matches!(cluster_report.mode, planner::ModeState::PreflightFailed(_))
     {
-        REQUEUE_STUCK
+        intervals::REQUEUE_STUCK
     } else {
         idle
     };

@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use kube::runtime::utils::Backoff;
 
-/// No events arrive during a backoff, because all watches of a controller share it (kube-runtime 5.0).
-const SHORT_BACKOFF: Duration = Duration::from_millis(500);
+use super::intervals;
+
 /// More consecutive failures than an API server restart causes. The long backoff applies after these.
 const MAX_FAST_RETRIES: u32 = 60;
-const LONG_BACKOFF: Duration = Duration::from_secs(5);
 
 /// A constant short backoff at first. When the API server restarts, each watch fails once or twice in turn, so the
 /// default exponential backoff would leave the operator without events for minutes.
@@ -23,9 +22,9 @@ impl Iterator for WatchBackoff {
     fn next(&mut self) -> Option<Duration> {
         self.failures = self.failures.saturating_add(1);
         Some(if self.failures > MAX_FAST_RETRIES {
-            LONG_BACKOFF
+            intervals::WATCH_LONG_BACKOFF
         } else {
-            SHORT_BACKOFF
+            intervals::WATCH_SHORT_BACKOFF
         })
     }
 }

@@ -1,6 +1,8 @@
 //! Reconciles the certificates of one cluster.
 
-use jiff::{SignedDuration, Timestamp};
+use std::time::Duration;
+
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use rustls::pki_types::CertificateDer;
 
@@ -12,9 +14,9 @@ use super::secrets::ManagedSecret;
 use super::subject::Subject;
 use crate::cluster::context::Context;
 use crate::cluster::error::Error;
-use crate::cluster::names;
 use crate::cluster::schedule::{Operation, Permit};
 use crate::cluster::validate::{IssuedBy, ValidCluster};
+use crate::cluster::{intervals, names};
 
 /// The state of a cluster's certificates after a reconciliation.
 #[derive(Default)]
@@ -39,10 +41,10 @@ pub enum Obstacle {
 
 impl Obstacle {
     /// No watch reports when an obstacle clears, so it is polled.
-    fn retry_interval(&self) -> SignedDuration {
+    fn retry_interval(&self) -> Duration {
         match self {
-            Self::Wait(_) => SignedDuration::from_secs(5),
-            Self::Problem(_) => SignedDuration::from_mins(1),
+            Self::Wait(_) => intervals::REQUEUE_CERTIFICATE_PENDING,
+            Self::Problem(_) => intervals::REQUEUE_CERTIFICATE_FAILED,
         }
     }
 }

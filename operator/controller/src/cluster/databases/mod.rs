@@ -9,7 +9,6 @@ mod reconcile;
 mod status;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::StreamExt;
 use kube::api::ListParams;
@@ -21,12 +20,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::context::Context;
 use super::error::api_message;
+use super::intervals;
 use super::watch_backoff::WatchBackoff;
 
-/// How often the operator checks whether the CRD has been installed.
-const CRD_POLL_INTERVAL: Duration = Duration::from_secs(30);
-/// The backoff after a failed request to the API server.
-const BACKOFF: Duration = Duration::from_secs(10);
 /// How many resources are reconciled at once.
 const CONCURRENCY: u16 = 8;
 
@@ -61,7 +57,7 @@ pub async fn run(shared: Arc<Context>, stop: CancellationToken) {
         .graceful_shutdown_on(stop.cancelled_owned())
         .run(
             reconcile::reconcile,
-            |_, _, _| Action::requeue(BACKOFF),
+            |_, _, _| Action::requeue(intervals::DATABASE_BACKOFF),
             Arc::new(DatabaseContext { shared, cached }),
         )
         .for_each(|result| {
@@ -87,6 +83,6 @@ async fn await_crd(context: &Context) {
                 "Cannot list PliantDatabases; waiting for their CRD and RBAC rules"
             );
         }
-        tokio::time::sleep(CRD_POLL_INTERVAL).await;
+        tokio::time::sleep(intervals::POLL_DATABASE_CRD).await;
     }
 }

@@ -7,9 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use pliant_crds::{NodePlacement, PliantDatabase, PliantDatabaseStatus};
 use pliantdb_core::admin::placement::Explanation;
 
-/// No watch reports changes inside the cluster, so resources are polled.
-const POLL_IDLE: Duration = Duration::from_secs(60);
-const POLL_PENDING: Duration = Duration::from_secs(5);
+use crate::cluster::intervals;
 
 /// The result of a reconciliation.
 #[derive(Debug, PartialEq)]
@@ -25,8 +23,8 @@ pub(super) enum Outcome {
 impl Outcome {
     pub(super) fn requeue(&self) -> Duration {
         match self {
-            Self::Applied(explanation) if explanation.satisfied => POLL_IDLE,
-            _ => POLL_PENDING,
+            Self::Applied(explanation) if explanation.satisfied => intervals::DATABASE_REQUEUE_IDLE,
+            _ => intervals::DATABASE_REQUEUE_PENDING,
         }
     }
 }

@@ -24,16 +24,14 @@ use pliantdb_core::admin::{ClusterStatus, Mode};
 
 use super::context::Context;
 use super::fetch::Observed;
-use super::planner;
 use super::reconcile_result::ReconcileResult;
 use super::steps::Nodes;
+use super::{intervals, planner};
 use crate::nodes::{Address, NodeClient, NodeError};
 use permit::Action;
 
 /// The apply version that introduced rebalancing and placement.
 const APPLY_VERSION: u16 = 2;
-/// How often progress is reported while data moves.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Why rebalancing and placement are unavailable, and the fix.
 pub const UNAVAILABLE: &str = "rebalancing and placement need apply version 2: upgrade all nodes, and remove \
@@ -171,7 +169,7 @@ pub async fn reconcile(
         .and_then(|(plan, scheduling)| Some((plan.id, scheduling.action(plan)?)));
     let is_moving = plan.is_some_and(is_active) || status.required_moves.iter().any(is_in_flight);
     if is_moving || action.is_some() {
-        report.requeue = Some(PROGRESS_INTERVAL);
+        report.requeue = Some(intervals::REQUEUE_IN_PROGRESS);
     }
     if let Err(error) = send(client, node, cluster, &status, action).await {
         tracing::warn!(cluster = name, %error, "Cannot send the rebalancing settings or permit");

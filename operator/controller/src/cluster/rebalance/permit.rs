@@ -9,7 +9,8 @@ use pliant_maintenance::{Maintenance, Opening};
 use pliantdb_core::admin::display;
 use pliantdb_core::admin::rebalance::{Move, MoveState, Permit, Phase, Plan};
 
-use super::{PROGRESS_INTERVAL, is_active, report};
+use super::{is_active, report};
+use crate::cluster::intervals;
 
 /// How many openings are searched for one that is long enough.
 const MAX_OPENINGS: usize = 400;
@@ -100,7 +101,7 @@ impl Scheduling {
         let period = self.period()?;
         let open_for = period.not_before.map(|opens| now.duration_since(opens));
         if open_for.is_some_and(|open_for| !open_for.is_negative() && open_for < START_GRACE) {
-            return Some(PROGRESS_INTERVAL);
+            return Some(intervals::REQUEUE_IN_PROGRESS);
         }
         let times = [period.not_before, period.closes].into_iter().flatten();
         let next = times.filter(|time| *time > now).min()?;

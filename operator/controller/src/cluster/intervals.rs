@@ -1,0 +1,44 @@
+//! Every requeue, polling and backoff interval of the controllers.
+
+use std::time::Duration;
+
+// Requeues of a `PliantCluster`. The shortest one that applies is used.
+
+/// A change is in progress that no watch reports, such as a join, a volume expansion or a move.
+pub const REQUEUE_IN_PROGRESS: Duration = Duration::from_secs(2);
+/// A certificate is being issued.
+pub const REQUEUE_CERTIFICATE_PENDING: Duration = Duration::from_secs(5);
+/// The cluster needs human intervention, which may touch unwatched objects such as PVCs.
+pub const REQUEUE_STUCK: Duration = Duration::from_secs(15);
+/// A certificate cannot be issued without human intervention.
+pub const REQUEUE_CERTIFICATE_FAILED: Duration = Duration::from_secs(60);
+/// The cluster is idle. This catches unwatched changes such as a deleted Secret.
+pub const REQUEUE_IDLE: Duration = Duration::from_secs(600);
+
+// Exponential backoff after a failed reconciliation of a `PliantCluster`.
+
+pub const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+pub const MAX_BACKOFF: Duration = Duration::from_secs(300);
+/// Shorter, because all auxiliary objects go unreconciled during this backoff.
+pub const MAX_AUXILIARY_BACKOFF: Duration = Duration::from_secs(60);
+
+// Requeues of a `PliantDatabase`. No watch reports changes inside the database cluster.
+
+pub const DATABASE_REQUEUE_PENDING: Duration = Duration::from_secs(5);
+pub const DATABASE_REQUEUE_IDLE: Duration = Duration::from_secs(60);
+/// After a failed request to the API server.
+pub const DATABASE_BACKOFF: Duration = Duration::from_secs(10);
+
+// Backoff after a failed watch. All watches of a controller share it (kube-runtime 5.0), so no events arrive meanwhile.
+
+pub const WATCH_SHORT_BACKOFF: Duration = Duration::from_millis(500);
+pub const WATCH_LONG_BACKOFF: Duration = Duration::from_secs(5);
+
+// Polling.
+
+/// The status of each idle cluster's nodes.
+pub const POLL_NODES: Duration = Duration::from_secs(10);
+/// Whether PliantClusters can be listed, until the operator is ready.
+pub const POLL_READINESS: Duration = Duration::from_secs(5);
+/// Whether the `PliantDatabase` CRD has been installed.
+pub const POLL_DATABASE_CRD: Duration = Duration::from_secs(30);
