@@ -28,15 +28,14 @@ const MIN_READY_TIME: SignedDuration = SignedDuration::from_mins(1);
 pub async fn possibly_running(
     context: &Context,
     desired: &ValidCluster,
-    before: &PliantClusterStatus,
+    before: Option<&PliantClusterStatus>,
     observed: &Observed,
 ) -> Result<BTreeSet<String>, Error> {
     let mut running = BTreeSet::new();
     let requested = desired.promotion.as_ref();
     let needs_proof = requested.is_some_and(|requested| {
         let ended = before
-            .promotion
-            .as_ref()
+            .and_then(|before| before.promotion.as_ref())
             .filter(|before| planner::has_ended(before));
         requested.force == Some(ForceMode::OldLeaderIsGone)
             && ended.is_none_or(|ended| ended.request != requested.request)

@@ -1,7 +1,7 @@
 //! The controller of `PliantCluster`.
 //!
-//! [`reconcile`](reconcile::reconcile) runs fetch → validate → build → apply → status. Decisions are made by pure
-//! functions, and the code that calls the API server makes none.
+//! [`reconcile`](reconcile::reconcile) runs observe → validate → plan → execute → status. Decisions are made by pure
+//! functions. Those that need the result of an earlier write are called during execution.
 
 mod apply;
 mod apply_cache;
@@ -15,7 +15,6 @@ mod dry_run;
 mod error;
 mod events;
 mod eviction;
-mod executor;
 mod failures;
 mod fencing;
 mod fetch;

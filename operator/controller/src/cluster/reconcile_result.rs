@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use pliant_crds::PromotionStatus;
 
+use super::certificates::Obstacle;
 use super::error::{Failure, FailureKind};
 use super::failures::ActiveBackoff;
 use super::planner::ModeState;
@@ -92,27 +93,52 @@ impl ReconcileResult {
         matches!(self.activity, Activity::Restarting(_) | Activity::Changing(_))
     }
 
-    pub fn invalid(errors: Vec<FieldError>) -> Self {
+    pub fn blocked(problem: Problem) -> Self {
         Self {
-            activity: Activity::Blocked,
-            problem: Some(Problem::InvalidSpec(errors)),
-            cluster: None,
+            problem: Some(problem),
+            ..Self::new(Activity::Blocked)
         }
+    }
+
+    pub fn invalid(errors: Vec<FieldError>) -> Self {
+        Self::blocked(Problem::InvalidSpec(errors))
+    }
+
+    /// Adds the problems that did not end the reconciliation. Only one is reported: a certificate's, then the action's
+    /// own, then the others in the order of the parameters.
+    pub fn add_problems(
+        &mut self,
+        certificate: Option<Obstacle>,
+        stateful_set: Option<Problem>,
+        auxiliary: Option<Self>,
+        window_errors: &[FieldError],
+    ) {
+        match certificate {
+            Some(Obstacle::Wait(message)) => self.activity = Activity::Changing(message),
+            Some(Obstacle::Problem(message)) => self.problem = Some(Problem::NoCertificate(message)),
+            None => {}
+        }
+        if matches!(self.activity, Activity::Idle | Activity::UpdateHeld) {
+            // No watch reports when the name is free, or when admission accepts the pod.
+            if matches!(stateful_set, Some(Problem::NameTaken(_) | Problem::Refused(_))) {
+                self.activity = Activity::Blocked;
+            } else if let Some(auxiliary) = &auxiliary {
+                self.activity = auxiliary.activity.clone();
+            }
+        }
+        let windows = (!window_errors.is_empty()).then(|| Problem::InvalidSpec(window_errors.to_vec()));
+        let auxiliary = auxiliary.and_then(|auxiliary| auxiliary.problem);
+        self.problem = self.problem.take().or(stateful_set).or(auxiliary).or(windows);
     }
 }
 
 impl From<&ActiveBackoff> for ReconcileResult {
     fn from(pending: &ActiveBackoff) -> Self {
         let Failure { kind, message } = pending.failure.clone();
-        let blocked = |problem| Self {
-            activity: Activity::Blocked,
-            problem: Some(problem),
-            cluster: None,
-        };
         match kind {
             FailureKind::Waiting => Self::new(Activity::Waiting(message)),
-            FailureKind::NameTaken => blocked(Problem::NameTaken(message)),
-            FailureKind::Refused => blocked(Problem::Refused(message)),
+            FailureKind::NameTaken => Self::blocked(Problem::NameTaken(message)),
+            FailureKind::Refused => Self::blocked(Problem::Refused(message)),
             FailureKind::Transient if pending.count >= MAX_TRANSIENT_FAILURES => Self {
                 activity: Activity::Retrying(message.clone()),
                 problem: Some(Problem::Failing(message)),

@@ -22,13 +22,16 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use pliant_crds::{ForceMode, PromotionStatus};
+use k8s_openapi::api::core::v1::Pod;
+use pliant_crds::{ForceMode, PliantCluster, PromotionStatus};
 use pliantdb_core::admin::{self, ClusterStatus, NodeState, NodeStatus, SwitchPhase};
 
-use super::names;
+use super::fetch::Observed;
+use super::members::MembershipStatus;
 use super::reconcile_result::Problem;
 use super::schedule::{Operation, Permit};
 use super::validate::ValidCluster;
+use super::{names, pods};
 use crate::nodes::NodeReport;
 
 pub use mode::ModeState;
@@ -58,7 +61,7 @@ pub struct PlannerInput<'a> {
     pub now: Timestamp,
 }
 
-/// The next step, and the state to report.
+/// The next action, and the state behind the conditions.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Plan {
     pub next: Next,
@@ -70,12 +73,15 @@ pub struct Plan {
     pub promotion: Option<PromotionStatus>,
 }
 
-/// The planner's decision.
+/// The one action of a reconciliation.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Next {
     /// The cluster matches the spec.
     Nothing,
+    /// Send this request to the nodes.
     Do(Step),
+    /// Delete this pod, so that it is recreated from the current template.
+    Restart(Box<Pod>),
     /// Wait, for this reason.
     Wait(String),
     /// Wait for human intervention.
@@ -124,7 +130,40 @@ pub enum Step {
     Failover(admin::Failover),
 }
 
-impl PlannerInput<'_> {
+impl Plan {
+    /// Merges in the next action of a rolling restart. Other changes take precedence, unless the pod is unready: its
+    /// restart may be what fixes the cluster.
+    pub fn add_restart(&mut self, restart: Next) {
+        let is_urgent = matches!(&restart, Next::Restart(pod) if !pods::is_ready(pod));
+        if is_urgent || self.next == Next::Nothing {
+            self.next = restart;
+        }
+    }
+}
+
+impl<'a> PlannerInput<'a> {
+    pub fn new(
+        cluster: &'a PliantCluster,
+        desired: &'a ValidCluster,
+        observed: &'a Observed,
+        running: &'a BTreeSet<String>,
+        now: Timestamp,
+    ) -> Self {
+        let before = cluster.status.as_ref();
+        let mode =
+            before.and_then(|before| MembershipStatus::next(&observed.nodes, cluster.spec.mode, before).mode);
+        Self {
+            desired,
+            cluster_id: before.and_then(|before| before.cluster.as_deref()),
+            nodes: &observed.nodes,
+            volumes: &observed.volumes,
+            running,
+            last_promotion: before.and_then(|before| before.promotion.as_ref()),
+            mode_changes: mode.map_or(0, |mode| mode.changes),
+            now,
+        }
+    }
+
     /// The names of the nodes in the spec, in order.
     fn desired_nodes(&self) -> impl Iterator<Item = String> + '_ {
         let groups = self.desired.groups.iter();

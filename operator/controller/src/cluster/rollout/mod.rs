@@ -13,7 +13,7 @@ use kube::ResourceExt;
 use pliantdb_core::admin::{ClusterStatus, Mode, NodeStatus};
 
 use super::fetch::NodeSet;
-use super::planner::{has_caught_up, is_reachable, is_settled, successor};
+use super::planner::{Next, Step, has_caught_up, is_reachable, is_settled, successor};
 use super::schedule::{Operations, Permit, Schedule};
 use super::{pods, release};
 
@@ -22,28 +22,16 @@ const UNREADY_GRACE_PERIOD: SignedDuration = SignedDuration::from_mins(1);
 /// The label in which the StatefulSet controller records a pod's revision.
 const REVISION_LABEL: &str = "controller-revision-hash";
 
-/// The next step of a rolling restart.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Next<'a> {
-    Nothing,
-    /// Delete this pod.
-    Restart(&'a Pod),
-    /// Transfer leadership to this node before the leader restarts.
-    TransferLeadership(String),
-    /// Wait for these nodes to catch up, or to become ready or count as broken.
-    Wait(Vec<String>),
-}
-
 /// Chooses the next step, one node at a time. A broken node goes first, so that a fix reaches it. A ready node restarts
 /// only when all others are ready and have caught up, and the leader goes last. If upgrades need a window, each restart
 /// of a ready node checks for one, and `operations` records what is pending.
-pub fn next<'a>(
-    sets: &'a BTreeMap<String, NodeSet>,
+pub fn next(
+    sets: &BTreeMap<String, NodeSet>,
     status: Option<&ClusterStatus>,
     schedule: &Schedule,
     operations: &mut Operations,
     now: Timestamp,
-) -> Next<'a> {
+) -> Next {
     let (mut broken, mut outdated): (Vec<&Pod>, Vec<&Pod>) = (Vec::new(), Vec::new());
     for (name, set) in sets {
         let (failing, others) = old_pods(set).partition::<Vec<_>, _>(|pod| is_broken(pod, status, now));
@@ -58,7 +46,7 @@ pub fn next<'a>(
         return Next::Nothing;
     }
     if let Some(pod) = broken.into_iter().min_by_key(|pod| order(pod, status)) {
-        return Next::Restart(pod);
+        return restart(pod);
     }
     let recently_unready = sets
         .values()
@@ -66,7 +54,7 @@ pub fn next<'a>(
         .filter(|pod| is_recently_unready(pod, now));
     let recently_unready: Vec<String> = recently_unready.map(ResourceExt::name_any).collect();
     if !recently_unready.is_empty() {
-        return Next::Wait(recently_unready);
+        return wait_for(&recently_unready);
     }
     let ready: Vec<String> = all()
         .filter(|pod| pods::is_ready(pod))
@@ -87,17 +75,40 @@ pub fn next<'a>(
         return Next::Nothing;
     };
     let Some(status) = status.filter(|status| status.nodes.len() > 1) else {
-        return Next::Restart(pod);
+        return restart(pod);
     };
     let behind = status.nodes.iter().filter(|node| !has_caught_up(node));
     let behind: Vec<String> = behind.map(|node| node.name.clone()).collect();
     if !behind.is_empty() || !is_settled(status) {
-        return Next::Wait(behind);
+        return wait_for(&behind);
     }
     match successor(status, |_| true).filter(|_| leads(pod, status)) {
-        Some(successor) => Next::TransferLeadership(successor.name.clone()),
-        None => Next::Restart(pod),
+        Some(successor) => transfer_leadership(successor.name.clone()),
+        None => restart(pod),
     }
+}
+
+/// Promotes `successor` before the leader's pod stops.
+pub fn transfer_leadership(successor: String) -> Next {
+    Next::Do(Step::Promote {
+        node: successor,
+        reason: "the current leader's pod is about to restart",
+    })
+}
+
+fn restart(pod: &Pod) -> Next {
+    Next::Restart(Box::new(pod.clone()))
+}
+
+/// Waits for nodes to catch up, or to become ready or count as broken.
+fn wait_for(nodes: &[String]) -> Next {
+    Next::Wait(match nodes {
+        [] => "waiting for all replication groups to settle before restarting the next node".into(),
+        names => format!(
+            "waiting for {} to catch up before restarting the next node",
+            names.join(", ")
+        ),
+    })
 }
 
 /// Highest name first, and the leader last.

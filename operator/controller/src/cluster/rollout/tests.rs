@@ -51,7 +51,7 @@ fn unready(name: &str, since: &str) -> Pod {
     .expect("a Pod")
 }
 
-fn next_of<'a>(sets: &'a BTreeMap<String, NodeSet>, status: Option<&ClusterStatus>) -> Next<'a> {
+fn next_of(sets: &BTreeMap<String, NodeSet>, status: Option<&ClusterStatus>) -> Next {
     next(
         sets,
         status,
@@ -200,7 +200,7 @@ fn leader_restarts_last_after_transferring_leadership() {
     let last = [new("shop-0"), new("shop-1"), old("shop-2")];
     assert_eq!(
         next_of(&sets(2, 2, &last), Some(&status)),
-        Next::TransferLeadership("shop-0".into())
+        transfer_leadership("shop-0".into())
     );
 }
 
@@ -211,11 +211,11 @@ fn restart_waits_for_lagging_nodes() {
     status.nodes[1].lag = Some(1_000_000);
     assert_eq!(
         next_of(&sets(2, 2, &pods), Some(&status)),
-        Next::Wait(vec!["shop-1".into()])
+        Next::Wait("waiting for shop-1 to catch up before restarting the next node".into())
     );
     status.nodes[1].lag = Some(3);
     assert_eq!(
         next_of(&sets(2, 2, &pods), Some(&status)),
-        Next::TransferLeadership("shop-1".into())
+        transfer_leadership("shop-1".into())
     );
 }

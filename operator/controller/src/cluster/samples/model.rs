@@ -9,11 +9,10 @@ use pliant_crds::{Mode, PliantCluster, PromotionStatus};
 use pliantdb_core::admin::{self, ClusterStatus, NodeState, NodeStatus, Switch, SwitchPhase};
 use serde_json::json;
 
-use crate::cluster::executor::{Action, choose};
 use crate::cluster::fetch::NodeSet;
 use crate::cluster::members::MembershipStatus;
 use crate::cluster::names;
-use crate::cluster::planner::{Plan, PlannerInput, Step, cluster_status, plan, replicas, samples};
+use crate::cluster::planner::{Next, Plan, PlannerInput, Step, cluster_status, plan, replicas, samples};
 use crate::cluster::rollout;
 use crate::cluster::samples as clusters;
 use crate::cluster::schedule::Operations;
@@ -216,7 +215,7 @@ impl Model {
     /// Executes one action, like a reconciliation. Returns `false` once the cluster is idle.
     pub fn reconcile_once(&mut self, desired: &ValidCluster) -> bool {
         self.advance_kubernetes(desired);
-        let (plan, sets, nodes) = (self.plan(desired), self.sets(), self.reports());
+        let (mut plan, sets, nodes) = (self.plan(desired), self.sets(), self.reports());
         let (schedule, mut operations) = (&desired.schedule, Operations::default());
         let restart = rollout::next(
             &sets,
@@ -225,12 +224,13 @@ impl Model {
             &mut operations,
             Timestamp::UNIX_EPOCH,
         );
-        match choose(&plan.next, restart) {
-            Action::Restart(pod) => self.restart(&pod.name_any()),
-            Action::Send(step) => self.execute(step),
-            Action::Wait(_) => {}
-            Action::Blocked(problem) => panic!("{problem:?}"),
-            Action::Idle => return false,
+        plan.add_restart(restart);
+        match plan.next {
+            Next::Restart(pod) => self.restart(&pod.name_any()),
+            Next::Do(step) => self.execute(step),
+            Next::Wait(_) => {}
+            Next::Problem(problem) => panic!("{problem:?}"),
+            Next::Nothing => return false,
         }
         true
     }

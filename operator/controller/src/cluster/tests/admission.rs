@@ -3,8 +3,8 @@
 use jiff::Timestamp;
 
 use super::*;
-use crate::cluster::reconcile::next_restart;
-use crate::cluster::rollout;
+use crate::cluster::planner::Next;
+use crate::cluster::reconcile::execution::next_restart;
 use crate::cluster::schedule::Operations;
 
 const NO_CLASS: &str = "pods \"shop-0\" is forbidden: no PriorityClass with name nope was found";
@@ -33,7 +33,7 @@ async fn is_kept(api: &Api, context: &Context) -> bool {
     let (next, problem) = next_restart(context, &valid, &observed, &mut operations, now)
         .await
         .expect("chosen");
-    let is_kept = !matches!(next, rollout::Next::Restart(_));
+    let is_kept = !matches!(next, Next::Restart(_));
     assert_eq!(problem.is_some(), is_kept, "{:?}", api.objects().refusal);
     is_kept
 }

@@ -1,0 +1,145 @@
+//! One reconciliation of a `PliantCluster`. [`reconcile_once`] shows its stages.
+//!
+//! - `observation`: reading the objects and the nodes' reports
+//! - `execution`: the writes, in order
+//! - `auxiliary`: Services and other objects whose failures must not block the nodes
+//! - `requeue`: backoff after failures, and when to reconcile again
+//! - `status_update`: writing the status
+
+mod auxiliary;
+pub mod execution;
+mod observation;
+mod requeue;
+mod status_update;
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use jiff::Timestamp;
+use kube::ResourceExt;
+use kube::runtime::controller::Action;
+use pliant_crds::PliantCluster;
+
+use super::apply::check_owner;
+use super::context::Context;
+use super::credentials::AdminCredentials;
+use super::error::Error;
+use super::failures::{ActiveBackoff, FailureKey};
+use super::fetch::Observed;
+use super::planner::{self, PlannerInput};
+use super::steps::Nodes;
+use super::validate::{FieldError, ValidCluster, validate};
+use super::{fencing, platform};
+use crate::metrics::Outcome;
+
+pub use requeue::record_failure;
+
+/// The state that the stages of one reconciliation share.
+struct Reconciliation<'a> {
+    context: &'a Context,
+    cluster: &'a PliantCluster,
+    observed: Observed,
+    credentials: AdminCredentials,
+    /// `None` until the credentials exist.
+    nodes: Option<Nodes>,
+    /// A failure to label the pods, until it is recorded as an auxiliary failure.
+    label_error: Option<Error>,
+    /// The auxiliary objects' backoff when the reconciliation began.
+    auxiliary_backoff: Option<ActiveBackoff>,
+}
+
+/// Why a reconciliation skips ahead to the status.
+enum EarlyExit {
+    Paused,
+    BackingOff(ActiveBackoff),
+    InvalidSpec(Vec<FieldError>),
+    Failed(Error),
+}
+
+impl From<Error> for EarlyExit {
+    fn from(error: Error) -> Self {
+        Self::Failed(error)
+    }
+}
+
+/// Reconciles one cluster, after waiting for a free slot in FIFO order.
+///
+/// # Errors
+/// If the cluster cannot be read or its status cannot be written; the controller retries with backoff. Any other
+/// failure is reported in the status and has its own backoff.
+pub async fn reconcile(cluster: Arc<PliantCluster>, context: Arc<Context>) -> Result<Action, Error> {
+    // The semaphore is closed at shutdown, which leaves queued clusters to the next leader.
+    let Ok(_slot) = context.reconcile_slots.acquire().await else {
+        return Ok(Action::await_change());
+    };
+    let started = Instant::now();
+    let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+    // Boxed, so that queued reconciliations do not already hold the memory of this large future.
+    let result = Box::pin(reconcile_once(&context, &namespace, &name)).await;
+    let outcome = result.as_ref().map_or(Outcome::Error, |(_, outcome)| *outcome);
+    context.metrics.record_reconcile(outcome, started.elapsed());
+    result.map(|(action, _)| action)
+}
+
+async fn reconcile_once(context: &Context, namespace: &str, name: &str) -> Result<(Action, Outcome), Error> {
+    let Some(cluster) = observation::read_cluster(context, namespace, name).await? else {
+        // Kubernetes garbage-collects the owned objects. The StatefulSet's retention policy decides about the PVCs.
+        context.forget(namespace, name);
+        return Ok((Action::await_change(), Outcome::Success));
+    };
+    let mut run = Reconciliation::observe(context, &cluster).await?;
+    let attempt = async {
+        run.check_paused()?;
+        // Labels ignore the backoff and the spec's validity, because clients find the leader through them.
+        run.label_error = run.label_pods().await.err();
+        run.check_backoff()?;
+        let valid = run.validate().await?;
+        let running =
+            fencing::possibly_running(context, &valid, cluster.status.as_ref(), &run.observed).await?;
+        let now = Timestamp::now();
+        let plan = planner::plan(&PlannerInput::new(&cluster, &valid, &run.observed, &running, now));
+        Ok(run.execute(&valid, plan, now).await?)
+    }
+    .await;
+
+    // The rest also runs after an early exit.
+    let (result, interval, outcome) = run.record_attempt(attempt);
+    run.reconcile_rebalancing(&result).await;
+    let has_changed = run.update_status(&result).await?;
+    let requeue_after = run.requeue_after(&result, interval, has_changed);
+    run.update_poller();
+    Ok((Action::requeue(requeue_after), outcome))
+}
+
+impl Reconciliation<'_> {
+    fn check_paused(&self) -> Result<(), EarlyExit> {
+        // Finish recreating a StatefulSet even when paused, because orphaned pods would not be restarted.
+        if self.cluster.spec.paused && !self.observed.sets.values().any(|set| set.is_being_recreated()) {
+            return Err(EarlyExit::Paused);
+        }
+        Ok(())
+    }
+
+    fn check_backoff(&self) -> Result<(), EarlyExit> {
+        let backoff = self
+            .context
+            .failures
+            .pending(&FailureKey::of(self.cluster), Instant::now());
+        backoff.map_or(Ok(()), |backoff| Err(EarlyExit::BackingOff(backoff)))
+    }
+
+    /// Validates the spec, and checks that the cluster owns its StatefulSets.
+    async fn validate(&self) -> Result<ValidCluster, EarlyExit> {
+        let mut valid = validate(self.cluster, &self.context.settings).map_err(EarlyExit::InvalidSpec)?;
+        valid.is_openshift = platform::is_openshift(self.context).await?;
+        for live in self
+            .observed
+            .sets
+            .values()
+            .filter_map(|set| set.stateful_set.as_ref())
+        {
+            check_owner(&valid, "StatefulSet", &live.metadata)?;
+        }
+        Ok(valid)
+    }
+}

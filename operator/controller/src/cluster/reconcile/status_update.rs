@@ -1,0 +1,64 @@
+//! Writes a cluster's status.
+
+use jiff::Timestamp;
+use kube::ResourceExt;
+use kube::api::{Patch, PatchParams};
+use pliant_crds::{PliantCluster, PliantClusterStatus};
+use serde_json::json;
+
+use super::Reconciliation;
+use crate::cluster::context::Context;
+use crate::cluster::error::{Error, is_not_found, is_unknown_field};
+use crate::cluster::reconcile_result::ReconcileResult;
+use crate::cluster::status::{status, without_rebalancing};
+use crate::cluster::{build, events, names};
+use crate::metrics::Verb;
+
+impl Reconciliation<'_> {
+    /// Writes the status if it has changed, and publishes events. Returns whether anything other than rebalancing
+    /// changed.
+    pub(super) async fn update_status(&self, result: &ReconcileResult) -> Result<bool, Error> {
+        let Self { context, cluster, .. } = *self;
+        let endpoint = build::endpoint(cluster, &context.settings.cluster_domain);
+        let now = status(cluster, &self.observed, result, endpoint, Timestamp::now());
+        if cluster.status.as_ref() == Some(&now) {
+            return Ok(false);
+        }
+        let before = cluster.status.clone().unwrap_or_default();
+        // The progress of a move changes all the time, and must not cause an immediate reconciliation.
+        let reduced = without_rebalancing(&now);
+        let has_changed = reduced != without_rebalancing(&before);
+        let mut written = write_status(context, cluster, &now).await;
+        // The installed CRD may predate rebalancing.
+        if written.as_ref().is_err_and(is_unknown_field) {
+            written = write_status(context, cluster, &reduced).await;
+        }
+        match written {
+            Ok(()) => events::publish_changes(context, cluster, &before, &now).await,
+            // The cluster was just deleted.
+            Err(error) if is_not_found(&error) => {}
+            Err(error) => {
+                return Err(Error::api(format!("update the status of {}", cluster.name_any()))(error));
+            }
+        }
+        Ok(has_changed)
+    }
+}
+
+async fn write_status(
+    context: &Context,
+    cluster: &PliantCluster,
+    status: &PliantClusterStatus,
+) -> kube::Result<()> {
+    let api = context.api::<PliantCluster>(&cluster.namespace().unwrap_or_default());
+    let name = cluster.name_any();
+    let patch = Patch::Apply(json!({
+        "apiVersion": "pliantdb.dev/v1alpha1",
+        "kind": "PliantCluster",
+        "metadata": {"name": name, "uid": cluster.metadata.uid},
+        "status": status,
+    }));
+    context.metrics.record_write(Verb::Patch, "PliantCluster");
+    let params = PatchParams::apply(names::FIELD_MANAGER).force();
+    api.patch_status(&name, &params, &patch).await.map(drop)
+}
