@@ -24,7 +24,9 @@ pub fn successor(observed: &Observed) -> Option<String> {
         return None;
     }
     let stays = |pod: &Pod| pods::is_ready(pod) && !pods::is_terminating(pod);
-    let successor = planner::successor(status, |node| pod(&node.name).is_some_and(stays))?;
+    let successor = planner::successor(status, |node| {
+        pod(&node.name).is_some_and(stays) && !planner::has_full_disk(&observed.nodes, node)
+    })?;
     Some(successor.name.clone())
 }
 
@@ -65,15 +67,9 @@ mod tests {
             pods: NODES.map(pod).into(),
             ..NodeSet::default()
         };
-        let member = |name: &str| {
-            (
-                name.to_owned(),
-                NodeReport::Member(Box::new(samples::status("shop-0", &NODES))),
-            )
-        };
         Observed {
             sets: [("shop".to_owned(), set)].into(),
-            nodes: NODES.map(member).into(),
+            nodes: samples::reports(&samples::status("shop-0", &NODES)),
             ..Observed::default()
         }
     }
@@ -88,6 +84,15 @@ mod tests {
             Some("shop-2")
         );
         assert_eq!(successor(&observed(&NODES)), None);
+    }
+
+    #[test]
+    fn node_with_a_full_disk_is_not_promoted() {
+        let mut observed = observed(&["shop-0"]);
+        samples::fill_disk(&mut observed.nodes, "shop-1");
+        assert_eq!(successor(&observed).as_deref(), Some("shop-2"));
+        samples::fill_disk(&mut observed.nodes, "shop-2");
+        assert_eq!(successor(&observed), None);
     }
 
     #[test]

@@ -274,6 +274,11 @@ pub fn has_caught_up(node: &NodeStatus) -> bool {
         && node.lag.is_some_and(|lag| lag < MAX_LAG)
 }
 
+/// Whether a node reports that its own disk is too full for writes.
+pub fn has_full_disk(reports: &BTreeMap<String, NodeReport>, node: &NodeStatus) -> bool {
+    matches!(reports.get(&node.name), Some(NodeReport::Member(own)) if own.disk_full)
+}
+
 /// Whether there is a meta leader, no switch is in progress, and every group has its target membership.
 pub fn is_settled(status: &ClusterStatus) -> bool {
     status.supervised && status.switch.is_none() && status.settled == status.groups

@@ -4,9 +4,8 @@ use jiff::SignedDuration;
 use pliant_crds::{Mode, OperationKind};
 use pliantdb_core::admin::{self, ClusterStatus, NodeStatus, SwitchPhase};
 
-use super::{Next, PlannerInput, Step, has_caught_up, is_reachable};
+use super::{Next, PlannerInput, Step, has_caught_up, has_full_disk, is_reachable};
 use crate::cluster::schedule::{Operation, Permit};
-use crate::nodes::NodeReport;
 
 /// An upper estimate of a switch's duration. It is short because the future voters have already caught up.
 const SWITCH_DURATION: SignedDuration = SignedDuration::from_mins(5);
@@ -108,10 +107,9 @@ fn preflight_failures(input: &PlannerInput<'_>, status: &ClusterStatus) -> Vec<S
             }
         })
         .collect();
-    let full = nodes.clone().filter(|node| {
-        let report = input.nodes.get(&node.name);
-        will_vote(node) && matches!(report, Some(NodeReport::Member(own)) if own.disk_full)
-    });
+    let full = nodes
+        .clone()
+        .filter(|node| will_vote(node) && has_full_disk(input.nodes, node));
     failures.extend(full.map(|node| format!("the disk of {} is too full for writes", node.name)));
     let caught_up = nodes.filter(|node| will_vote(node) && has_caught_up(node));
     let (caught_up, needed) = (caught_up.count(), usize::from(input.desired.replication_factor));

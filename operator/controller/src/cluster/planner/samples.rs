@@ -1,6 +1,10 @@
 //! Cluster status fixtures.
 
+use std::collections::BTreeMap;
+
 use pliantdb_core::admin::{ClusterStatus, Failover, FailoverPolicy, Mode, NodeState, NodeStatus, Role};
+
+use crate::nodes::NodeReport;
 
 /// A healthy cluster in one-leader mode.
 pub fn status(leader: &str, nodes: &[&str]) -> ClusterStatus {
@@ -34,6 +38,20 @@ pub fn quorum(nodes: &[&str]) -> ClusterStatus {
         survives_minorities: true,
         ..status("", nodes)
     }
+}
+
+/// The reports of members that all see this status.
+pub fn reports(status: &ClusterStatus) -> BTreeMap<String, NodeReport> {
+    let report = |node: &NodeStatus| (node.name.clone(), NodeReport::Member(Box::new(status.clone())));
+    status.nodes.iter().map(report).collect()
+}
+
+/// Makes a member report that its disk is full.
+pub fn fill_disk(reports: &mut BTreeMap<String, NodeReport>, node: &str) {
+    let Some(NodeReport::Member(status)) = reports.get_mut(node) else {
+        panic!("{node} is not a member");
+    };
+    status.disk_full = true;
 }
 
 fn node(name: &str, leads: bool) -> NodeStatus {

@@ -6,7 +6,7 @@
 use pliantdb_core::admin::{ClusterStatus, Mode, NodeState, NodeStatus};
 
 use super::bootstrap::{is_complete, is_sole_leader};
-use super::{Next, PlannerInput, Step, has_caught_up, is_settled};
+use super::{Next, PlannerInput, Step, has_caught_up, has_full_disk, is_settled};
 use crate::cluster::names;
 
 /// Cancels the drain of a node that is back in the spec.
@@ -54,7 +54,14 @@ pub(super) fn next(
     if !is_sole_leader(status, name) {
         return Some(Next::Do(Step::Drain { node: name.clone() }));
     }
-    let next = successor(status, |node| input.is_desired(&node.name))?;
+    let may_lead = |node: &NodeStatus| input.is_desired(&node.name) && !has_full_disk(input.nodes, node);
+    // All remaining nodes have caught up, so only full disks can rule them out.
+    let Some(next) = successor(status, may_lead) else {
+        return Some(Next::Wait(format!(
+            "cannot remove the leader {name}: the disks of all remaining nodes are too full for writes; free \
+             up space or increase the storage size"
+        )));
+    };
     Some(Next::Do(Step::Promote {
         node: next.name.clone(),
         reason: "the current leader is being removed",

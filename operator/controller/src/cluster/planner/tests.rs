@@ -479,6 +479,39 @@ fn node_groups_can_replace_all_nodes() {
     assert_eq!(names, ["shop-east-0", "shop-east-1", "shop-west-0"]);
 }
 
+#[test]
+fn scale_in_does_not_promote_a_node_with_a_full_disk() {
+    let two = desired_cluster(2, Mode::OneLeader);
+    let mut model = Model::new();
+    model.settle(&desired_cluster(3, Mode::OneLeader));
+    model.status.as_mut().expect("a cluster").leader = Some("shop-2".into());
+    let mut reports = model.reports();
+    let mut after_filling = |node: &str| {
+        samples::fill_disk(&mut reports, node);
+        let input = PlannerInput {
+            desired: &two,
+            cluster_id: Some("c1"),
+            nodes: &reports,
+            volumes: &BTreeSet::new(),
+            running: &BTreeSet::new(),
+            last_promotion: None,
+            mode_changes: 0,
+            now: Timestamp::UNIX_EPOCH,
+        };
+        plan(&input).next
+    };
+    let next = after_filling("shop-0");
+    assert!(
+        matches!(&next, Next::Do(Step::Promote { node, .. }) if node == "shop-1"),
+        "{next:?}"
+    );
+    let next = after_filling("shop-1");
+    assert!(
+        matches!(&next, Next::Wait(message) if message.contains("too full for writes")),
+        "{next:?}"
+    );
+}
+
 #[derive(Debug, Clone)]
 enum Event {
     /// The spec changes, and the planner runs for this many steps.

@@ -183,8 +183,7 @@ pub async fn next_restart(
     operations: &mut Operations,
     now: Timestamp,
 ) -> Result<(Next, Option<Problem>), Error> {
-    let cluster_status = planner::cluster_status(&observed.nodes);
-    let next = rollout::next(&observed.sets, cluster_status, &valid.schedule, operations, now);
+    let next = rollout::next(&observed.sets, &observed.nodes, &valid.schedule, operations, now);
     if let Some(successor) = eviction::successor(observed) {
         return Ok((rollout::transfer_leadership(successor), None));
     }

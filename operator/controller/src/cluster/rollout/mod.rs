@@ -13,9 +13,10 @@ use kube::ResourceExt;
 use pliantdb_core::admin::{ClusterStatus, Mode, NodeStatus};
 
 use super::fetch::NodeSet;
-use super::planner::{Next, Step, has_caught_up, is_reachable, is_settled, successor};
+use super::planner::{Next, Step, cluster_status, has_caught_up, has_full_disk, is_reachable, is_settled, successor};
 use super::schedule::{Operations, Permit, Schedule};
 use super::{pods, release};
+use crate::nodes::NodeReport;
 
 /// How long a readiness probe may fail before the node counts as broken.
 const UNREADY_GRACE_PERIOD: SignedDuration = SignedDuration::from_mins(1);
@@ -27,11 +28,12 @@ const REVISION_LABEL: &str = "controller-revision-hash";
 /// of a ready node checks for one, and `operations` records what is pending.
 pub fn next(
     sets: &BTreeMap<String, NodeSet>,
-    status: Option<&ClusterStatus>,
+    reports: &BTreeMap<String, NodeReport>,
     schedule: &Schedule,
     operations: &mut Operations,
     now: Timestamp,
 ) -> Next {
+    let status = cluster_status(reports);
     let (mut broken, mut outdated): (Vec<&Pod>, Vec<&Pod>) = (Vec::new(), Vec::new());
     for (name, set) in sets {
         let (failing, others) = old_pods(set).partition::<Vec<_>, _>(|pod| is_broken(pod, status, now));
@@ -82,7 +84,7 @@ pub fn next(
     if !behind.is_empty() || !is_settled(status) {
         return wait_for(&behind);
     }
-    match successor(status, |_| true).filter(|_| leads(pod, status)) {
+    match successor(status, |node| !has_full_disk(reports, node)).filter(|_| leads(pod, status)) {
         Some(successor) => transfer_leadership(successor.name.clone()),
         None => restart(pod),
     }

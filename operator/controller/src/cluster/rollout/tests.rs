@@ -54,7 +54,7 @@ fn unready(name: &str, since: &str) -> Pod {
 fn next_of(sets: &BTreeMap<String, NodeSet>, status: Option<&ClusterStatus>) -> Next {
     next(
         sets,
-        status,
+        &status.map(samples::reports).unwrap_or_default(),
         &Schedule::default(),
         &mut Operations::default(),
         at(NOW),
@@ -160,7 +160,7 @@ fn ready_nodes_wait_for_the_next_window() {
         for set in sets.values_mut() {
             set.record = Some(record.clone());
         }
-        let restarts = match next(&sets, None, &schedule, &mut operations, at(now)) {
+        let restarts = match next(&sets, &BTreeMap::new(), &schedule, &mut operations, at(now)) {
             Next::Restart(pod) => Some(pod.name_any()),
             _ => None,
         };
@@ -218,4 +218,21 @@ fn restart_waits_for_lagging_nodes() {
         next_of(&sets(2, 2, &pods), Some(&status)),
         transfer_leadership("shop-1".into())
     );
+}
+
+#[test]
+fn node_with_a_full_disk_is_not_promoted() {
+    let pods = [
+        pod("shop-0", "old", true),
+        pod("shop-1", "new", true),
+        pod("shop-2", "new", true),
+    ];
+    let (sets, schedule) = (sets(2, 2, &pods), Schedule::default());
+    let mut reports = samples::reports(&samples::status("shop-0", &["shop-0", "shop-1", "shop-2"]));
+    let mut after_filling = |node: &str| {
+        samples::fill_disk(&mut reports, node);
+        next(&sets, &reports, &schedule, &mut Operations::default(), at(NOW))
+    };
+    assert_eq!(after_filling("shop-1"), transfer_leadership("shop-2".into()));
+    assert_eq!(after_filling("shop-2"), restart(&pods[0]));
 }

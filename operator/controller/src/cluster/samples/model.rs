@@ -219,7 +219,7 @@ impl Model {
         let (schedule, mut operations) = (&desired.schedule, Operations::default());
         let restart = rollout::next(
             &sets,
-            cluster_status(&nodes),
+            &nodes,
             schedule,
             &mut operations,
             Timestamp::UNIX_EPOCH,
