@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use k8s_openapi::NamespaceResourceScope;
-use kube::runtime::events::{Recorder, Reporter};
 use kube::{Api, Client, Resource};
 use tokio::sync::{OnceCell, Semaphore};
 
 use super::apply_cache::ApplyCache;
+use super::events::Recorders;
 use super::failures::Failures;
+use super::intervals;
 use super::poller::StatusPoller;
 use super::topology::TopologyCache;
-use super::{intervals, names};
 use crate::metrics::Metrics;
 use crate::settings::Settings;
 
@@ -22,7 +22,7 @@ pub struct Context {
     pub client: Client,
     pub settings: Settings,
     pub metrics: Arc<Metrics>,
-    pub recorder: Recorder,
+    pub recorders: Recorders,
     pub apply_cache: ApplyCache,
     /// The backoff of clusters whose reconciliation failed.
     pub failures: Failures,
@@ -43,10 +43,10 @@ pub struct Context {
 impl Context {
     pub fn new(client: Client, settings: Settings, metrics: Arc<Metrics>, poller: StatusPoller) -> Arc<Self> {
         Arc::new(Self {
-            recorder: recorder(&client, &settings),
             client,
             settings,
             metrics,
+            recorders: Recorders::default(),
             apply_cache: ApplyCache::default(),
             failures: Failures::new(intervals::MAX_BACKOFF),
             auxiliary_failures: Failures::new(intervals::MAX_AUXILIARY_BACKOFF),
@@ -84,13 +84,4 @@ impl Context {
         self.poller.forget(namespace, name);
         self.metrics.forget_cluster(namespace, name);
     }
-}
-
-/// A recorder merges events that have the same reason into one series, which keeps the first message.
-pub fn recorder(client: &Client, settings: &Settings) -> Recorder {
-    let reporter = Reporter {
-        controller: names::FIELD_MANAGER.into(),
-        instance: Some(settings.identity.clone()),
-    };
-    Recorder::new(client.clone(), reporter)
 }

@@ -1,14 +1,42 @@
 //! Kubernetes Events for condition changes and for the operator's actions.
 
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::Resource;
-use kube::runtime::events::{Event, EventType, Recorder};
+use kube::runtime::events::{Event, EventType, Recorder, Reporter};
 use pliant_crds::{ConditionType, PliantCluster, PliantClusterStatus};
+use pliantdb_core::sync::Mutex;
 
-use super::context::{self, Context};
+use super::context::Context;
+use super::names;
 
 /// The API server's limit for an event's note, in bytes.
 const MAX_NOTE_LENGTH: usize = 1_000;
+/// How long a [`Recorder`] continues an event series.
+const SERIES_LIFETIME: Duration = Duration::from_secs(360);
+
+/// One recorder per recent message, with its last use. A recorder merges a cluster's events that have the same reason
+/// into a series that keeps the first message, so events with different messages must not share one.
+#[derive(Default)]
+pub struct Recorders(Mutex<HashMap<Option<String>, (Recorder, Instant)>>);
+
+impl Recorders {
+    fn for_event(&self, context: &Context, event: &Event) -> Recorder {
+        let (mut recorders, now) = (self.0.lock(), Instant::now());
+        recorders.retain(|_, (_, last_used)| now.duration_since(*last_used) < SERIES_LIFETIME);
+        let (recorder, last_used) = recorders.entry(event.note.clone()).or_insert_with(|| {
+            let reporter = Reporter {
+                controller: names::FIELD_MANAGER.into(),
+                instance: Some(context.settings.identity.clone()),
+            };
+            (Recorder::new(context.client.clone(), reporter), now)
+        });
+        *last_used = now;
+        recorder.clone()
+    }
+}
 
 /// Publishes the changes between two statuses.
 pub async fn publish_changes(
@@ -19,18 +47,14 @@ pub async fn publish_changes(
 ) {
     let conditions = changes(&before.conditions, &now.conditions);
     for event in conditions.into_iter().chain(status_events(before, now)) {
-        publish(&context.recorder, cluster, event).await;
+        publish(context, cluster, event).await;
     }
 }
 
 /// Publishes an action of the operator. `action` becomes the event's reason and `note` its message.
 pub async fn publish_action(context: &Context, cluster: &PliantCluster, action: &'static str, note: String) {
-    publish(
-        &context.recorder,
-        cluster,
-        event(EventType::Normal, action, "Reconcile", &note),
-    )
-    .await;
+    let event = event(EventType::Normal, action, "Reconcile", &note);
+    publish(context, cluster, event).await;
 }
 
 /// Publishes a transition of a rebalancing plan.
@@ -46,12 +70,11 @@ pub async fn publish_rebalance(
     } else {
         EventType::Normal
     };
-    // A new recorder, because the shared one would show an earlier plan's message for this event.
-    let recorder = context::recorder(&context.client, &context.settings);
-    publish(&recorder, cluster, event(type_, reason, "Rebalance", note)).await;
+    publish(context, cluster, event(type_, reason, "Rebalance", note)).await;
 }
 
-async fn publish(recorder: &Recorder, cluster: &PliantCluster, event: Event) {
+async fn publish(context: &Context, cluster: &PliantCluster, event: Event) {
+    let recorder = context.recorders.for_event(context, &event);
     // Events are best effort, since the status is the source of truth. A failure is only logged.
     if let Err(error) = recorder.publish(&event, &cluster.object_ref(&())).await {
         tracing::warn!(reason = event.reason, %error, "Cannot publish an Event");
@@ -163,6 +186,7 @@ fn event(type_: EventType, reason: &str, action: &str, note: &str) -> Event {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::samples::{self, api::Api};
     use k8s_openapi::jiff::Timestamp;
     use serde_json::json;
 
@@ -182,6 +206,27 @@ mod tests {
             .into_iter()
             .map(|event| event.reason)
             .collect()
+    }
+
+    #[tokio::test]
+    async fn only_events_with_the_same_message_form_a_series() {
+        let api = Api::default();
+        let (context, cluster) = (samples::context(&api), samples::cluster());
+        for node in ["shop-2", "shop-1", "shop-1"] {
+            publish_action(&context, &cluster, "RestartingNode", format!("restarting {node}")).await;
+        }
+        let objects = api.objects();
+        let events = objects.by_path.values();
+        let events: Vec<_> = events
+            .map(|event| json!([event["note"], event["series"]["count"]]))
+            .collect();
+        assert_eq!(
+            events,
+            [
+                json!(["restarting shop-2", null]),
+                json!(["restarting shop-1", 2])
+            ]
+        );
     }
 
     #[test]
