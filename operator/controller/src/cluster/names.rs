@@ -176,6 +176,12 @@ pub fn ordinal(pod: &str, set: &str) -> Option<i32> {
     (number.to_string() == digits).then_some(number.into())
 }
 
+/// Orders pods by StatefulSet, then numerically by ordinal.
+pub fn sort_key(pod: &str) -> (&str, u16) {
+    let (set, ordinal) = pod.rsplit_once('-').unwrap_or((pod, ""));
+    (set, ordinal.parse().unwrap_or_default())
+}
+
 /// The Secret with the admin token.
 pub fn admin_secret(cluster: &str) -> String {
     format!("{cluster}-admin")

@@ -26,7 +26,8 @@ pub(super) fn next(
     is_switch_pending: bool,
 ) -> Option<Next> {
     let leaving = status.nodes.iter().filter(|node| !input.is_desired(&node.name));
-    let leaving = leaving.max_by_key(|node| (node.state == NodeState::Draining, order(&node.name)))?;
+    let leaving =
+        leaving.max_by_key(|node| (node.state == NodeState::Draining, names::sort_key(&node.name)))?;
     let name = &leaving.name;
     if leaving.state == NodeState::Draining {
         return Some(if leaving.holds == 0 && is_settled(status) {
@@ -75,7 +76,7 @@ pub fn successor(status: &ClusterStatus, may_lead: impl Fn(&NodeStatus) -> bool)
         .iter()
         .filter(|node| !is_sole_leader(status, &node.name));
     let eligible = others.filter(|node| has_caught_up(node) && may_lead(node));
-    eligible.min_by_key(|node| (node.lag, order(&node.name)))
+    eligible.min_by_key(|node| (node.lag, names::sort_key(&node.name)))
 }
 
 /// The replica count of a StatefulSet: the desired count, raised to keep the pods of all current members. Without a
@@ -92,10 +93,4 @@ pub fn replicas(set: &str, desired: i32, present: i32, status: Option<&ClusterSt
         }
     };
     desired.max(needed)
-}
-
-/// Sorts ordinals numerically.
-fn order(name: &str) -> (&str, u16) {
-    let (set, ordinal) = name.rsplit_once('-').unwrap_or((name, ""));
-    (set, ordinal.parse().unwrap_or_default())
 }

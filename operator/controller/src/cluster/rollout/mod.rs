@@ -15,7 +15,7 @@ use pliantdb_core::admin::{ClusterStatus, Mode, NodeStatus};
 use super::fetch::NodeSet;
 use super::planner::{Next, Step, cluster_status, has_caught_up, has_full_disk, is_reachable, is_settled, successor};
 use super::schedule::{Operations, Permit, Schedule};
-use super::{pods, release};
+use super::{names, pods, release};
 use crate::nodes::NodeReport;
 
 /// How long a readiness probe may fail before the node counts as broken.
@@ -106,17 +106,18 @@ fn restart(pod: &Pod) -> Next {
 fn wait_for(nodes: &[String]) -> Next {
     Next::Wait(match nodes {
         [] => "waiting for all replication groups to settle before restarting the next node".into(),
-        names => format!(
+        _ => format!(
             "waiting for {} to catch up before restarting the next node",
-            names.join(", ")
+            nodes.join(", ")
         ),
     })
 }
 
-/// Highest name first, and the leader last.
-fn order<'a>(pod: &'a Pod, status: Option<&ClusterStatus>) -> (bool, Reverse<Option<&'a str>>) {
+/// Highest ordinal first, and the leader last.
+fn order<'a>(pod: &'a Pod, status: Option<&ClusterStatus>) -> (bool, Reverse<(&'a str, u16)>) {
     let leads = status.is_some_and(|status| leads(pod, status));
-    (leads, Reverse(pod.metadata.name.as_deref()))
+    let name = pod.metadata.name.as_deref().unwrap_or_default();
+    (leads, Reverse(names::sort_key(name)))
 }
 
 fn leads(pod: &Pod, status: &ClusterStatus) -> bool {

@@ -236,3 +236,9 @@ fn node_with_a_full_disk_is_not_promoted() {
     assert_eq!(after_filling("shop-1"), transfer_leadership("shop-2".into()));
     assert_eq!(after_filling("shop-2"), restart(&pods[0]));
 }
+
+#[test]
+fn highest_ordinal_restarts_first() {
+    let pods = [pod("shop-10", "old", true), pod("shop-9", "old", true)];
+    assert_eq!(restarts(&pods, None).as_deref(), Some("shop-10"));
+}
