@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
-use pliant_crds::{ForceMode, PliantCluster, PromotionStatus};
+use pliant_crds::{ForceMode, PliantCluster, PromotionPhase, PromotionStatus};
 use pliantdb_core::admin::{self, ClusterStatus, NodeState, NodeStatus, SwitchPhase};
 
 use super::fetch::Observed;
@@ -135,6 +135,12 @@ impl Plan {
     /// restart may be what fixes the cluster.
     pub fn add_restart(&mut self, restart: Next) {
         let is_urgent = matches!(&restart, Next::Restart(pod) if !pods::is_ready(pod));
+        let is_forcing = matches!(self.next, Next::Do(Step::Force { .. }));
+        // The request is not sent this time, so it must not be recorded as running.
+        if let Some(promotion) = self.promotion.as_mut().filter(|_| is_urgent && is_forcing) {
+            promotion.phase = PromotionPhase::Waiting;
+            promotion.message = "waiting for an unready pod to restart".into();
+        }
         if is_urgent || self.next == Next::Nothing {
             self.next = restart;
         }

@@ -33,9 +33,11 @@ pub(super) fn assess(input: &PlannerInput<'_>, status: &ClusterStatus) -> Option
     if let Some(status) = refuse_if_copied(requested).filter(|_| input.cluster_id.is_none()) {
         return Some(Assessment { status, step: None });
     }
+    // A forced promotion is recorded as running only once the nodes have accepted it.
+    let has_started = before.is_some_and(|before| before.phase == PromotionPhase::Running);
     let (phase, message, step) = match &requested.force {
         None => planned(input, status, requested),
-        Some(force_mode) => forced(input, status, requested, *force_mode, before.is_some()),
+        Some(force_mode) => forced(input, status, requested, *force_mode, has_started),
     };
     Some(Assessment {
         status: PromotionStatus {

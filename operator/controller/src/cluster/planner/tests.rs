@@ -512,6 +512,38 @@ fn scale_in_does_not_promote_a_node_with_a_full_disk() {
     );
 }
 
+/// A quorum cluster of five that has just lost contact with two nodes, and a spec that forces its recovery.
+fn forced_quorum() -> (Model, ValidCluster) {
+    let mut model = Model::new();
+    model.settle(&desired_cluster(5, Mode::Quorum));
+    model.unreachable.extend(["shop-3".into(), "shop-4".into()]);
+    let forced = valid(|cluster| {
+        (cluster.spec.nodes, cluster.spec.mode) = (Some(5), Mode::Quorum);
+        let promotion = json!({"request": "r1", "force": "AcceptSplitBrain"});
+        cluster.spec.promotion = Some(serde_json::from_value(promotion).expect("a promotion"));
+    });
+    (model, forced)
+}
+
+fn phase_of(plan: &Plan) -> Option<PromotionPhase> {
+    plan.promotion.as_ref().map(|promotion| promotion.phase)
+}
+
+#[test]
+fn forced_promotion_is_not_done_before_it_is_sent() {
+    let (mut model, forced) = forced_quorum();
+    for _ in 0..2 {
+        assert_eq!(phase_of(&model.plan(&forced)), Some(PromotionPhase::Waiting));
+    }
+    model.starting = model.unreachable.clone();
+    let mut plan = model.plan(&forced);
+    assert!(matches!(plan.next, Next::Do(Step::Force { .. })), "{plan:?}");
+
+    // The restart of an unready pod takes precedence.
+    plan.add_restart(Next::Restart(Box::default()));
+    assert_eq!(phase_of(&plan), Some(PromotionPhase::Waiting));
+}
+
 #[derive(Debug, Clone)]
 enum Event {
     /// The spec changes, and the planner runs for this many steps.
