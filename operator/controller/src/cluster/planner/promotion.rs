@@ -160,8 +160,19 @@ fn forced(
         (Some(name), Mode::OneLeader) if is_sole_leader(status, name) => {
             return (PromotionPhase::Done, format!("{name} is the leader"), None);
         }
-        (None, Mode::Quorum) if has_started && super::is_settled(status) => {
-            return (PromotionPhase::Done, "all databases have recovered".into(), None);
+        // An accepted request is never repeated, because the nodes would refuse it as unnecessary. Groups that still
+        // include a lost node may never settle, so that is not awaited.
+        (None, Mode::Quorum) if has_started && status.supervised => {
+            let message = if super::is_settled(status) {
+                "all databases have recovered"
+            } else {
+                "the failover was forced; some groups have not settled yet"
+            };
+            return (PromotionPhase::Done, message.into(), None);
+        }
+        (None, Mode::Quorum) if has_started => {
+            let message = "waiting for the surviving nodes to elect a meta leader";
+            return (PromotionPhase::Running, message.into(), None);
         }
         _ => {}
     }

@@ -544,6 +544,22 @@ fn forced_promotion_is_not_done_before_it_is_sent() {
     assert_eq!(phase_of(&plan), Some(PromotionPhase::Waiting));
 }
 
+#[test]
+fn accepted_forced_promotion_is_not_repeated() {
+    let (mut model, forced) = forced_quorum();
+    model.starting = model.unreachable.clone();
+    let plan = model.plan(&forced);
+    assert!(matches!(plan.next, Next::Do(Step::Force { .. })), "{plan:?}");
+
+    for (has_meta_leader, expected) in [(false, PromotionPhase::Running), (true, PromotionPhase::Done)] {
+        let status = model.status.as_mut().expect("a cluster");
+        (status.supervised, status.settled) = (has_meta_leader, 1);
+        let plan = model.plan(&forced);
+        assert!(!matches!(plan.next, Next::Do(_)), "{plan:?}");
+        assert_eq!(phase_of(&plan), Some(expected));
+    }
+}
+
 #[derive(Debug, Clone)]
 enum Event {
     /// The spec changes, and the planner runs for this many steps.
