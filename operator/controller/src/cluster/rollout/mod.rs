@@ -13,7 +13,9 @@ use kube::ResourceExt;
 use pliantdb_core::admin::{ClusterStatus, Mode, NodeStatus};
 
 use super::fetch::NodeSet;
-use super::planner::{Next, Step, cluster_status, has_caught_up, has_full_disk, is_reachable, is_settled, successor};
+use super::planner::{
+    Next, Step, cluster_status, has_caught_up, has_full_disk, is_reachable, is_settled, successor,
+};
 use super::schedule::{Operations, Permit, Schedule};
 use super::{names, pods, release};
 use crate::nodes::NodeReport;

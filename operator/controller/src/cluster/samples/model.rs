@@ -217,13 +217,7 @@ impl Model {
         self.advance_kubernetes(desired);
         let (mut plan, sets, nodes) = (self.plan(desired), self.sets(), self.reports());
         let (schedule, mut operations) = (&desired.schedule, Operations::default());
-        let restart = rollout::next(
-            &sets,
-            &nodes,
-            schedule,
-            &mut operations,
-            Timestamp::UNIX_EPOCH,
-        );
+        let restart = rollout::next(&sets, &nodes, schedule, &mut operations, Timestamp::UNIX_EPOCH);
         plan.add_restart(restart);
         match plan.next {
             Next::Restart(pod) => self.restart(&pod.name_any()),
