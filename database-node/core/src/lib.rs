@@ -79,8 +79,6 @@ pub mod request_id;
 pub mod revision;
 pub mod schema;
 mod shorten;
-#[doc(hidden)]
-pub mod size;
 pub mod slot;
 #[doc(hidden)]
 pub mod sync;

@@ -64,6 +64,22 @@ pub fn parse_quantity_milli(text: &str) -> Option<u128> {
     milli.checked_mul(*factor)
 }
 
+/// Parses a size such as `16Mi` into bytes. It is a whole number, and its largest suffix is Ti.
+#[must_use]
+pub fn parse_size(text: &str) -> Option<u64> {
+    let milli = parse_quantity_milli(text).filter(|_| !text.contains(['.', 'm', 'P', 'E']))?;
+    u64::try_from(milli / 1_000).ok()
+}
+
+/// Explains why [`parse_size`] rejected `value`.
+#[must_use]
+pub fn size_error(value: &str) -> String {
+    format!(
+        "{value:?} is not a size in bytes; use a whole number with an optional suffix Ki, Mi, Gi, Ti, k, M, G or \
+         T, such as 16Mi"
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

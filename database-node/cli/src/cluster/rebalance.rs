@@ -8,7 +8,7 @@ use pliantdb_core::admin::display;
 use pliantdb_core::admin::rebalance::{
     Approval, Move, MoveKind, Permit, Phase, Plan, PlannerState, RebalanceStatus, Settings, SettingsPatch,
 };
-use pliantdb_core::{shorten, size};
+use pliantdb_core::{shorten, units};
 use serde_json::json;
 
 use super::connection::{AdminArgs, AdminClient, parse_json};
@@ -111,7 +111,7 @@ pub(crate) enum ApprovalArg {
 }
 
 fn parse_size(value: &str) -> Result<u64, String> {
-    size::parse(value).ok_or_else(|| size::error_message(&shorten(value)))
+    units::parse_size(value).ok_or_else(|| units::size_error(&shorten(value)))
 }
 
 pub(super) fn run(command: &RebalanceCommand, out: Output) -> Result<(), Failure> {

@@ -3,12 +3,12 @@
 use std::fmt;
 use std::str::FromStr;
 
-use pliantdb_core::{shorten, size};
+use pliantdb_core::{shorten, units};
 use serde::de::{Deserialize, Deserializer, Visitor};
 
 /// A string is not a valid size.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{}", size::error_message(.value))]
+#[error("{}", units::size_error(.value))]
 pub struct InvalidQuantity {
     /// The string, shortened.
     pub value: String,
@@ -36,7 +36,7 @@ impl FromStr for Quantity {
     type Err = InvalidQuantity;
 
     fn from_str(value: &str) -> Result<Self, InvalidQuantity> {
-        size::parse(value).map(Self).ok_or_else(|| InvalidQuantity {
+        units::parse_size(value).map(Self).ok_or_else(|| InvalidQuantity {
             value: shorten(value).into_owned(),
         })
     }

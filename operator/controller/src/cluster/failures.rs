@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use kube::ResourceExt;
 use pliant_crds::PliantCluster;
+use pliantdb_core::backoff::Backoff;
 use pliantdb_core::sync::{Mutex, MutexGuard};
 
 use super::error::Failure;
@@ -118,7 +119,7 @@ impl Failures {
 }
 
 fn backoff(failures: u32) -> Duration {
-    intervals::INITIAL_BACKOFF.saturating_mul(1 << failures.saturating_sub(1).min(16))
+    Backoff::new(intervals::INITIAL_BACKOFF, Duration::MAX).delay_after(failures.saturating_sub(1))
 }
 
 #[cfg(test)]
