@@ -70,7 +70,7 @@ pub enum ConversionStep {
     Arrive,
 }
 
-/// A standalone directory that is to be converted into a node's. It is unchanged until [`DirectoryConversion::finish`],
+/// A standalone directory that awaits conversion into a node directory. It is unchanged until [`DirectoryConversion::finish`],
 /// and locked until this is dropped.
 pub struct DirectoryConversion {
     state: Arc<StateStore>,

@@ -39,7 +39,7 @@ fn every_protocol_serves_the_certificate_from_the_secret() {
 }
 
 async fn check_every_protocol() {
-    let namespace = Namespace::new("doors");
+    let namespace = Namespace::new("protocols");
     let tls = json!({"tls": {"secretName": "shop-tls"}});
     namespace.apply(&Database::manifest("shop", &tls)).ok();
     // The certificate must name the Service's address, so create the cluster first. The node waits for the Secret.

@@ -47,7 +47,7 @@ pub(super) async fn wait_bounded<T>(
 /// Starts the maintenance thread, which exits when `cluster` is closed or dropped.
 pub(super) fn start(cluster: &Arc<Clustered>, retention: Duration) {
     let cluster = Arc::downgrade(cluster);
-    let builder = thread::Builder::new().name("tending".to_owned());
+    let builder = thread::Builder::new().name("maintenance".to_owned());
     if let Err(error) = builder.spawn(move || run(&cluster, retention)) {
         tracing::error!(%error, "Failed to start the maintenance thread; views will not be built and data will not expire");
     }
