@@ -4,6 +4,8 @@
 //! `kubectl explain`, their validation attributes become the CEL rules that the API server enforces,
 //! and `cargo run -p pliant-crds` writes the manifests in `crds/yaml/` from them.
 
+#![warn(missing_docs)]
+
 mod cluster;
 mod database;
 mod duration;

@@ -35,6 +35,7 @@
 //!
 //! This crate re-exports all of `pliantdb-core`.
 
+#![warn(missing_docs)]
 #![cfg_attr(not(test), warn(clippy::indexing_slicing, clippy::string_slice))]
 
 // The derive macros refer to this crate by name when it is the user's only dependency.

@@ -41,6 +41,7 @@
 //! - module [`group_id`]: [`GroupId`], which identifies a consensus group
 //! - module [`outcome`]: [`Outcome`] and [`Rejection`], the results of a command
 
+#![warn(missing_docs)]
 // Slicing and indexing can panic, so only tests may use them.
 #![cfg_attr(not(test), warn(clippy::indexing_slicing, clippy::string_slice))]
 

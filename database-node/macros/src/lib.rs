@@ -1,5 +1,7 @@
 //! PliantDB's derive macros. The traits that they implement are documented in `pliantdb-core`.
 
+#![warn(missing_docs)]
+
 mod api;
 mod attributes;
 mod collection;

@@ -248,7 +248,6 @@ impl Dispatcher {
         self.databases.snapshot(&database, consistency).await
     }
 
-    /// Reads from a snapshot.
     pub(crate) async fn read_snapshot(
         &self,
         caller: &Caller,

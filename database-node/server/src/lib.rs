@@ -21,6 +21,8 @@
 //! - `connections`, `http`: the HTTP listener and its routes
 //! - [`Local`]: in-process access to the databases
 
+#![warn(missing_docs)]
+
 mod access;
 mod accounts;
 mod admin;

@@ -43,6 +43,7 @@
 //! - [`storage`] and [`database`]: [`Storage`] and [`Database`], the embedded interface; `apis`: its custom APIs
 //! - [`asynchronous`]: [`AsyncStorage`] and [`AsyncDatabase`], the async interface
 
+#![warn(missing_docs)]
 // Warn about slicing and indexing that can panic, except in tests.
 #![cfg_attr(not(test), warn(clippy::indexing_slicing, clippy::string_slice))]
 

@@ -17,7 +17,6 @@ use crate::testbed::node::{Endpoint, Node};
 /// The configuration of a [`Cluster`].
 #[derive(Debug, Clone)]
 pub struct ClusterConfig {
-    /// The number of nodes.
     pub nodes: usize,
     /// The replication mode, if there are several nodes.
     pub mode: Mode,

@@ -27,11 +27,8 @@ pub const FAILURES: &str = "failures.jsonl";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Protocol {
-    /// HTTP.
     Http,
-    /// WebSocket.
     WebSocket,
-    /// QUIC.
     Quic,
 }
 
@@ -48,9 +45,7 @@ pub enum Kind {
     Put,
     /// Delete a document.
     Delete,
-    /// Read a number.
     Read,
-    /// Set a number.
     Set,
     /// Increment a number.
     Add,
@@ -85,7 +80,6 @@ pub enum Outcome {
 /// A client operation. Times are nanoseconds since the start of the run, on one monotonic clock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// The client's number.
     pub client: u32,
     /// The client's protocol.
     #[serde(rename = "door")]
@@ -107,7 +101,6 @@ pub struct Operation {
     /// The precondition: empty, `absent`, or a revision.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub when: String,
-    /// The result.
     pub result: Outcome,
     /// The revision that was written or observed. Empty if the document does not exist.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -129,7 +122,6 @@ pub struct Period {
     /// A description of the faults.
     #[serde(rename = "what")]
     pub description: String,
-    /// The number of faults.
     pub faults: usize,
     /// When the first fault was injected.
     pub begin: u64,
@@ -161,9 +153,7 @@ pub struct FeedRead {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MessageEvent {
-    /// A message was published.
     Published {
-        /// The message's number.
         number: u64,
         /// When the request was sent.
         call: u64,
@@ -179,7 +169,6 @@ pub enum MessageEvent {
     Received {
         /// The subscriber's name.
         subscriber: String,
-        /// The message's number.
         number: u64,
     },
 }
@@ -187,13 +176,9 @@ pub enum MessageEvent {
 /// A ledger document, as read from a node at the end of the run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The node.
     pub node: String,
-    /// The id.
     pub id: String,
-    /// The revision.
     pub revision: String,
-    /// The value.
     pub value: i64,
 }
 
@@ -252,7 +237,6 @@ impl Transition {
 pub struct IncarnationEvent {
     /// When the node logged it.
     pub at: u64,
-    /// The node.
     pub node: String,
     /// The logged transition.
     #[serde(rename = "turn")]

@@ -238,7 +238,6 @@ pub struct Step {
     pub after: Duration,
     /// How long the fault is active.
     pub duration: Duration,
-    /// The fault.
     pub fault: Fault,
 }
 
@@ -296,11 +295,9 @@ impl fmt::Display for Round {
 /// The parameters for generating a schedule.
 #[derive(Debug, Clone)]
 pub struct PlanConfig {
-    /// The seed.
     pub seed: u64,
     /// The duration of the run.
     pub duration: Duration,
-    /// The number of nodes.
     pub nodes: usize,
     /// The enabled kinds of faults.
     pub kinds: Vec<Kind>,

@@ -23,7 +23,6 @@ const RUN: &str = "run.json";
 /// The metadata of a run.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Run {
-    /// The seed.
     pub seed: u64,
     /// The nodes' names.
     pub nodes: Vec<String>,
@@ -111,7 +110,6 @@ pub struct Summary {
     nodes: usize,
     mode: String,
     seconds: u64,
-    /// The number of operations.
     pub operations: usize,
     answered: usize,
     failed: usize,

@@ -16,9 +16,7 @@ const LOCAL: [&str; 2] = ["--header", "Consistency: local"];
 /// A PliantCluster. By default it has one node and a small volume.
 #[derive(Debug)]
 pub struct Database<'a> {
-    /// Its namespace.
     pub namespace: &'a Namespace,
-    /// Its name.
     pub name: &'a str,
 }
 
@@ -149,7 +147,6 @@ impl<'a> Database<'a> {
         secret.ok()
     }
 
-    /// Its status.
     pub fn status(&self) -> Value {
         self.namespace.get("pliantcluster", self.name)["status"].clone()
     }

@@ -18,7 +18,6 @@ pub struct Load {
 /// The summary of a workload that passed its checks.
 #[derive(Clone, Copy, Debug)]
 pub struct LoadSummary {
-    /// The number of operations.
     pub operations: usize,
     /// The longest time without an acknowledged write, in milliseconds.
     pub longest_stall_ms: u128,

@@ -37,7 +37,6 @@ impl Namespace {
         }
     }
 
-    /// The namespace's name.
     pub fn name(&self) -> &str {
         &self.name
     }

@@ -19,7 +19,6 @@ impl SampleData {
     /// The approximate size of each database.
     pub const BYTES: u64 = 512 << 10;
 
-    /// Creates `count` databases in the cluster.
     pub fn create(cluster: &Database<'_>, count: usize) -> Self {
         let names: Vec<String> = (0..count).map(|index| format!("sample{index}")).collect();
         let (address, token) = (cluster.address(), cluster.token());

@@ -11,12 +11,10 @@ use crate::process;
 /// Ordinary tests hold this for reading. Tests that disrupt Kubernetes or the operator use [`Testbed::exclusive`].
 pub static TESTBED_LOCK: RwLock<()> = RwLock::new(());
 
-/// The testbed.
 #[derive(Clone, Copy, Debug)]
 pub struct Testbed;
 
 impl Testbed {
-    /// The namespace of the operator.
     pub const OPERATOR_NAMESPACE: &'static str = "pliant-system";
 
     /// Takes exclusive use of the testbed until the guard is dropped. Waits until no other test holds [`TESTBED_LOCK`],

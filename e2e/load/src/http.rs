@@ -8,7 +8,6 @@ use tokio::net::TcpStream;
 
 use crate::Failure;
 
-/// A connection.
 pub struct Connection {
     stream: TcpStream,
     /// The headers sent with every request.

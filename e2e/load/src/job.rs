@@ -12,10 +12,7 @@ use crate::process::Process;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Job {
     /// Bulk-load documents numbered from 0. They only need to be durable at the end.
-    Load {
-        /// The number of documents.
-        documents: u64,
-    },
+    Load { documents: u64 },
     /// Insert 256-byte documents. Each must be durable before its client continues.
     Insert {
         /// The number of concurrent clients.
@@ -31,10 +28,7 @@ pub enum Job {
         milliseconds: u64,
     },
     /// Load documents that a view maps, 100 per key.
-    LoadView {
-        /// The number of documents.
-        documents: u64,
-    },
+    LoadView { documents: u64 },
     /// Query the 100 rows of a random view key.
     View {
         /// The number of concurrent clients.
@@ -69,7 +63,6 @@ impl Job {
     }
 }
 
-/// The result of a job.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct JobResult {
     /// The error, if the job failed or is unsupported.

@@ -9,13 +9,11 @@ use crate::Failure;
 pub struct Process(String);
 
 impl Process {
-    /// The current process.
     #[must_use]
     pub fn current() -> Self {
         Self("/proc/self".to_owned())
     }
 
-    /// The process with this PID.
     #[must_use]
     pub fn with_pid(id: u32) -> Self {
         Self(format!("/proc/{id}"))

@@ -68,7 +68,6 @@ impl Maintenance {
         })
     }
 
-    /// The windows.
     #[must_use]
     pub fn windows(&self) -> &[Window] {
         &self.windows

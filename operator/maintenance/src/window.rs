@@ -12,7 +12,6 @@ use crate::cron;
 /// An invalid window.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WindowError {
-    /// The schedule is invalid.
     #[error(
         "invalid schedule {start:?}: {problem}; use five fields (minute, hour, day of the month, month, day \
          of the week), such as \"0 2 * * SAT\""
@@ -35,9 +34,7 @@ pub enum WindowError {
          ever start"
     )]
     StartCutoff {
-        /// The cutoff.
         cutoff: SignedDuration,
-        /// The window's duration.
         duration: SignedDuration,
     },
     /// The allow list is empty.
@@ -104,7 +101,6 @@ impl Window {
         }
     }
 
-    /// The window's name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
@@ -116,13 +112,11 @@ impl Window {
         &self.zone
     }
 
-    /// Whether the window allows this kind of operation.
     #[must_use]
     pub fn allows(&self, kind: OperationKind) -> bool {
         self.allowed.contains(&kind)
     }
 
-    /// The kinds of operation that the window allows.
     pub fn allowed(&self) -> impl Iterator<Item = OperationKind> {
         self.allowed.iter().copied()
     }

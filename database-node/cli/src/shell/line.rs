@@ -12,7 +12,6 @@ use super::commands::{self, Command, KEY_COMMANDS};
 use super::words::Words;
 use crate::failure::Failure;
 
-/// The default `--limit`.
 const DEFAULT_LIMIT: usize = 100;
 
 #[derive(Debug, PartialEq, Eq)]

@@ -191,7 +191,6 @@ fn is_rejection(error: &Error) -> bool {
     )
 }
 
-/// The long-poll time of a request.
 fn long_poll_time(call: &ServerRequest) -> Duration {
     match call {
         ServerRequest::Request {

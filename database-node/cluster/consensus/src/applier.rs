@@ -24,7 +24,6 @@ use crate::seeded_bugs::{SeededBug, has};
 pub enum Task {
     /// Creates an empty shard.
     Create {
-        /// The group.
         group: GroupId,
         /// The database and slot range that the shard stores.
         shard: Shard,
@@ -33,39 +32,32 @@ pub enum Task {
     },
     /// Applies entries.
     Apply {
-        /// The group.
         group: GroupId,
         /// The entries, contiguous with those already applied.
         entries: Vec<LogEntry>,
     },
     /// Serves a read.
     Read {
-        /// The group.
         group: GroupId,
         /// The id of the read.
         read: u64,
-        /// The request.
         request: Request,
     },
     /// Takes a snapshot to send to other replicas.
     TakeSnapshot {
-        /// The group.
         group: GroupId,
         /// The id to give the snapshot.
         snapshot: u128,
     },
     /// Releases a snapshot that is no longer being fetched.
     DropSnapshot {
-        /// The group.
         group: GroupId,
         /// The id of the snapshot.
         snapshot: u128,
     },
     /// Reads a chunk of a snapshot.
     ReadChunk {
-        /// The group.
         group: GroupId,
-        /// The snapshot.
         snapshot: u128,
         /// The number of the chunk.
         number: u32,
@@ -78,40 +70,22 @@ pub enum Task {
     },
     /// Stores a chunk of an incoming snapshot.
     Stage {
-        /// The group.
         group: GroupId,
-        /// The snapshot.
         snapshot: u128,
         /// The number of the chunk.
         number: u32,
-        /// The chunk.
         chunk: Chunk,
     },
     /// Starts installing the staged snapshot, which destroys the current state.
-    Install {
-        /// The group.
-        group: GroupId,
-    },
+    Install { group: GroupId },
     /// Writes the next chunk of the snapshot being installed.
-    InstallChunk {
-        /// The group.
-        group: GroupId,
-    },
+    InstallChunk { group: GroupId },
     /// Completes the installation.
-    CompleteInstall {
-        /// The group.
-        group: GroupId,
-    },
+    CompleteInstall { group: GroupId },
     /// Discards the staged snapshot.
-    Discard {
-        /// The group.
-        group: GroupId,
-    },
+    Discard { group: GroupId },
     /// Removes a shard.
-    Destroy {
-        /// The group.
-        group: GroupId,
-    },
+    Destroy { group: GroupId },
     /// Makes all applied entries durable.
     Flush,
 }
@@ -152,12 +126,10 @@ impl Task {
     }
 }
 
-/// The result of a [`Task`].
 #[derive(Debug, Clone)]
 pub enum TaskResult {
     /// Entries were applied.
     Applied {
-        /// The group.
         group: GroupId,
         /// The position of the last entry.
         position: Position,
@@ -166,18 +138,14 @@ pub enum TaskResult {
     },
     /// A read was served.
     Read {
-        /// The group.
         group: GroupId,
         /// The id of the read.
         read: u64,
         /// The applied index that the read observed.
         applied: u64,
-        /// The response.
         result: Result<Response, Error>,
     },
-    /// A snapshot was taken.
     SnapshotTaken {
-        /// The group.
         group: GroupId,
         /// The id of the snapshot.
         snapshot: u128,
@@ -186,9 +154,7 @@ pub enum TaskResult {
     },
     /// A snapshot chunk was read.
     ChunkRead {
-        /// The group.
         group: GroupId,
-        /// The snapshot.
         snapshot: u128,
         /// The number of the chunk.
         number: u32,
@@ -199,36 +165,29 @@ pub enum TaskResult {
     },
     /// A chunk was staged.
     Staged {
-        /// The group.
         group: GroupId,
         /// The staging progress; `None` if nothing could be stored.
         staged: Option<Staged>,
     },
     /// The staged snapshot is being installed. Other tasks may run between its chunks.
     Installing {
-        /// The group.
         group: GroupId,
         /// Whether all chunks are written.
         is_written: bool,
     },
     /// The staged snapshot was installed.
     Installed {
-        /// The group.
         group: GroupId,
         /// The new log position of the state.
         position: Position,
     },
     /// A shard was removed.
-    Destroyed {
-        /// The group.
-        group: GroupId,
-    },
+    Destroyed { group: GroupId },
     /// Applied entries were made durable.
     Flushed {
         /// The last durable index of each group.
         durable: BTreeMap<GroupId, u64>,
     },
-    /// A task failed.
     Failed {
         /// The group whose shard failed; `None` if the store itself failed.
         group: Option<GroupId>,

@@ -12,13 +12,11 @@ impl NodeId {
     /// The bootstrap node.
     pub const FIRST: Self = Self(1);
 
-    /// Creates an id from its number.
     #[must_use]
     pub const fn new(number: u32) -> Self {
         Self(number)
     }
 
-    /// The id as a number.
     #[must_use]
     pub const fn get(self) -> u32 {
         self.0
@@ -183,7 +181,6 @@ impl Epoch {
         self.0
     }
 
-    /// The next epoch.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0 + 1)

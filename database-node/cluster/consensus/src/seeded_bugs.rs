@@ -52,7 +52,6 @@ pub enum SeededBug {
 }
 
 impl SeededBug {
-    /// All seeded bugs.
     pub const ALL: [Self; 22] = [
         Self::AcknowledgeBeforeSync,
         Self::LeaseWithoutDrift,

@@ -15,7 +15,6 @@ pub struct EventCounters {
     pub forced: u64,
     /// Unreplicated entries lost when a local replica was removed.
     pub entries_lost: u64,
-    /// Snapshots installed.
     pub snapshots_installed: u64,
     /// Times another node's clock exceeded the drift limit.
     pub clock_drifts: u64,

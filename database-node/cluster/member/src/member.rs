@@ -100,7 +100,6 @@ impl Member {
         self.credentials.expires()
     }
 
-    /// Returns the event counters.
     #[must_use]
     pub fn events(&self) -> EventCounters {
         self.events.load()

@@ -22,7 +22,6 @@ pub(crate) enum MemberRequest {
     Change(MetaCommand),
     /// Force a failover of a lost leader, or of groups that cannot elect one.
     Force {
-        /// The new leader.
         leader: Option<NodeId>,
         /// Why the failover is permitted.
         consent: Consent,

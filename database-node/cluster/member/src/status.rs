@@ -36,18 +36,13 @@ pub struct Status {
     pub replication_factor: u8,
     /// The command version that leaders may write.
     pub apply_version: u16,
-    /// The nodes.
     pub nodes: Vec<NodeStatus>,
-    /// The databases.
     pub databases: Vec<DatabaseStatus>,
 }
 
-/// The status of a node.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct NodeStatus {
-    /// The node ID.
     pub node: NodeId,
-    /// The node name.
     pub name: String,
     /// The advertised peer address.
     pub address: Option<String>,
@@ -69,18 +64,13 @@ pub struct NodeStatus {
     pub halted: Vec<(GroupId, String)>,
 }
 
-/// The status of a database.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct DatabaseStatus {
-    /// The database name.
     pub name: DatabaseName,
-    /// The database's group.
     pub group: GroupId,
     /// The desired leader.
     pub leader: NodeId,
-    /// The voters.
     pub voters: Vec<NodeId>,
-    /// The learners.
     pub learners: Vec<NodeId>,
     /// Whether the group was observed in its desired configuration.
     pub is_settled: bool,

@@ -3,7 +3,6 @@
 /// Everything that the planner knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Cluster {
-    /// The nodes.
     pub nodes: Vec<Node>,
     /// The placement rules. Many shards usually share one.
     pub rules: Vec<Rule>,
@@ -11,7 +10,6 @@ pub struct Cluster {
     pub shards: Vec<Shard>,
 }
 
-/// A node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Node {
     /// Whether it may keep and receive replicas.
@@ -100,7 +98,6 @@ pub enum Action {
         /// The target node.
         to: usize,
     },
-    /// Adds a replica.
     AddReplica {
         /// The target node.
         to: usize,
@@ -139,7 +136,6 @@ pub enum Reason {
 /// A shard that needs a move for which no node qualifies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Blocked {
-    /// The shard.
     pub shard: usize,
     /// Why it needs the move.
     pub reason: Reason,

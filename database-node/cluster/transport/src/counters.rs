@@ -13,7 +13,6 @@ pub struct Counters {
     pub messages_sent: u64,
     /// Bytes of envelopes received.
     pub bytes_received: u64,
-    /// Envelopes received.
     pub envelopes_received: u64,
     /// Messages dropped because the peer's queue was full.
     pub dropped_full: u64,
@@ -31,7 +30,6 @@ pub struct Counters {
     pub connections_accepted: u64,
     /// Incoming connections refused.
     pub connections_refused: u64,
-    /// Requests sent.
     pub requests_sent: u64,
     /// Sent requests that received no response.
     pub requests_failed: u64,

@@ -46,7 +46,6 @@ pub enum BindError {
 /// The state of the outgoing connection to a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerStatus {
-    /// The node.
     pub node: NodeId,
     /// The peer's configured address.
     pub address: String,
@@ -58,7 +57,6 @@ pub struct PeerStatus {
     pub failures: u64,
     /// Why there is no connection; empty if connected or never needed.
     pub reason: String,
-    /// The bytes queued for the peer.
     pub queued_bytes: usize,
 }
 

@@ -10,7 +10,6 @@ use pliantdb_core::admin;
 
 use super::{FINGERPRINT, HTTP, QUIC, SCHEMAS, VERSION};
 
-/// Maps node ids to names.
 struct Names(BTreeMap<NodeId, String>);
 
 impl Names {

@@ -96,7 +96,6 @@ fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'de Raw
 }
 
 impl Fields<'_> {
-    /// The names of the fields that are present.
     fn present_names(&self) -> Vec<&'static str> {
         let fields = [
             ("pliantdbDump", self.pliantdb_dump.is_some()),

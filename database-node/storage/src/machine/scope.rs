@@ -26,7 +26,6 @@ impl Scope {
         }
     }
 
-    /// The key of a database's metadata.
     pub(crate) fn metadata_key(self, database: DatabaseEntry) -> Vec<u8> {
         match self {
             Self::Storage => keys::metadata(database.id),

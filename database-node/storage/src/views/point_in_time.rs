@@ -104,7 +104,6 @@ impl ViewsAt {
         })
     }
 
-    /// Resolves a view for a query.
     fn view(&self, query: &Query) -> Result<ResolvedView, Error> {
         let record = self.record(&query.collection, &query.view)?;
         let mut view = ResolvedView::current(&self.state, record, &self.schematic);

@@ -31,7 +31,6 @@ pub(crate) enum Kind {
 impl Kind {
     const ALL: [Self; 3] = [Self::Database, Self::State, Self::Log];
 
-    /// Opens the store in `path`, or creates it.
     pub(crate) fn open(self, path: &Path) -> RocksStore {
         self.try_open(path).unwrap()
     }

@@ -29,7 +29,6 @@ use pliantdb_core::{Connection, Error, StorageConnection, StorageOutput, TakeSna
 
 /// A way to access a storage. Each test has its own storage, which closes when the backend is dropped.
 pub trait Backend: Sync {
-    /// The connection to the storage.
     type Storage: StorageConnection<Database: TakeSnapshot>;
 
     /// How long a dropped subscription may still be counted as a receiver.
@@ -60,7 +59,6 @@ pub trait Backend: Sync {
     ) -> Result<T, Error>;
 }
 
-/// A backend's database type.
 pub type DatabaseOf<D> = <<D as Backend>::Storage as StorageConnection>::Database;
 
 /// A backend's snapshot type.

@@ -4,7 +4,6 @@ use pliantdb_core::{Api, Collection, Connection, DocumentId, Emit, Error, Map, R
 use pliantdb_storage::{Apis, Database};
 use serde::{Deserialize, Serialize};
 
-/// A shop.
 #[derive(Schema)]
 #[schema(name = "shop", collections = [User, Order, Invoice, Page])]
 pub struct Shop;
@@ -22,7 +21,6 @@ pub struct User {
 }
 
 impl User {
-    /// Creates a user.
     #[must_use]
     pub fn new(email: &str, country: &str, age: u32) -> Self {
         Self {
@@ -99,13 +97,11 @@ impl Reduce for Words {
     }
 }
 
-/// An order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Collection)]
 #[collection(name = "orders")]
 pub struct Order {
     /// The ID of the buyer.
     pub user: DocumentId,
-    /// The ordered item.
     pub item: String,
 }
 
@@ -125,7 +121,6 @@ pub struct Invoice {
 pub struct Page {
     /// Its name.
     pub title: String,
-    /// Its text.
     pub text: String,
 }
 
@@ -133,11 +128,9 @@ pub struct Page {
 #[derive(Debug, Serialize, Deserialize, Api)]
 #[api(name = "greet", response = String, error = GreetError)]
 pub struct Greet {
-    /// The name to greet.
     pub name: String,
 }
 
-/// The error of [`Greet`].
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GreetError {
     /// The name is empty.
@@ -186,7 +179,6 @@ pub fn apis() -> Apis {
 
 /// A server builder that accepts schemas. A server needs them to run their views.
 pub trait Register: Sized {
-    /// Registers a schema.
     #[must_use]
     fn schema<S: Schema>(self) -> Self;
 }

@@ -6,7 +6,6 @@ use crate::state::{NODES, Nodes, Phase, State, Target, only};
 
 /// A transition of the model. Shards and nodes are identified by index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(missing_docs, reason = "each variant calls the State method of the same name")]
 pub enum Action {
     Elect {
         shard: usize,

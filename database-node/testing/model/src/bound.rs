@@ -55,17 +55,14 @@ pub struct Bound {
     pub liveness: bool,
     /// Whether to merge states that differ only in the numbering of shards and nodes.
     pub symmetry: bool,
-    /// The seeded bug.
     pub bug: Option<SeededBug>,
 }
 
 impl Bound {
-    /// Whether `bug` is the seeded bug.
     pub fn has(&self, bug: SeededBug) -> bool {
         self.bug == Some(bug)
     }
 
-    /// Returns this bound with a seeded bug.
     pub fn with(self, bug: SeededBug) -> Self {
         Self {
             bug: Some(bug),
@@ -138,7 +135,6 @@ pub enum SeededBug {
 }
 
 impl SeededBug {
-    /// All seeded bugs.
     pub const ALL: [Self; 28] = [
         Self::OneStep,
         Self::BlindFailover,

@@ -10,7 +10,6 @@ use crate::state::{ForcedFailover, MAX_INCARNATIONS, NODES, Nodes, Phase, Replic
 /// should be forced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Progress {
-    /// The incarnation.
     pub incarnation: u8,
     /// The last log position.
     pub position: (u8, u8),

@@ -53,7 +53,6 @@ impl Log {
         usize::from(self.length)
     }
 
-    /// Whether the log is empty.
     pub fn is_empty(&self) -> bool {
         self.length == 0
     }

@@ -11,12 +11,10 @@ pub enum Loss {
     Nothing,
     /// Also the part of the commit index that was not durable.
     Commit,
-    /// The disk.
     Disk,
 }
 
 impl State {
-    /// A node crashes.
     pub fn crash(&mut self, bound: &Bound, node: usize, loss: Loss) -> bool {
         if !self.is_up(node) || self.budget.crashes == 0 {
             return false;

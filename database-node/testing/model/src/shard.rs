@@ -52,7 +52,6 @@ impl State {
         true
     }
 
-    /// Whether `voter` grants its vote to `candidate`.
     fn grants_vote(&self, bound: &Bound, shard: usize, voter: usize, candidate: usize) -> bool {
         let group = &self.shards[shard];
         let (replica, candidate_replica) = (&group.replicas[voter], &group.replicas[candidate]);

@@ -3,7 +3,6 @@
 use crate::bound::{Bound, Mode};
 use crate::log::{Configuration, Log, Replicas};
 
-/// The number of nodes.
 pub const NODES: usize = 3;
 
 /// The maximum number of epochs.
@@ -141,15 +140,11 @@ pub struct Violations {
 /// The remaining number of each bounded event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Budget {
-    /// Crashes.
     pub crashes: u8,
     /// Disk losses.
     pub disks: u8,
-    /// Switches.
     pub switches: u8,
-    /// Aborts.
     pub aborts: u8,
-    /// Promotions.
     pub promotions: u8,
     /// Replacements of an unconfirmed forced replica.
     pub replacements: u8,
@@ -306,7 +301,6 @@ impl std::fmt::Debug for State {
 }
 
 impl Shard {
-    /// The ID of the replica on a node.
     pub fn id(&self, node: usize) -> Replicas {
         1 << (node + NODES * usize::from(self.replicas[node].generation))
     }

@@ -34,7 +34,6 @@ const IDLE_PERIOD: std::ops::Range<Time> = 3 * SECOND..11 * SECOND;
 /// A database that clients use.
 #[derive(Debug, Clone)]
 pub struct Database {
-    /// The database's name.
     pub name: DatabaseName,
     /// The group that stores it.
     pub group: GroupId,
@@ -415,7 +414,6 @@ impl Clients {
         self.wake(world, client, timeout);
     }
 
-    /// Handles a response.
     pub fn handle_response(&mut self, world: &mut World, token: u64, response: NodeResponse, from: usize) {
         if self
             .probes
@@ -606,7 +604,6 @@ impl Clients {
         all
     }
 
-    /// The number of clients.
     #[must_use]
     pub fn len(&self) -> usize {
         self.clients.len()
@@ -629,7 +626,6 @@ impl Clients {
         self.history.operations.len()
     }
 
-    /// Whether a client is idle.
     #[must_use]
     pub fn is_idle(&self, client: usize) -> bool {
         self.clients

@@ -35,7 +35,6 @@ pub enum FaultAction {
     Disk(usize),
     /// Free space on a host's disks.
     FreeSpace(usize),
-    /// Cancel the drain of a node.
     CancelDrain(NodeId),
     /// Abort the switch in progress.
     Abort,
@@ -66,7 +65,6 @@ pub enum FaultAction {
     Join(usize),
     /// End a process that was asked to shut down, unless its host has restarted since.
     Stop {
-        /// The host.
         host: usize,
         /// The generation of the process.
         generation: u64,
@@ -80,7 +78,6 @@ fn action_event(action: FaultAction) -> SimEvent {
 /// The fault injector.
 pub struct Faults {
     scenario: Scenario,
-    /// The number of faults injected.
     pub injected: u64,
     /// The number of faults injected directly after each step.
     pub faults_after_step: BTreeMap<Step, u64>,

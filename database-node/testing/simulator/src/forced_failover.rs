@@ -74,7 +74,6 @@ pub struct Decision {
 pub type Decisions = BTreeMap<(GroupId, Incarnation), Decision>;
 
 impl ForceRequests {
-    /// Records a request.
     pub(crate) fn record(&mut self, token: u64, at: Time, host: usize, consent: Consent, is_meta: bool) {
         self.requests.push(ForceRequest {
             token,

@@ -23,13 +23,11 @@ pub struct Object {
 /// The operation that a client invoked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Invocation {
-    /// Write a value.
     Write(Value),
     /// Write a value if the current value matches.
     CompareAndSwap {
         /// The expected value.
         from: Value,
-        /// The new value.
         to: Value,
     },
     /// A linearizable read.

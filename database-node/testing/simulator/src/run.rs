@@ -19,7 +19,6 @@ use crate::world::{MS, MoveEvent, SECOND, SimEvent, Time, World};
 /// The result of one seed.
 #[derive(Debug, Clone, Default)]
 pub struct RunReport {
-    /// The seed.
     pub seed: u64,
     /// The violated invariants.
     pub violations: Vec<Violation>,
@@ -31,7 +30,6 @@ pub struct RunReport {
     pub completed: u64,
     /// The elapsed virtual time.
     pub virtual_nanos: Time,
-    /// The number of events.
     pub events: u64,
     /// A digest of all events.
     pub digest: u64,

@@ -19,7 +19,6 @@ pub enum Clocks {
 /// The apply version at which a cluster runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Version {
-    /// The newest.
     Newest,
     /// Version 1, which has no moves.
     HeldBack,
@@ -30,13 +29,11 @@ pub enum Version {
 /// The shape of a simulated cluster, its workload and its faults. Everything is derived from the seed.
 #[derive(Debug, Clone)]
 pub struct Scenario {
-    /// The seed.
     pub seed: u64,
     /// The number of hosts.
     pub nodes: usize,
     /// The number of databases, each with one group.
     pub databases: usize,
-    /// The number of clients.
     pub clients: usize,
     /// How long faults are injected.
     pub duration: Duration,

@@ -46,7 +46,6 @@ pub enum Step {
     SnapshotMarked,
     /// A replica has installed a snapshot.
     SnapshotInstalled,
-    /// A move has started.
     MoveStarted,
     /// A move's target has received its first chunks.
     MoveCopying,
@@ -63,7 +62,6 @@ pub enum Step {
 }
 
 impl Step {
-    /// All steps.
     pub const ALL: [Self; 26] = [
         Self::SwitchBegun,
         Self::SwitchAborted,
@@ -93,7 +91,6 @@ impl Step {
         Self::MoveRolledBack,
     ];
 
-    /// The phases of a move.
     pub const MOVE_PHASES: [Self; 7] = [
         Self::MoveStarted,
         Self::MoveCopying,
@@ -110,7 +107,6 @@ impl Step {
 pub struct ObservedStep {
     /// The node's host.
     pub host: usize,
-    /// The step.
     pub step: Step,
     /// The group, if the step concerns one.
     pub group: Option<GroupId>,

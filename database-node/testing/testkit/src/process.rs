@@ -160,7 +160,6 @@ impl NodeProcess {
         self.child.wait().unwrap();
     }
 
-    /// Waits for the exit.
     pub fn wait(&mut self) -> ExitStatus {
         let start = Instant::now();
         while start.elapsed() < TIMEOUT {

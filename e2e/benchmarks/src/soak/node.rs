@@ -94,7 +94,6 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node on a new directory.
     pub fn start(directory: &Path) -> Result<Self, Failure> {
         let mut process = Command::new(std::env::current_exe()?)
             .args(["soak", "node"])

@@ -32,12 +32,10 @@ pub enum Condition {
 pub enum Command {
     /// Read a document.
     Get {
-        /// Its id.
         id: String,
     },
     /// Write a document.
     Put {
-        /// Its id.
         id: String,
         /// Its contents.
         value: i64,
@@ -46,26 +44,18 @@ pub enum Command {
     },
     /// Delete a document.
     Delete {
-        /// Its id.
         id: String,
         /// The precondition.
         condition: Condition,
     },
-    /// Read a number.
     Read {
-        /// Its key.
         key: String,
     },
-    /// Set a number.
     Set {
-        /// Its key.
         key: String,
-        /// The new value.
         value: i64,
     },
-    /// Add to a number.
     Add {
-        /// Its key.
         key: String,
         /// The increment.
         by: i64,
@@ -125,7 +115,6 @@ pub enum CommandError {
 
 /// A client for one protocol.
 pub enum Client {
-    /// HTTP.
     Http(HttpClient),
     /// WebSocket or QUIC.
     Remote(RemoteClient),

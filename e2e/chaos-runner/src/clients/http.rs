@@ -21,7 +21,6 @@ const BACKOFF: Duration = Duration::from_millis(50);
 /// An HTTP request.
 #[derive(Debug, Clone, Default)]
 pub struct Request {
-    /// The method.
     pub method: &'static str,
     /// The path and query.
     pub path: String,
@@ -44,13 +43,11 @@ impl Request {
         }
     }
 
-    /// A GET request.
     #[must_use]
     pub fn get(path: String) -> Self {
         Self::new("GET", path)
     }
 
-    /// A POST request.
     #[must_use]
     pub fn post(path: String, body: String) -> Self {
         Self {
@@ -63,11 +60,9 @@ impl Request {
 /// An HTTP response.
 #[derive(Debug, Clone)]
 pub struct Response {
-    /// The status.
     pub status: u16,
     /// The entity tag without its quotes.
     pub tag: Option<String>,
-    /// The body.
     pub body: Vec<u8>,
 }
 

@@ -7,7 +7,6 @@ use load::Failure;
 /// The environment variable that holds the path of the offset file.
 const VARIABLE: &str = "PLIANT_CHAOS_CLOCK";
 
-/// A wall clock.
 pub struct WallClock {
     library: PathBuf,
     file: PathBuf,

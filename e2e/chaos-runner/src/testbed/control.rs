@@ -28,7 +28,6 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// The other mode.
     #[must_use]
     pub fn other(self) -> Self {
         match self {
@@ -69,7 +68,6 @@ pub enum StartMode {
     Join {
         /// The addresses of existing nodes.
         seeds: Vec<String>,
-        /// The file with the token.
         token_file: PathBuf,
     },
 }
@@ -77,9 +75,7 @@ pub enum StartMode {
 /// The startup options of a node.
 #[derive(Debug, Clone)]
 pub struct StartOptions<'s> {
-    /// Its name.
     pub name: &'s str,
-    /// Its address.
     pub address: Ipv4Addr,
     /// Its data directory.
     pub data: &'s Path,
@@ -135,9 +131,7 @@ const SWITCH_TIMEOUT: &str = "90s";
 /// Runs `pliant-node cluster` commands against one node.
 #[derive(Clone, Copy)]
 pub struct Control<'c> {
-    /// The program.
     pub program: &'c Path,
-    /// The hosts.
     pub hosts: &'c Hosts,
     /// The index of the target node.
     pub node: usize,

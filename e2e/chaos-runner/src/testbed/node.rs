@@ -27,7 +27,6 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// A node's addresses, and the facts parsed from its log.
 pub struct Endpoint {
-    /// Its name.
     pub name: String,
     address: Ipv4Addr,
     fingerprint: Mutex<String>,
@@ -117,9 +116,7 @@ pub struct Node {
     pub index: usize,
     /// Its addresses, shared with the clients.
     pub endpoint: Arc<Endpoint>,
-    /// Its disk.
     pub disk: Disk,
-    /// Its wall clock.
     pub wall_clock: WallClock,
     /// The binary for its next start.
     pub program: PathBuf,
@@ -161,7 +158,6 @@ impl Node {
         }
     }
 
-    /// Its name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.endpoint.name

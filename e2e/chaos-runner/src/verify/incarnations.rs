@@ -31,7 +31,6 @@ pub struct Window {
 }
 
 impl Window {
-    /// Whether the operation overlaps this window.
     #[must_use]
     pub fn overlaps(&self, operation: &Operation) -> bool {
         operation.call <= self.end && operation.end.is_none_or(|end| end >= self.begin)

@@ -12,12 +12,9 @@ use crate::history::OPERATIONS;
 /// The file that passes the failover windows to the checker.
 const WINDOWS: &str = "windows.jsonl";
 
-/// The checker's summary.
 #[derive(Debug, Clone, Deserialize)]
 pub struct CheckerSummary {
-    /// The number of objects.
     pub objects: usize,
-    /// The number of operations.
     pub operations: usize,
     /// The largest number of operations on one object.
     pub largest: usize,

@@ -18,7 +18,6 @@ pub struct PodAdditions {
     pub sidecars: Vec<Container>,
     /// Containers that start before the node.
     pub init_containers: Vec<Container>,
-    /// Volumes of the pod.
     pub volumes: Vec<Volume>,
     /// Mounts of the node's container.
     pub volume_mounts: Vec<VolumeMount>,

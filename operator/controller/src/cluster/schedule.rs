@@ -36,7 +36,6 @@ pub struct Operation {
     pub kind: OperationKind,
     /// What the operation changes, and why.
     pub reason: String,
-    /// The expected duration.
     pub expected: SignedDuration,
 }
 

@@ -9,7 +9,6 @@ use super::exchange::{Response, TransportError};
 /// The result of polling a node for the cluster status.
 #[derive(Clone, Debug, PartialEq)]
 pub enum NodeReport {
-    /// The node is a member, and reports this status.
     Member(Box<ClusterStatus>),
     /// The node is waiting to be told to bootstrap or join a cluster.
     Uninitialized {

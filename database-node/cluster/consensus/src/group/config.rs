@@ -10,7 +10,6 @@ use crate::ids::{Epoch, Incarnation, ReplicaId};
 /// The members of a group at one log position.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Members {
-    /// The voters.
     pub voters: BTreeSet<ReplicaId>,
     /// Replicas that receive the log but do not vote.
     pub learners: BTreeSet<ReplicaId>,
@@ -70,7 +69,6 @@ impl Members {
         all.copied().collect::<BTreeSet<_>>().into_iter()
     }
 
-    /// Whether a replica is a member.
     #[must_use]
     pub fn contains(&self, replica: ReplicaId) -> bool {
         self.voters.contains(&replica) || self.learners.contains(&replica) || self.outgoing.contains(&replica)
@@ -100,9 +98,7 @@ impl Members {
 /// The configuration that is stored and replicated with a group's data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupConfig {
-    /// The group's incarnation.
     pub incarnation: Incarnation,
-    /// The members.
     pub members: Members,
     /// The latest epoch that the group has committed. Requests from earlier epochs are ignored.
     pub epoch: Epoch,

@@ -16,11 +16,8 @@ const MAX_TRANSFER_LAG: u64 = 256;
 pub struct DesiredMembership {
     /// The epoch in which this was decided.
     pub epoch: Epoch,
-    /// The desired voters.
     pub voters: BTreeSet<ReplicaId>,
-    /// The desired learners.
     pub learners: BTreeSet<ReplicaId>,
-    /// The desired leader.
     pub leader: ReplicaId,
 }
 

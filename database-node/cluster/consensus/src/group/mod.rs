@@ -512,7 +512,6 @@ impl<L: OrderedStore> Group<L> {
         Some(self.last())
     }
 
-    /// Proposes a membership change.
     fn propose_change(&mut self, epoch: Epoch, change: MembershipChange) -> Option<EntryId> {
         let raft_change = change.to_raft(&self.config.members)?;
         let context = Payload::Membership { epoch, change }.encode();

@@ -17,7 +17,6 @@ pub enum Payload {
     Membership {
         /// The epoch that requested the change.
         epoch: Epoch,
-        /// The change.
         change: MembershipChange,
     },
     /// A command for the meta group's state machine.
@@ -46,7 +45,6 @@ pub enum InvalidPayload {
 const VERSION: u8 = 1;
 
 impl Payload {
-    /// Encodes the payload.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         // Cannot fail: the output is in memory, and no type has a map of unknown length.

@@ -49,7 +49,6 @@ pub(crate) fn entry(group: GroupId, index: u64) -> [u8; 17] {
     key
 }
 
-/// The key range of the entries in `from..to`.
 pub(crate) fn entries(group: GroupId, from: u64, to: u64) -> KeyRange {
     KeyRange {
         start: entry(group, from).to_vec(),

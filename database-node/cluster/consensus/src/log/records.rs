@@ -10,9 +10,7 @@ use crate::ids::{EntryId, Epoch, Incarnation, NodeId, ReplicaId};
 /// A node's identity. It is written once, when the node joins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// The cluster.
     pub cluster: u128,
-    /// The node.
     pub node: NodeId,
 }
 

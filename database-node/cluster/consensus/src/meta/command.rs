@@ -12,45 +12,30 @@ use crate::ids::{EntryId, Epoch, NodeId, ReplicaId};
 /// A change to the meta group's state. Add new variants at the end: their order is the encoding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MetaCommand {
-    /// Adds a node.
     AddNode {
-        /// Its name.
         name: String,
         /// A random token that the node generates once. A repeated token identifies the same node.
         token: u128,
-        /// Its attributes.
         attributes: BTreeMap<String, String>,
         /// The highest command version that it can apply.
         apply_version: u16,
     },
     /// Updates the apply version that a node supports.
     SetApplyVersion {
-        /// The node.
         node: NodeId,
         /// The highest command version that it can apply.
         apply_version: u16,
     },
     /// Starts or cancels the drain of a node.
-    SetDraining {
-        /// The node.
-        node: NodeId,
-        /// Whether it drains.
-        is_draining: bool,
-    },
+    SetDraining { node: NodeId, is_draining: bool },
     /// Removes a node that is drained or permanently lost.
     RemoveNode {
-        /// The node.
         node: NodeId,
         /// Whether the node is lost with its data. It must never return.
         is_lost: bool,
     },
     /// Creates a database with one shard.
-    CreateDatabase {
-        /// Its name.
-        name: DatabaseName,
-        /// Its slots.
-        slots: SlotCount,
-    },
+    CreateDatabase { name: DatabaseName, slots: SlotCount },
     /// Starts a mode or leader change.
     Switch {
         /// The target mode.
@@ -63,7 +48,6 @@ pub enum MetaCommand {
     },
     /// Records that a group has reached its desired state.
     Settled {
-        /// The group.
         group: GroupId,
         /// The epoch of that desired state.
         epoch: Epoch,
@@ -73,22 +57,15 @@ pub enum MetaCommand {
     /// Sets the default number of replicas per group in quorum mode.
     SetReplicationFactor(u8),
     /// Replaces a replica that lost its log or data with a new generation on the same node.
-    ReplaceReplica {
-        /// Its group.
-        group: GroupId,
-        /// The replica.
-        replica: ReplicaId,
-    },
+    ReplaceReplica { group: GroupId, replica: ReplicaId },
     /// Forces a failover: each listed group continues from one replica, and entries that it lacks are lost.
     Force(Force),
     /// Forces another replica of the previous incarnation, because the forced one is unreachable or has a shorter log.
     /// The abandoned incarnation acknowledged no writes.
     ForceAnother {
-        /// The group.
         group: GroupId,
         /// The epoch of the failover to replace. The command is rejected if that was confirmed or replaced since.
         epoch: Epoch,
-        /// The replica.
         replica: ReplicaId,
         /// Its last log entry.
         fork: EntryId,
@@ -97,7 +74,6 @@ pub enum MetaCommand {
     },
     /// Confirms a forced failover, so that the forced replica may serve requests.
     ConfirmForce {
-        /// The group.
         group: GroupId,
         /// The epoch in which it was forced.
         epoch: Epoch,
@@ -108,15 +84,11 @@ pub enum MetaCommand {
         as_of: u64,
     },
     /// Deletes a database and all its data.
-    DeleteDatabase {
-        /// Its name.
-        name: DatabaseName,
-    },
+    DeleteDatabase { name: DatabaseName },
     /// Changes users, roles or API keys.
     ChangeAccounts(AccountsChange),
     /// Replaces a node's attributes.
     SetAttributes {
-        /// The node.
         node: NodeId,
         /// The complete new set.
         attributes: BTreeMap<String, String>,
@@ -191,16 +163,10 @@ pub enum MetaRejection {
     /// There is no such group.
     #[error("group {0} does not exist")]
     UnknownGroup(GroupId),
-    /// Another node has the name.
     #[error(
         "the name {name:?} is already used by node {node}; remove that node first, or choose another name"
     )]
-    NameTaken {
-        /// The name.
-        name: String,
-        /// The node that has it.
-        node: NodeId,
-    },
+    NameTaken { name: String, node: NodeId },
     /// Another database has the name.
     #[error("database {0} already exists")]
     DatabaseExists(DatabaseName),
@@ -210,7 +176,6 @@ pub enum MetaRejection {
     /// The change to users, roles or API keys is invalid.
     #[error(transparent)]
     Accounts(#[from] Rejection),
-    /// A switch is in progress.
     #[error("switch {0} is in progress; wait for it to finish, or abort it")]
     SwitchInProgress(Epoch),
     /// The switch is not in progress.
@@ -219,7 +184,6 @@ pub enum MetaRejection {
     /// Nothing would change.
     #[error("the cluster is already in the requested state")]
     NothingToDo,
-    /// Too few nodes.
     #[error("{what} needs {needed} active nodes, but would have {found}")]
     TooFewNodes {
         /// The feature that needs the nodes.
@@ -235,19 +199,13 @@ pub enum MetaRejection {
     /// The node is not drained yet. The server's command line matches on "still holds" in this message.
     #[error("node {node} still holds {groups} groups; drain it first, or remove it as lost")]
     HoldsGroups {
-        /// The node.
         node: NodeId,
         /// The number of groups with a replica on it.
         groups: usize,
     },
     /// The replica is not, or is no longer, a member of the group.
     #[error("{replica} is not a replica of group {group}")]
-    UnknownReplica {
-        /// The group.
-        group: GroupId,
-        /// The replica.
-        replica: ReplicaId,
-    },
+    UnknownReplica { group: GroupId, replica: ReplicaId },
     /// The command was based on an outdated epoch.
     #[error(
         "the cluster changed from epoch {as_of} to {now} while the request was in progress; check its status \

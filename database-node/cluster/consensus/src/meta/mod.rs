@@ -31,7 +31,6 @@ pub use rebalancing::{
 use crate::group::config::Members;
 use crate::ids::{EntryId, Epoch, Incarnation, NodeId, ReplicaId};
 
-/// The id of the meta group.
 pub const META: GroupId = GroupId::new(0);
 
 /// The replicated state of the meta group.
@@ -216,7 +215,6 @@ impl Meta {
         self.cluster
     }
 
-    /// The nodes.
     #[must_use]
     pub fn nodes(&self) -> &BTreeMap<NodeId, NodeRecord> {
         &self.nodes
@@ -228,7 +226,6 @@ impl Meta {
         &self.groups
     }
 
-    /// A group.
     #[must_use]
     pub fn group(&self, group: GroupId) -> Option<&GroupRecord> {
         self.groups.get(&group)

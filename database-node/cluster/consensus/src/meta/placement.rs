@@ -31,7 +31,6 @@ pub struct Rule {
 /// A rule and its result for the nodes that the cluster had when it was evaluated.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
-    /// The rule.
     pub rule: Rule,
     /// The nodes that may hold a replica; `None` for all. A new node is excluded until the rule is evaluated again.
     pub eligible: Option<BTreeSet<NodeId>>,
@@ -78,7 +77,6 @@ impl Meta {
         shard.map_or(&DEFAULT_POLICY, |shard| self.policy(&shard.database))
     }
 
-    /// The group of a database.
     #[must_use]
     pub fn database(&self, name: &DatabaseName) -> Option<(GroupId, &GroupRecord)> {
         let mut groups = self.groups.iter().map(|(group, record)| (*group, record));

@@ -156,7 +156,6 @@ impl ApplyState {
         }
     }
 
-    /// Records a halt, and returns whether it is new.
     pub(super) fn record_halt(&mut self, id: GroupId, halt: &Halt) -> bool {
         let progress = self.groups.entry(id).or_default();
         progress.halt.replace(halt.clone()).as_ref() != Some(halt)

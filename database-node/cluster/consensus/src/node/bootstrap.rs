@@ -23,9 +23,7 @@ pub struct BootstrapNode {
     pub cluster: u128,
     /// The node's join token, generated at random.
     pub token: u128,
-    /// Its name.
     pub name: String,
-    /// Its attributes.
     pub attributes: BTreeMap<String, String>,
     /// The highest command version that it can apply.
     pub apply_version: u16,

@@ -28,7 +28,6 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Clients {
     /// The entry's term and the request's token, by group and log index.
     writes: BTreeMap<GroupId, BTreeMap<u64, (u64, u64)>>,
-    /// By group and read id.
     reads: BTreeMap<GroupId, BTreeMap<u64, PendingRead>>,
     last_read: u64,
     /// The groups with pending writes of a term in which this node no longer leads, and since when.
@@ -605,7 +604,6 @@ impl<L: OrderedStore> Node<L> {
         self.propose_for(token, command);
     }
 
-    /// Proposes a meta command.
     pub(super) fn propose_change(&mut self, command: MetaCommand) -> Option<EntryId> {
         let at = self.groups.get_mut(&META)?.propose(&Payload::Meta(command))?;
         self.dirty.insert(META);

@@ -19,7 +19,6 @@ use crate::wire::{Envelope, Peer};
 pub struct Settings {
     /// The name under which it bootstraps or joins a cluster.
     pub name: String,
-    /// Its attributes.
     pub attributes: BTreeMap<String, String>,
     /// The highest command version that it can apply.
     pub apply_version: u16,
@@ -86,7 +85,6 @@ pub enum Input {
     Request {
         /// The request id, chosen by the driver. It must be unique among pending requests.
         token: u64,
-        /// The request.
         request: NodeRequest,
     },
 }
@@ -106,14 +104,11 @@ pub enum FreeSpaceLevel {
 /// A client request to a node.
 #[derive(Debug, Clone)]
 pub enum NodeRequest {
-    /// A write.
     Write {
         /// The target group.
         group: GroupId,
-        /// The operation.
         operation: Operation,
     },
-    /// A read.
     Read {
         /// The target group.
         group: GroupId,
@@ -176,7 +171,6 @@ pub struct LogPosition {
     /// For a write, the term of its entry. For a read, the term in which it was served. A forced failover loses all
     /// positions after the fork, and all with a later term than the fork's.
     pub term: u64,
-    /// The log index.
     pub index: u64,
 }
 
@@ -286,7 +280,6 @@ pub enum Output {
     Reply {
         /// The request's token.
         token: u64,
-        /// The response.
         response: NodeResponse,
     },
     /// An event for logs, metrics and tests.
@@ -302,34 +295,27 @@ pub enum Event {
     CannotJoin(String),
     /// A local replica became leader.
     BecameLeader {
-        /// The group.
         group: GroupId,
-        /// Its incarnation.
         incarnation: Incarnation,
         /// The leader's term.
         term: u64,
     },
     /// A local replica halted.
     Halted {
-        /// The group.
         group: GroupId,
         /// The cause.
         halt: Halt,
     },
     /// A local replica became the sole voter in a forced failover.
     Forced {
-        /// The group.
         group: GroupId,
-        /// The new incarnation.
         incarnation: Incarnation,
         /// The replica's last log entry.
         fork: EntryId,
     },
     /// A replica was removed after a forced failover. Its writes beyond the fork are saved ([`crate::log::read_lost`]).
     Removed {
-        /// The group.
         group: GroupId,
-        /// The replica.
         replica: ReplicaId,
         /// The first lost index.
         from: u64,
@@ -339,7 +325,6 @@ pub enum Event {
     /// A forced failover was confirmed. Any earlier forced incarnation without this event was abandoned, and served no
     /// requests.
     ForceConfirmed {
-        /// The group.
         group: GroupId,
         /// The confirmed incarnation.
         incarnation: Incarnation,
@@ -348,12 +333,10 @@ pub enum Event {
     Switch {
         /// The id of the switch.
         id: Epoch,
-        /// Its new phase.
         phase: SwitchPhase,
     },
     /// A snapshot was installed.
     Installed {
-        /// The group.
         group: GroupId,
         /// The snapshot's last entry.
         at: EntryId,
@@ -372,7 +355,6 @@ pub enum Event {
     LogFailed(String),
 }
 
-/// The phase of a switch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SwitchPhase {
     /// The switch started.

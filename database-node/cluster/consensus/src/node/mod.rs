@@ -79,13 +79,11 @@ use usage::UsageReporter;
 /// Why a node could not bootstrap a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BootstrapError {
-    /// The node already belongs to a cluster.
     #[error(
         "this data directory already belongs to node {node} of cluster {cluster:032x}; use an empty \
          directory to create a new cluster"
     )]
     IsMember {
-        /// The node's id.
         node: NodeId,
         /// The id of its cluster.
         cluster: u128,

@@ -44,7 +44,6 @@ pub struct Envelope {
     pub from: Peer,
     /// The receiver.
     pub to: Peer,
-    /// The messages.
     pub messages: Vec<Message>,
 }
 
@@ -64,7 +63,6 @@ pub enum Message {
     ReportAck(ReportAck),
     /// The meta leader's membership request to a group's leader.
     Reconfigure {
-        /// The group.
         group: GroupId,
         /// The incarnation that the request applies to.
         incarnation: Incarnation,
@@ -86,7 +84,6 @@ pub enum Message {
     NodeHeartbeat(NodeHeartbeat),
     /// An awake replica asks its leader to wake.
     Wake {
-        /// The group.
         group: GroupId,
         /// The sender's incarnation.
         incarnation: Incarnation,
@@ -138,7 +135,6 @@ impl Message {
 /// Tells a follower that the group is idle, and that the leader stops sending Raft heartbeats.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quiesce {
-    /// The group.
     pub group: GroupId,
     /// The group's incarnation.
     pub incarnation: Incarnation,
@@ -173,7 +169,6 @@ pub struct Join {
     pub name: String,
     /// A random token that the node generates once, which makes the request idempotent.
     pub token: u128,
-    /// Its attributes.
     pub attributes: BTreeMap<String, String>,
     /// The highest command version that it can apply.
     pub apply_version: u16,
@@ -182,11 +177,9 @@ pub struct Join {
 /// A request for a snapshot chunk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fetch {
-    /// The group.
     pub group: GroupId,
     /// The requesting replica.
     pub to: ReplicaId,
-    /// The snapshot.
     pub snapshot: u128,
     /// The number of the chunk, from 0.
     pub number: u32,
@@ -198,11 +191,8 @@ pub struct Fetch {
 /// A chunk of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchedChunk {
-    /// The group.
     pub group: GroupId,
-    /// The snapshot.
     pub snapshot: u128,
-    /// The number of the chunk.
     pub number: u32,
     /// The chunk; `None` when the sender no longer has the snapshot.
     pub chunk: Option<ChunkData>,
@@ -249,13 +239,9 @@ pub struct UsageReport {
 /// The status of a replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaReport {
-    /// The group.
     pub group: GroupId,
-    /// The replica.
     pub replica: ReplicaId,
-    /// Its incarnation.
     pub incarnation: Incarnation,
-    /// Its term.
     pub term: u64,
     /// Its Raft role.
     pub role: Role,
@@ -278,7 +264,6 @@ pub struct ReplicaReport {
 /// Acknowledges a report. A quorum of the meta group confirmed the sender as leader after the report arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportAck {
-    /// The report's [`Report::sent_at`].
     pub sent_at: Instant,
     /// The meta leader's term.
     pub term: u64,

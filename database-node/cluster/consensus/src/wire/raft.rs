@@ -12,7 +12,6 @@ use crate::timing::Instant;
 /// A message between two replicas of a group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftMessage {
-    /// The group.
     pub group: GroupId,
     /// The sender's incarnation.
     pub incarnation: Incarnation,
@@ -52,7 +51,6 @@ pub enum Body {
         /// The leader's commit index.
         commit: u64,
     },
-    /// The response to [`Body::Append`].
     AppendResponse {
         /// The last matching index, or the rejected index.
         index: u64,
@@ -63,7 +61,6 @@ pub enum Body {
     },
     /// Raft's `RequestVote`.
     Vote {
-        /// Whether this is a pre-vote.
         is_pre_vote: bool,
         /// The candidate's last log entry.
         last: EntryId,
@@ -72,7 +69,6 @@ pub enum Body {
         /// Whether the election is part of a leadership transfer.
         is_transfer: bool,
     },
-    /// The response to [`Body::Vote`].
     VoteResponse {
         /// Whether the request was a pre-vote.
         is_pre_vote: bool,
@@ -86,7 +82,6 @@ pub enum Body {
         /// The index up to which the receiver may commit.
         commit: u64,
     },
-    /// The response to [`Body::Heartbeat`].
     HeartbeatResponse {
         /// The sender's commit index.
         commit: u64,

@@ -26,7 +26,6 @@ pub enum TokenError {
          token and join through the node that created it"
     )]
     Unknown,
-    /// The token has expired.
     #[error("the token has expired; create a new one")]
     Expired,
     /// Another node has joined with it.

@@ -15,7 +15,6 @@ use super::{AdminError, Cluster};
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Cluster {
-    /// The status of rebalancing.
     pub(crate) async fn rebalance_status(&self) -> AdminResult<admin::RebalanceStatus> {
         let meta = self.meta()?;
         if !meta.supports_rebalancing() {

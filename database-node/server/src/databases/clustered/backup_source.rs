@@ -18,7 +18,6 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// A snapshot pins disk space, so it is released if no chunk is read for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The open snapshots, by number.
 #[derive(Default)]
 pub(super) struct BackupSnapshots(Mutex<HashMap<u64, Open>>);
 

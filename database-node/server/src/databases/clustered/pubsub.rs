@@ -166,7 +166,6 @@ impl Clustered {
         number.map_or(0, |number| self.subscribers.broker.publish(number, message))
     }
 
-    /// The number of a group's database.
     fn number(&self, group: GroupId) -> Option<DatabaseId> {
         let catalog = self.catalog().ok()?;
         let shard = catalog.meta.group(group)?.shard.as_ref()?;

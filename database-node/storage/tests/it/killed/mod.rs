@@ -180,7 +180,6 @@ impl Drop for Directory {
 struct Run {
     /// The time it took to open the storage.
     opened: Option<Duration>,
-    /// The phase in which it was killed.
     killed: Option<Phase>,
 }
 

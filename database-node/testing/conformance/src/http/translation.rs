@@ -428,7 +428,6 @@ fn change_json(change: &Change) -> String {
     }
 }
 
-/// A change's document ID and precondition.
 fn wanted(change: &Change) -> (Option<DocumentId>, Precondition) {
     match &change.action {
         ChangeAction::Insert { id, .. } => (id.clone(), Precondition::Absent),

@@ -19,7 +19,6 @@ use tokio::runtime::Runtime;
 
 use crate::serving::{builder, inputs, runtime};
 
-/// The number of nodes.
 pub const NODES: usize = 3;
 
 /// How long a cluster may take to settle.
@@ -180,7 +179,6 @@ impl Nodes {
         self.running.iter().map(|running| &running.server)
     }
 
-    /// The runtime for clients.
     pub fn client_runtime(&self) -> &Runtime {
         &self.client_runtime
     }

@@ -102,7 +102,6 @@ impl TestServer {
         self.running.as_ref().unwrap().addresses.http
     }
 
-    /// The server's runtime.
     pub fn runtime(&self) -> &Runtime {
         &self.runtime
     }

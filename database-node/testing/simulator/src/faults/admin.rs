@@ -171,7 +171,6 @@ impl Faults {
         self.perform(world, FaultAction::Join(host));
     }
 
-    /// Enables automatic failover.
     pub fn enable_automatic_failover(&mut self, world: &mut World) {
         let delay = std::time::Duration::from_secs(4);
         self.send_to_meta_leader(
@@ -180,7 +179,6 @@ impl Faults {
         );
     }
 
-    /// Creates a database.
     pub fn create_database(&mut self, world: &mut World, name: &str) {
         if let (Ok(name), Ok(slots)) = (name.parse(), pliantdb_core::SlotCount::try_from(4)) {
             self.send_to_meta_leader(

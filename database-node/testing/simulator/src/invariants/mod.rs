@@ -70,7 +70,6 @@ pub struct Evidence<'a> {
 /// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// The invariant.
     pub invariant: &'static str,
     /// What was observed.
     pub details: String,

@@ -15,7 +15,6 @@ const UNREACHABLE_AFTER: Time = 2 * SECOND;
 /// One host's contact with another.
 #[derive(Debug, Clone, Copy, Default)]
 struct Contact {
-    /// The time of the last contact.
     last: Time,
     /// When contact last resumed after a long gap.
     resumed: Time,

@@ -11,7 +11,6 @@ use super::Time;
 pub enum SimEvent {
     /// A process's timer ticks.
     Tick {
-        /// The host.
         host: usize,
         /// The generation of its process.
         generation: u64,
@@ -25,7 +24,6 @@ pub enum SimEvent {
     },
     /// A disk finishes a write.
     DiskDone {
-        /// The host.
         host: usize,
         /// The generation of its process.
         generation: u64,
@@ -34,14 +32,12 @@ pub enum SimEvent {
     },
     /// An applier runs its next task.
     Apply {
-        /// The host.
         host: usize,
         /// The generation of its process.
         generation: u64,
     },
     /// A process collects the outputs of its batched inputs.
     FlushOutputs {
-        /// The host.
         host: usize,
         /// The generation of its process.
         generation: u64,
@@ -52,30 +48,24 @@ pub enum SimEvent {
         host: usize,
         /// Identifies the request.
         token: u64,
-        /// The request.
         request: Box<NodeRequest>,
     },
     /// A response arrives at a client.
     Response {
         /// Identifies the request.
         token: u64,
-        /// The response.
         response: Box<NodeResponse>,
         /// The responding host.
         from: usize,
     },
     /// A client's think time, backoff or timeout ends.
     Client {
-        /// The client.
         client: usize,
         /// The event is ignored if the client has set a newer timer.
         timer_id: u64,
     },
     /// A probe's timer fires.
-    Probe {
-        /// The probe.
-        probe: usize,
-    },
+    Probe { probe: usize },
     /// A node has taken a step.
     Step(crate::steps::ObservedStep),
     /// The next fault is due.

@@ -22,7 +22,6 @@ pub struct Host {
     pub log: Arc<MemoryStore>,
     /// The disk that stores the state.
     pub state: Arc<MemoryStore>,
-    /// Its clocks.
     pub clock: Clock,
     /// Its node ID, once it has joined.
     pub node: Option<NodeId>,
@@ -46,9 +45,7 @@ pub struct Host {
 
 /// A running process.
 pub struct Process {
-    /// The node.
     pub node: Node<MemoryStore>,
-    /// Its applier.
     pub applier: Applier<MemoryStore>,
     /// The batches waiting to be written.
     pub to_write: VecDeque<(u64, Batch, bool)>,

@@ -8,7 +8,6 @@ use rand::RngExt;
 use super::{Host, SimEvent, World};
 
 impl World {
-    /// Starts a host.
     pub fn start(&mut self, host: usize) {
         let seed = self.rng.random();
         let now = self.now;

@@ -38,7 +38,6 @@ pub type Time = u64;
 
 /// A millisecond.
 pub const MS: Time = 1_000_000;
-/// A second.
 pub const SECOND: Time = 1_000 * MS;
 
 /// An event that a node emitted.
@@ -46,9 +45,7 @@ pub const SECOND: Time = 1_000 * MS;
 pub struct NodeEvent {
     /// The true time.
     pub at: Time,
-    /// The node's host.
     pub host: usize,
-    /// The event.
     pub event: Event,
 }
 
@@ -70,7 +67,6 @@ pub struct World {
     now: Time,
     queue: BinaryHeap<Reverse<Scheduled>>,
     scheduled: u64,
-    /// The hosts.
     pub hosts: Vec<Host>,
     /// The network between them.
     pub network: Network,
@@ -272,7 +268,6 @@ impl World {
         self.hash.update(&[kind, host as u8]);
     }
 
-    /// The host of a node.
     #[must_use]
     pub fn host_of(&self, node: NodeId) -> Option<usize> {
         self.nodes.get(&node).copied()

@@ -18,7 +18,6 @@ use super::{ADMIN_PORT, HTTP_PORT, NODES_PORT, QUIC_PORT, ValidCluster, metadata
 /// The key of the configuration file.
 pub(super) const FILE: &str = "config.yaml";
 
-/// The key of the record.
 pub const RECORD_KEY: &str = "release.json";
 
 /// Seconds between the node's shutdown timeout and SIGKILL, for closing the store.

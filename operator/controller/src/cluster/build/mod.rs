@@ -31,7 +31,6 @@ use super::validate::{Group, ValidCluster};
 
 /// The port of HTTP and WebSocket.
 const HTTP_PORT: i32 = 6480;
-/// The port of QUIC.
 const QUIC_PORT: i32 = 6481;
 /// The port for traffic between nodes.
 const NODES_PORT: i32 = 6482;
@@ -61,7 +60,6 @@ pub fn release(cluster: &ValidCluster, group: &Group) -> Release {
     Release { config, template }
 }
 
-/// The image of the node in a StatefulSet.
 pub fn node_image(stateful_set: &StatefulSet) -> Option<&str> {
     let pod = stateful_set.spec.as_ref()?.template.spec.as_ref()?;
     pod.containers

@@ -14,7 +14,6 @@ use super::{
     ADMIN_PORT, HTTP_PORT, NODES_PORT, QUIC_PORT, ValidCluster, config_map, names, scheduling, security,
 };
 
-/// The node's container.
 pub const CONTAINER: &str = "node";
 
 const VOLUME_FOLDER: &str = "/var/lib/pliantdb";

@@ -4,7 +4,6 @@ use k8s_openapi::api::core::v1::Secret;
 
 use super::{ValidCluster, metadata, names};
 
-/// The key of the token.
 pub const TOKEN_KEY: &str = "token";
 
 pub fn admin_secret(cluster: &ValidCluster, token: String) -> Secret {

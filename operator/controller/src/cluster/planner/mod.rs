@@ -43,7 +43,6 @@ const UNREACHABLE_AFTER_SECONDS: f64 = 5.0;
 /// The lag below which a node counts as caught up. Under write load, every follower lags a little.
 const MAX_LAG: u64 = 10_000;
 
-/// The planner's input.
 pub struct PlannerInput<'a> {
     pub desired: &'a ValidCluster,
     /// The cluster ID, once the cluster has been bootstrapped.
@@ -54,7 +53,6 @@ pub struct PlannerInput<'a> {
     pub volumes: &'a BTreeSet<String>,
     /// The members whose processes may still be running, as far as Kubernetes knows.
     pub running: &'a BTreeSet<String>,
-    /// The status of the last promotion.
     pub last_promotion: Option<&'a PromotionStatus>,
     /// The number of mode changes so far.
     pub mode_changes: i64,

@@ -64,7 +64,6 @@ pub enum Digest {
     Inactive,
     /// The cluster is in quorum mode.
     Active {
-        /// The planner's state.
         state: PlannerState,
         /// The id and phase of the current plan.
         plan: Option<(u64, Phase)>,

@@ -21,7 +21,6 @@ pub struct Objects {
     pub by_path: BTreeMap<String, Value>,
     /// The paths that were read, with the label selector for lists.
     pub reads: Vec<String>,
-    /// The number of writes.
     pub writes: u64,
     pub last_write: String,
     /// The number of writes that succeed before all further ones fail.

@@ -26,16 +26,13 @@ pub enum RebalanceCommand {
     },
     /// Sets a database's policy. The database need not exist yet.
     SetPolicy {
-        /// The database.
         database: DatabaseName,
-        /// The policy.
         policy: Policy,
         /// Whether this only re-evaluates the stored rule. It is ignored if the rule has changed since.
         is_refresh: bool,
     },
     /// Assigns attributes to a node.
     SetTopology {
-        /// The node.
         node: NodeId,
         /// Replaces the attributes assigned before.
         attributes: BTreeMap<String, String>,
@@ -44,7 +41,6 @@ pub enum RebalanceCommand {
     SetPermit {
         /// The plan's id.
         plan: u64,
-        /// The permit.
         permit: Option<Permit>,
     },
     /// Stops the current plan until it gets a new permit.
@@ -58,14 +54,12 @@ pub enum RebalanceCommand {
         as_of: Epoch,
         /// The meta leader's wall clock.
         now_ms: u64,
-        /// The moves.
         moves: Vec<Move>,
         /// The bytes on each node before and after.
         nodes: BTreeMap<NodeId, PlannedNode>,
     },
     /// Starts a move.
     Start {
-        /// The move.
         change: Move,
         /// The plan's id and the move's index in it; `None` for a move that needs no permit.
         step: Option<(u64, usize)>,
@@ -76,23 +70,19 @@ pub enum RebalanceCommand {
     },
     /// Makes a move's target a voter in place of its source.
     Promote {
-        /// The group.
         group: GroupId,
         /// The move's id.
         id: u64,
     },
     /// Ends a move.
     End {
-        /// The group.
         group: GroupId,
         /// The move's id.
         id: u64,
-        /// How the move ends.
         end: MoveEnd,
     },
 }
 
-/// How a move ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MoveEnd {
     /// The new voters and leader stay.

@@ -133,7 +133,6 @@ impl Permit {
 /// One change to a group's replicas or leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
-    /// The group.
     pub group: GroupId,
     /// What changes.
     pub kind: MoveKind,
@@ -169,7 +168,6 @@ impl Move {
 pub struct RunningMove {
     /// The log index of the command that started it.
     pub id: u64,
-    /// The move.
     pub change: Move,
     /// Its index in the current plan.
     pub step: Option<usize>,
@@ -211,7 +209,6 @@ pub struct Plan {
 /// A move in a plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
-    /// The move.
     pub change: Move,
     /// Its database, which may be deleted later.
     pub database: DatabaseName,
@@ -232,7 +229,6 @@ pub struct PlannedNode {
     pub bytes_after: u64,
 }
 
-/// How a plan ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PlanEnd {
     /// Every move is done or no longer applies.

@@ -34,7 +34,6 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The snapshot transfers in progress.
 #[derive(Default)]
 pub(super) struct Snapshots {
-    /// Incoming snapshots.
     fetching: BTreeMap<GroupId, IncomingSnapshot>,
     /// Outgoing snapshots.
     offers: BTreeMap<GroupId, Offer>,

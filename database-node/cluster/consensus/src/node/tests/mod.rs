@@ -59,7 +59,6 @@ struct Cluster {
     now: Instant,
     starts: u64,
     sent: VecDeque<(usize, usize, Envelope)>,
-    /// The blocked links, as (from, to).
     blocked_links: BTreeSet<(usize, usize)>,
     /// The messages delivered since this was last cleared.
     delivered: Vec<Message>,
