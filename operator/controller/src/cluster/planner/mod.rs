@@ -54,6 +54,8 @@ pub struct PlannerInput<'a> {
     /// The members whose processes may still be running, as far as Kubernetes knows.
     pub running: &'a BTreeSet<String>,
     pub last_promotion: Option<&'a PromotionStatus>,
+    /// The mode that the status last reported.
+    pub last_mode: Option<pliant_crds::Mode>,
     /// The number of mode changes so far.
     pub mode_changes: i64,
     pub now: Timestamp,
@@ -163,6 +165,7 @@ impl<'a> PlannerInput<'a> {
             volumes: &observed.volumes,
             running,
             last_promotion: before.and_then(|before| before.promotion.as_ref()),
+            last_mode: before.and_then(|before| Some(before.mode.as_ref()?.current)),
             mode_changes: mode.map_or(0, |mode| mode.changes),
             now,
         }

@@ -138,6 +138,9 @@ fn forced(
     has_started: bool,
 ) -> Decision {
     let node = requested.node.clone();
+    // Shows that a request took effect even if its response was lost.
+    let quorum = pliant_crds::Mode::Quorum;
+    let has_left_quorum = input.desired.mode == quorum && input.last_mode == Some(quorum);
     match (&node, status.mode) {
         (Some(_), Mode::Quorum) => {
             return refused(
@@ -146,7 +149,7 @@ fn forced(
             );
         }
         // Recovering the meta group leaves the cluster with one leader.
-        (None, Mode::OneLeader) if has_started => {
+        (None, Mode::OneLeader) if has_started || has_left_quorum => {
             return (
                 PromotionPhase::Done,
                 "the surviving nodes have recovered".into(),
@@ -159,6 +162,10 @@ fn forced(
         }
         (Some(name), Mode::OneLeader) if is_sole_leader(status, name) => {
             return (PromotionPhase::Done, format!("{name} is the leader"), None);
+        }
+        (None, Mode::Quorum) if has_started && status.databases.iter().any(|database| database.forcing) => {
+            let message = "waiting for the forced databases to serve requests";
+            return (PromotionPhase::Running, message.into(), None);
         }
         // An accepted request is never repeated, because the nodes would refuse it as unnecessary. Groups that still
         // include a lost node may never settle, so that is not awaited.

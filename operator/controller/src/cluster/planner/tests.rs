@@ -495,6 +495,7 @@ fn scale_in_does_not_promote_a_node_with_a_full_disk() {
             volumes: &BTreeSet::new(),
             running: &BTreeSet::new(),
             last_promotion: None,
+            last_mode: None,
             mode_changes: 0,
             now: Timestamp::UNIX_EPOCH,
         };
@@ -558,6 +559,42 @@ fn accepted_forced_promotion_is_not_repeated() {
         assert!(!matches!(plan.next, Next::Do(_)), "{plan:?}");
         assert_eq!(phase_of(&plan), Some(expected));
     }
+}
+
+#[test]
+fn forced_promotion_runs_until_every_database_serves() {
+    let (mut model, forced) = forced_quorum();
+    model.starting = model.unreachable.clone();
+    model.plan(&forced);
+    for (forcing, expected) in [(true, PromotionPhase::Running), (false, PromotionPhase::Done)] {
+        let database = json!({
+            "name": "shop", "leader": "shop-0", "voters": [], "replicas": [], "settled": false, "forcing": forcing
+        });
+        let status = model.status.as_mut().expect("a cluster");
+        status.databases = vec![serde_json::from_value(database).expect("a database")];
+        assert_eq!(phase_of(&model.plan(&forced)), Some(expected));
+    }
+}
+
+#[test]
+fn unsafe_recovery_is_done_although_its_response_was_lost() {
+    let (_, forced) = forced_quorum();
+    let recovered = NodeReport::Member(Box::new(samples::status("shop-0", &["shop-0"])));
+    let phase_after = |last_mode| {
+        phase_of(&plan(&PlannerInput {
+            desired: &forced,
+            cluster_id: Some("c1"),
+            nodes: &[("shop-0".to_owned(), recovered.clone())].into(),
+            volumes: &BTreeSet::new(),
+            running: &BTreeSet::new(),
+            last_promotion: None,
+            last_mode: Some(last_mode),
+            mode_changes: 0,
+            now: Timestamp::UNIX_EPOCH,
+        }))
+    };
+    assert_eq!(phase_after(Mode::Quorum), Some(PromotionPhase::Done));
+    assert_eq!(phase_after(Mode::OneLeader), Some(PromotionPhase::Refused));
 }
 
 #[derive(Debug, Clone)]

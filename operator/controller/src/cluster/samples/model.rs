@@ -141,6 +141,7 @@ impl Model {
                 .map(|(name, _)| name.clone())
                 .collect(),
             last_promotion: self.promoted.as_ref(),
+            last_mode: self.reported.mode.as_ref().map(|mode| mode.current),
             mode_changes: self.reported.mode.as_ref().map_or(0, |mode| mode.changes),
             now: Timestamp::UNIX_EPOCH,
         });
