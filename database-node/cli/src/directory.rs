@@ -96,6 +96,7 @@ fn load_all(args: &LoadArgs) -> anyhow::Result<Totals> {
 /// Checks a data directory and prints the report. Fails if there is a fault.
 pub(crate) fn check_data(args: &DataArgs, out: Output) -> Result<(), Failure> {
     let check = || {
+        ensure_exists(args)?;
         anyhow::Ok(check::check(
             &args.data,
             master_key(args.master_key_file.as_deref())?.as_deref(),
@@ -146,10 +147,23 @@ pub(crate) fn rotate_master_key(args: &RotateArgs, out: Output) -> Result<(), Fa
 }
 
 fn open(args: &DataArgs, must_exist: bool) -> anyhow::Result<Storage> {
+    if must_exist {
+        ensure_exists(args)?;
+    }
     let options = Options {
         must_exist,
         encryption: master_key(args.master_key_file.as_deref())?,
         ..Options::default()
     };
     Ok(Storage::open_with(&args.data, options)?)
+}
+
+/// Storage would report a mistyped path as a directory that has lost its files.
+fn ensure_exists(args: &DataArgs) -> anyhow::Result<()> {
+    let path = args.data.display();
+    anyhow::ensure!(
+        args.data.exists(),
+        "the data directory {path} does not exist; check --data"
+    );
+    Ok(())
 }

@@ -249,7 +249,7 @@ impl Cluster {
         outcome.map_err(|error| match from_change(error, meta) {
             AdminError::Unavailable(reason) if !request.alone => AdminError::Unavailable(format!(
                 "{reason}. If a majority of the meta group is permanently lost, send this request to a \
-                 surviving node with `unsafeRecovery: true`"
+                 surviving node with `unsafeRecovery: true` (--unsafe-recovery)"
             )),
             error => error,
         })?;

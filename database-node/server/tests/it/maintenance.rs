@@ -205,6 +205,8 @@ fn reports_corruption_and_failed_commands_create_nothing() {
         assert!(error.contains(&missing), "{error}");
         assert!(!Path::new(&missing).exists());
     }
+    let error = run_failing(&["check-data", "--data", &missing]);
+    assert!(error.contains("does not exist"), "{error}");
     let dump = path("dump");
     fs::write(&dump, "{\"pliantdbDump\":1}\n{\"database\":\"default\"}\n").unwrap();
     let error = run_failing(&["load", "--data", &missing, "--from", &dump]);

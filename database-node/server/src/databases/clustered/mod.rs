@@ -338,7 +338,7 @@ impl Clustered {
                 tracing::info!(
                     kept,
                     seconds,
-                    "Transferred leadership of all groups that have another eligible voter"
+                    "leadership transfer finished; groups without another eligible voter were kept"
                 );
             }
             // The node has failed, which `close` logs.

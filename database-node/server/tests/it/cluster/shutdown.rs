@@ -68,7 +68,7 @@ fn leader(any: &Node) -> String {
 /// Checks that a stopped node transferred the leadership of all but `kept` groups before it exited.
 #[track_caller]
 fn assert_transferred_leadership(node: &Node, kept: usize) {
-    node.wait_for_log("Transferred leadership of all groups");
+    node.wait_for_log("leadership transfer finished");
     assert!(
         node.log().contains(&format!("\"kept\":{kept},")),
         "{}",

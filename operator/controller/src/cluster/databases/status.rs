@@ -47,7 +47,11 @@ pub(super) fn status(database: &PliantDatabase, outcome: &Outcome, now: Timestam
                 ),
             };
             (
-                ("True", "Applied", "the database exists and has this rule"),
+                (
+                    "True",
+                    "Applied",
+                    "the database exists and has this placement rule",
+                ),
                 placed,
                 Some(explanation),
             )
