@@ -121,6 +121,8 @@ pub use pliantdb_core::{
     TakeSnapshot, Timestamp, Topic, TopicPattern, Transaction, TypedDocument, View, ViewDefinition,
     ViewEntry, ViewId, ViewName, ViewPolicy, ViewQuery, ViewSchema, ViewStatus, Views, WriteAction,
 };
+#[doc(hidden)]
+pub use pliantdb_core::{Answer, REQUEST_MEMORY};
 pub use proposer::{Done, Proposer};
 pub use reading::Found;
 pub use snapshot::{AsyncDatabaseSnapshot, DatabaseSnapshot};
