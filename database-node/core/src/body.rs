@@ -1,5 +1,6 @@
 //! Document bodies: validated JSON, stored exactly as sent.
 
+use std::sync::Arc;
 use std::{fmt, io};
 
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
@@ -21,7 +22,7 @@ pub struct InvalidBody {
     pub column: usize,
 }
 
-/// A JSON value (RFC 8259) of any kind, byte for byte as the client wrote it.
+/// A JSON value (RFC 8259) of any kind, byte for byte as the client wrote it. Clones share the bytes.
 ///
 /// A body is validated once, on creation, so later reads cannot fail on syntax. Validation covers UTF-8, the grammar,
 /// surrogate pairs, numbers within the range of a 64-bit float, and at most [`MAX_NESTING`] levels. As in RFC 8259, an
@@ -41,7 +42,7 @@ pub struct InvalidBody {
 /// ```
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Body(String);
+pub struct Body(Arc<String>);
 
 impl Body {
     /// Validates `bytes` as JSON.
@@ -87,7 +88,7 @@ impl Body {
             .map_err(|error| serialization_error(&error))?;
         let text = String::from_utf8(text).map_err(|error| serialization_error(&error))?;
         if nesting.deepest <= MAX_NESTING {
-            Ok(Self(text))
+            Ok(Self(Arc::new(text)))
         } else {
             Err(InvalidBody {
                 reason: format!("arrays and objects nested deeper than {MAX_NESTING} levels"),
@@ -111,7 +112,7 @@ impl Body {
     /// Wraps a string that came from [`Body::as_str`], without validating it again.
     #[must_use]
     pub fn from_checked(text: String) -> Self {
-        Self(text)
+        Self(Arc::new(text))
     }
 
     /// The JSON text.
@@ -123,7 +124,7 @@ impl Body {
     /// The JSON text as owned bytes.
     #[must_use]
     pub fn into_bytes(self) -> Vec<u8> {
-        self.0.into_bytes()
+        Arc::unwrap_or_clone(self.0).into_bytes()
     }
 }
 
@@ -131,7 +132,7 @@ impl TryFrom<String> for Body {
     type Error = InvalidBody;
 
     fn try_from(text: String) -> Result<Self, InvalidBody> {
-        let body = Self(text);
+        let body = Self(Arc::new(text));
         body.check()?;
         Ok(body)
     }

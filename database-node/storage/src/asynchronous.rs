@@ -3,7 +3,6 @@
 //! Reads that hit the cache complete inline. Reads that need the disk run on tokio's blocking pool. Waiting for a group
 //! commit, for changes or for a view build occupies no thread. Dropping a future ends its wait.
 
-use std::ops::ControlFlow;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -20,7 +19,7 @@ use crate::database::Database;
 use crate::engine::into_response;
 use crate::error::StorageError;
 use crate::reading::{self, Found};
-use crate::retry::{POLL_INTERVAL, Retry};
+use crate::retry::Retry;
 use crate::storage::{Options, Storage};
 
 /// A write within these limits computes its eager view entries on the caller's thread, which is cheaper than a handoff.
@@ -266,14 +265,10 @@ impl AsyncDatabase {
         &self,
         mut attempt: impl FnMut() -> F,
     ) -> Result<T, Error> {
-        let mut retry = Retry::new(&self.0.engine.progress, self.0.name());
+        let mut retry = self.view_retry();
         loop {
-            match retry.after(attempt().await) {
-                ControlFlow::Break(done) => return done,
-                ControlFlow::Continue(None) => {}
-                ControlFlow::Continue(Some(watch)) => {
-                    watch.wait_async(POLL_INTERVAL).await;
-                }
+            if let Some(done) = retry.settle(attempt().await).await {
+                return done;
             }
         }
     }
@@ -285,25 +280,34 @@ impl AsyncDatabase {
     }
 
     async fn write(&self, request: Request, id: Option<RequestId>) -> Result<Response, Error> {
+        self.retry_while_building(|| async { self.submit(self.prepare(request.clone(), id).await?).await })
+            .await
+    }
+
+    /// Validates a write and computes its view entries. The caller proposes the operation to the database's log.
+    ///
+    /// # Errors
+    /// As [`Database::operation`].
+    #[doc(hidden)]
+    pub async fn prepare(&self, request: Request, id: Option<RequestId>) -> Result<Operation, Error> {
         let (engine, name) = (&self.0.engine, self.0.name());
-        // Bodies can be large, so clone the request for retries only if its view entries can become stale.
-        if !engine.has_eager_views(name)? {
-            return self.submit(engine.operation(name, request, id)?).await;
-        }
-        self.retry_while_building(|| async {
-            let request = request.clone();
-            let operation = match &request {
-                Request::Transact(changes) if !is_small(changes) => {
-                    let database = self.0.clone();
-                    blocking(move || database.engine.operation(database.name(), request, id)).await
-                }
-                _ => engine.operation(name, request, id),
-            };
-            // The database may have been deleted meanwhile, and its name reused.
-            self.0.entry()?;
-            self.submit(operation?).await
-        })
-        .await
+        let operation = match &request {
+            Request::Transact(changes) if !is_small(changes) && engine.has_eager_views(name)? => {
+                let database = self.0.clone();
+                blocking(move || database.engine.operation(database.name(), request, id)).await
+            }
+            _ => engine.operation(name, request, id),
+        };
+        // The replica may have closed meanwhile, or the database may have been deleted and its name reused.
+        self.0.entry()?;
+        operation
+    }
+
+    /// The retry policy for a request that a view build or a schema change can block.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn view_retry(&self) -> Retry<'_> {
+        Retry::new(&self.0.engine.progress, self.0.name())
     }
 
     async fn submit(&self, operation: Operation) -> Result<Response, Error> {

@@ -11,11 +11,11 @@ use crate::progress::{Progress, Watch};
 use crate::store::OrderedStore;
 
 /// Maximum wait for a view build between attempts.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The retry policy for transient rejections. It retries once if the schema changed after a write's view entries were
 /// computed, and indefinitely while a view is being built.
-pub(crate) struct Retry<'p> {
+pub struct Retry<'p> {
     progress: &'p Arc<Progress>,
     name: &'p DatabaseName,
     retried_schema_change: bool,
@@ -32,12 +32,19 @@ impl<'p> Retry<'p> {
         }
     }
 
+    /// Returns an attempt's result if it is final. Otherwise waits until the next attempt is due.
+    pub async fn settle<T>(&mut self, outcome: Result<T, Error>) -> Option<Result<T, Error>> {
+        match self.after(outcome) {
+            ControlFlow::Break(done) => return Some(done),
+            ControlFlow::Continue(Some(watch)) => drop(watch.wait_async(POLL_INTERVAL).await),
+            ControlFlow::Continue(None) => {}
+        }
+        None
+    }
+
     /// Decides what follows an attempt: return its result, retry immediately, or retry after waiting on the returned
     /// watch.
-    pub(crate) fn after<T>(
-        &mut self,
-        outcome: Result<T, Error>,
-    ) -> ControlFlow<Result<T, Error>, Option<&mut Watch>> {
+    fn after<T>(&mut self, outcome: Result<T, Error>) -> ControlFlow<Result<T, Error>, Option<&mut Watch>> {
         match &outcome {
             Err(Error::Rejected(Rejection::SchemaMoved { .. })) if !self.retried_schema_change => {
                 self.retried_schema_change = true;

@@ -1,7 +1,8 @@
 //! Write deduplication by request id.
 
 use pliantdb_core::{
-    DEDUPLICATION_WINDOW, DatabaseName, Outcome, Rejection, RequestId, Timestamp, WriteAction,
+    Body, DEDUPLICATION_WINDOW, DatabaseName, KeyAction, KeyOutcome, KeyStatus, Outcome, Rejection,
+    RequestId, Timestamp, WriteAction,
 };
 
 use super::Applier;
@@ -11,6 +12,33 @@ use crate::{keys, records};
 
 /// How long request ids are remembered, in milliseconds.
 pub(crate) const DEDUP_WINDOW_MS: u64 = DEDUPLICATION_WINDOW.as_millis() as u64;
+
+/// From this apply version on, a replica's request record omits a value that the request itself contains.
+const COMPACT_RECORD_VERSION: u16 = 2;
+
+/// The value in `write`, if `outcome` shows that it became the key's value.
+fn written_value<'w>(outcome: &KeyOutcome, write: &'w WriteAction) -> Option<&'w Body> {
+    match (outcome.status, write) {
+        (
+            KeyStatus::Created | KeyStatus::Updated,
+            WriteAction::ChangeKey {
+                action: KeyAction::Set { value, .. },
+                ..
+            },
+        ) => Some(value),
+        _ => None,
+    }
+}
+
+/// Completes a stored outcome from the repeated request.
+fn restore_value(mut outcome: Outcome, write: &WriteAction) -> Outcome {
+    if let Outcome::Key(key) = &mut outcome
+        && key.current.is_none()
+    {
+        key.current = written_value(key, write).cloned();
+    }
+    outcome
+}
 
 impl<S: OrderedStore> Applier<'_, S> {
     /// Applies a write unless its request id has already been applied. Returns the original outcome in either case.
@@ -34,7 +62,7 @@ impl<S: OrderedStore> Applier<'_, S> {
         if let Some(request) = &request
             && let Some(outcome) = self.pending.get(request, records::decode_outcome)?
         {
-            return Ok(outcome);
+            return Ok(restore_value(outcome, write));
         }
         let outcome = match write {
             WriteAction::Transact(changes) => Outcome::Transacted(self.transact(&state, changes, time)?),
@@ -45,7 +73,22 @@ impl<S: OrderedStore> Applier<'_, S> {
             } => Outcome::Key(self.change_key(state.entry, namespace, key, action, time)?),
         };
         if let Some(request) = request {
-            self.pending.put(request, records::encode_outcome(&outcome)?);
+            let record = match &outcome {
+                Outcome::Key(key)
+                    if self.version >= COMPACT_RECORD_VERSION
+                        && self.scope.is_shard()
+                        && written_value(key, write).is_some() =>
+                {
+                    let previous = key.previous.clone();
+                    records::encode_outcome(&Outcome::Key(KeyOutcome {
+                        status: key.status,
+                        previous,
+                        current: None,
+                    }))
+                }
+                outcome => records::encode_outcome(outcome),
+            };
+            self.pending.put(request, record?);
         }
         Ok(outcome)
     }

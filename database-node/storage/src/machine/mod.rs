@@ -217,6 +217,8 @@ pub(crate) struct Applier<'a, S> {
     scope: Scope,
     /// The highest supported apply version.
     max_version: u16,
+    /// The apply version of the current command.
+    version: u16,
     pub(crate) pending: Pending<'a, S>,
     /// The catalog before the batch.
     shared: &'a Catalog,
@@ -241,6 +243,7 @@ impl<'a, S: OrderedStore> Applier<'a, S> {
         Self {
             scope,
             max_version,
+            version: OLDEST_VERSION,
             pending: Pending::new(store),
             shared: catalog,
             changed: None,
@@ -265,6 +268,7 @@ impl<'a, S: OrderedStore> Applier<'a, S> {
                 last,
             });
         }
+        self.version = apply_command.version;
         let before = self.pending.savepoint();
         let result = match self.apply_operation(&apply_command.operation, apply_command.timestamp) {
             Ok(outcome) => Ok(outcome),
