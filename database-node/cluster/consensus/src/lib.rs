@@ -14,6 +14,7 @@
 //! - [`wire`]: messages between nodes
 //! - [`applier`]: the state machines of a node's shards
 //! - [`node`]: a node, which combines all of the above
+//! - [`routing`]: where a request goes, and when it is retried
 //! - [`seeded_bugs`]: deliberate bugs that the simulator must detect
 
 #![cfg_attr(not(test), warn(clippy::indexing_slicing, clippy::string_slice))]
@@ -26,6 +27,7 @@ pub mod ids;
 pub mod log;
 pub mod meta;
 pub mod node;
+pub mod routing;
 pub mod seeded_bugs;
 pub mod timing;
 pub mod wire;

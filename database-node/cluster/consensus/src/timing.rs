@@ -54,7 +54,7 @@ pub struct Timing {
     /// The heartbeat interval, in ticks.
     pub heartbeat_ticks: u32,
     /// The election timeout, in ticks. A replica rejects votes for this long after contact with a leader. It campaigns
-    /// after a random one to two timeouts without contact.
+    /// after one to two timeouts without contact.
     pub election_ticks: u32,
     /// The maximum drift of a monotonic clock from real time, in parts per million. Lease safety depends on it.
     pub drift_ppm: u32,

@@ -12,6 +12,7 @@ use pliantdb_storage::store::OrderedStore;
 use tokio::sync::{Semaphore, watch};
 
 use crate::clock::Clock;
+use crate::deferred_applies::DeferredApplies;
 use crate::event_loop::{EventLoop, PendingRequests};
 use crate::failure::{Failure, OpenError, Stopped};
 use crate::handle::{Handle, MetaView};
@@ -104,6 +105,7 @@ impl<L: OrderedStore> Driver<L> {
             inbox: Arc::clone(&handle.inbox),
             writes,
             tasks: task,
+            deferred: DeferredApplies::default(),
             transport,
             on_event: Box::new(on_event),
             counters: Arc::clone(&handle.event_loop),

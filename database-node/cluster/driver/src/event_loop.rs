@@ -13,6 +13,7 @@ use pliantdb_storage::store::OrderedStore;
 use tokio::sync::{oneshot, watch};
 
 use crate::clock::Clock;
+use crate::deferred_applies::DeferredApplies;
 use crate::failure::Failure;
 use crate::handle::MetaView;
 use crate::inbox::{Inbox, Incoming, Requester};
@@ -69,6 +70,7 @@ pub(crate) struct EventLoop<L: OrderedStore, T> {
     pub(crate) inbox: Arc<Inbox<L>>,
     pub(crate) writes: Sender<Write>,
     pub(crate) tasks: Sender<Task>,
+    pub(crate) deferred: DeferredApplies,
     pub(crate) transport: T,
     pub(crate) on_event: OnEvent,
     pub(crate) counters: Arc<AtomicCounters>,
@@ -111,7 +113,7 @@ impl<L: OrderedStore, T: Transport> EventLoop<L, T> {
             };
             if self
                 .inbox
-                .take(&mut incoming, self.until_tick(), batch_delay)
+                .take(&mut incoming, self.until_timer(), batch_delay)
                 .is_err()
             {
                 return;
@@ -137,9 +139,12 @@ impl<L: OrderedStore, T: Transport> EventLoop<L, T> {
         }
     }
 
-    fn until_tick(&self) -> Duration {
-        let since = self.clock.now().monotonic.since(self.last_tick);
-        self.tick.saturating_sub(since)
+    /// The time until the next tick, or until deferred entries are due.
+    fn until_timer(&self) -> Duration {
+        let now = self.clock.now().monotonic;
+        self.tick
+            .saturating_sub(now.since(self.last_tick))
+            .min(self.deferred.until_due(now))
     }
 
     fn handle(&mut self, incoming: Incoming<L>) {
@@ -195,6 +200,7 @@ impl<L: OrderedStore, T: Transport> EventLoop<L, T> {
             }
             has_changed
         });
+        let run = |task| drop(self.tasks.send(task));
         for output in outputs {
             match output {
                 Output::Persist {
@@ -211,9 +217,7 @@ impl<L: OrderedStore, T: Transport> EventLoop<L, T> {
                     // If the thread has exited, it recorded the reason in the inbox, and the next iteration stops.
                     let _ = self.writes.send(write);
                 }
-                Output::Run(task) => {
-                    let _ = self.tasks.send(task);
-                }
+                Output::Run(task) => self.deferred.submit(task, now.monotonic, run),
                 Output::Send { to, envelope } => {
                     self.counters.sent.fetch_add(1, Ordering::Relaxed);
                     self.transport.send(to, envelope);
@@ -231,5 +235,7 @@ impl<L: OrderedStore, T: Transport> EventLoop<L, T> {
                 }
             }
         }
+        self.deferred
+            .release(now.monotonic, |group| self.node.is_apply_awaited(group), run);
     }
 }

@@ -11,7 +11,7 @@ use pliantdb_cluster::node::{
     Usage,
 };
 use pliantdb_cluster::wire::{Envelope, Peer};
-use pliantdb_cluster::{Meta, Node};
+use pliantdb_cluster::{Meta, Node, NodeId};
 use pliantdb_core::GroupId;
 use pliantdb_storage::store::OrderedStore;
 use tokio::sync::{Semaphore, TryAcquireError, oneshot, watch};
@@ -102,6 +102,12 @@ impl<L: OrderedStore> Handle<L> {
     #[must_use]
     pub fn committed(&self, group: GroupId) -> Option<LogPosition> {
         self.lease_states.get(group).map(|lease| lease.committed())
+    }
+
+    /// Returns the leader that the local replica knows, and its term.
+    #[must_use]
+    pub fn leader(&self, group: GroupId) -> Option<(NodeId, u64)> {
+        self.lease_states.get(group)?.leader()
     }
 
     /// Whether the local replica is known to have reached a log position.

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use pliantdb_core::GroupId;
 use pliantdb_storage::store::{Batch, OrderedStore, StoreError};
+use raft::eraftpb::Entry;
 use raft::{ProgressState, RawNode, StateRole};
 use slog::{Discard, Logger, o};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -145,6 +146,8 @@ pub(crate) struct Group<L: OrderedStore> {
     campaigns: u64,
     /// The remaining ticks on which the group's initial leader campaigns again.
     early_campaigns: u32,
+    /// Whether entries were proposed since the last [`Group::collect`].
+    has_unsent_entries: bool,
     pending_readies: VecDeque<PendingReady>,
     leader_contact: Option<LeaderContact>,
     /// The latest bound that the local commit index has reached.
@@ -235,6 +238,7 @@ impl<L: OrderedStore> Group<L> {
             lease: timing.leader_lease(),
             campaigns: 0,
             early_campaigns: 0,
+            has_unsent_entries: false,
             pending_readies: VecDeque::new(),
             leader_contact: None,
             staleness_bound: None,
@@ -369,19 +373,7 @@ impl<L: OrderedStore> Group<L> {
         }
         self.tick_quiescence(timing);
         // The `raft` crate randomizes the election timeout itself. Overwrite it with a seeded value before each tick.
-        let election = u64::from(timing.election_ticks);
-        let random = xxh3_64_with_seed(
-            &[
-                self.id.get(),
-                self.replica().to_raft(),
-                self.term(),
-                self.campaigns,
-            ]
-            .map(u64::to_be_bytes)
-            .concat(),
-            self.seed,
-        );
-        let timeout = election + 1 + random % election;
+        let timeout = self.election_timeout(u64::from(timing.election_ticks));
         self.raft
             .raft
             .set_randomized_election_timeout(usize::try_from(timeout).unwrap_or(usize::MAX));
@@ -398,6 +390,27 @@ impl<L: OrderedStore> Group<L> {
             }
         }
         self.refresh();
+    }
+
+    /// The ticks without a leader after which this replica campaigns.
+    ///
+    /// When a leader fails, its followers campaign in turn, one tick apart, so the first wins soon after the leader's
+    /// lease has expired. The order depends on the group, which spreads the new leaders. Later attempts are random.
+    fn election_timeout(&self, election: u64) -> u64 {
+        let voters = self.config.members.voters.iter();
+        let followers = voters.filter(|voter| Some(**voter) != self.leader());
+        let position = followers.clone().position(|voter| *voter == self.replica());
+        if let Some(position) = position.filter(|_| self.leader().is_some()) {
+            let turn = (position as u64 + self.id.get() + self.term()) % followers.count() as u64;
+            return (election + 2 + turn).min(2 * election);
+        }
+        let input = [
+            self.id.get(),
+            self.replica().to_raft(),
+            self.term(),
+            self.campaigns,
+        ];
+        election + 1 + xxh3_64_with_seed(input.map(u64::to_be_bytes).as_flattened(), self.seed) % election
     }
 
     /// Marks this replica as a new initial member, created by a process that started at `started`. Only an earlier
@@ -505,10 +518,20 @@ impl<L: OrderedStore> Group<L> {
     /// Proposes an entry and returns its id. Returns `None` if this replica is not the leader, is transferring
     /// leadership, or has too many uncommitted entries.
     pub(crate) fn propose(&mut self, payload: &Payload) -> Option<EntryId> {
-        if self.halt.is_some() || self.raft.raft.state != StateRole::Leader {
+        let raft = &mut self.raft.raft;
+        let may_propose = raft.state == StateRole::Leader
+            && raft.lead_transferee.is_none()
+            && raft.prs().get(raft.id).is_some();
+        if self.halt.is_some() || !may_propose {
             return None;
         }
-        self.raft.propose(Vec::new(), payload.encode()).ok()?;
+        // `RawNode::propose` would create a message per entry and follower. `collect` sends a step's entries together.
+        let entry = Entry {
+            data: payload.encode().into(),
+            ..Entry::default()
+        };
+        raft.append_entry(&mut [entry]).then_some(())?;
+        self.has_unsent_entries = true;
         Some(self.last())
     }
 

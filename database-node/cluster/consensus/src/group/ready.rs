@@ -24,6 +24,9 @@ impl<L: OrderedStore> Group<L> {
         mut budget: u64,
     ) -> Result<Vec<Committed>, Halt> {
         let mut committed = Vec::new();
+        if std::mem::take(&mut self.has_unsent_entries) && self.leadership.is_some() {
+            self.raft.raft.bcast_append();
+        }
         if self.halt.is_some()
             && let Some(at) = self.installed.take()
         {

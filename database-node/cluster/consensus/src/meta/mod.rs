@@ -117,6 +117,15 @@ pub struct NodeRecord {
     pub apply_version: u16,
 }
 
+impl NodeRecord {
+    /// The [`crate::wire::MESSAGE_LEVEL`] that the node has announced.
+    #[must_use]
+    pub fn message_level(&self) -> u16 {
+        let level = self.attributes.get(crate::wire::MESSAGE_LEVEL_ATTRIBUTE);
+        level.and_then(|level| level.parse().ok()).unwrap_or(1)
+    }
+}
+
 /// Whether a node should host replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeState {

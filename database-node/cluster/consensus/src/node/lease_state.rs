@@ -15,7 +15,7 @@ use pliantdb_storage::store::OrderedStore;
 
 use super::{LogPosition, Node};
 use crate::group::Group;
-use crate::ids::Incarnation;
+use crate::ids::{Incarnation, NodeId};
 use crate::meta::{Failover, META};
 use crate::timing::{Instant, Now};
 
@@ -24,6 +24,8 @@ use crate::timing::{Instant, Now};
 pub struct LeaseState {
     pub(super) incarnation: Incarnation,
     pub(super) term: u64,
+    /// The leader in `term`, if the replica knows it.
+    pub(super) leader: Option<NodeId>,
     /// The local commit index.
     pub(super) committed: u64,
     /// A lower bound on the applied index.
@@ -33,6 +35,12 @@ pub struct LeaseState {
 }
 
 impl LeaseState {
+    /// The leader that the replica knows, and its term.
+    #[must_use]
+    pub fn leader(&self) -> Option<(NodeId, u64)> {
+        self.leader.map(|leader| (leader, self.term))
+    }
+
     /// The commit position. The replica's state never exceeds it, because it is published before the entries are
     /// applied.
     #[must_use]
@@ -105,6 +113,7 @@ impl<L: OrderedStore> Node<L> {
         (!is_unavailable).then(|| LeaseState {
             incarnation: group.incarnation(),
             term: group.term(),
+            leader: group.leader().map(|replica| replica.node()),
             committed: group.committed(),
             applied: group.applied(),
             lease_expiry: self.lease_expiry(now, id, group),

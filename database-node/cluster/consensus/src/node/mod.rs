@@ -52,7 +52,7 @@ use crate::log::{self, Identity};
 use crate::meta::{META, Meta, NodeRecord, NodeState};
 use crate::timing::{Instant, Now};
 use crate::wire::raft::RaftMessage;
-use crate::wire::{Envelope, MESSAGE_LEVEL_ATTRIBUTE, Message, Peer};
+use crate::wire::{Envelope, Message, Peer};
 use apply::ApplyState;
 pub use bootstrap::BootstrapNode;
 pub(crate) use checkpoint::Checkpoint;
@@ -282,6 +282,12 @@ impl<L: OrderedStore> Node<L> {
         self.groups
             .get(&group)
             .is_some_and(|group| group.leadership().is_some())
+    }
+
+    /// Whether a request waits for this node to apply a group's entries. If not, the driver may batch [`Task::Apply`].
+    #[must_use]
+    pub fn is_apply_awaited(&self, group: GroupId) -> bool {
+        self.leads(group) || self.clients.has_pending(group)
     }
 
     /// Whether the local replica is fetching or installing a snapshot.
@@ -661,8 +667,7 @@ impl<L: OrderedStore> Node<L> {
             Peer::Node(node) => self.meta().and_then(|meta| meta.nodes().get(&node)),
             Peer::Joiner(_) => None,
         };
-        let level = record.and_then(|record| record.attributes.get(MESSAGE_LEVEL_ATTRIBUTE));
-        let level = level.and_then(|level| level.parse().ok()).unwrap_or(1);
+        let level = record.map_or(1, NodeRecord::message_level);
         // Apply version 2 came with the messages of level 3.
         if self.meta().is_some_and(Meta::supports_rebalancing) {
             level.max(3)

@@ -19,8 +19,9 @@ use raft::RaftMessage;
 /// The version of the wire format.
 pub const WIRE_VERSION: u8 = 1;
 
-/// The message level that this release supports. It increases when message types are added.
-pub const MESSAGE_LEVEL: u16 = 3;
+/// The message level that this release supports. It increases when message types are added, here or to the
+/// requests between servers.
+pub const MESSAGE_LEVEL: u16 = 4;
 
 /// The node attribute that announces a node's [`MESSAGE_LEVEL`]. The driver sets it at startup, and updates the meta
 /// state when it changes. A node without it has level 1.

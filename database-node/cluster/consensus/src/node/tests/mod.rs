@@ -144,7 +144,7 @@ impl Cluster {
         let settings = Settings {
             name: format!("machine-{host}"),
             attributes: BTreeMap::from([(
-                MESSAGE_LEVEL_ATTRIBUTE.to_owned(),
+                crate::wire::MESSAGE_LEVEL_ATTRIBUTE.to_owned(),
                 crate::wire::MESSAGE_LEVEL.to_string(),
             )]),
             apply_version: self.hosts[host].apply_version,

@@ -1,0 +1,277 @@
+//! The router's decisions: which node a request goes to, whether a failed attempt is retried, and under which request
+//! id. They are free of I/O, so the server and the simulator run the same code.
+//!
+//! ```text
+//! Route::next ──► the caller makes the attempt ──► Route::succeeded
+//!      ▲                     │
+//!      └── after a delay ── Route::failed ──► the final Failure
+//! ```
+
+mod failure;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use pliantdb_core::backoff::Backoff;
+use pliantdb_core::{Error, GroupId, Rejection, RequestId};
+
+use crate::ids::NodeId;
+use crate::meta::Meta;
+pub use failure::Failure;
+
+/// How long a request is retried.
+pub const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
+/// The longest delay between two attempts.
+pub const MAX_BACKOFF: Duration = Duration::from_millis(250);
+
+/// Where a request can run, and whether it can be repeated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    /// A read that any replica can serve.
+    Read,
+    /// A read that only the leader can serve.
+    LeaderRead,
+    /// A write that the log deduplicates if it has a request id. A forwarded write without one is given one.
+    Write(Option<RequestId>),
+    /// A change that has the same effect however often the leader executes it.
+    Idempotent,
+    /// A change that must not be repeated.
+    NonIdempotent,
+}
+
+/// What a node knows about a group's leader.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct LeaderCache {
+    leader: Option<NodeId>,
+    /// The last election that the local replica saw: the winner and the term.
+    elected: Option<(NodeId, u64)>,
+}
+
+impl LeaderCache {
+    /// The node that most likely leads the group.
+    #[must_use]
+    pub const fn leader(&self) -> Option<NodeId> {
+        self.leader
+    }
+
+    /// Records the local replica's leader and term. The replica may lag, so only a change overrides what other nodes
+    /// have reported.
+    pub fn observe(&mut self, elected: Option<(NodeId, u64)>) {
+        if let Some((leader, _)) = elected.filter(|_| elected != self.elected) {
+            *self = Self {
+                leader: Some(leader),
+                elected,
+            };
+        }
+    }
+
+    /// The node that has replaced `target` as the leader since `earlier`, a previous state of this cache.
+    #[must_use]
+    pub fn successor(&self, target: NodeId, earlier: &Self) -> Option<NodeId> {
+        let (leader, _) = self.elected.filter(|_| self.elected != earlier.elected)?;
+        (leader != target).then_some(leader)
+    }
+}
+
+/// One attempt at a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Attempt {
+    /// The node that executes it, which may be the routing node.
+    pub target: NodeId,
+    /// The request id to send a write with.
+    pub id: Option<RequestId>,
+    /// Whether the request can be retried, even if this attempt ends without a response.
+    pub is_repeatable: bool,
+    /// Whether no other node has been tried yet.
+    pub is_first: bool,
+}
+
+/// The routing state of one request.
+#[derive(Debug, Clone)]
+pub struct Route {
+    node: NodeId,
+    group: GroupId,
+    access: Access,
+    timeout: Duration,
+    backoff: Backoff,
+    generated_id: GeneratedId,
+    /// Whether an earlier attempt may have taken effect.
+    may_have_written: bool,
+    target: NodeId,
+    /// The node that serves a read because the local replica lags.
+    redirect: Option<NodeId>,
+    guesses: usize,
+    forwards: usize,
+}
+
+/// The id that makes a forwarded write safe to retry when its target fails before responding.
+#[derive(Debug, Clone, Copy)]
+enum GeneratedId {
+    Unneeded,
+    Assigned(RequestId),
+    /// The leader rejected the id because the clocks differ, so the write is sent without one.
+    Rejected,
+}
+
+impl Route {
+    /// Starts routing a request that arrived at `node`.
+    #[must_use]
+    pub const fn new(node: NodeId, group: GroupId, access: Access) -> Self {
+        Self {
+            node,
+            group,
+            access,
+            timeout: RETRY_TIMEOUT,
+            backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
+            generated_id: GeneratedId::Unneeded,
+            may_have_written: false,
+            target: node,
+            redirect: None,
+            guesses: 0,
+            forwards: 0,
+        }
+    }
+
+    /// Follows the local replica's redirect but never backs off, for a step of a request that has its own retries.
+    #[must_use]
+    pub const fn without_retries(mut self) -> Self {
+        self.timeout = Duration::ZERO;
+        self
+    }
+
+    /// Chooses the next attempt. `has_replica` says whether the routing node has a usable replica of the group.
+    pub fn next(
+        &mut self,
+        cache: &LeaderCache,
+        meta: &Meta,
+        has_replica: bool,
+        new_id: impl FnOnce() -> RequestId,
+    ) -> Attempt {
+        let target = match (has_replica, self.access) {
+            (true, Access::Read) => self.redirect.take(),
+            // If no leader is cached, the local replica names one.
+            (true, _) => cache.leader,
+            (false, _) => cache
+                .leader
+                .filter(|leader| *leader != self.node)
+                .or_else(|| self.guess(meta)),
+        };
+        self.target = target.unwrap_or(self.node);
+        let is_first = self.forwards == 0;
+        if self.target != self.node {
+            self.forwards += 1;
+            if let (Access::Write(None), GeneratedId::Unneeded) = (self.access, self.generated_id) {
+                self.generated_id = GeneratedId::Assigned(new_id());
+            }
+        }
+        Attempt {
+            target: self.target,
+            id: self.id(),
+            is_repeatable: self.is_repeatable(),
+            is_first,
+        }
+    }
+
+    /// The assigned leader comes first. It may be down or still fetching its replica, so later guesses rotate through the
+    /// other replicas, which redirect to the real leader.
+    fn guess(&mut self, meta: &Meta) -> Option<NodeId> {
+        let record = meta.group(self.group)?;
+        let mut nodes: Vec<_> = record
+            .replicas
+            .keys()
+            .copied()
+            .filter(|node| *node != self.node)
+            .collect();
+        nodes.sort_by_key(|node| *node != record.leader);
+        self.guesses += 1;
+        nodes.get((self.guesses - 1).checked_rem(nodes.len())?).copied()
+    }
+
+    fn id(&self) -> Option<RequestId> {
+        match (self.access, self.generated_id) {
+            (Access::Write(Some(id)), _) | (_, GeneratedId::Assigned(id)) => Some(id),
+            _ => None,
+        }
+    }
+
+    fn is_repeatable(&self) -> bool {
+        match self.access {
+            Access::Write(_) => self.id().is_some(),
+            access => access != Access::NonIdempotent,
+        }
+    }
+
+    /// Records that the last attempt succeeded.
+    pub fn succeeded(&self, cache: &mut LeaderCache) {
+        if self.access != Access::Read || self.target != self.node {
+            cache.leader = Some(self.target);
+        }
+    }
+
+    /// Returns the delay before the next attempt. `elapsed` is the time since the first.
+    ///
+    /// # Errors
+    /// The request's final failure, which is [`Failure::Ambiguous`] if any attempt may have taken effect.
+    pub fn failed(
+        &mut self,
+        failure: Failure,
+        cache: &mut LeaderCache,
+        elapsed: Duration,
+    ) -> Result<Duration, Failure> {
+        let is_remote = self.target != self.node;
+        let is_wrong_target = match failure {
+            Failure::NotLeader(_) => true,
+            Failure::Retryable(_) | Failure::Ambiguous(_) => is_remote,
+            Failure::Rejected(_) => false,
+        };
+        if is_wrong_target && cache.leader == Some(self.target) {
+            cache.leader = None;
+        }
+        match failure {
+            Failure::Rejected(error) => return self.rejected(error),
+            Failure::Ambiguous(_) if !self.is_repeatable() => return Err(failure),
+            Failure::Ambiguous(_) => {
+                self.may_have_written |= !matches!(self.access, Access::Read | Access::LeaderRead);
+            }
+            Failure::NotLeader(Some(leader)) if leader != self.target && leader != self.node => {
+                (cache.leader, self.redirect) = (Some(leader), Some(leader));
+                // Nodes with stale hints can redirect to each other, so their redirects back off.
+                if !is_remote {
+                    return Ok(Duration::ZERO);
+                }
+            }
+            Failure::NotLeader(_) | Failure::Retryable(_) => {}
+        }
+        if elapsed < self.timeout {
+            Ok(self.backoff.next_delay())
+        } else {
+            Err(self.give_up(&failure))
+        }
+    }
+
+    /// The final failure of a request that is not retried after `last`.
+    #[must_use]
+    pub fn give_up(&self, last: &Failure) -> Failure {
+        if self.may_have_written {
+            Failure::Ambiguous(last.to_string())
+        } else {
+            Failure::Retryable(last.to_string())
+        }
+    }
+
+    fn rejected(&mut self, error: Error) -> Result<Duration, Failure> {
+        let is_expired = matches!(error, Error::Rejected(Rejection::RequestExpired { .. }));
+        if self.may_have_written {
+            // The log orders a rejection after earlier attempts with the same id, which proves that none took effect.
+            if is_expired || !matches!(error, Error::Rejected(_)) {
+                return Err(Failure::Ambiguous(error.to_string()));
+            }
+        } else if is_expired && matches!(self.generated_id, GeneratedId::Assigned(_)) {
+            self.generated_id = GeneratedId::Rejected;
+            return Ok(Duration::ZERO);
+        }
+        Err(Failure::Rejected(error))
+    }
+}
