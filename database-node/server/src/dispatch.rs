@@ -20,11 +20,12 @@ use crate::access::Caller;
 use crate::accounts;
 use crate::audit::AuditedAction;
 use crate::backup_place;
-use crate::databases::{Databases, HeldSnapshot, Messages, RequestOptions};
+use crate::databases::{Databases, HeldSnapshot, Messages};
 use crate::detach::DetachOnDrop;
 use crate::idempotency;
 use crate::request_memory::Reserved;
 use crate::schemas::{self, Schemas};
+use crate::work::RequestOptions;
 pub(crate) use writes::Write;
 
 pub(crate) struct Dispatcher {

@@ -1,21 +1,24 @@
-//! Executes requests on local databases.
+//! Executes work on a local database. On a standalone node, this is the whole request path.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use pliantdb_core::{Error, FeedStart, Request, RequestId, Response};
-use pliantdb_storage::AsyncDatabase;
+use pliantdb_storage::{AsyncDatabase, AsyncDatabaseSnapshot};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use crate::metrics::Metrics;
 use crate::patch::{Patch, Patcher};
+use crate::schemas::Schemas;
+use crate::work::{Output, Work};
 
 /// The maximum size of the documents in one response. Longer listings are paginated.
 pub(crate) const MAX_PAGE_BYTES: usize = 16 << 20;
 
 pub(crate) struct Executor {
-    metrics: Arc<Metrics>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) schemas: Arc<Schemas>,
     /// Keeps the storage queue from overflowing: excess writes wait here in order, without blocking a thread.
     writes: Arc<Semaphore>,
     /// Cancelled on shutdown, which ends long polls for changes.
@@ -24,9 +27,10 @@ pub(crate) struct Executor {
 }
 
 impl Executor {
-    pub(crate) fn new(metrics: Arc<Metrics>, stopping: CancellationToken) -> Self {
+    pub(crate) fn new(metrics: Arc<Metrics>, schemas: Arc<Schemas>, stopping: CancellationToken) -> Self {
         Self {
             metrics,
+            schemas,
             writes: Arc::new(Semaphore::new(pliantdb_storage::QUEUE_CAPACITY)),
             stopping,
             patcher: Patcher::new(),
@@ -37,15 +41,43 @@ impl Executor {
         self.stopping.is_cancelled()
     }
 
-    /// Executes a request. A write with an id is applied at most once.
-    pub(crate) async fn execute(
+    /// Executes work. A write with an id is applied at most once.
+    pub(crate) async fn run(
+        &self,
+        database: &AsyncDatabase,
+        work: Work,
+        id: Option<RequestId>,
+    ) -> Result<Output, Error> {
+        Ok(match work {
+            Work::Request(request) => Output::Response(self.execute(database, request, id).await?),
+            Work::Patch(patch) => Output::Response(Box::pin(self.patch(database, patch, id)).await?),
+            Work::Define(schema) => {
+                let schemas = Arc::clone(&self.schemas);
+                database
+                    .run(move |database| schemas.apply(database, schema))
+                    .await?;
+                Output::Defined
+            }
+            Work::Schema => Output::Schema(database.blocking().schema()?),
+            Work::Collections => {
+                Output::Collections(database.run(|database| Ok(database.collections()?)).await?)
+            }
+            Work::Snapshot => {
+                return Err(Error::invalid(
+                    "only a cluster node holds snapshots for other nodes",
+                ));
+            }
+        })
+    }
+
+    async fn execute(
         &self,
         database: &AsyncDatabase,
         request: Request,
         id: Option<RequestId>,
     ) -> Result<Response, Error> {
         if let Request::Changes { from, limit, wait } = request {
-            return self.changes(database, from, limit, wait).await;
+            return Box::pin(self.changes(database, from, limit, wait)).await;
         }
         let request = match request {
             // The size limit does not apply to a single document.
@@ -64,11 +96,7 @@ impl Executor {
         }
     }
 
-    /// Applies a patch, at most once if it has an id.
-    ///
-    /// # Errors
-    /// As [`Patcher::apply`].
-    pub(crate) async fn patch(
+    async fn patch(
         &self,
         database: &AsyncDatabase,
         patch: Patch,
@@ -103,8 +131,21 @@ impl Executor {
     }
 }
 
+pub(crate) async fn read_snapshot(
+    snapshot: &AsyncDatabaseSnapshot,
+    request: Request,
+) -> Result<Response, Error> {
+    match request {
+        Request::Get { collection, ids } if ids.len() > 1 => {
+            let found = snapshot.get_multiple_within(collection, ids, MAX_PAGE_BYTES);
+            found.await?.map(Response::Documents).ok_or_else(too_large)
+        }
+        request => snapshot.execute(bounded(request)).await,
+    }
+}
+
 /// Caps the page size of a listing request.
-pub(crate) fn bounded(mut request: Request) -> Request {
+fn bounded(mut request: Request) -> Request {
     match &mut request {
         Request::List { listing, .. } => listing.max_bytes = listing.max_bytes.min(MAX_PAGE_BYTES),
         Request::ListKeys { listing, .. } => listing.max_bytes = listing.max_bytes.min(MAX_PAGE_BYTES),

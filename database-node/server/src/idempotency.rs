@@ -18,7 +18,8 @@ use pliantdb_core::protocol::DatabaseHandle;
 use pliantdb_core::{Body, Error, Expiry, KeyAction, KeyCondition, Request, RequestId, Response};
 use serde::{Deserialize, Serialize};
 
-use crate::databases::{Databases, RequestOptions};
+use crate::databases::Databases;
+use crate::work::RequestOptions;
 
 /// The key-value namespace of the bindings, which clients cannot access.
 const NAMESPACE: &str = "pliantdb.idempotency-keys";

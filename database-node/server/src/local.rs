@@ -10,7 +10,8 @@ use pliantdb_core::{
     run_steps_async,
 };
 
-use crate::databases::{Databases, HeldSnapshot, Messages, RequestOptions};
+use crate::databases::{Databases, HeldSnapshot, Messages};
+use crate::work::RequestOptions;
 
 type Future<T> = Pin<Box<dyn std::future::Future<Output = Result<T, Error>> + Send>>;
 

@@ -21,11 +21,11 @@ use crate::VERSION;
 use crate::access::Caller;
 use crate::app::App;
 use crate::databases;
-use crate::databases::RequestOptions;
 use crate::dispatch::{self, Outcome, Subscription};
 use crate::metrics::{self, Protocol};
 use crate::request_memory::{Reserved, SMALL};
 use crate::traces;
+use crate::work::RequestOptions;
 
 /// The limit on subscriptions plus snapshots per connection.
 const MAX_HANDLES: usize = 1000;

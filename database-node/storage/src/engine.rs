@@ -517,7 +517,12 @@ pub(crate) fn operation(
     }
 }
 
-pub(crate) fn into_response(outcome: Result<Outcome, StorageError>) -> Result<Response, Error> {
+/// Converts the outcome of a prepared write to its response.
+///
+/// # Errors
+/// The write's error.
+#[doc(hidden)]
+pub fn into_response(outcome: Result<Outcome, StorageError>) -> Result<Response, Error> {
     match outcome? {
         Outcome::Transacted(outcomes) => Ok(Response::Transacted(outcomes)),
         Outcome::Key(outcome) => Ok(Response::Key(outcome)),

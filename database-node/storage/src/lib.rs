@@ -104,6 +104,8 @@ pub use catalog::{
 };
 pub use database::{Database, Subscription};
 pub use disk_space::DiskSpace;
+#[doc(hidden)]
+pub use engine::into_response;
 pub use engine::{MAX_CHANGES, MAX_WRITE_BYTES};
 pub use error::StorageError;
 pub use pliantdb_core::{

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use pliantdb_storage::Storage;
 
-use crate::databases::Clustered;
+use crate::cluster_node::ClusterNode;
 use crate::metrics::Metrics;
 use cluster::ClusterCollector;
 use storage::{Source, StorageCollector};
@@ -18,7 +18,7 @@ pub(crate) fn register_standalone(metrics: &Metrics, storage: &Storage) {
 }
 
 /// Adds the cluster, storage and process metrics of a cluster node.
-pub(crate) fn register_clustered(metrics: &Metrics, clustered: &Arc<Clustered>) {
+pub(crate) fn register_clustered(metrics: &Metrics, clustered: &Arc<ClusterNode>) {
     metrics.register(ClusterCollector::new(clustered.cluster()));
     metrics.register(StorageCollector::new(Source::Node(Arc::downgrade(clustered))));
 }

@@ -11,12 +11,12 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Unit;
 
-use crate::databases::Clustered;
+use crate::cluster_node::ClusterNode;
 
 pub(super) enum Source {
     Storage(Storage),
     /// Weak, so that metrics do not keep the node alive.
-    Node(Weak<Clustered>),
+    Node(Weak<ClusterNode>),
 }
 
 impl Source {

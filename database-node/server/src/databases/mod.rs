@@ -1,9 +1,5 @@
-//! One interface to the served databases, which routes each request to a node that can execute it.
-//!
-//! - `standalone`: the databases in the node's own storage
-//! - `clustered`: the databases of a cluster
+//! One interface to the served databases: those of a `standalone` storage, or those of a cluster.
 
-mod clustered;
 mod standalone;
 
 use std::sync::Arc;
@@ -19,27 +15,21 @@ use pliantdb_storage::{
     AsyncDatabase, AsyncDatabaseSnapshot, AsyncSubscription, Found, SharedAccounts, StorageError,
 };
 
-use clustered::RemoteSnapshot;
-pub(crate) use clustered::{Clustered, ReplicaContext};
 pub(crate) use standalone::Standalone;
 
 use crate::cluster::Cluster;
-use crate::executor::{MAX_PAGE_BYTES, bounded, too_large};
+use crate::cluster_node::ClusterNode;
+use crate::executor::{MAX_PAGE_BYTES, read_snapshot, too_large};
 use crate::login_sessions::SharedSession;
 use crate::patch::Patch;
-
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct RequestOptions {
-    /// Deduplicates a retried write.
-    pub(crate) id: Option<RequestId>,
-    pub(crate) consistency: Consistency,
-}
+use crate::router::{self, RemoteSnapshot};
+use crate::work::{Output, RequestOptions, Served, Work};
 
 /// The served databases. Clones share state.
 #[derive(Clone)]
 pub(crate) enum Databases {
     Standalone(Arc<Standalone>),
-    Clustered(Arc<Clustered>),
+    Clustered(Arc<ClusterNode>),
 }
 
 impl Databases {
@@ -54,7 +44,7 @@ impl Databases {
     /// Fails if the schema has views whose code is not registered on this node.
     pub(crate) fn check(&self, schema: Option<&SchemaOffer>) -> Result<(), Error> {
         match self {
-            Self::Standalone(standalone) => standalone.schemas.check(schema),
+            Self::Standalone(standalone) => standalone.executor.schemas.check(schema),
             Self::Clustered(cluster) => cluster.check(schema),
         }
     }
@@ -80,10 +70,16 @@ impl Databases {
         name: DatabaseName,
         schema: Option<SchemaOffer>,
     ) -> Result<DatabaseHandle, Error> {
-        match self {
-            Self::Standalone(standalone) => standalone.open(name, schema).await,
-            Self::Clustered(cluster) => cluster.open(name, schema).await,
+        let mut database = DatabaseHandle::from(name);
+        database.number = Some(match self {
+            Self::Standalone(standalone) => standalone.find(&database)?.number(),
+            Self::Clustered(cluster) => cluster.find(&database).await?.1,
+        });
+        if let Some(schema) = schema {
+            self.execute(&database, Work::Define(schema), RequestOptions::default())
+                .await?;
         }
+        Ok(database)
     }
 
     /// Deletes a database and all its data.
@@ -95,9 +91,45 @@ impl Databases {
     }
 
     pub(crate) async fn schema(&self, name: &DatabaseName) -> Result<Option<SchemaOffer>, Error> {
+        match self
+            .execute(&name.clone().into(), Work::Schema, RequestOptions::default())
+            .await?
+        {
+            (Output::Schema(schema), _) => Ok(schema),
+            _ => Err(Error::unexpected_response()),
+        }
+    }
+
+    async fn execute(
+        &self,
+        database: &DatabaseHandle,
+        work: Work,
+        options: RequestOptions,
+    ) -> Result<Served, Error> {
         match self {
-            Self::Standalone(standalone) => standalone.schema(name),
-            Self::Clustered(cluster) => cluster.schema(name).await,
+            Self::Standalone(standalone) => Ok((
+                standalone
+                    .executor
+                    .run(&standalone.find(database)?, work, options.id)
+                    .await?,
+                None,
+            )),
+            Self::Clustered(cluster) => cluster.execute(database, work, options).await,
+        }
+    }
+
+    /// The local database, once it satisfies `consistency`. `None` if another node has to serve the read.
+    async fn readable(
+        &self,
+        database: &DatabaseHandle,
+        consistency: Consistency,
+    ) -> Result<Option<AsyncDatabase>, Error> {
+        match self {
+            Self::Standalone(standalone) => standalone.find(database).map(Some),
+            Self::Clustered(cluster) => Ok(cluster
+                .router
+                .readable(&cluster.find(database).await?.0, consistency)
+                .await?),
         }
     }
 
@@ -111,17 +143,8 @@ impl Databases {
         request: Request,
         options: RequestOptions,
     ) -> Result<(Response, Option<Position>), Error> {
-        match self {
-            Self::Standalone(standalone) => {
-                let database = standalone.find(database)?;
-                let response = standalone
-                    .executor
-                    .execute(&database, request, options.id)
-                    .await?;
-                Ok((response, None))
-            }
-            Self::Clustered(cluster) => cluster.request(database, request, options).await,
-        }
+        let (output, position) = self.execute(database, Work::Request(request), options).await?;
+        Ok((output.into_response()?, position))
     }
 
     /// Applies a patch, at most once if it has an id.
@@ -134,27 +157,29 @@ impl Databases {
         patch: Patch,
         id: Option<RequestId>,
     ) -> Result<(Response, Option<Position>), Error> {
-        match self {
-            Self::Standalone(standalone) => {
-                let database = standalone.find(database)?;
-                Ok((standalone.executor.patch(&database, patch, id).await?, None))
-            }
-            Self::Clustered(cluster) => cluster.patch(database, patch, id).await,
-        }
+        let options = RequestOptions {
+            id,
+            ..RequestOptions::default()
+        };
+        let (output, position) = self.execute(database, Work::Patch(patch), options).await?;
+        Ok((output.into_response()?, position))
     }
 
     /// The collections that hold documents, in order.
     ///
     /// # Errors
-    /// As [`Databases::request`], and [`outdated_node`] if the request had to be forwarded to a node that predates it.
+    /// As [`Databases::request`], and [`crate::work::outdated_node`] if the request had to be forwarded to a node that predates it.
     pub(crate) async fn collections(
         &self,
         database: &DatabaseHandle,
         consistency: Consistency,
     ) -> Result<(Vec<CollectionName>, Option<Position>), Error> {
-        match self {
-            Self::Standalone(standalone) => Ok((read_collections(&standalone.find(database)?).await?, None)),
-            Self::Clustered(cluster) => cluster.collections(database, consistency).await,
+        match self
+            .execute(database, Work::Collections, RequestOptions::read(consistency))
+            .await?
+        {
+            (Output::Collections(names), position) => Ok((names, position)),
+            _ => Err(Error::unexpected_response()),
         }
     }
 
@@ -172,14 +197,16 @@ impl Databases {
                 Ok((database.get_within(&collection, &id, max_bytes).await?, None))
             }
             Self::Clustered(cluster) => {
-                cluster
-                    .look_up(database, (collection, id), max_bytes, consistency)
-                    .await
+                let (group, _) = cluster.find(database).await?;
+                Ok(cluster
+                    .router
+                    .look_up(&group, (collection, id), max_bytes, consistency)
+                    .await?)
             }
         }
     }
 
-    /// Reads documents from one snapshot. Returns `None` if they exceed [`MAX_PAGE_BYTES`] in total.
+    /// Reads documents from one snapshot. Returns `None` if they exceed the response limit in total.
     pub(crate) async fn read_many(
         &self,
         database: &DatabaseHandle,
@@ -187,15 +214,26 @@ impl Databases {
         ids: Vec<DocumentId>,
         consistency: Consistency,
     ) -> Result<(Option<Vec<Document>>, Option<Position>), Error> {
-        match self {
-            Self::Standalone(standalone) => {
-                let database = standalone.find(database)?;
-                let found = database
-                    .get_multiple_within(collection, ids, MAX_PAGE_BYTES)
-                    .await?;
-                Ok((found, None))
+        let request = Request::Get { collection, ids };
+        match self
+            .execute(
+                database,
+                Work::Request(request),
+                RequestOptions::read(consistency),
+            )
+            .await
+        {
+            Ok((output, position)) => {
+                // The executor does not limit a single document.
+                let fits = |found: &Vec<Document>| {
+                    found
+                        .iter()
+                        .all(|document| document.body.as_str().len() <= MAX_PAGE_BYTES)
+                };
+                Ok((Some(output.into_documents()?).filter(fits), position))
             }
-            Self::Clustered(cluster) => cluster.read_many(database, collection, ids, consistency).await,
+            Err(error) if error == too_large() => Ok((None, None)),
+            Err(error) => Err(error),
         }
     }
 
@@ -221,11 +259,29 @@ impl Databases {
         database: &DatabaseHandle,
         consistency: Consistency,
     ) -> Result<HeldSnapshot, Error> {
-        match self {
-            Self::Standalone(standalone) => {
-                Ok(HeldSnapshot::Local(standalone.find(database)?.snapshot().await?))
+        if let Some(local) = self.readable(database, consistency).await? {
+            return local.snapshot().await.map(HeldSnapshot::Local);
+        }
+        match (
+            self.execute(database, Work::Snapshot, RequestOptions::read(consistency))
+                .await?
+                .0,
+            self,
+        ) {
+            // The local replica became usable in the meantime.
+            (Output::Snapshot(node, number), Self::Clustered(cluster)) if node == cluster.router.node => {
+                cluster
+                    .router
+                    .snapshots
+                    .remove(number)
+                    .map(HeldSnapshot::Local)
+                    .ok_or(Error::Closed)
             }
-            Self::Clustered(cluster) => cluster.snapshot(database, consistency).await,
+            (Output::Snapshot(node, number), Self::Clustered(cluster)) => {
+                let remote = RemoteSnapshot::new(Arc::clone(&cluster.router), node, number).await?;
+                Ok(HeldSnapshot::Remote(Arc::new(remote)))
+            }
+            _ => Err(Error::unexpected_response()),
         }
     }
 
@@ -297,7 +353,7 @@ impl Databases {
     pub(crate) fn now_ms(&self) -> u64 {
         match self {
             Self::Standalone(standalone) => standalone.storage().now_ms(),
-            Self::Clustered(_) => Clustered::now_ms(),
+            Self::Clustered(_) => router::now_ms(),
         }
     }
 
@@ -393,28 +449,5 @@ impl HeldSnapshot {
             Self::Local(snapshot) => read_snapshot(snapshot, request).await,
             Self::Remote(remote) => remote.read(request).await,
         }
-    }
-}
-
-/// The error for a forwarded request that the receiving node does not know.
-pub(crate) fn outdated_node() -> Error {
-    Error::Unavailable(
-        "the node that holds the database runs an older version, which does not support this request; finish the \
-         upgrade and retry"
-            .to_owned(),
-    )
-}
-
-async fn read_collections(database: &AsyncDatabase) -> Result<Vec<CollectionName>, Error> {
-    database.run(|database| Ok(database.collections()?)).await
-}
-
-async fn read_snapshot(snapshot: &AsyncDatabaseSnapshot, request: Request) -> Result<Response, Error> {
-    match request {
-        Request::Get { collection, ids } if ids.len() > 1 => {
-            let found = snapshot.get_multiple_within(collection, ids, MAX_PAGE_BYTES);
-            found.await?.map(Response::Documents).ok_or_else(too_large)
-        }
-        request => snapshot.execute(bounded(request)).await,
     }
 }

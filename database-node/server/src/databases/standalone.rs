@@ -3,26 +3,24 @@
 use std::sync::Arc;
 
 use pliantdb_core::access::AccountsChange;
-use pliantdb_core::protocol::{BackupSummary, DatabaseHandle, SchemaOffer};
+use pliantdb_core::protocol::{BackupSummary, DatabaseHandle};
 use pliantdb_core::{DatabaseName, Error, SlotCount, StorageConnection};
 use pliantdb_storage::backup::{self, BackupError};
 use pliantdb_storage::{AsyncDatabase, AsyncStorage, Operation, Storage};
 
 use crate::backup_place;
 use crate::executor::Executor;
-use crate::schemas::Schemas;
 
 pub(crate) struct Standalone {
     storage: AsyncStorage,
-    pub(super) schemas: Arc<Schemas>,
+
     pub(super) executor: Arc<Executor>,
 }
 
 impl Standalone {
-    pub(crate) fn new(storage: Storage, schemas: Arc<Schemas>, executor: Arc<Executor>) -> Self {
+    pub(crate) fn new(storage: Storage, executor: Arc<Executor>) -> Self {
         Self {
             storage: AsyncStorage::from(storage),
-            schemas,
             executor,
         }
     }
@@ -50,28 +48,8 @@ impl Standalone {
         self.storage.run(create).await
     }
 
-    pub(super) async fn open(
-        &self,
-        name: DatabaseName,
-        schema: Option<SchemaOffer>,
-    ) -> Result<DatabaseHandle, Error> {
-        let database = self.storage.get(&name)?;
-        let number = Some(database.number());
-        if let Some(schema) = schema {
-            let schemas = Arc::clone(&self.schemas);
-            database
-                .run(move |database| schemas.apply(database, schema))
-                .await?;
-        }
-        Ok(DatabaseHandle { name, number })
-    }
-
     pub(super) async fn delete(&self, name: DatabaseName) -> Result<(), Error> {
         self.storage.delete_database(name.as_str()).await
-    }
-
-    pub(super) fn schema(&self, name: &DatabaseName) -> Result<Option<SchemaOffer>, Error> {
-        Ok(self.storage().schema(name)?)
     }
 
     pub(super) async fn change_accounts(&self, change: AccountsChange) -> Result<(), Error> {

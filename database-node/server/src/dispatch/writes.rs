@@ -8,11 +8,11 @@ use pliantdb_core::{Error, RequestId};
 
 use super::{Dispatcher, Outcome};
 use crate::access::Caller;
-use crate::databases::RequestOptions;
 use crate::detach::DetachOnDrop;
 use crate::idempotency::{self, Claim, IdempotencyKey};
 use crate::patch::Patch;
 use crate::request_memory::Reserved;
+use crate::work::RequestOptions;
 
 /// A write to one database.
 pub(crate) enum Write {

@@ -25,8 +25,8 @@ use super::{Problem, body};
 use crate::access::Caller;
 use crate::app::App;
 use crate::connections::Peer;
-use crate::databases::RequestOptions;
 use crate::metrics::{self, Protocol};
+use crate::work::RequestOptions;
 
 const DONE: Success = Success {
     status: 204,

@@ -19,12 +19,12 @@ use super::parameters::parse;
 use super::{Problem, body, conditions, consistency};
 use crate::access::Caller;
 use crate::app::App;
-use crate::databases::{RequestOptions, outdated_node};
 use crate::dispatch::{Outcome, Write};
 use crate::idempotency::{IdempotencyKey, key_reused};
 use crate::metrics::{self, OperationTracker, Protocol};
 use crate::patch::Patch;
 use crate::request_memory::Reserved;
+use crate::work::{RequestOptions, outdated_node};
 
 const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 /// Pins a request to one incarnation of a database name.

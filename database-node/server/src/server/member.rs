@@ -7,8 +7,8 @@ use pliantdb_storage::{Options, StorageError};
 use tokio::sync::oneshot;
 
 use crate::cluster::{ClientEndpoints, Cluster, ClusterError, MemberOptions, ReplicaHooks};
+use crate::cluster_node::{ClusterNode, ReplicaContext};
 use crate::config::{Clustering, Settings};
-use crate::databases::{Clustered, ReplicaContext};
 use crate::executor::Executor;
 use crate::login_sessions::Sessions;
 use crate::schemas::Schemas;
@@ -36,7 +36,7 @@ pub(super) async fn open(
     clustering: &Clustering,
     endpoints: &ClientEndpoints,
     dependencies: Dependencies,
-) -> Result<Arc<Clustered>, ClusterError> {
+) -> Result<Arc<ClusterNode>, ClusterError> {
     let Dependencies {
         options,
         member_options,
@@ -49,8 +49,8 @@ pub(super) async fn open(
     } = dependencies;
     let context = ReplicaContext::new(options.apis, schemas);
     let hooks = ReplicaHooks {
-        schemas_fingerprint: context.schemas_fingerprint(),
-        observer: context.watch(),
+        schemas_fingerprint: context.schemas.fingerprint(),
+        observer: Box::new(context.clone()),
         services: context.services(),
     };
     let cluster = Cluster::start(
@@ -70,7 +70,7 @@ pub(super) async fn open(
     let retention = options
         .change_retention
         .unwrap_or(pliantdb_storage::CHANGE_RETENTION);
-    let clustered = Clustered::start(
+    let clustered = ClusterNode::start(
         context,
         cluster,
         executor,

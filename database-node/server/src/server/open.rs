@@ -111,7 +111,11 @@ impl Prepared {
         } = self;
         let (failure, failed) = oneshot::channel();
         let stopping = CancellationToken::new();
-        let executor = Arc::new(Executor::new(Arc::clone(&metrics), stopping.clone()));
+        let executor = Arc::new(Executor::new(
+            Arc::clone(&metrics),
+            Arc::clone(&schemas),
+            stopping.clone(),
+        ));
         let backend = match settings.clustering.clone() {
             None => Backend::Storage(open_storage(&settings, options, &metrics, failure).await?),
             Some(clustering) => Backend::Member(clustering, options, failure),
@@ -132,7 +136,7 @@ impl Prepared {
             Backend::Storage(storage) => {
                 schemas.define_all(&storage).map_err(StartError::Schemas)?;
                 collectors::register_standalone(&metrics, &storage);
-                Databases::Standalone(Arc::new(Standalone::new(storage, Arc::clone(&schemas), executor)))
+                Databases::Standalone(Arc::new(Standalone::new(storage, executor)))
             }
             Backend::Member(clustering, options, failure) => {
                 let endpoints = ClientEndpoints {

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pliantdb_cluster::NodeId;
-use pliantdb_cluster_transport::RequestError;
+use pliantdb_cluster::routing::Failure;
 use pliantdb_core::sync::{Mutex, MutexGuard};
 use pliantdb_core::{Error, Request, Response};
 use pliantdb_storage::AsyncDatabaseSnapshot;
 
-use super::Clustered;
-use super::rpc::{PeerRequest, PeerResponse, WorkOutput, response_too_large};
-use crate::databases::read_snapshot;
+use super::{Router, rpc};
+use crate::executor::read_snapshot;
 
 /// Limited because each snapshot pins disk space.
 const MAX_SNAPSHOTS: usize = 1024;
@@ -21,7 +20,7 @@ const MAX_SNAPSHOTS: usize = 1024;
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The snapshots that this node holds for other nodes.
-pub(super) struct HostedSnapshots {
+pub(crate) struct HostedSnapshots {
     snapshots: Mutex<State>,
     /// The maximum age of a snapshot, in case its requester has failed.
     lifetime: Duration,
@@ -42,7 +41,7 @@ struct Entry {
 }
 
 impl HostedSnapshots {
-    pub(super) fn new(lifetime: Duration) -> Self {
+    pub(crate) fn new(lifetime: Duration) -> Self {
         Self {
             snapshots: Mutex::new(State {
                 // Random, so that a number from before a restart does not match another snapshot.
@@ -58,7 +57,7 @@ impl HostedSnapshots {
     }
 
     /// Holds a snapshot for another node and returns its number.
-    pub(super) fn insert(&self, snapshot: AsyncDatabaseSnapshot) -> Result<u64, Error> {
+    pub(crate) fn insert(&self, snapshot: AsyncDatabaseSnapshot) -> Result<u64, Error> {
         self.remove_expired();
         let mut state = self.state();
         if state.is_closed {
@@ -82,13 +81,13 @@ impl HostedSnapshots {
     }
 
     /// Records the requester's confirmation. Returns whether the snapshot still exists.
-    pub(super) fn confirm(&self, number: u64) -> bool {
+    pub(crate) fn confirm(&self, number: u64) -> bool {
         let mut state = self.state();
         let entry = state.by_number.get_mut(&number);
         entry.map(|entry| entry.is_confirmed = true).is_some()
     }
 
-    pub(super) async fn read(&self, number: u64, request: Request) -> Result<Response, Error> {
+    pub(crate) async fn read(&self, number: u64, request: Request) -> Result<Response, Error> {
         let snapshot = self
             .state()
             .by_number
@@ -100,11 +99,11 @@ impl HostedSnapshots {
         }
     }
 
-    pub(super) fn remove(&self, number: u64) -> Option<AsyncDatabaseSnapshot> {
+    pub(crate) fn remove(&self, number: u64) -> Option<AsyncDatabaseSnapshot> {
         self.state().by_number.remove(&number).map(|entry| entry.snapshot)
     }
 
-    pub(super) fn remove_expired(&self) {
+    pub(crate) fn remove_expired(&self) {
         let is_wanted = |entry: &Entry| {
             let max_age = if entry.is_confirmed {
                 self.lifetime
@@ -117,7 +116,7 @@ impl HostedSnapshots {
     }
 
     /// Releases all snapshots and refuses new ones.
-    pub(super) fn close(&self) {
+    pub(crate) fn close(&self) {
         let mut state = self.state();
         state.is_closed = true;
         state.by_number.clear();
@@ -126,52 +125,51 @@ impl HostedSnapshots {
 
 /// A snapshot on another node. Dropping the handle releases it.
 pub(crate) struct RemoteSnapshot {
-    cluster: Arc<Clustered>,
+    router: Arc<Router>,
     node: NodeId,
     number: u64,
+    runtime: tokio::runtime::Handle,
 }
 
 impl RemoteSnapshot {
     /// Confirms a new snapshot to the node that holds it. Fails if that node is unreachable.
-    pub(super) async fn new(cluster: Arc<Clustered>, node: NodeId, number: u64) -> Result<Self, Error> {
+    pub(crate) async fn new(router: Arc<Router>, node: NodeId, number: u64) -> Result<Self, Error> {
         let remote = Self {
-            cluster,
+            router,
             node,
             number,
+            runtime: tokio::runtime::Handle::current(),
         };
-        let rpc = PeerRequest::HoldSnapshot { number };
-        match remote.cluster.call(node, &rpc, None).await {
-            Ok(PeerResponse::Count(1)) => Ok(remote),
-            Ok(_) => Err(unavailable("it has been released")),
-            Err(error) => Err(unavailable(&error.to_string())),
-        }
+        let exists = remote.call(rpc::HoldSnapshot { number }).await?;
+        exists
+            .then_some(remote)
+            .ok_or_else(|| unavailable("it has been released"))
     }
 
     /// Fails with [`Error::Unavailable`] if the node that holds the snapshot is unreachable.
     pub(crate) async fn read(&self, request: Request) -> Result<Response, Error> {
         let number = self.number;
-        let rpc = PeerRequest::ReadSnapshot { number, request };
-        match self.cluster.call(self.node, &rpc, None).await {
-            Ok(PeerResponse::Done(Ok(WorkOutput::Response(response)), _)) => Ok(response),
-            Ok(PeerResponse::Done(Err(error), _)) => Err(error),
-            Ok(PeerResponse::Retryable(reason)) => Err(unavailable(&reason)),
-            Ok(_) => Err(Error::unexpected_response()),
-            Err(error @ RequestError::TooLarge { .. }) => Err(Error::invalid(error)),
-            Err(RequestError::ResponseTooLarge { length, .. }) => Err(response_too_large(length)),
-            Err(error) => Err(unavailable(&error.to_string())),
-        }
+        self.call(rpc::ReadSnapshot { number, request })
+            .await?
+            .0
+            .into_response()
+    }
+
+    async fn call<R: rpc::Rpc>(&self, request: R) -> Result<R::Response, Error> {
+        let response = self.router.peers.call(self.node, &request).await;
+        response.map_err(|failure| match failure {
+            Failure::Rejected(error) => error,
+            failure => unavailable(&failure.to_string()),
+        })
     }
 }
 
 impl Drop for RemoteSnapshot {
     fn drop(&mut self) {
-        let (cluster, node) = (Arc::clone(&self.cluster), self.node);
-        let rpc = PeerRequest::ReleaseSnapshot { number: self.number };
-        let release = async move {
-            // If this fails, the snapshot expires.
-            let _ = cluster.call(node, &rpc, None).await;
-        };
-        self.cluster.runtime.spawn(release);
+        let (router, node, number) = (Arc::clone(&self.router), self.node, self.number);
+        // If this fails, the snapshot expires.
+        self.runtime
+            .spawn(async move { router.peers.call(node, &rpc::ReleaseSnapshot { number }).await });
     }
 }
 

@@ -11,7 +11,7 @@ use pliantdb_storage::StateStore;
 use pliantdb_storage::group::{Chunk, GroupSnapshot};
 use tokio::task::spawn_blocking;
 
-use super::Clustered;
+use super::ClusterNode;
 
 /// The approximate size of a chunk. A backup has one chunk in flight.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -71,15 +71,15 @@ impl BackupSnapshots {
     }
 }
 
-impl Clustered {
+impl ClusterNode {
     /// Takes a snapshot of the local replica with every write that was acknowledged before this call, and returns its number.
     pub(super) async fn open_backup_snapshot(&self, id: GroupId) -> Result<u64, Error> {
         let no_replica = || Error::Unavailable("the node has no complete replica of the database".to_owned());
-        let group = self.groups.get(id);
+        let group = self.router.groups.get(id);
         if group.database().is_none() {
             return Err(no_replica());
         }
-        let read_index = self.catch_up_to_read_index(&group).await?.index;
+        let read_index = self.router.replica(&group).catch_up().await?.index;
         let source = self.member().copy_source().ok_or(Error::Closed)?;
         let snapshot = spawn_blocking(move || source.snapshot(id));
         let snapshot = snapshot.await.map_err(|_| Error::Closed)??;

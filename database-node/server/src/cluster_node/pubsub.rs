@@ -1,7 +1,7 @@
 //! Delivers messages to subscribers on every node, including nodes without a replica of the database.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::mpsc::sync_channel;
+
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -12,9 +12,8 @@ use pliantdb_core::{Error, GroupId, Inbox, Message, TopicPattern};
 use pliantdb_storage::{Broker, DatabaseId};
 use tokio::time::sleep;
 
-use super::Clustered;
-use super::groups::Group;
-use super::rpc::{PeerRequest, PeerResponse};
+use super::ClusterNode;
+use crate::router::rpc;
 
 /// The delay between attempts to report lost messages to a node.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
@@ -88,49 +87,37 @@ impl Undelivered {
     }
 }
 
-impl Clustered {
+impl ClusterNode {
     pub(crate) async fn subscribe(
         self: &Arc<Self>,
         database: &DatabaseHandle,
         patterns: Vec<TopicPattern>,
     ) -> Result<Arc<Inbox>, Error> {
-        self.group(database).await?;
-        let (_, number) = self.find(database)?;
+        let (_, number) = self.find(database).await?;
         let inbox = self
             .subscribers
             .broker
             .subscribe(DatabaseId::from(number), patterns);
         // The database may have been deleted concurrently.
-        self.find(database)?;
+        self.catalog()?.find(database)?;
         Ok(inbox)
     }
 
     /// Delivers a message to subscribers on all nodes, and returns their number.
-    pub(super) async fn publish(self: &Arc<Self>, group: &Group, message: Message) -> u64 {
-        let local = self.deliver(group.id, &message);
-        local + self.publish_to_others(group.id, message).await
+    pub(super) async fn publish(self: &Arc<Self>, group: GroupId, message: Message) -> u64 {
+        let local = self.deliver(group, &message);
+        local + self.publish_to_others(group, message).await
     }
 
-    /// Delivers a message published by a custom API to the clients of this and all other nodes. The local database has
-    /// already delivered it to its own subscribers. Blocks.
-    pub(super) fn publish_and_wait(self: &Arc<Self>, group: GroupId, message: &Message) -> u64 {
-        let local = self.deliver_to_clients(group, message);
-        let (done, published) = sync_channel(1);
-        let (cluster, message) = (Arc::clone(self), message.clone());
-        self.runtime.spawn(async move {
-            // Fails only if the caller is gone.
-            let _ = done.send(cluster.publish_to_others(group, message).await);
-        });
-        local + published.recv().unwrap_or(0)
-    }
-
-    async fn publish_to_others(self: &Arc<Self>, group: GroupId, message: Message) -> u64 {
+    pub(super) async fn publish_to_others(self: &Arc<Self>, group: GroupId, message: Message) -> u64 {
         let responses = self
-            .broadcast_by_node(&PeerRequest::Publish { group, message })
+            .router
+            .peers
+            .broadcast(&rpc::Publish { group, message })
             .await;
         let counts = responses.into_iter().map(|(node, response)| match response {
-            Some(PeerResponse::Count(count)) => count,
-            _ => {
+            Ok(count) => count,
+            Err(_) => {
                 if self.undelivered.record(node, group) {
                     self.runtime.spawn(report_lost(Arc::downgrade(self), node));
                 }
@@ -142,7 +129,7 @@ impl Clustered {
 
     /// Notifies local subscribers that they missed messages, and returns their number.
     pub(super) fn notify_lost(&self, group: GroupId, messages: u64) -> u64 {
-        let local = self.groups.get(group).database();
+        let local = self.router.groups.get(group).database();
         let notified = local.map(|database| database.blocking().notify_messages_lost(messages));
         // The database may be closing.
         let by_apis = notified.and_then(Result::ok).unwrap_or(0);
@@ -154,27 +141,25 @@ impl Clustered {
 
     /// Delivers a message to local subscribers.
     pub(super) fn deliver(&self, group: GroupId, message: &Message) -> u64 {
-        let local = self.groups.get(group).database();
+        let local = self.router.groups.get(group).database();
         let delivered = local.map(|database| database.blocking().deliver(message));
         // The database may be closing.
         let by_apis = delivered.and_then(Result::ok).unwrap_or(0);
         by_apis + self.deliver_to_clients(group, message)
     }
 
-    fn deliver_to_clients(&self, group: GroupId, message: &Message) -> u64 {
+    pub(super) fn deliver_to_clients(&self, group: GroupId, message: &Message) -> u64 {
         let number = self.number(group);
         number.map_or(0, |number| self.subscribers.broker.publish(number, message))
     }
 
     fn number(&self, group: GroupId) -> Option<DatabaseId> {
-        let catalog = self.catalog().ok()?;
-        let shard = catalog.meta.group(group)?.shard.as_ref()?;
-        Some(shard.entry.id)
+        Some(self.catalog().ok()?.shard(group)?.entry.id)
     }
 }
 
 /// Reports undelivered messages to a node, retrying until it responds.
-async fn report_lost(cluster: Weak<Clustered>, node: NodeId) {
+async fn report_lost(cluster: Weak<ClusterNode>, node: NodeId) {
     loop {
         sleep(REPORT_INTERVAL).await;
         let Some(cluster) = cluster.upgrade().filter(|cluster| !cluster.stop.is_cancelled()) else {
@@ -189,10 +174,13 @@ async fn report_lost(cluster: Weak<Clustered>, node: NodeId) {
             return;
         }
         for (group, messages) in due {
-            let response = cluster
-                .call(node, &PeerRequest::MessagesLost { group, messages }, None)
-                .await;
-            if !matches!(response, Ok(PeerResponse::Count(_))) {
+            if cluster
+                .router
+                .peers
+                .call(node, &rpc::MessagesLost { group, messages })
+                .await
+                .is_err()
+            {
                 break;
             }
             cluster.undelivered.reported(node, group, messages);

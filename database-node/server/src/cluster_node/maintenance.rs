@@ -10,7 +10,7 @@ use pliantdb_core::GroupId;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::Clustered;
+use super::ClusterNode;
 use crate::cluster::SCHEMAS;
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -45,7 +45,7 @@ pub(super) async fn wait_bounded<T>(
 }
 
 /// Starts the maintenance thread, which exits when `cluster` is closed or dropped.
-pub(super) fn start(cluster: &Arc<Clustered>, retention: Duration) {
+pub(super) fn start(cluster: &Arc<ClusterNode>, retention: Duration) {
     let cluster = Arc::downgrade(cluster);
     let builder = thread::Builder::new().name("maintenance".to_owned());
     if let Err(error) = builder.spawn(move || run(&cluster, retention)) {
@@ -53,7 +53,7 @@ pub(super) fn start(cluster: &Arc<Clustered>, retention: Duration) {
     }
 }
 
-fn run(cluster: &Weak<Clustered>, retention: Duration) {
+fn run(cluster: &Weak<ClusterNode>, retention: Duration) {
     let mut round = 0;
     IS_MAINTENANCE_THREAD.set(true);
     loop {
@@ -62,12 +62,12 @@ fn run(cluster: &Weak<Clustered>, retention: Duration) {
             return;
         };
         round += 1;
-        cluster.remote_snapshots.remove_expired();
+        cluster.router.snapshots.remove_expired();
         cluster.backup_snapshots.remove_idle();
         let is_running = || !cluster.stop.is_cancelled();
         let is_due = round % FULL_ROUND_EVERY == 0;
         let can_upgrade = is_due && cluster.all_nodes_have_same_schemas();
-        for (group, database) in cluster.groups.local() {
+        for (group, database) in cluster.router.groups.local() {
             if !is_running() {
                 return;
             }
@@ -89,7 +89,7 @@ fn run(cluster: &Weak<Clustered>, retention: Duration) {
     }
 }
 
-impl Clustered {
+impl ClusterNode {
     /// Whether all nodes have registered the same schemas. During a rolling upgrade they differ, and older nodes could
     /// not use an upgraded database.
     fn all_nodes_have_same_schemas(&self) -> bool {
@@ -103,7 +103,8 @@ impl Clustered {
 
     /// Whether this node leads a group, as far as it knows.
     fn leads(&self, group: GroupId) -> bool {
-        self.handle
+        self.router
+            .handle
             .inspect(move |node| node.leads(group))
             .unwrap_or(false)
     }

@@ -1,8 +1,7 @@
 //! Changes to the database catalog and the accounts. The meta group commits them and every node applies them.
 
-use std::collections::HashMap;
 use std::sync::Weak;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::future::join_all;
 use pliantdb_cluster::NodeId;
@@ -11,56 +10,32 @@ use pliantdb_cluster_driver::MetaView;
 use pliantdb_cluster_member::ChangeError;
 use pliantdb_core::access::AccountsChange;
 use pliantdb_core::protocol::SchemaOffer;
-use pliantdb_core::sync::{Mutex, MutexGuard};
+
 use pliantdb_core::{DatabaseName, Error, Rejection, SlotCount};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::Clustered;
-use super::rpc::{PeerRequest, PeerResponse};
+use super::ClusterNode;
 use crate::cluster::AdminError;
+use crate::router::rpc;
 
-/// The timeout for a request to a connected node.
-const RPC_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a node waits to apply changes that other nodes already have.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a change waits for other nodes to apply it (docs/guarantees.md). A node that has not confirmed by then is
 /// treated as partitioned, and applies the change later.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay before polling a node that has not yet applied the change.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The timeout for a request to a node that is not connected.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a disconnected node is skipped after a failed request.
-const UNREACHABLE_TTL: Duration = Duration::from_secs(1);
-
-/// The nodes to which a request failed recently.
-#[derive(Default)]
-pub(super) struct UnreachableNodes(Mutex<HashMap<NodeId, Instant>>);
-
-impl UnreachableNodes {
-    fn insert(&self, node: NodeId) {
-        self.nodes().insert(node, Instant::now());
-    }
-
-    fn contains(&self, node: NodeId) -> bool {
-        self.nodes()
-            .get(&node)
-            .is_some_and(|since| since.elapsed() < UNREACHABLE_TTL)
-    }
-
-    fn nodes(&self) -> MutexGuard<'_, HashMap<NodeId, Instant>> {
-        self.0.lock()
-    }
-}
 
 /// Updates the derived state whenever the meta state changes.
-pub(super) async fn watch_meta(cluster: Weak<Clustered>, mut known: watch::Receiver<MetaView>) {
+pub(super) async fn watch_meta(cluster: Weak<ClusterNode>, mut known: watch::Receiver<MetaView>) {
     while known.changed().await.is_ok() {
         let Some(cluster) = cluster.upgrade() else { return };
         cluster.sync_from_meta();
     }
 }
 
-impl Clustered {
+impl ClusterNode {
     /// The database names, sorted.
     pub(crate) fn names(&self) -> Result<Vec<DatabaseName>, Error> {
         let mut names: Vec<_> = self.catalog()?.databases.keys().cloned().collect();
@@ -127,13 +102,14 @@ impl Clustered {
 
     /// The applied index of the local meta log.
     pub(super) fn applied(&self) -> u64 {
-        self.handle.meta_view().borrow().applied
+        self.router.handle.meta_view().borrow().applied
     }
 
     /// Waits until the meta log is applied up to `index`, and updates the derived state.
     pub(super) async fn wait_until_applied(&self, index: u64) {
         // Also returns if the node stops.
         let _ = self
+            .router
             .handle
             .meta_view()
             .wait_for(|known| known.applied >= index)
@@ -144,7 +120,7 @@ impl Clustered {
     /// Waits until this node has applied every meta change that it or a reachable node may have acknowledged.
     pub(super) async fn catch_up_meta(&self) {
         let highest_meta_index = self.highest_meta_index().await;
-        let _ = timeout(RPC_TIMEOUT, self.wait_until_applied(highest_meta_index)).await;
+        let _ = timeout(CATCH_UP_TIMEOUT, self.wait_until_applied(highest_meta_index)).await;
     }
 
     /// Waits until every reachable node has applied the meta log up to `at`, so that the client's next request sees the
@@ -154,9 +130,11 @@ impl Clustered {
             0 => self.highest_meta_index().await,
             at => at,
         };
-        let peers = self.member().network().peers().into_iter();
-        let others = peers.filter(|peer| peer.node != self.node);
-        let others = others.map(|peer| self.wait_for_node(peer.node, peer.round_trip.is_some(), index));
+        let others = self
+            .router
+            .peers
+            .others()
+            .map(|(node, is_connected)| self.wait_for_node(node, is_connected, index));
         let local = timeout(PROPAGATION_TIMEOUT, self.wait_until_applied(index));
         let _ = tokio::join!(join_all(others), local);
     }
@@ -164,24 +142,24 @@ impl Clustered {
     /// Polls a node until it has applied `index`. Each request returns at that index, or with the node's current one
     /// after a timeout.
     async fn wait_for_node(&self, node: NodeId, is_connected: bool, index: u64) {
-        let request = PeerRequest::Apply { index };
-        let has_applied =
-            |response: &PeerResponse| matches!(response, PeerResponse::Applied(applied) if *applied >= index);
+        let (peers, request) = (&self.router.peers, rpc::AwaitMeta { index });
         let polling = async {
             loop {
-                match self.call(node, &request, None).await {
-                    Ok(response) if has_applied(&response) => return true,
-                    Ok(PeerResponse::Applied(_)) => sleep(POLL_INTERVAL).await,
+                match peers.call(node, &request).await {
+                    Ok(applied) if applied >= index => return true,
+                    Ok(_) => sleep(POLL_INTERVAL).await,
                     // A node that is shutting down refuses immediately.
-                    Ok(_) | Err(_) => return false,
+                    Err(_) => return false,
                 }
             }
         };
         let is_confirmed = if is_connected {
             timeout(PROPAGATION_TIMEOUT, polling).await.unwrap_or(false)
         } else {
-            let response = self.try_call(node, false, &request).await;
-            response.is_some_and(|response| has_applied(&response))
+            peers
+                .try_call(node, false, &request)
+                .await
+                .is_ok_and(|applied| applied >= index)
         };
         if !is_confirmed {
             tracing::warn!(%node, index, "A node did not confirm a metadata change in time; it will apply the change later");
@@ -189,68 +167,21 @@ impl Clustered {
     }
 
     async fn highest_meta_index(&self) -> u64 {
-        let responses = self.broadcast(&PeerRequest::LastMetaIndex).await;
-        let last_meta_index = responses.into_iter().filter_map(|response| match response {
-            PeerResponse::Applied(last_meta_index) => Some(last_meta_index),
-            _ => None,
-        });
-        last_meta_index
-            .max()
-            .unwrap_or(0)
-            .max(self.last_meta_index().await)
+        let responses = self.router.peers.broadcast(&rpc::LastMetaIndex {}).await;
+        let own = self.last_meta_index().await;
+        responses
+            .into_iter()
+            .filter_map(|(_, index)| index.ok())
+            .fold(own, u64::max)
     }
 
     /// The last index of the local meta log. After a restart it can exceed the known commit index.
     pub(super) async fn last_meta_index(&self) -> u64 {
-        let handle = self.handle.clone();
+        let handle = self.router.handle.clone();
         let result =
             tokio::task::spawn_blocking(move || handle.inspect(pliantdb_cluster::Node::meta_last_index))
                 .await;
         result.ok().and_then(Result::ok).unwrap_or_default()
-    }
-
-    /// Sends a request to all other nodes and returns the responses of those that are reachable.
-    pub(super) async fn broadcast(&self, request: &PeerRequest) -> Vec<PeerResponse> {
-        let responses = self.broadcast_by_node(request).await;
-        responses
-            .into_iter()
-            .filter_map(|(_, response)| response)
-            .collect()
-    }
-
-    /// Like [`Self::broadcast`], with `None` for each node that did not respond.
-    pub(super) async fn broadcast_by_node(
-        &self,
-        request: &PeerRequest,
-    ) -> Vec<(NodeId, Option<PeerResponse>)> {
-        let peers = self.member().network().peers().into_iter();
-        let others = peers.filter(|peer| peer.node != self.node);
-        let calls = others.map(async |peer| {
-            let response = self.try_call(peer.node, peer.round_trip.is_some(), request);
-            (peer.node, response.await)
-        });
-        join_all(calls).await
-    }
-
-    /// Sends a request with a short timeout. A disconnected node that failed recently is skipped.
-    async fn try_call(
-        &self,
-        node: NodeId,
-        is_connected: bool,
-        request: &PeerRequest,
-    ) -> Option<PeerResponse> {
-        let time_limit = match is_connected {
-            true => RPC_TIMEOUT,
-            false if self.unreachable.contains(node) => return None,
-            false => CONNECT_TIMEOUT,
-        };
-        match timeout(time_limit, self.call(node, request, None)).await {
-            Ok(Ok(response)) => Some(response),
-            Ok(Err(_)) | Err(_) => {
-                self.unreachable.insert(node);
-                None
-            }
-        }
     }
 
     pub(super) fn sync_from_meta(&self) {
@@ -261,7 +192,9 @@ impl Clustered {
         if *accounts != *catalog.meta.accounts() {
             self.accounts.replace(catalog.meta.accounts().clone());
         }
-        self.groups.retain(|group| catalog.meta.group(group).is_some());
+        self.router
+            .groups
+            .retain(|group| catalog.meta.group(group).is_some());
         let databases = catalog.databases.values().map(|(_, number)| *number);
         self.subscribers.close_deleted(databases.collect());
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
 
+use pliantdb_cluster::routing::{Failure, MAX_BACKOFF, RETRY_TIMEOUT};
 use pliantdb_cluster::{META, NodeId};
 use pliantdb_core::protocol::BackupSummary;
 use pliantdb_core::{DatabaseName, Error, GroupId};
@@ -15,28 +16,30 @@ use pliantdb_storage::node::{ImportError, Inventory};
 use pliantdb_storage::{DatabaseEntry, StorageError};
 use tokio::task::spawn_blocking;
 
-use super::retry::{MAX_BACKOFF, RETRY_TIMEOUT};
-use super::rpc::{PeerRequest, PeerResponse};
-use super::rpc_handler::UNKNOWN_REQUEST;
-use super::{Catalog, Clustered};
+use super::ClusterNode;
 use crate::backup_place;
+use crate::router::Catalog;
+use crate::router::rpc::{self, Rpc};
 
-impl Clustered {
+impl ClusterNode {
     /// Backs up the accounts and all databases, with every write that was acknowledged before this call.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if a group has no leader or no replica can send a database; [`Error::Storage`].
     pub(crate) async fn back_up(self: &Arc<Self>, to: String) -> Result<BackupSummary, Error> {
-        self.catch_up_with_leader(&self.groups.get(META)).await?;
+        self.router
+            .replica(&self.router.groups.get(META))
+            .catch_up()
+            .await?;
         let inventory = inventory(self.catalog()?.as_ref())?;
         let mut read_indexes = BTreeMap::new();
         for (id, name, _) in &inventory.databases {
-            let group = self.groups.get(*id);
+            let group = self.router.groups.get(*id);
             let is_local = || self.holds(*id) && group.database().is_some();
             if !is_local() {
                 continue;
             }
-            match self.catch_up_to_read_index(&group).await {
+            match self.router.replica(&group).catch_up().await {
                 Ok(read_index) => drop(read_indexes.insert(*id, read_index.index)),
                 Err(error) if is_local() => return Err(not_caught_up(name, &error)),
                 // The replica has moved away, so the database is imported.
@@ -78,7 +81,7 @@ impl Clustered {
 
 /// Imports databases from their replicas. Its methods block.
 struct Importer<'a> {
-    cluster: &'a Arc<Clustered>,
+    cluster: &'a Arc<ClusterNode>,
     backup: NodeBackup<'a>,
     /// These nodes are tried last, so that a node that is down does not delay every database.
     failed_nodes: BTreeSet<NodeId>,
@@ -140,18 +143,10 @@ impl Importer<'_> {
 
     fn transfer(&mut self, node: NodeId, group: GroupId, entry: DatabaseEntry) -> Result<(), TransferError> {
         let cluster = self.cluster;
-        let PeerResponse::BackupSnapshot(number) =
-            call(cluster, node, PeerRequest::OpenBackupSnapshot { group })?
-        else {
-            return Err(unexpected_response());
-        };
+        let number = call(cluster, node, rpc::OpenBackupSnapshot { group })?;
         let imported = self.backup.import(group, entry, |after| {
             let after = after.to_vec();
-            let PeerResponse::BackupChunk(chunk) =
-                call(cluster, node, PeerRequest::ReadBackupChunk { number, after })?
-            else {
-                return Err(unexpected_response());
-            };
+            let chunk = call(cluster, node, rpc::ReadBackupChunk { number, after })?;
             // The copy must not take the disk space that the node's own writes need.
             let space = cluster.member().check_disk_space(chunk.bytes.len());
             space.map_err(|error| TransferError::Local(no_space(&error)))?;
@@ -162,7 +157,7 @@ impl Importer<'_> {
         });
         // If this request is lost, the snapshot expires.
         let closing = Arc::clone(cluster);
-        let close = PeerRequest::CloseBackupSnapshot { number };
+        let close = rpc::CloseBackupSnapshot { number };
         cluster
             .runtime
             .spawn(async move { send(&closing, node, close).await });
@@ -177,39 +172,28 @@ impl Importer<'_> {
 }
 
 /// Sends a request to a node, which is this one if a replica arrived after the checkpoint.
-async fn send(cluster: &Arc<Clustered>, node: NodeId, request: PeerRequest) -> Result<PeerResponse, String> {
-    if node == cluster.node {
-        Ok(cluster.execute_peer_request(request).await)
+async fn send<R: Rpc>(cluster: &Arc<ClusterNode>, node: NodeId, request: R) -> Result<R::Response, Failure> {
+    if node == cluster.router.node {
+        rpc::decode_response::<R>(&cluster.handle_rpc(&rpc::encode(&request)?).await)
     } else {
-        cluster
-            .call(node, &request, None)
-            .await
-            .map_err(|error| error.to_string())
+        cluster.router.peers.call(node, &request).await
     }
 }
 
 /// Sends a request and blocks until its response arrives or the server stops.
-fn call(cluster: &Arc<Clustered>, node: NodeId, request: PeerRequest) -> Result<PeerResponse, TransferError> {
+fn call<R: Rpc>(cluster: &Arc<ClusterNode>, node: NodeId, request: R) -> Result<R::Response, TransferError> {
     let sending = cluster.stop.run_until_cancelled(send(cluster, node, request));
     let response = cluster.runtime.block_on(sending);
     let response = response.ok_or(TransferError::Local(Error::Closed))?;
-    response.and_then(accepted).map_err(TransferError::Source)
+    response.map_err(|failure| TransferError::Source(reason(&failure)))
 }
 
-/// Turns a refusal into its reason.
-fn accepted(response: PeerResponse) -> Result<PeerResponse, String> {
-    match response {
-        PeerResponse::Retryable(reason) if reason.starts_with(UNKNOWN_REQUEST) => {
-            Err("its version of pliant-node cannot send databases for a backup; upgrade it".to_owned())
-        }
-        PeerResponse::Retryable(reason) => Err(reason),
-        PeerResponse::Done(Err(error), _) => Err(error.to_string()),
-        response => Ok(response),
+fn reason(failure: &Failure) -> String {
+    if rpc::is_unknown_request(failure) {
+        "its version of pliant-node cannot send databases for a backup; upgrade it".to_owned()
+    } else {
+        failure.to_string()
     }
-}
-
-fn unexpected_response() -> TransferError {
-    TransferError::Source(Error::unexpected_response().to_string())
 }
 
 /// `reasons` has the last failure of each node, by name.
@@ -222,7 +206,7 @@ fn no_source(database: &DatabaseName, reasons: &BTreeMap<String, String>) -> Err
     ))
 }
 
-fn not_caught_up(database: &DatabaseName, error: &Error) -> Error {
+fn not_caught_up(database: &DatabaseName, error: &Failure) -> Error {
     Error::Unavailable(format!(
         "no backup was made, because this node's replica of database \"{database}\" could not catch up with its leader \
          ({error}). Retry when the database has a leader, or use another node"
@@ -246,10 +230,8 @@ fn backup_error(error: BackupError) -> Error {
 fn inventory(catalog: &Catalog) -> Result<Inventory, Error> {
     let databases = catalog.databases.iter().map(|(name, (group, _))| {
         let shard = catalog
-            .meta
-            .group(*group)
-            .and_then(|record| record.shard.as_ref());
-        let shard = shard.ok_or_else(|| Error::UnknownDatabase(name.clone()))?;
+            .shard(*group)
+            .ok_or_else(|| Error::UnknownDatabase(name.clone()))?;
         Ok((*group, name.clone(), shard.entry))
     });
     Ok(Inventory {
@@ -268,7 +250,7 @@ mod tests {
         // The response of d71e3fe to a request that it cannot decode.
         let response =
             "this version of pliant-node does not know what another asks: Serde Deserialization Error";
-        let reason = accepted(PeerResponse::Retryable(response.to_owned())).unwrap_err();
+        let reason = reason(&Failure::Retryable(response.to_owned()));
         let reasons = BTreeMap::from([("db-2".to_owned(), reason)]);
         let error = no_source(&"shop".parse().unwrap(), &reasons).to_string();
         for part in [

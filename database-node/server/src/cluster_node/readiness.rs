@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::iter;
+use pliantdb_cluster::routing::MAX_BACKOFF;
 use pliantdb_core::GroupId;
 use pliantdb_core::sync::{Mutex, MutexGuard};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-use super::Clustered;
-use super::retry::MAX_BACKOFF;
+use super::ClusterNode;
 
 /// How many databases fetch their read index concurrently.
 const MAX_CONCURRENT: usize = 64;
@@ -32,7 +32,7 @@ impl LaggingGroups {
     }
 }
 
-impl Clustered {
+impl ClusterNode {
     /// Whether every replica assigned to this node exists and has caught up once since startup.
     pub(crate) fn has_caught_up(&self) -> bool {
         self.lagging.groups().is_empty()
@@ -62,9 +62,9 @@ impl Clustered {
 
     /// Waits until the local replica has reached its leader's current read index.
     async fn wait_until_caught_up(self: &Arc<Self>, id: GroupId) {
-        let group = self.groups.get(id);
+        let group = self.router.groups.get(id);
         while self.holds(id)
-            && (group.database().is_none() || self.catch_up_with_leader(&group).await.is_err())
+            && (group.database().is_none() || self.router.replica(&group).catch_up().await.is_err())
         {
             sleep(MAX_BACKOFF).await;
         }
@@ -75,13 +75,13 @@ impl Clustered {
     pub(super) fn holds(&self, group: GroupId) -> bool {
         let Ok(catalog) = self.catalog() else { return false };
         let running = catalog.meta.rebalancing().moves.get(&group);
-        let is_target =
-            running.is_some_and(|running| running.is_copying() && running.change.to == Some(self.node));
+        let is_target = running
+            .is_some_and(|running| running.is_copying() && running.change.to == Some(self.router.node));
         !is_target
             && catalog
                 .meta
                 .group(group)
-                .is_some_and(|record| record.replicas.contains_key(&self.node))
+                .is_some_and(|record| record.replicas.contains_key(&self.router.node))
     }
 
     /// Resolves once the lagging replicas have made no progress for [`STALL_TIMEOUT`].
@@ -89,7 +89,7 @@ impl Clustered {
         let (mut last, mut since) = (None, Instant::now());
         while since.elapsed() < STALL_TIMEOUT {
             sleep(POLL_INTERVAL).await;
-            let (handle, lagging) = (self.handle.clone(), self.lagging.groups().clone());
+            let (handle, lagging) = (self.router.handle.clone(), self.lagging.groups().clone());
             let inspect = move || {
                 handle.inspect(move |node| {
                     let replicas = node.replicas().into_iter();

@@ -1,0 +1,197 @@
+//! Forwards a group's small writes in batches, because a QUIC stream for each costs more than the write itself.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use pliantdb_cluster::NodeId;
+use pliantdb_cluster::routing::Failure;
+use pliantdb_core::sync::Mutex;
+use serde_bytes::ByteBuf;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use super::{Group, Router, rpc};
+
+/// The message level that added [`rpc::ForwardBatch`].
+const MESSAGE_LEVEL: u16 = 4;
+const MAX_WRITES: usize = 128;
+/// The largest request or response in a batch.
+const MAX_ITEM_BYTES: usize = 16 << 10;
+/// How long writes wait for the previous batch to complete.
+const MAX_DELAY: Duration = Duration::from_millis(2);
+/// How long the first response of a batch waits for the others. A view build can block a write for much longer.
+const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// Items for a task that exists only while there are any.
+pub(super) struct Queue<T>(Mutex<Option<Vec<T>>>);
+
+impl<T> Queue<T> {
+    pub(super) fn new() -> Self {
+        Self(Mutex::new(None))
+    }
+
+    /// Adds an item. Returns whether the caller must start the task.
+    pub(super) fn push(&self, item: T) -> bool {
+        let mut items = self.0.lock();
+        let is_idle = items.is_none();
+        items.get_or_insert_default().push(item);
+        is_idle
+    }
+
+    /// Takes the oldest items. After `None`, the task must end.
+    pub(super) fn take(&self, limit: usize) -> Option<Vec<T>> {
+        let mut items = self.0.lock();
+        items.take_if(|items| items.is_empty());
+        items
+            .as_mut()
+            .map(|items| items.drain(..limit.min(items.len())).collect())
+    }
+}
+
+pub(super) struct QueuedWrite {
+    node: NodeId,
+    /// An encoded [`rpc::Forward`].
+    request: ByteBuf,
+    response: oneshot::Sender<Result<Bytes, Failure>>,
+}
+
+pub(super) fn accepts(router: &Router, node: NodeId, request: &[u8]) -> bool {
+    let level = router
+        .catalog()
+        .ok()
+        .and_then(|catalog| Some(catalog.meta.nodes().get(&node)?.message_level()));
+    request.len() <= MAX_ITEM_BYTES && level >= Some(MESSAGE_LEVEL)
+}
+
+/// Sends an encoded write in the group's next batch, and returns the encoded response.
+pub(super) async fn forward(
+    router: &Arc<Router>,
+    group: &Arc<Group>,
+    node: NodeId,
+    request: Vec<u8>,
+) -> Result<Bytes, Failure> {
+    let (response, received) = oneshot::channel();
+    if group.forwarded_writes.push(QueuedWrite {
+        node,
+        request: request.into(),
+        response,
+    }) {
+        tokio::spawn(drain(Arc::clone(router), Arc::clone(group)));
+    }
+    received
+        .await
+        .unwrap_or_else(|_| Err(Failure::Ambiguous(format!("node {node} did not respond"))))
+}
+
+async fn drain(router: Arc<Router>, group: Arc<Group>) {
+    while let Some(writes) = group.forwarded_writes.take(MAX_WRITES) {
+        let mut by_node = BTreeMap::<_, Vec<_>>::new();
+        for write in writes {
+            by_node.entry(write.node).or_default().push(write);
+        }
+        for (node, writes) in by_node {
+            let max_delay = if writes.len() == MAX_WRITES {
+                Duration::ZERO
+            } else {
+                MAX_DELAY
+            };
+            // The batch continues after the timeout.
+            let _ = timeout(max_delay, tokio::spawn(send(Arc::clone(&router), node, writes))).await;
+        }
+    }
+}
+
+async fn send(router: Arc<Router>, node: NodeId, writes: Vec<QueuedWrite>) {
+    let (requests, callers): (_, Vec<_>) = writes
+        .into_iter()
+        .map(|write| (write.request, write.response))
+        .unzip();
+    let responses: Vec<_> = match router.peers.call(node, &rpc::ForwardBatch { requests }).await {
+        Ok(responses) => responses
+            .into_iter()
+            .map(|response| Ok(response.into_vec().into()))
+            .collect(),
+        Err(failure) => vec![Err(failure); callers.len()],
+    };
+    for (caller, response) in callers.into_iter().zip(responses) {
+        // Fails only if the caller has abandoned the attempt.
+        let _ = caller.send(response);
+    }
+}
+
+/// Runs the writes of a batch concurrently. One that is slow or has a large response is reported as ambiguous, so the
+/// sender repeats it under its request id.
+pub(crate) async fn serve_batch<F: Future<Output = Vec<u8>>>(
+    writes: impl Iterator<Item = F>,
+) -> Vec<ByteBuf> {
+    let mut pending: FuturesUnordered<_> = writes
+        .enumerate()
+        .map(|(index, write)| async move { (index, write.await) })
+        .collect();
+    let mut responses = vec![None; pending.len()];
+    let mut store = |(index, response): (usize, Vec<u8>)| {
+        if let Some(slot) = responses
+            .get_mut(index)
+            .filter(|_| response.len() <= MAX_ITEM_BYTES)
+        {
+            *slot = Some(response);
+        }
+    };
+    if let Some(first) = pending.next().await {
+        store(first);
+    }
+    let others = async {
+        while let Some(next) = pending.next().await {
+            store(next);
+        }
+    };
+    let _ = timeout(STRAGGLER_TIMEOUT, others).await;
+    let unfinished = || {
+        rpc::encode_failure(&Failure::Ambiguous(
+            "the write did not complete in its batch".to_owned(),
+        ))
+    };
+    responses
+        .into_iter()
+        .map(|response| response.unwrap_or_else(unfinished).into())
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use futures::future::{pending, ready};
+
+    use super::*;
+
+    #[test]
+    fn queue_needs_a_new_task_only_after_it_was_found_empty() {
+        let queue = Queue::new();
+        assert_eq!([1, 2, 3].map(|item| queue.push(item)), [true, false, false]);
+        assert_eq!((queue.take(2), queue.take(2)), (Some(vec![1, 2]), Some(vec![3])));
+        assert!(!queue.push(4));
+        assert_eq!((queue.take(2), queue.take(2)), (Some(vec![4]), None));
+        assert!(queue.push(5));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn blocked_or_large_write_is_ambiguous_and_does_not_hold_back_its_batch() {
+        let writes = [
+            pending().boxed(),
+            ready(vec![7]).boxed(),
+            ready(vec![0; MAX_ITEM_BYTES + 1]).boxed(),
+        ];
+        let responses = serve_batch(writes.into_iter()).await;
+        assert_eq!(responses[1].as_slice(), [7]);
+        for response in [&responses[0], &responses[2]] {
+            assert!(matches!(
+                rpc::decode_response::<rpc::Forward>(response),
+                Err(Failure::Ambiguous(_))
+            ));
+        }
+    }
+}

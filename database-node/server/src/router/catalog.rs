@@ -1,0 +1,74 @@
+//! Maps database names to groups.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use pliantdb_cluster::{Meta, NodeId};
+use pliantdb_cluster_driver::MetaView;
+use pliantdb_core::protocol::DatabaseHandle;
+use pliantdb_core::sync::Mutex;
+use pliantdb_core::{DatabaseName, Error, GroupId};
+use pliantdb_storage::group::Shard;
+use tokio::sync::watch;
+
+/// An index of the databases in one version of the meta state.
+pub(crate) struct Catalog {
+    pub(crate) meta: Arc<Meta>,
+    /// Each database's group and number.
+    pub(crate) databases: HashMap<DatabaseName, (GroupId, u32)>,
+}
+
+impl Catalog {
+    fn of(meta: Arc<Meta>) -> Self {
+        let databases = meta.groups().iter().filter_map(|(group, record)| {
+            let shard = record.shard.as_ref()?;
+            Some((shard.database.clone(), (*group, shard.entry.id.get())))
+        });
+        Self {
+            databases: databases.collect(),
+            meta,
+        }
+    }
+
+    /// Resolves a handle to its group and database number.
+    pub(crate) fn find(&self, handle: &DatabaseHandle) -> Result<(GroupId, u32), Error> {
+        let found = self.databases.get(&handle.name).copied();
+        let found = found.filter(|(_, number)| handle.number.is_none_or(|expected| expected == *number));
+        found.ok_or_else(|| Error::UnknownDatabase(handle.name.clone()))
+    }
+
+    pub(crate) fn shard(&self, group: GroupId) -> Option<&Shard> {
+        self.meta.group(group)?.shard.as_ref()
+    }
+
+    /// The node that the meta group wants to lead a group. An election may have chosen another.
+    pub(crate) fn assigned_leader(&self, group: GroupId) -> Option<NodeId> {
+        self.meta.group(group).map(|record| record.leader)
+    }
+}
+
+/// Rebuilds the catalog when the meta state has changed.
+pub(super) struct CatalogCache {
+    view: watch::Receiver<MetaView>,
+    cached: Mutex<Option<Arc<Catalog>>>,
+}
+
+impl CatalogCache {
+    pub(super) fn new(view: watch::Receiver<MetaView>) -> Self {
+        Self {
+            view,
+            cached: Mutex::default(),
+        }
+    }
+
+    pub(super) fn current(&self) -> Result<Arc<Catalog>, Error> {
+        let meta = self.view.borrow().meta.clone();
+        let meta =
+            meta.ok_or_else(|| Error::Unavailable("this node is not yet part of a cluster".to_owned()))?;
+        let mut cached = self.cached.lock();
+        match cached.as_ref() {
+            Some(catalog) if Arc::ptr_eq(&catalog.meta, &meta) => Ok(Arc::clone(catalog)),
+            _ => Ok(Arc::clone(cached.insert(Arc::new(Catalog::of(meta))))),
+        }
+    }
+}

@@ -1,0 +1,329 @@
+//! The request router of a cluster node. It finds the replica that can execute a request, and retries until one has.
+//!
+//! A write takes this path:
+//!
+//! 1. [`Router::execute`] asks [`Route`] for a target, and calls that [`Shard`].
+//! 2. A `peer` forwards the write to the leader, in a `batch` with others. There it continues with step 3.
+//! 3. The local `replica` has the storage prepare an operation, and proposes it to the consensus driver. The driver
+//!    responds once the entry is synced on a quorum and applied.
+//!
+//! A read runs on the local replica after a `barrier`, or on the leader if that replica is missing or lags. Every
+//! step fails with a [`Failure`].
+
+mod barrier;
+mod batch;
+mod catalog;
+mod groups;
+mod peer;
+mod peers;
+mod remote_snapshot;
+mod replica;
+pub(crate) mod rpc;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use pliantdb_cluster::NodeId;
+use pliantdb_cluster::node::{Freshness, LogPosition};
+use pliantdb_cluster::routing::{Access, Attempt, Failure, Route};
+use pliantdb_cluster_driver::Handle;
+use pliantdb_core::{
+    CollectionName, Consistency, DocumentId, Error, LatestPosition, Operation, Outcome, Position, Rejection,
+    Request, RequestId, Response,
+};
+use pliantdb_storage::{AsyncDatabase, Found, StateStore};
+
+use crate::cluster::Cluster;
+use crate::executor::Executor;
+use crate::patch::Patch;
+use crate::work::{Output, RequestOptions, Served, Work, outdated_node};
+pub(crate) use batch::serve_batch;
+pub(crate) use catalog::Catalog;
+use catalog::CatalogCache;
+pub(crate) use groups::{Group, Groups};
+use peer::Peer;
+pub(crate) use peers::Peers;
+use remote_snapshot::HostedSnapshots;
+pub(crate) use remote_snapshot::RemoteSnapshot;
+use replica::Replica;
+
+pub(crate) struct Router {
+    pub(crate) node: NodeId,
+    pub(crate) handle: Handle<StateStore>,
+    pub(crate) groups: Arc<Groups>,
+    pub(crate) peers: Peers,
+    pub(crate) snapshots: HostedSnapshots,
+    catalog: CatalogCache,
+    executor: Arc<Executor>,
+}
+
+/// A replica of one group, on this node or another.
+enum Shard<'r> {
+    Local(Replica<'r>),
+    Remote(Peer<'r>),
+}
+
+impl Shard<'_> {
+    async fn execute(self, work: Work, options: RequestOptions) -> Result<Served, Failure> {
+        match self {
+            Self::Local(replica) => replica.execute(work, options).await,
+            Self::Remote(peer) => Box::pin(peer.execute(work, options)).await,
+        }
+    }
+
+    async fn propose(self, operation: Operation) -> Result<Result<Outcome, Rejection>, Failure> {
+        match self {
+            Self::Local(replica) => replica.propose(operation).await,
+            Self::Remote(peer) => peer.propose(operation).await,
+        }
+    }
+
+    async fn read_index(self, freshness: Freshness) -> Result<LogPosition, Failure> {
+        match self {
+            Self::Local(replica) => replica.read_index(freshness).await,
+            Self::Remote(peer) => peer.read_index(freshness).await,
+        }
+    }
+}
+
+impl Router {
+    pub(crate) fn new(
+        node: NodeId,
+        cluster: Arc<Cluster>,
+        groups: Arc<Groups>,
+        executor: Arc<Executor>,
+        snapshot_lifetime: Duration,
+    ) -> Self {
+        let handle = cluster.member().handle().clone();
+        Self {
+            node,
+            catalog: CatalogCache::new(handle.meta_view()),
+            handle,
+            groups,
+            peers: Peers::new(node, cluster),
+            snapshots: HostedSnapshots::new(snapshot_lifetime),
+            executor,
+        }
+    }
+
+    pub(crate) fn catalog(&self) -> Result<Arc<Catalog>, Error> {
+        self.catalog.current()
+    }
+
+    /// This node's replica of a group, which may not exist.
+    pub(crate) fn replica<'r>(self: &'r Arc<Self>, group: &'r Arc<Group>) -> Replica<'r> {
+        Replica { router: self, group }
+    }
+
+    fn shard<'r>(self: &'r Arc<Self>, group: &'r Arc<Group>, attempt: Attempt) -> Shard<'r> {
+        if attempt.target == self.node {
+            Shard::Local(self.replica(group))
+        } else {
+            Shard::Remote(Peer {
+                router: self,
+                group,
+                attempt,
+            })
+        }
+    }
+
+    fn route(&self, group: &Group, access: Access) -> Route {
+        Route::new(self.node, group.id, access)
+    }
+
+    /// Makes the attempts that `route` calls for, until one succeeds or the route gives up.
+    async fn run<T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        group: &Group,
+        mut route: Route,
+        attempt: impl Fn(Attempt) -> F,
+    ) -> Result<T, Failure> {
+        let started = Instant::now();
+        loop {
+            let new_id = || new_request_id(group);
+            let next = route.next(
+                &self.leaders(group),
+                &self.catalog()?.meta,
+                group.has_replica(),
+                new_id,
+            );
+            let failure = match attempt(next).await {
+                Ok(output) => {
+                    route.succeeded(&mut group.hints().leaders);
+                    return Ok(output);
+                }
+                Err(failure) => failure,
+            };
+            let delay = route.failed(failure.clone(), &mut group.hints().leaders, started.elapsed())?;
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
+            if self.catalog()?.meta.group(group.id).is_none() {
+                return Err(route.give_up(&failure));
+            }
+        }
+    }
+
+    /// A group's leader cache, updated from the local replica.
+    pub(crate) fn leaders(&self, group: &Group) -> pliantdb_cluster::routing::LeaderCache {
+        let mut hints = group.hints();
+        hints.leaders.observe(self.handle.leader(group.id));
+        hints.leaders
+    }
+
+    /// Executes work on a replica that can serve it.
+    pub(crate) async fn execute(
+        self: &Arc<Self>,
+        group: &Arc<Group>,
+        work: Work,
+        options: RequestOptions,
+    ) -> Result<Served, Failure> {
+        let access = work.access(options.id);
+        let attempt = |attempt: Attempt| {
+            let options = RequestOptions {
+                id: attempt.id,
+                ..options
+            };
+            self.shard(group, attempt).execute(work.clone(), options)
+        };
+        match (self.run(group, self.route(group, access), attempt).await, work) {
+            // The leader's response is too large to forward, so the lagging local replica has to serve the read.
+            (Err(Failure::Rejected(Error::AnswerTooLarge { .. })), work)
+                if access == Access::Read && group.has_replica() =>
+            {
+                Box::pin(self.replica(group).read_when_caught_up(work)).await
+            }
+            // Patches from different nodes then conflict with each other, but stay atomic.
+            (Err(Failure::Rejected(error)), Work::Patch(patch)) if error == outdated_node() => {
+                self.patch(group, patch, options.id).await
+            }
+            (result, _) => result,
+        }
+    }
+
+    /// Appends a prepared operation to a group's log. Returns once the local replica has applied it.
+    pub(crate) async fn propose(
+        self: &Arc<Self>,
+        group: &Arc<Group>,
+        operation: Operation,
+    ) -> Result<Result<Outcome, Rejection>, Failure> {
+        let attempt = |attempt| self.shard(group, attempt).propose(operation.clone());
+        self.run(group, self.route(group, Access::NonIdempotent), attempt)
+            .await
+    }
+
+    /// Gets a log position from the leader that covers every acknowledged write.
+    async fn read_index(
+        self: &Arc<Self>,
+        group: &Arc<Group>,
+        freshness: Freshness,
+        route: Route,
+    ) -> Result<LogPosition, Failure> {
+        self.run(group, route, |attempt| {
+            self.shard(group, attempt).read_index(freshness)
+        })
+        .await
+    }
+
+    /// The local database, once it satisfies `consistency`. `None` if there is no local replica or it lags too far.
+    pub(crate) async fn readable(
+        self: &Arc<Self>,
+        group: &Arc<Group>,
+        consistency: Consistency,
+    ) -> Result<Option<AsyncDatabase>, Failure> {
+        if !group.has_replica() {
+            return Ok(None);
+        }
+        let attempt = |attempt: Attempt| async move {
+            if attempt.target != self.node {
+                return Ok(None);
+            }
+            self.replica(group).barrier(consistency).await?;
+            Ok(group.database())
+        };
+        self.run(group, self.route(group, Access::Read), attempt).await
+    }
+
+    /// Reads one document unless its body exceeds `max_bytes`.
+    pub(crate) async fn look_up(
+        self: &Arc<Self>,
+        group: &Arc<Group>,
+        (collection, id): (CollectionName, DocumentId),
+        max_bytes: usize,
+        consistency: Consistency,
+    ) -> Result<(Found, Option<Position>), Failure> {
+        if let Some(local) = self.readable(group, consistency).await? {
+            let found = local.get_within(&collection, &id, max_bytes).await?;
+            return Ok((found, self.replica(group).position()));
+        }
+        let work = Work::Request(Request::Get {
+            collection,
+            ids: vec![id],
+        });
+        let (output, position) =
+            Box::pin(self.execute(group, work, RequestOptions::read(consistency))).await?;
+        let found = match output.into_documents()?.pop() {
+            None => Found::Nothing,
+            Some(document) if document.body.as_str().len() > max_bytes => {
+                Found::Larger(document.body.as_str().len())
+            }
+            Some(document) => Found::Document(document),
+        };
+        Ok((found, position))
+    }
+
+    /// Runs a patch's compare-and-swap loop on this node. Its reads and writes are routed like any other.
+    fn patch<'r>(
+        self: &'r Arc<Self>,
+        group: &'r Arc<Group>,
+        patch: Patch,
+        id: Option<RequestId>,
+    ) -> BoxFuture<'r, Result<Served, Failure>> {
+        let patching = async move {
+            let name = self
+                .catalog()?
+                .shard(group.id)
+                .ok_or(Failure::NotLeader(None))?
+                .database
+                .clone();
+            let (document, latest) = (
+                &(patch.collection.clone(), patch.id.clone()),
+                &LatestPosition::default(),
+            );
+            let read = |max_bytes| async move {
+                Ok(self
+                    .look_up(group, document.clone(), max_bytes, Consistency::default())
+                    .await?
+                    .0)
+            };
+            let write = |request| async move {
+                let options = RequestOptions {
+                    id,
+                    ..RequestOptions::default()
+                };
+                let (output, position) = self.execute(group, Work::Request(request), options).await?;
+                latest.note(position);
+                output.into_response()
+            };
+            let response: Response = self.executor.patcher.apply(&name, patch, read, write).await?;
+            Ok((Output::Response(response), latest.get()))
+        };
+        patching.boxed()
+    }
+}
+
+/// The wall clock, in milliseconds since the Unix epoch.
+pub(crate) fn now_ms() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn new_request_id(group: &Group) -> RequestId {
+    // Prefer the log's clock, which request ids are compared with.
+    let now = group
+        .database()
+        .map_or_else(now_ms, |local| local.blocking().now_ms());
+    RequestId::new(now, rand::random())
+}

@@ -1,0 +1,159 @@
+//! The local shard: executes requests on this node's replica, whether they come from a client or from another node.
+
+use std::sync::Arc;
+
+use pliantdb_cluster::node::{Freshness, LogPosition, NodeRequest, NodeResponse, Refusal};
+use pliantdb_cluster::routing::{Access, Failure};
+use pliantdb_core::{
+    Consistency, Error, Operation, Outcome, Position, Rejection, Request, RequestId, Response, TakeSnapshot,
+};
+use pliantdb_storage::{AsyncDatabase, StorageError, into_response};
+
+use super::{Group, Router};
+use crate::work::{Output, RequestOptions, Served, Work};
+
+#[derive(Clone, Copy)]
+pub(crate) struct Replica<'r> {
+    pub(super) router: &'r Arc<Router>,
+    pub(super) group: &'r Arc<Group>,
+}
+
+impl Replica<'_> {
+    pub(crate) async fn execute(self, work: Work, options: RequestOptions) -> Result<Served, Failure> {
+        let (database, access) = (self.database()?, work.access(options.id));
+        let output = match work {
+            // A successful proposal proves that this node is the leader.
+            Work::Request(request) if request.is_write() => self
+                .write(&database, request, options.id)
+                .await
+                .map(Output::Response),
+            work if access == Access::Read => {
+                self.barrier(options.consistency).await?;
+                self.run(&database, work).await
+            }
+            work => {
+                Box::pin(self.confirm_leadership(options.consistency)).await?;
+                match work {
+                    Work::Patch(patch) => return self.router.patch(self.group, patch, options.id).await,
+                    work => Box::pin(self.run(&database, work)).await,
+                }
+            }
+        };
+        let replaced = || "the local replica was replaced".to_owned();
+        match output {
+            Ok(output) => Ok((output, self.position())),
+            // The work consists of several proposals, so it may have been partly applied.
+            Err(Failure::Rejected(Error::Closed)) if access == Access::NonIdempotent => {
+                Err(Failure::Ambiguous(replaced()))
+            }
+            Err(Failure::Rejected(Error::Closed)) if !self.router.executor.is_stopping() => {
+                Err(Failure::Retryable(replaced()))
+            }
+            Err(Failure::Rejected(Error::Busy)) if access == Access::Idempotent => {
+                Err(Failure::NotLeader(None))
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Prepares and proposes a write, again if a schema change or a view build rejects it.
+    async fn write(
+        self,
+        database: &AsyncDatabase,
+        request: Request,
+        id: Option<RequestId>,
+    ) -> Result<Response, Failure> {
+        let _waiting = self.router.executor.metrics.track_write();
+        let mut retry = database.view_retry();
+        loop {
+            let operation = database.prepare(request.clone(), id).await?;
+            let outcome = self.propose(operation).await?;
+            if let Some(result) = retry
+                .settle(into_response(outcome.map_err(StorageError::from)))
+                .await
+            {
+                return Ok(result?);
+            }
+        }
+    }
+
+    /// Appends an operation to the log, and waits until it is committed and applied. Only the leader can.
+    pub(crate) async fn propose(self, operation: Operation) -> Result<Result<Outcome, Rejection>, Failure> {
+        let request = NodeRequest::Write {
+            group: self.group.id,
+            operation,
+        };
+        match self.router.handle.request_async(request).await {
+            Ok(NodeResponse::Written { at, result }) => {
+                self.group.record_position(Some(at));
+                Ok(result)
+            }
+            Ok(NodeResponse::Refused(halted @ Refusal::Halted(_))) => {
+                Err(Error::Storage(halted.to_string()).into())
+            }
+            Ok(NodeResponse::Refused(refusal)) => Err(refusal.into()),
+            Ok(_) => Err(Error::unexpected_response().into()),
+            Err(stopped) => Err(Failure::Ambiguous(stopped.to_string())),
+        }
+    }
+
+    /// Returns a position that covers every acknowledged write. Only the leader can. It relies on its lease or, with
+    /// [`Freshness::Quorum`], on a majority's confirmation.
+    pub(crate) async fn read_index(self, freshness: Freshness) -> Result<LogPosition, Failure> {
+        match self.router.handle.read_index(self.group.id) {
+            Some(read_index) if freshness == Freshness::Linearizable => Ok(read_index),
+            _ => Ok(self.wait_for(freshness).await??),
+        }
+    }
+
+    /// Waits until this replica is confirmed as the leader and has applied every acknowledged write.
+    async fn confirm_leadership(self, consistency: Consistency) -> Result<(), Failure> {
+        let freshness = match consistency {
+            Consistency::Quorum => Freshness::Quorum,
+            _ if self.is_current_leader() => return Ok(()),
+            _ => Freshness::Linearizable,
+        };
+        Ok(self.wait_for(freshness).await?.map(drop)?)
+    }
+
+    /// Executes a linearizable read, however long the replica needs to catch up within the retry timeout.
+    pub(super) async fn read_when_caught_up(self, work: Work) -> Result<Served, Failure> {
+        self.catch_up().await?;
+        Ok((self.run(&self.database()?, work).await?, self.position()))
+    }
+
+    async fn run(self, database: &AsyncDatabase, work: Work) -> Result<Output, Failure> {
+        let Router {
+            node,
+            snapshots,
+            executor,
+            ..
+        } = self.router.as_ref();
+        Ok(match work {
+            Work::Snapshot => Output::Snapshot(*node, snapshots.insert(database.snapshot().await?)?),
+            work => executor.run(database, work, None).await?,
+        })
+    }
+
+    fn database(self) -> Result<AsyncDatabase, Failure> {
+        match self.group.database() {
+            Some(database) => Ok(database),
+            None => Err(Failure::NotLeader(
+                self.router.catalog()?.assigned_leader(self.group.id),
+            )),
+        }
+    }
+
+    /// A position that covers every response of this replica. It includes the commit index, because a read sees
+    /// everything that is applied, which may be more than it waited for.
+    pub(crate) fn position(self) -> Option<Position> {
+        let group = self.group.id;
+        let at = self.group.record_position(self.router.handle.committed(group))?;
+        Some(Position {
+            group,
+            incarnation: at.incarnation.to_parts(),
+            term: at.term,
+            index: at.index,
+        })
+    }
+}

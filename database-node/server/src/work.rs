@@ -1,0 +1,102 @@
+//! What a database can be asked to do, on any kind of node. Nodes forward these types, so add variants only at the end.
+
+use std::time::Duration;
+
+use pliantdb_cluster::NodeId;
+use pliantdb_cluster::routing::Access;
+use pliantdb_core::protocol::SchemaOffer;
+use pliantdb_core::{CollectionName, Consistency, Document, Error, Position, Request, RequestId, Response};
+use serde::{Deserialize, Serialize};
+
+use crate::patch::Patch;
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct RequestOptions {
+    /// Deduplicates a retried write.
+    pub(crate) id: Option<RequestId>,
+    pub(crate) consistency: Consistency,
+}
+
+impl RequestOptions {
+    pub(crate) fn read(consistency: Consistency) -> Self {
+        Self {
+            id: None,
+            consistency,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant, reason = "nearly all are requests")]
+pub(crate) enum Work {
+    Request(Request),
+    /// Sets the database's schema.
+    Define(SchemaOffer),
+    /// Gets the database's schema.
+    Schema,
+    /// Takes a snapshot and holds it for another node.
+    Snapshot,
+    /// Lists the collections that hold documents.
+    Collections,
+    Patch(Patch),
+}
+
+impl Work {
+    pub(crate) fn access(&self, id: Option<RequestId>) -> Access {
+        match self {
+            Self::Request(request) if request.is_write() => Access::Write(id),
+            Self::Request(request) if !request.can_be_repeated() => Access::NonIdempotent,
+            Self::Patch(_) => Access::Write(id),
+            Self::Define(_) => Access::Idempotent,
+            Self::Request(_) | Self::Schema | Self::Snapshot | Self::Collections => Access::Read,
+        }
+    }
+
+    /// How long a long poll of the change feed waits; `None` for other work.
+    pub(crate) fn long_poll(&mut self) -> Option<&mut Duration> {
+        match self {
+            Self::Request(Request::Changes { wait, .. }) if !wait.is_zero() => Some(wait),
+            _ => None,
+        }
+    }
+}
+
+/// The result of [`Work`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant, reason = "nearly all are responses")]
+pub(crate) enum Output {
+    Response(Response),
+    Defined,
+    Schema(Option<SchemaOffer>),
+    /// The node that holds the snapshot, and its number there.
+    Snapshot(NodeId, u64),
+    Collections(Vec<CollectionName>),
+}
+
+/// An output, and the log position that it reflects if the database is replicated.
+pub(crate) type Served = (Output, Option<Position>);
+
+impl Output {
+    pub(crate) fn into_response(self) -> Result<Response, Error> {
+        match self {
+            Self::Response(response) => Ok(response),
+            _ => Err(Error::unexpected_response()),
+        }
+    }
+
+    pub(crate) fn into_documents(self) -> Result<Vec<Document>, Error> {
+        match self {
+            Self::Response(Response::Documents(documents)) => Ok(documents),
+            _ => Err(Error::unexpected_response()),
+        }
+    }
+}
+
+/// The error for forwarded work that the receiving node does not know.
+pub(crate) fn outdated_node() -> Error {
+    Error::Unavailable(
+        "the node that holds the database runs an older version, which does not support this request; finish the \
+         upgrade and retry"
+            .to_owned(),
+    )
+}
