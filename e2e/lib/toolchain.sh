@@ -82,6 +82,21 @@ need_cargo_tool() {
 
 need_nextest() { need_cargo_tool cargo-nextest 0.9.132; }
 
+# need_conda DIRECTORY PROGRAM: installs the package that DIRECTORY names, as NAME-VERSION, unless PROGRAM exists.
+need_conda() {
+    local package=${1##*/}
+    [[ ! -x $1/bin/$2 ]] || return 0
+    log "installing $package from conda-forge"
+    conda_install "$1" "${package%-*}=${package##*-}" || fail "could not install $package: it needs micromamba on PATH"
+}
+
+# Installs the MongoDB server that the benchmarks compare with, and sets MONGOD to its path.
+need_mongodb() {
+    local directory=$CACHE/tools/mongodb-8.3.7
+    need_conda "$directory" mongod
+    MONGOD=$directory/bin/mongod
+}
+
 # conda_install DIRECTORY SPEC: fails, and leaves nothing behind, if micromamba or the package is unavailable.
 conda_install() {
     command -v micromamba >/dev/null || return
