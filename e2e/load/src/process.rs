@@ -1,5 +1,6 @@
 //! The resource usage of a process, from /proc.
 
+use std::collections::BTreeMap;
 use std::fs::{read_dir, read_link, read_to_string};
 
 use crate::Failure;
@@ -7,6 +8,15 @@ use crate::Failure;
 /// A local process.
 #[derive(Debug, Clone)]
 pub struct Process(String);
+
+/// The CPU usage of one thread.
+#[derive(Debug, Clone)]
+pub struct ThreadCpu {
+    /// The kernel truncates the name to 15 bytes.
+    pub name: String,
+    /// The total CPU time, at a resolution of 10 ms.
+    pub seconds: f64,
+}
 
 impl Process {
     #[must_use]
@@ -48,12 +58,42 @@ impl Process {
     /// # Errors
     /// If /proc cannot be read.
     pub fn cpu(&self) -> Result<f64, Failure> {
-        let text = read_to_string(format!("{}/stat", self.0))?;
-        // The name may contain spaces. After it, fields 12 and 13 are the user and system time.
-        let fields = text.rsplit_once(')').map_or("", |(_, fields)| fields);
-        let mut times = fields.split_whitespace().skip(11);
-        let mut time = || Ok::<f64, Failure>(times.next().ok_or("the stat file has no CPU times")?.parse()?);
-        Ok((time()? + time()?) / 100.0)
+        cpu_seconds(&read_to_string(format!("{}/stat", self.0))?, 2)
+    }
+
+    /// Like [`Self::cpu`], but includes running and exited child processes.
+    ///
+    /// # Errors
+    /// If /proc cannot be read.
+    pub fn cpu_with_children(&self) -> Result<f64, Failure> {
+        let mut seconds = cpu_seconds(&read_to_string(format!("{}/stat", self.0))?, 4)?;
+        // Skip threads and children that exit during the scan.
+        for thread in read_dir(format!("{}/task", self.0))?.flatten() {
+            let children = read_to_string(thread.path().join("children")).unwrap_or_default();
+            for child in children.split_whitespace() {
+                seconds += Self::with_pid(child.parse()?).cpu_with_children().unwrap_or(0.0);
+            }
+        }
+        Ok(seconds)
+    }
+
+    /// The CPU usage of each running thread, by thread ID.
+    ///
+    /// # Errors
+    /// If /proc cannot be read.
+    pub fn cpu_by_thread(&self) -> Result<BTreeMap<u32, ThreadCpu>, Failure> {
+        let mut threads = BTreeMap::new();
+        for thread in read_dir(format!("{}/task", self.0))?.flatten() {
+            // Skip threads that exit during the scan.
+            let Ok(stat) = read_to_string(thread.path().join("stat")) else {
+                continue;
+            };
+            let head = stat.rsplit_once(')').and_then(|(head, _)| head.split_once(" ("));
+            let (id, name) = head.ok_or("the stat file has no thread name")?;
+            let (name, seconds) = (name.to_owned(), cpu_seconds(&stat, 2)?);
+            threads.insert(id.parse()?, ThreadCpu { name, seconds });
+        }
+        Ok(threads)
     }
 
     /// The number of threads whose name does not start with `excluded_prefix`.
@@ -95,4 +135,19 @@ impl Process {
         let value = value.and_then(|value| value.split_whitespace().next());
         Ok(value.ok_or_else(|| format!("{file} has no {name}"))?.parse()?)
     }
+}
+
+/// Sums the first `count` CPU times of a stat file: user, system, and the same two for exited children.
+fn cpu_seconds(stat: &str, count: usize) -> Result<f64, Failure> {
+    // The name may contain spaces. After it, the times start at field 12.
+    let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
+    let mut times = fields.split_whitespace().skip(11);
+    let mut ticks = 0.0;
+    for _ in 0..count {
+        ticks += times
+            .next()
+            .ok_or("the stat file has no CPU times")?
+            .parse::<f64>()?;
+    }
+    Ok(ticks / 100.0)
 }
