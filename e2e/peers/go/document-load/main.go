@@ -1,0 +1,100 @@
+// Command document-load runs closed-loop document inserts or gets against PliantDB or a MongoDB replica set. Both get the
+// same IDs and documents, and both clients encode and decode every document.
+package main
+
+import (
+	"flag"
+	"fmt"
+	"log"
+	"math/rand/v2"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"pliantdb/bench/peers/internal/closedloop"
+)
+
+// Documents take their text from a random offset in a string of this length, so that a batch does not compress to one
+// document.
+const corpusBytes = 4 << 20
+
+// A document's JSON has no ID, because PliantDB takes the ID from the URL.
+type document struct {
+	ID   string `bson:"_id"  json:"-"`
+	Text string `bson:"text" json:"text"`
+}
+
+type collection interface {
+	// insert fails if the ID exists. It returns when a majority has the document on disk.
+	insert(document) error
+	get(id string) (document, error)
+}
+
+var (
+	url          = flag.String("url", "", "http://LEADER for PliantDB, or mongodb://MEMBER,.../?replicaSet=NAME")
+	operation    = flag.String("operation", "insert", "initiate (the replica set), fill (what get reads), insert or get")
+	clients      = flag.Int("clients", 64, "number of concurrent clients")
+	milliseconds = flag.Int("milliseconds", 2000, "measurement duration in milliseconds")
+	documents    = flag.Int("documents", 20000, "number of documents that fill inserts and get reads")
+	size         = flag.Int("size", 256, "text size in bytes")
+)
+
+func main() {
+	log.SetFlags(0)
+	flag.Parse()
+	if err := run(); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func run() error {
+	if *operation == "initiate" {
+		return initiateReplicaSet(*url)
+	}
+	target, err := connect(*url, *clients)
+	if err != nil {
+		return err
+	}
+	corpus := closedloop.Text(corpusBytes + *size)
+	insert := func(id string) error {
+		return target.insert(document{ID: id, Text: corpus[rand.N(corpusBytes):][:*size]})
+	}
+	duration := time.Duration(*milliseconds) * time.Millisecond
+	switch *operation {
+	case "fill":
+		return closedloop.Fill(*clients, *documents, func(_, number int) error { return insert(filledID(number)) })
+	case "insert":
+		// IDs ascend like generated ObjectIds, which is the best case for MongoDB's B-tree. They start at the current
+		// time in nanoseconds, so no run repeats an earlier run's IDs.
+		var last atomic.Int64
+		last.Store(time.Now().UnixNano())
+		return closedloop.Run(*clients, duration, func(int) error { return insert(fmt.Sprintf("%016x", last.Add(1))) })
+	case "get":
+		return closedloop.Run(*clients, duration, func(int) error {
+			id := filledID(rand.N(*documents))
+			found, err := target.get(id)
+			if err != nil {
+				return fmt.Errorf("get %s: %w", id, err)
+			}
+			if len(found.Text) != *size {
+				return fmt.Errorf("document %s has %d bytes of text: pass the -size that fill used", id, len(found.Text))
+			}
+			return nil
+		})
+	}
+	return fmt.Errorf("unknown operation %q: use initiate, fill, insert or get", *operation)
+}
+
+func filledID(number int) string {
+	return fmt.Sprintf("%016x", number)
+}
+
+func connect(url string, clients int) (collection, error) {
+	switch {
+	case strings.HasPrefix(url, "mongodb://"):
+		return connectMongoDB(url, clients)
+	case strings.HasPrefix(url, "http://"):
+		return connectPliantDB(url, clients), nil
+	}
+	return nil, fmt.Errorf("unsupported -url %q: use http:// or mongodb://", url)
+}

@@ -1,0 +1,92 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"go.mongodb.org/mongo-driver/v2/bson"
+	"go.mongodb.org/mongo-driver/v2/mongo"
+	"go.mongodb.org/mongo-driver/v2/mongo/options"
+	"go.mongodb.org/mongo-driver/v2/mongo/writeconcern"
+)
+
+const (
+	databaseName    = "bench"
+	collectionName  = "documents"
+	initiateTimeout = 2 * time.Minute
+)
+
+type mongoDB struct {
+	documents *mongo.Collection
+}
+
+// connectMongoDB leaves reads at the driver's defaults: read preference primary and read concern local.
+func connectMongoDB(url string, clients int) (mongoDB, error) {
+	journal := true
+	settings := options.Client().ApplyURI(url).
+		SetWriteConcern(&writeconcern.WriteConcern{W: "majority", Journal: &journal}).
+		// No client waits for a connection, and the pool fills during the warm-up.
+		SetMaxPoolSize(uint64(clients)).
+		SetMaxConnecting(uint64(clients))
+	// A retryable write also updates a session record on every member. The PliantDB client does not ask for that
+	// guarantee, so MongoDB does not pay for it unless the URL says so.
+	if settings.RetryWrites == nil {
+		settings.SetRetryWrites(false)
+	}
+	client, err := mongo.Connect(settings)
+	if err != nil {
+		return mongoDB{}, err
+	}
+	documents := client.Database(databaseName).Collection(collectionName)
+	return mongoDB{documents}, client.Ping(context.Background(), nil)
+}
+
+func (db mongoDB) insert(doc document) error {
+	_, err := db.documents.InsertOne(context.Background(), doc)
+	return err
+}
+
+func (db mongoDB) get(id string) (document, error) {
+	var doc document
+	err := db.documents.FindOne(context.Background(), bson.M{"_id": id}).Decode(&doc)
+	return doc, err
+}
+
+// initiateReplicaSet forms a replica set of the URL's hosts, and waits until all of them replicate.
+func initiateReplicaSet(url string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), initiateTimeout)
+	defer cancel()
+	settings := options.Client().ApplyURI(url)
+	if err := settings.Validate(); err != nil {
+		return err
+	}
+	if settings.ReplicaSet == nil {
+		return fmt.Errorf("-url %q names no replica set: add ?replicaSet=NAME", url)
+	}
+	var members []bson.M
+	var admin *mongo.Database
+	for number, host := range settings.Hosts {
+		member, err := mongo.Connect(options.Client().SetHosts([]string{host}).SetDirect(true))
+		if err != nil {
+			return err
+		}
+		// Initiation fails unless every member is up. The ping waits for that.
+		if err := member.Ping(ctx, nil); err != nil {
+			return fmt.Errorf("member %s did not start: %w", host, err)
+		}
+		members = append(members, bson.M{"_id": number, "host": host})
+		admin = member.Database("admin")
+	}
+	// A secondary that replicates from the other secondary would add a hop.
+	config := bson.M{"_id": *settings.ReplicaSet, "members": members, "settings": bson.M{"chainingAllowed": false}}
+	if err := admin.RunCommand(ctx, bson.M{"replSetInitiate": config}).Err(); err != nil {
+		return fmt.Errorf("replSetInitiate: %w", err)
+	}
+	client, err := mongo.Connect(settings.SetWriteConcern(&writeconcern.WriteConcern{W: len(members)}))
+	if err != nil {
+		return err
+	}
+	// The write concern makes this wait until every secondary has finished its initial sync.
+	return client.Database(databaseName).CreateCollection(ctx, collectionName)
+}
