@@ -221,6 +221,15 @@ impl Postgres {
         })
     }
 
+    /// The process IDs of the postmasters.
+    pub fn pids(&self) -> Result<Vec<u32>, Failure> {
+        let pid = |data: &PathBuf| {
+            let text = std::fs::read_to_string(data.join("postmaster.pid"))?;
+            Ok(text.lines().next().unwrap_or_default().parse()?)
+        };
+        self.servers.iter().map(pid).collect()
+    }
+
     fn logs(&self) -> Result<Vec<PathBuf>, Failure> {
         let mut logs = Vec::new();
         for entry in std::fs::read_dir(&self.directory)? {

@@ -6,7 +6,6 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use load::Failure;
-use load::process::Process;
 use pliantdb_testkit::NodeProcess;
 use serde_json::Value;
 
@@ -163,10 +162,7 @@ impl Cluster {
 
     /// The index and HTTP address of each running node.
     pub fn http(&self) -> Vec<(usize, SocketAddr)> {
-        let nodes = self.members.iter().enumerate();
-        nodes
-            .filter_map(|(number, member)| Some((number, member.node.as_ref()?.address)))
-            .collect()
+        self.nodes().map(|(index, node)| (index, node.address)).collect()
     }
 
     /// The comma-separated QUIC URLs of all running nodes.
@@ -175,12 +171,17 @@ impl Cluster {
         nodes.map(NodeProcess::quic_url).collect::<Vec<_>>().join(",")
     }
 
-    /// The total CPU seconds of each running node.
-    pub fn cpu(&self) -> Vec<f64> {
-        let nodes = self.members.iter().filter_map(|member| member.node.as_ref());
-        nodes
-            .map(|node| Process::with_pid(node.pid()).cpu().unwrap_or(f64::NAN))
-            .collect()
+    /// The index and process of each running node.
+    pub fn nodes(&self) -> impl Iterator<Item = (usize, &NodeProcess)> {
+        let members = self.members.iter().enumerate();
+        members.filter_map(|(index, member)| Some((index, member.node.as_ref()?)))
+    }
+
+    /// The HTTP address of the node that leads the `default` database.
+    pub fn leader_http(&self) -> Result<SocketAddr, Failure> {
+        let leader = self.leader()?;
+        let node = self.nodes().find(|(index, _)| *index == leader);
+        Ok(node.ok_or("the leader is not running")?.1.address)
     }
 
     pub fn kill(&mut self, index: usize) {

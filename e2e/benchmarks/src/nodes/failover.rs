@@ -15,7 +15,6 @@ use tokio::runtime::Runtime;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::time::{sleep, timeout};
 
-use super::Programs;
 use super::cluster::{Cluster, Mode};
 
 const CLIENTS: usize = 8;
@@ -23,12 +22,12 @@ const CLIENTS: usize = 8;
 const WRITE_INTERVAL: Duration = Duration::from_millis(20);
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The target for the 99th percentile, in seconds.
-const GOAL: f64 = 3.0;
+const GOAL: f64 = 1.5;
 
 /// Runs all trials.
-pub fn run(runtime: &Runtime, programs: &Programs, directory: &Path) -> Result<Vec<String>, Failure> {
+pub fn run(runtime: &Runtime, node: &Path, directory: &Path) -> Result<Vec<String>, Failure> {
     let trials = env_number("NODES_FAILOVERS", 50)?.max(1);
-    let mut cluster = Cluster::bootstrap(&programs.node, &directory.join("pliantdb"), Mode::Quorum)?;
+    let mut cluster = Cluster::bootstrap(node, &directory.join("pliantdb"), Mode::Quorum)?;
     let mut seconds = Vec::new();
     for trial in 0..trials {
         let leader = cluster.leader()?;

@@ -13,7 +13,6 @@ use load::{Failure, env_number};
 use tokio::runtime::Runtime;
 use tokio::time::{Instant, sleep};
 
-use super::Programs;
 use super::cluster::{Cluster, Mode};
 
 /// The number of clients, spread over all nodes. Each writes 20 times per second.
@@ -24,9 +23,9 @@ const MARGIN: Duration = Duration::from_secs(1);
 const GOAL: f64 = 250.0;
 
 /// Runs all trials. Each switches to quorum mode and back.
-pub fn run(runtime: &Runtime, programs: &Programs, directory: &Path) -> Result<Vec<String>, Failure> {
+pub fn run(runtime: &Runtime, node: &Path, directory: &Path) -> Result<Vec<String>, Failure> {
     let trials = env_number("NODES_SWITCHES", 10)?.max(1);
-    let cluster = Cluster::bootstrap(&programs.node, &directory.join("pliantdb"), Mode::OneLeader)?;
+    let cluster = Cluster::bootstrap(node, &directory.join("pliantdb"), Mode::OneLeader)?;
     let cluster = Arc::new(cluster);
     let mut lines = Vec::new();
     let (mut to_quorum, mut to_one_leader, mut baseline) = (Vec::new(), Vec::new(), Vec::new());

@@ -1,0 +1,119 @@
+//! The cost of an operation on PliantDB's nodes: CPU time by role and thread name, and disk syncs.
+//!
+//! The figures of the role `followers` are the sum over all followers, so the roles add up to the whole cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use load::Failure;
+use load::comparison::median;
+use load::metric::{Goal, json_line};
+use load::process::{Process, ThreadCpu};
+use pliantdb_testkit::NodeProcess;
+
+use super::metrics::Metrics;
+
+/// The row of a whole process.
+const CPU_TOTAL: &str = "cpu_us";
+/// The CPU time of a process that none of its running threads accounts for, including rounding errors.
+const CPU_EXITED: &str = "cpu_us.exited_threads";
+/// Rows, and the counters that they come from. A sync serves many operations, so the rows are per 1,000.
+const SYNCS: [(&str, &str); 2] = [
+    ("syncs_per_1000.raft_log", "pliantdb_cluster_log_syncs_total"),
+    ("syncs_per_1000.store_wal", "pliantdb_store_wal_syncs_total"),
+];
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Role {
+    Leader,
+    Followers,
+    Standalone,
+}
+
+impl Role {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Leader => "leader",
+            Self::Followers => "followers",
+            Self::Standalone => "standalone",
+        }
+    }
+}
+
+/// A node's cumulative usage at one point in time.
+pub struct Usage {
+    cpu: f64,
+    threads: BTreeMap<u32, ThreadCpu>,
+    metrics: Metrics,
+}
+
+impl Usage {
+    pub async fn read(node: &NodeProcess) -> Result<Self, Failure> {
+        let process = Process::with_pid(node.pid());
+        Ok(Self {
+            metrics: Metrics::scrape(node).await?,
+            threads: process.cpu_by_thread()?,
+            cpu: process.cpu()?,
+        })
+    }
+}
+
+/// The costs per operation of one run, by row and role.
+#[derive(Default)]
+pub struct Profile(BTreeMap<(String, Role), f64>);
+
+impl Profile {
+    /// Adds what one node used for `operations` operations.
+    pub fn add(&mut self, role: Role, before: &Usage, after: &Usage, operations: u64) {
+        let mut add = |row: &str, amount: f64| {
+            *self.0.entry((row.to_owned(), role)).or_default() += amount / operations as f64;
+        };
+        let mut remainder = after.cpu - before.cpu;
+        add(CPU_TOTAL, remainder * 1e6);
+        for (id, thread) in &after.threads {
+            let seconds = thread.seconds - before.threads.get(id).map_or(0.0, |thread| thread.seconds);
+            add(&format!("{CPU_TOTAL}.{}", thread.name), seconds * 1e6);
+            remainder -= seconds;
+        }
+        // Round to the clock's resolution, to drop floating-point noise.
+        add(CPU_EXITED, (remainder * 100.0).round().max(0.0) * 1e4);
+        for (row, counter) in SYNCS {
+            if let Some((before, after)) = before.metrics.value(counter).zip(after.metrics.value(counter)) {
+                add(row, (after - before) * 1e3);
+            }
+        }
+    }
+
+    /// The CPU microseconds per operation of all threads of a role.
+    pub fn cpu(&self, role: Role) -> f64 {
+        self.value(CPU_TOTAL, role)
+    }
+
+    fn value(&self, row: &str, role: Role) -> f64 {
+        self.0.get(&(row.to_owned(), role)).copied().unwrap_or(0.0)
+    }
+}
+
+/// Prints the medians of the rounds to stderr as a table, and returns them as JSON lines. Omits figures that are zero in
+/// every round.
+pub fn report(name: &str, rounds: &[Profile]) -> Vec<String> {
+    let cells = rounds.iter().flat_map(|profile| &profile.0);
+    let used = cells.filter(|(_, value)| **value > 0.0);
+    let (rows, roles): (BTreeSet<&str>, BTreeSet<Role>) =
+        used.map(|((row, role), _)| (row.as_str(), *role)).unzip();
+    let mut table = format!("{:<44}", format!("{name}, per operation"));
+    table.extend(roles.iter().map(|role| format!("{:>12}", role.name())));
+    let mut lines = Vec::new();
+    for row in rows {
+        table += &format!("\n  {row:<42}");
+        for role in &roles {
+            let values: Vec<f64> = rounds.iter().map(|profile| profile.value(row, *role)).collect();
+            table += &format!("{:>12.2}", median(&values).unwrap_or(f64::NAN));
+            if values.iter().any(|value| *value > 0.0) {
+                let metric = format!("{name}.{}.{row}", role.name());
+                lines.extend(json_line("nodes", &metric, &values, Goal::None));
+            }
+        }
+    }
+    eprintln!("{table}");
+    lines
+}
