@@ -49,10 +49,14 @@ pub enum SeededBug {
     PausedMoveNeverResumes,
     /// A move's target replaces the source before it has any data.
     PromoteEmptyTarget,
+    /// The router retries an ambiguous attempt that has no request id.
+    RetryWithoutId,
+    /// The router forgets an ambiguous attempt, so its final failure claims that nothing was written.
+    AmbiguityForgotten,
 }
 
 impl SeededBug {
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 24] = [
         Self::AcknowledgeBeforeSync,
         Self::LeaseWithoutDrift,
         Self::OneStepChange,
@@ -75,6 +79,8 @@ impl SeededBug {
         Self::TransferIgnoresClose,
         Self::PausedMoveNeverResumes,
         Self::PromoteEmptyTarget,
+        Self::RetryWithoutId,
+        Self::AmbiguityForgotten,
     ];
 }
 

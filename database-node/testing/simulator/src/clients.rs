@@ -1,22 +1,27 @@
-//! The client workload. Each client runs one operation at a time and retries it until the result is known.
+//! The clients. Each runs one operation at a time, and submits it to the router of a host.
 
 mod requests;
+mod responses;
+mod router;
+mod workload;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use pliantdb_cluster::NodeId;
-use pliantdb_cluster::node::{Freshness, LogPosition, NodeRequest, NodeResponse, Refusal};
-use pliantdb_core::{ChangeOutcome, DatabaseName, Document, GroupId, Outcome, RequestId, Response, Revision};
+use pliantdb_cluster::node::{Freshness, LogPosition, NodeResponse};
+use pliantdb_cluster::routing::Access;
+use pliantdb_core::{DatabaseName, GroupId, RequestId, Revision};
 use rand::RngExt;
 
 use crate::history::{Completion, History, Invocation, Object, Operation, Value};
 use crate::probes::Probes;
 use crate::world::{MS, SECOND, SimEvent, Time, World};
 
-use requests::{COUNTER, PAIRS, PreparedRequest, REGISTERS, SET, prepare_request};
 pub use requests::{Contents, contents};
+use requests::{PAIRS, PreparedRequest, REGISTERS, prepare_request};
 pub(crate) use requests::{collection, document, put};
+use router::{ClientRequest, Router};
+use workload::Delivery;
 
 /// How long a client waits for a response before it retries, possibly on another host.
 const ATTEMPT_TIMEOUT: Time = 2 * SECOND;
@@ -24,6 +29,8 @@ const ATTEMPT_TIMEOUT: Time = 2 * SECOND;
 const OPERATION_TIMEOUT: Time = 20 * SECOND;
 /// How long a client keeps retrying a read after its previous operation timed out.
 const SHORT_OPERATION_TIMEOUT: Time = SECOND;
+/// How often a client moves to a random host although its current host responds.
+const RECONNECT_PROBABILITY: f64 = 0.2;
 /// The minimum number of operations per run. While behind this target, clients think for a quarter of the usual time.
 pub(crate) const MIN_OPERATIONS: usize = 500;
 /// The length of a busy period between two idle periods.
@@ -40,14 +47,14 @@ pub struct Database {
 }
 
 struct Client {
-    /// The host of each group's last known leader.
-    leaders: BTreeMap<GroupId, usize>,
+    /// The host that the client is connected to.
+    host: Option<usize>,
     /// The newest log position that the client has seen in each group.
     seen: BTreeMap<GroupId, LogPosition>,
     /// The last known value and revision of each register.
     read: BTreeMap<Object, (Value, Revision)>,
     in_flight: Option<InFlight>,
-    /// Whether the last operation timed out. The client then only reads until it gets a response.
+    /// Whether the last operation failed or timed out. The client then only reads until it gets a response.
     has_timed_out: bool,
     timer_id: u64,
 }
@@ -55,11 +62,12 @@ struct Client {
 struct InFlight {
     /// Index into the history.
     operation: usize,
-    request: PreparedRequest,
-    token: u64,
-    group: GroupId,
+    request: ClientRequest,
+    delivery: Delivery,
+    /// The route whose response the client waits for.
+    route: Option<u64>,
     began: Time,
-    /// Whether an earlier attempt may have succeeded.
+    /// Whether an earlier route may have succeeded.
     is_indeterminate: bool,
 }
 
@@ -71,8 +79,7 @@ pub struct Clients {
     temporary: Vec<Database>,
     /// The instances whose deletion was requested.
     deleting: BTreeSet<GroupId>,
-    tokens: BTreeMap<u64, usize>,
-    next_token: u64,
+    router: Router,
     next_value: Value,
     /// The mean think time between two operations of a client.
     think_time: Time,
@@ -95,7 +102,7 @@ impl Clients {
     #[must_use]
     pub fn new(count: usize, databases: Vec<Database>, operations: u64, duration: Duration) -> Self {
         let client = || Client {
-            leaders: BTreeMap::new(),
+            host: None,
             seen: BTreeMap::new(),
             read: BTreeMap::new(),
             in_flight: None,
@@ -108,8 +115,7 @@ impl Clients {
             databases,
             temporary: Vec::new(),
             deleting: BTreeSet::new(),
-            tokens: BTreeMap::new(),
-            next_token: 1 << 32,
+            router: Router::default(),
             next_value: 0,
             think_time: nanos * count as u64 / operations.max(1),
             time: 0..nanos,
@@ -206,81 +212,16 @@ impl Clients {
             OPERATION_TIMEOUT
         };
         match &state.in_flight {
-            Some(in_flight) if world.now() - in_flight.began > timeout => {
+            Some(in_flight)
+                if world.now() - in_flight.began > timeout
+                    || self.deleting.contains(&in_flight.request.group) =>
+            {
                 self.end(world, client, Completion::Unknown, None);
             }
-            Some(_) => self.send(world, client, true),
+            Some(_) => self.send(world, client),
             None if self.is_running => self.choose(world, client),
             None => {}
         }
-    }
-
-    fn choose(&mut self, world: &mut World, client: usize) {
-        let Some(database) = self.choose_database(world) else {
-            return;
-        };
-        self.next_value += 1;
-        let value = self.next_value;
-        let group = database.group;
-        let object = |number| Object { group, number };
-        let register = object(world.rng.random_range(0..REGISTERS));
-        let pair = object(REGISTERS + world.rng.random_range(0..PAIRS));
-        let (object, invocation) = match world.rng.random_range(0..100) {
-            0..18 => (register, Invocation::Write(value)),
-            18..40 => (register, Invocation::Read),
-            40..50 => {
-                let known = self
-                    .clients
-                    .get(client)
-                    .and_then(|state| state.read.get(&register));
-                match known {
-                    Some((from, _)) => (
-                        register,
-                        Invocation::CompareAndSwap {
-                            from: *from,
-                            to: value,
-                        },
-                    ),
-                    None => (register, Invocation::Read),
-                }
-            }
-            50..58 => (pair, Invocation::Write(value)),
-            58..66 => (pair, Invocation::Read),
-            66..70 => (
-                register,
-                Invocation::ReadWithin(world.rng.random_range(400..3_000)),
-            ),
-            70..76 => {
-                let seen = self.clients.get(client).and_then(|state| state.seen.get(&group));
-                let seen = seen.copied();
-                (register, Invocation::ReadAtLeast { seen })
-            }
-            76..88 => (object(COUNTER), Invocation::Increment),
-            _ => (object(SET), Invocation::Insert(value)),
-        };
-        let is_write_paused = self
-            .writes_paused_until
-            .get(&group)
-            .is_some_and(|until| *until > world.now());
-        let has_timed_out = self.clients.get(client).is_some_and(|state| state.has_timed_out);
-        let (object, invocation) = if is_write_paused || has_timed_out {
-            (register, Invocation::Read)
-        } else {
-            (object, invocation)
-        };
-        self.start(world, client, &database, object, invocation);
-    }
-
-    fn choose_database(&self, world: &mut World) -> Option<Database> {
-        let temporary = self.temporary.last();
-        let temporary = temporary.filter(|database| !self.deleting.contains(&database.group));
-        if let Some(database) = temporary
-            && world.rng.random_bool(0.15)
-        {
-            return Some(database.clone());
-        }
-        let index = world.rng.random_range(0..self.databases.len());
-        self.databases.get(index).cloned()
     }
 
     /// Adds a temporary database to the workload.
@@ -317,7 +258,7 @@ impl Clients {
         }
     }
 
-    /// Starts one operation.
+    /// Starts one operation, which the client retries until the result is known.
     pub fn start(
         &mut self,
         world: &mut World,
@@ -326,13 +267,48 @@ impl Clients {
         object: Object,
         invocation: Invocation,
     ) {
-        let wall_ms = 1_800_000_000_000 + world.now() / MS;
-        let id = RequestId::new(wall_ms, world.rng.random());
-        let Some(state) = self.clients.get(client) else {
+        self.invoke(world, client, database, object, invocation, Delivery::Retried);
+    }
+
+    fn invoke(
+        &mut self,
+        world: &mut World,
+        client: usize,
+        database: &Database,
+        object: Object,
+        invocation: Invocation,
+        delivery: Delivery,
+    ) {
+        let Some(state) = self.clients.get_mut(client) else {
             return;
         };
         let revision = state.read.get(&object).map(|(_, revision)| *revision);
-        let request = prepare_request(world, database, object, &invocation, id, revision);
+        let body = prepare_request(world, database, object, &invocation, revision);
+        let access = match (&body, delivery) {
+            (PreparedRequest::Read(_, Freshness::AtLeast(_) | Freshness::Within(_)), _) => Access::Read,
+            (PreparedRequest::Read(..), _) => Access::LeaderRead,
+            (_, Delivery::Retried | Delivery::Once) => {
+                Access::Write(Some(RequestId::new(world.true_wall_ms(), world.rng.random())))
+            }
+            (_, Delivery::WithoutId) => Access::Write(None),
+            (_, Delivery::NonIdempotent) => Access::NonIdempotent,
+        };
+        // Few outages outlast the router's retries, so some routes give up at their first failure.
+        let has_retries = delivery == Delivery::Retried || world.rng.random_bool(0.7);
+        state.in_flight = Some(InFlight {
+            operation: self.history.operations.len(),
+            request: ClientRequest {
+                client,
+                group: database.group,
+                body,
+                access,
+                has_retries,
+            },
+            delivery,
+            route: None,
+            began: world.now(),
+            is_indeterminate: false,
+        });
         self.history.operations.push(Operation {
             client,
             object,
@@ -343,233 +319,54 @@ impl Clients {
             is_retried: false,
             at: None,
         });
-        let operation = self.history.operations.len() - 1;
-        if let Some(state) = self.clients.get_mut(client) {
-            state.in_flight = Some(InFlight {
-                operation,
-                request,
-                token: 0,
-                group: database.group,
-                began: world.now(),
-                is_indeterminate: false,
-            });
-        }
-        self.send(world, client, false);
+        self.send(world, client);
     }
 
-    /// Sends the current request to the last known leader, or else to a random host.
-    fn send(&mut self, world: &mut World, client: usize, is_retry: bool) {
-        let hosts = world.hosts.len();
-        let random_host = world.rng.random_range(0..hosts);
-        self.next_token += 1;
-        let token = self.next_token;
+    /// Submits the current request to a host's router.
+    fn send(&mut self, world: &mut World, client: usize) {
         let Some(state) = self.clients.get_mut(client) else {
             return;
         };
         let Some(in_flight) = &mut state.in_flight else {
             return;
         };
-        if is_retry {
-            // The outcome of the previous attempt is unknown.
+        if let Some(unanswered) = in_flight.route.take() {
+            self.router.abandon(unanswered);
             in_flight.is_indeterminate = true;
-            if let Some(operation) = self.history.operations.get_mut(in_flight.operation) {
-                operation.is_retried = true;
-            }
+            state.host = None;
         }
-        in_flight.token = token;
-        let allows_any_replica = matches!(
-            &in_flight.request,
-            PreparedRequest::Read(_, Freshness::AtLeast(_) | Freshness::Within(_))
-        );
-        let host = match state.leaders.get(&in_flight.group) {
-            Some(leader) if !allows_any_replica => *leader,
-            _ => random_host,
-        };
-        let call = match in_flight.request.clone() {
-            PreparedRequest::Write(operation) => NodeRequest::Write {
-                group: in_flight.group,
-                operation,
-            },
-            // Half of all reads wait for a read index and then read the replica directly.
-            PreparedRequest::Read(_, freshness) if token.is_multiple_of(2) => NodeRequest::ReadBarrier {
-                group: in_flight.group,
-                freshness,
-            },
-            PreparedRequest::Read(request, freshness) => NodeRequest::Read {
-                group: in_flight.group,
-                request,
-                freshness,
-            },
-        };
-        self.tokens.insert(token, client);
-        world.request(host, token, call);
-        let timeout = ATTEMPT_TIMEOUT + world.rng.random_range(0..500 * MS);
-        // A host that does not respond may no longer be the leader.
-        if is_retry && let Some(state) = self.clients.get_mut(client) {
-            let group = state.in_flight.as_ref().map(|in_flight| in_flight.group);
-            if let Some(group) = group {
-                state.leaders.remove(&group);
-            }
+        if in_flight.request.access == Access::Read || world.rng.random_bool(RECONNECT_PROBABILITY) {
+            state.host = None;
         }
+        let host = state
+            .host
+            .unwrap_or_else(|| world.rng.random_range(0..world.hosts.len()));
+        in_flight.route = self.router.start(world, host, in_flight.request.clone());
+        state.host = in_flight.route.map(|_| host);
+        let timeout = match (in_flight.route, in_flight.delivery) {
+            (None, _) => world.rng.random_range(10 * MS..100 * MS),
+            (Some(_), Delivery::Retried) => ATTEMPT_TIMEOUT + world.rng.random_range(0..500 * MS),
+            // The operation has timed out by then, so it is not submitted again.
+            (Some(_), _) => OPERATION_TIMEOUT + MS,
+        };
         self.wake(world, client, timeout);
     }
 
+    /// Advances a route, and passes its response to the client when it ends.
+    pub fn step_route(&mut self, world: &mut World, route: u64, timer_id: u64) {
+        if let Some(response) = self.router.step(world, route, timer_id) {
+            self.complete(world, route, response);
+        }
+    }
+
+    /// Passes a node's response to the probe or route that waits for it.
     pub fn handle_response(&mut self, world: &mut World, token: u64, response: NodeResponse, from: usize) {
-        if self
+        if !self
             .probes
             .handle_response(world, &mut self.history, token, &response)
         {
-            return;
+            self.router.handle_response(world, token, response, from);
         }
-        let Some(client) = self.tokens.remove(&token) else {
-            return;
-        };
-        let Some(state) = self.clients.get_mut(client) else {
-            return;
-        };
-        let Some(in_flight) = state
-            .in_flight
-            .as_mut()
-            .filter(|in_flight| in_flight.token == token)
-        else {
-            return;
-        };
-        let group = in_flight.group;
-        let response = match (response, &in_flight.request) {
-            (NodeResponse::Ready { at }, PreparedRequest::Read(request, _)) => {
-                match world.read(from, group, request) {
-                    Some(result) => NodeResponse::Read { at, result },
-                    None => NodeResponse::Refused(Refusal::UnknownGroup(group)),
-                }
-            }
-            (response, _) => response,
-        };
-        match response {
-            NodeResponse::Refused(Refusal::NotLeader { leader }) => {
-                let host = leader.and_then(|leader: NodeId| world.host_of(leader));
-                match host.filter(|host| *host != from) {
-                    Some(host) => state.leaders.insert(group, host),
-                    None => state.leaders.remove(&group),
-                };
-                let after = world.rng.random_range(10 * MS..200 * MS);
-                self.wake(world, client, after);
-            }
-            NodeResponse::Refused(Refusal::IncarnationMismatch { .. }) => {
-                state.seen.remove(&group);
-                self.end(world, client, Completion::Unknown, None);
-            }
-            NodeResponse::Refused(_) if self.deleting.contains(&group) => {
-                self.end(world, client, Completion::Unknown, None);
-            }
-            NodeResponse::Refused(_) => {
-                let after = world.rng.random_range(20 * MS..300 * MS);
-                self.wake(world, client, after);
-            }
-            NodeResponse::Written { at, result } => {
-                state.leaders.insert(group, from);
-                let completion = match &result {
-                    Ok(Outcome::Key(outcome)) => {
-                        let current = outcome
-                            .current
-                            .as_ref()
-                            .and_then(|value| value.as_str().parse().ok());
-                        Completion::Incremented(current.unwrap_or_default())
-                    }
-                    Ok(_) => Completion::Done,
-                    // An earlier attempt may have succeeded and caused this rejection.
-                    Err(_) if in_flight.is_indeterminate => Completion::Unknown,
-                    Err(_) => Completion::Rejected,
-                };
-                if let Ok(Outcome::Transacted(outcomes)) = &result {
-                    self.record_write(client, outcomes);
-                }
-                self.end(world, client, completion, Some(at));
-            }
-            NodeResponse::Read { at, result } => {
-                if let PreparedRequest::Read(_, Freshness::Linearizable) = in_flight.request {
-                    state.leaders.insert(group, from);
-                }
-                match result {
-                    Ok(Response::Documents(documents)) => {
-                        let value = self.record_read(client, &documents);
-                        self.end(world, client, Completion::Value(value), Some(at));
-                    }
-                    _ => self.wake(world, client, 100 * MS),
-                }
-            }
-            NodeResponse::Changed(_)
-            | NodeResponse::Ready { .. }
-            | NodeResponse::LeadershipTransferred { .. } => {}
-        }
-    }
-
-    fn object(&self, client: usize) -> Option<Object> {
-        let in_flight = self.clients.get(client)?.in_flight.as_ref()?;
-        Some(self.history.operations.get(in_flight.operation)?.object)
-    }
-
-    fn record_write(&mut self, client: usize, outcomes: &[ChangeOutcome]) {
-        let Some(object) = self.object(client) else {
-            return;
-        };
-        let operation = self
-            .clients
-            .get(client)
-            .and_then(|state| state.in_flight.as_ref());
-        let invocation = operation.and_then(|in_flight| self.history.operations.get(in_flight.operation));
-        let value = match invocation.map(|operation| &operation.invocation) {
-            Some(Invocation::Write(value) | Invocation::CompareAndSwap { to: value, .. }) => *value,
-            _ => return,
-        };
-        if let (Some(ChangeOutcome::Written { revision, .. }), Some(state)) =
-            (outcomes.first(), self.clients.get_mut(client))
-        {
-            state.read.insert(object, (value, *revision));
-        }
-    }
-
-    fn record_read(&mut self, client: usize, documents: &[Document]) -> Value {
-        let value = |document: &Document| document.body.as_str().parse::<Value>().unwrap_or_default();
-        let (Some(object), first) = (self.object(client), documents.first()) else {
-            return 0;
-        };
-        let is_pair = (REGISTERS..REGISTERS + PAIRS).contains(&object.number);
-        let is_torn = documents.len() == 1
-            || documents
-                .iter()
-                .any(|document| Some(value(document)) != first.map(value));
-        if is_pair && !documents.is_empty() && is_torn {
-            let seen = documents.iter().map(|document| document.body.as_str());
-            let seen = format!("{object:?}: {:?}", seen.collect::<Vec<_>>());
-            self.history.torn_reads.push(seen);
-        }
-        if let (Some(first), Some(state)) = (first, self.clients.get_mut(client)) {
-            state.read.insert(object, (value(first), first.revision));
-        }
-        first.map_or(0, value)
-    }
-
-    fn end(&mut self, world: &mut World, client: usize, completion: Completion, seen: Option<LogPosition>) {
-        let now = world.now();
-        let Some(state) = self.clients.get_mut(client) else {
-            return;
-        };
-        let Some(in_flight) = state.in_flight.take() else {
-            return;
-        };
-        state.has_timed_out = completion == Completion::Unknown;
-        if let Some(operation) = self.history.operations.get_mut(in_flight.operation) {
-            operation.ended = (completion != Completion::Unknown).then_some(now);
-            operation.completion = completion;
-            operation.at = seen;
-            if let Some(seen) = seen {
-                let known = state.seen.entry(in_flight.group).or_insert(seen);
-                if (known.incarnation, known.index) < (seen.incarnation, seen.index) {
-                    *known = seen;
-                }
-            }
-        }
-        self.schedule_next(world, client);
     }
 
     /// Clears what clients have seen of a group, because its new incarnation has a different log.
@@ -592,16 +389,22 @@ impl Clients {
         all
     }
 
-    /// Returns one write for each database.
-    pub fn write_each(&mut self) -> Vec<(Database, Object, Invocation)> {
-        let mut all = Vec::new();
-        for database in &self.databases {
-            self.next_value += 1;
-            let group = database.group;
-            let object = Object { group, number: 0 };
-            all.push((database.clone(), object, Invocation::Write(self.next_value)));
-        }
-        all
+    /// Returns one register of each database.
+    pub fn first_registers(&self) -> Vec<(Database, Object)> {
+        let register = |database: &Database| Object {
+            group: database.group,
+            number: 0,
+        };
+        self.databases
+            .iter()
+            .map(|database| (database.clone(), register(database)))
+            .collect()
+    }
+
+    /// Returns a write of a value that no other operation writes.
+    pub fn new_write(&mut self) -> Invocation {
+        self.next_value += 1;
+        Invocation::Write(self.next_value)
     }
 
     #[must_use]

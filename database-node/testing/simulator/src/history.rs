@@ -52,6 +52,8 @@ pub enum Completion {
     Done,
     /// It was rejected and changed nothing.
     Rejected,
+    /// The router reported a definite failure, so it changed nothing.
+    Failed,
     /// The value that was read.
     Value(Value),
     /// The counter's new value.
@@ -75,7 +77,7 @@ pub struct Operation {
     pub ended: Option<Time>,
     /// The result.
     pub completion: Completion,
-    /// Whether it was retried. If so, the entry at `at` may only have repeated the result of an earlier entry.
+    /// Whether it was retried after an unknown outcome. If so, the entry at `at` may only have repeated the result of an earlier entry.
     pub is_retried: bool,
     /// The log position of a write, or the position that a read reflects.
     pub at: Option<LogPosition>,

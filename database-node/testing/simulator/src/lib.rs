@@ -3,7 +3,7 @@
 //!
 //! - module [`scenario`]: the parameters derived from a seed
 //! - module [`world`]: hosts with their disks and clocks, the network, and virtual time
-//! - module [`clients`]: the read and write workload
+//! - module [`clients`]: the read and write workload, and the routers that it passes through
 //! - module [`faults`]: fault injection and concurrent admin operations
 //! - module [`probes`]: clients pinned to one host during a fault
 //! - module [`steps`]: protocol steps after which a fault can be injected

@@ -203,6 +203,7 @@ impl Run {
             moves: &self.world.moves,
             node_events: &self.world.node_events,
             divergences: &self.world.divergences,
+            effects: &self.world.effects,
             contents: &contents,
             replicas: &replicas,
         });
@@ -271,6 +272,9 @@ impl Run {
                     self.faults.handle_response(&mut self.world, token, &response);
                     self.clients
                         .handle_response(&mut self.world, token, *response, from);
+                }
+                SimEvent::Route { route, timer_id } => {
+                    self.clients.step_route(&mut self.world, route, timer_id);
                 }
                 SimEvent::Probe { probe } => self.clients.step_probe(&mut self.world, probe),
                 SimEvent::Step(stepped) => {
@@ -429,14 +433,14 @@ impl Run {
         self.run_until(until, |run| !is_up(run));
         self.leader_outages += 1;
         let until = self.world.now() + liveness::FAILOVER_DEADLINE;
-        for (database, object, invocation) in self.clients.write_each() {
+        for (database, object) in self.clients.first_registers() {
             let is_answered = |run: &Self| {
                 let last = run.clients.history.operations.last();
                 run.clients.is_idle(0) && last.is_some_and(|operation| operation.ended.is_some())
             };
             loop {
-                self.clients
-                    .start(&mut self.world, 0, &database, object, invocation.clone());
+                let write = self.clients.new_write();
+                self.clients.start(&mut self.world, 0, &database, object, write);
                 self.run_until(until, |run| run.clients.is_idle(0));
                 if is_answered(self) {
                     break;

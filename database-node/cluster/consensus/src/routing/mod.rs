@@ -18,6 +18,7 @@ use pliantdb_core::{Error, GroupId, Rejection, RequestId};
 
 use crate::ids::NodeId;
 use crate::meta::Meta;
+use crate::seeded_bugs::{SeededBug, has};
 pub use failure::Failure;
 
 /// How long a request is retried.
@@ -231,7 +232,8 @@ impl Route {
         }
         match failure {
             Failure::Rejected(error) => return self.rejected(error),
-            Failure::Ambiguous(_) if !self.is_repeatable() => return Err(failure),
+            Failure::Ambiguous(_) if !self.is_repeatable() && !has(SeededBug::RetryWithoutId) => return Err(failure),
+            Failure::Ambiguous(_) if has(SeededBug::AmbiguityForgotten) => {}
             Failure::Ambiguous(_) => {
                 self.may_have_written |= !matches!(self.access, Access::Read | Access::LeaderRead);
             }

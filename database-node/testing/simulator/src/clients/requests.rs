@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use pliantdb_cluster::node::Freshness;
 use pliantdb_core::{
-    Body, DocumentAction, DocumentChange, DocumentId, KeyAction, Number, Operation as Command, Precondition,
-    Request, RequestId, Response, Revision, WriteAction,
+    Body, DatabaseName, DocumentAction, DocumentChange, DocumentId, KeyAction, Number, Precondition, Request,
+    Response, Revision, WriteAction,
 };
 use rand::RngExt;
 
@@ -22,10 +22,10 @@ pub(super) const COUNTER: u32 = 100;
 /// The object number of the set that documents are inserted into.
 pub(super) const SET: u32 = 101;
 
-/// A request to a node.
+/// A request, without the request id that the router sends a write with.
 #[derive(Clone)]
 pub(super) enum PreparedRequest {
-    Write(Command),
+    Write(DatabaseName, WriteAction),
     Read(Request, Freshness),
 }
 
@@ -34,12 +34,11 @@ pub(super) fn prepare_request(
     database: &Database,
     object: Object,
     invocation: &Invocation,
-    id: RequestId,
     revision: Option<Revision>,
 ) -> PreparedRequest {
     let name = database.name.clone();
     let ids = documents_of(object);
-    let write = |action| PreparedRequest::Write(Command::write(name.clone(), action, Some(id)));
+    let write = |action| PreparedRequest::Write(name.clone(), action);
     match invocation {
         Invocation::Write(value) => {
             let changes = ids.into_iter().map(|id| put(id, Precondition::None, *value));

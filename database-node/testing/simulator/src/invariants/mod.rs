@@ -12,6 +12,7 @@ mod isolation;
 mod leaders;
 mod linearizability;
 pub(crate) mod liveness;
+mod outcomes;
 pub(crate) mod panics;
 pub(crate) mod permits;
 pub(crate) mod redundancy;
@@ -26,7 +27,7 @@ use crate::clients::Contents;
 use crate::forced_failover::{Decisions, ForceRequests};
 use crate::history::History;
 use crate::scenario::Clocks;
-use crate::world::{Drift, Host, Moves, NodeEvent};
+use crate::world::{Drift, Effects, Host, Moves, NodeEvent};
 
 /// A replica's host, applied index and state digest.
 pub type Replica = (usize, u64, u64);
@@ -61,6 +62,8 @@ pub struct Evidence<'a> {
     pub node_events: &'a [NodeEvent],
     /// The log indexes at which replicas applied different entries.
     pub divergences: &'a [String],
+    /// The executions of document writes.
+    pub effects: &'a Effects,
     /// The final contents of each group, from its most advanced replica.
     pub contents: &'a BTreeMap<GroupId, Contents>,
     /// The final state of each group's replicas.
@@ -78,7 +81,7 @@ pub struct Violation {
 /// Returns all violations.
 #[must_use]
 pub fn check(evidence: &Evidence<'_>) -> Vec<Violation> {
-    let all: [(&'static str, Check); 16] = [
+    let all: [(&'static str, Check); 17] = [
         (
             "without faults the cluster settles and serves requests",
             liveness::check,
@@ -87,6 +90,10 @@ pub fn check(evidence: &Evidence<'_>) -> Vec<Violation> {
         ("a move never reduces redundancy", redundancy::check),
         ("the published guarantee holds", guarantee::check),
         ("no automatic failover happens during a switch", failover::check),
+        (
+            "a failed write has no effect, and no write has two",
+            outcomes::check,
+        ),
         ("every object is linearizable", linearizability::check),
         ("no acknowledged write is lost", durability::check),
         ("transactions are atomic", atomicity::check),

@@ -5,6 +5,7 @@ use pliantdb_cluster::applier::Task;
 use rand::RngExt;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::effects::written_values;
 use super::{MS, SimEvent, World};
 
 impl World {
@@ -125,6 +126,7 @@ impl World {
             }
             _ => None,
         };
+        let values = written_values(&task);
         let done = process.applier.run(task);
         if let Some(pliantdb_cluster::applier::TaskResult::Failed { error, .. }) = &done
             && matches!(error, pliantdb_storage::StorageError::Commit(_))
@@ -135,6 +137,7 @@ impl World {
             return self.crash(host);
         }
         if let Some(done) = done {
+            self.record_effects(host, &values, &done);
             self.observe_done(host, &done);
             self.step(host, Input::Done(done));
         }

@@ -64,6 +64,12 @@ pub enum SimEvent {
         /// The event is ignored if the client has set a newer timer.
         timer_id: u64,
     },
+    /// A route's timer fires.
+    Route {
+        route: u64,
+        /// The event is ignored if the route has set a newer timer.
+        timer_id: u64,
+    },
     /// A probe's timer fires.
     Probe { probe: usize },
     /// A node has taken a step.

@@ -3,6 +3,7 @@
 mod clock;
 mod decisions;
 mod disks;
+mod effects;
 mod event;
 mod host;
 mod lifecycle;
@@ -25,6 +26,7 @@ use xxhash_rust::xxh3::Xxh3;
 use clock::MILLION;
 pub use clock::{Clock, ClockRate};
 use decisions::DecisionTracker;
+pub use effects::Effects;
 use event::Scheduled;
 pub use event::SimEvent;
 pub use host::{Host, Process};
@@ -85,6 +87,8 @@ pub struct World {
     applied: BTreeMap<(GroupId, Incarnation, u64), (u64, usize, u64)>,
     /// The log indexes at which replicas applied different entries.
     pub divergences: Vec<String>,
+    /// The executions of document writes.
+    pub effects: Effects,
     /// The observations of moves.
     pub moves: Moves,
     /// The highest apply version that processes announce from their next start.
@@ -128,6 +132,7 @@ impl World {
             drifts: Vec::new(),
             applied: BTreeMap::new(),
             divergences: Vec::new(),
+            effects: Effects::new(),
             moves: Moves::default(),
             max_apply_version: u16::MAX,
             observations: Observations::default(),
@@ -263,6 +268,7 @@ impl World {
             SimEvent::Probe { probe } => (10, *probe),
             SimEvent::Step(observed) => (11, observed.host),
             SimEvent::FlushOutputs { host, .. } => (12, *host),
+            SimEvent::Route { route, .. } => (13, *route as usize),
         };
         self.hash.update(&self.now.to_be_bytes());
         self.hash.update(&[kind, host as u8]);

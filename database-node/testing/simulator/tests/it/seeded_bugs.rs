@@ -49,4 +49,6 @@ seeded_bug_tests! {
     detects_transfer_after_permit_closes: TransferIgnoresClose in 200,
     detects_paused_move_that_never_resumes: PausedMoveNeverResumes in 200,
     detects_promotion_of_empty_target: PromoteEmptyTarget in 200,
+    detects_retry_without_request_id: RetryWithoutId in 200,
+    detects_forgotten_ambiguous_attempt: AmbiguityForgotten in 200,
 }
