@@ -232,7 +232,9 @@ impl Route {
         }
         match failure {
             Failure::Rejected(error) => return self.rejected(error),
-            Failure::Ambiguous(_) if !self.is_repeatable() && !has(SeededBug::RetryWithoutId) => return Err(failure),
+            Failure::Ambiguous(_) if !self.is_repeatable() && !has(SeededBug::RetryWithoutId) => {
+                return Err(failure);
+            }
             Failure::Ambiguous(_) if has(SeededBug::AmbiguityForgotten) => {}
             Failure::Ambiguous(_) => {
                 self.may_have_written |= !matches!(self.access, Access::Read | Access::LeaderRead);
@@ -264,13 +266,13 @@ impl Route {
     }
 
     fn rejected(&mut self, error: Error) -> Result<Duration, Failure> {
-        let is_expired = matches!(error, Error::Rejected(Rejection::RequestExpired { .. }));
+        // The log does not remember rejections. An earlier attempt that is still in transit may succeed afterwards, and
+        // one without a request id may itself have caused the rejection.
         if self.may_have_written {
-            // The log orders a rejection after earlier attempts with the same id, which proves that none took effect.
-            if is_expired || !matches!(error, Error::Rejected(_)) {
-                return Err(Failure::Ambiguous(error.to_string()));
-            }
-        } else if is_expired && matches!(self.generated_id, GeneratedId::Assigned(_)) {
+            return Err(Failure::Ambiguous(error.to_string()));
+        }
+        let is_expired = matches!(error, Error::Rejected(Rejection::RequestExpired { .. }));
+        if is_expired && matches!(self.generated_id, GeneratedId::Assigned(_)) {
             self.generated_id = GeneratedId::Rejected;
             return Ok(Duration::ZERO);
         }
