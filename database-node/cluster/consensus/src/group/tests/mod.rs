@@ -1,6 +1,8 @@
 //! Replica tests on a scripted network: leases, vote suppression, and workarounds for bugs in the `raft` crate.
 
+mod elections;
 mod lease;
+mod replication;
 mod votes;
 
 use std::collections::{BTreeMap, BTreeSet};
