@@ -114,14 +114,15 @@ impl<S: OrderedStore> Applier<'_, S> {
 mod tests {
     use std::sync::Arc;
 
+    use pliantdb_core::access::Accounts;
     use pliantdb_core::{
-        Body, Command, DocumentAction, DocumentChange, KeyAction, Number, Operation, Order, Precondition,
-        SlotCount,
+        APPLY_VERSION, Body, Command, DocumentAction, DocumentChange, Expiry, GroupId, KeyAction,
+        KeyCondition, Number, Operation, Order, Precondition, SlotCount,
     };
 
     use super::*;
     use crate::catalog::{DatabaseEntry, DatabaseId};
-    use crate::machine::{CommandResult, StateMachine};
+    use crate::machine::{CommandResult, Scope, StateMachine};
     use crate::store::{Cursor, MemoryStore, Snapshot};
 
     const START: u64 = 1_000_000;
@@ -305,6 +306,60 @@ mod tests {
             .apply(START, Operation::DeleteDatabase { name: name() })
             .unwrap();
         assert_eq!(machine.remembered(), 0);
+    }
+
+    #[test]
+    fn replica_omits_the_set_value_from_its_request_record_from_version_2() {
+        let body = |json: &str| Body::parse(json.as_bytes().to_vec()).unwrap();
+        let set = |json: &str| WriteAction::ChangeKey {
+            namespace: "n".parse().unwrap(),
+            key: "k".parse().unwrap(),
+            action: KeyAction::Set {
+                value: body(json),
+                expiry: Expiry::Never,
+                condition: KeyCondition::Always,
+            },
+        };
+        let updated = |current| {
+            Outcome::Key(KeyOutcome {
+                status: KeyStatus::Updated,
+                previous: Some(body("1")),
+                current,
+            })
+        };
+        for (version, stored) in [(1, Some(body("2"))), (2, None)] {
+            let machine = Machine::new();
+            let (catalog, accounts) = (machine.machine.catalog.read(), Accounts::default());
+            let entry = catalog.get(&name()).unwrap().entry;
+            let scope = Scope::Shard {
+                group: GroupId::new(1),
+                extent: entry.into(),
+            };
+            let (store, applied) = (machine.store.as_ref(), machine.machine.applied());
+            let mut applier = Applier::new(store, scope, APPLY_VERSION, &catalog, &accounts, applied);
+            let mut millis = START;
+            let mut apply = |json, id| {
+                millis += 1;
+                let command = Command {
+                    version,
+                    timestamp: Timestamp::at_millis(millis),
+                    operation: Operation::write(name(), set(json), id),
+                };
+                applier.apply_command(&command).unwrap().unwrap()
+            };
+            let id = RequestId::new(START, 7);
+            apply("1", None);
+            assert_eq!(apply("2", Some(id)), updated(Some(body("2"))));
+            apply("3", None);
+            assert_eq!(
+                apply("2", Some(id)),
+                updated(Some(body("2"))),
+                "the replay at version {version}"
+            );
+            let key = keys::request(entry, id, &set("2")).unwrap();
+            let record = applier.pending.get(&key, records::decode_outcome).unwrap();
+            assert_eq!(record, Some(updated(stored)), "the record at version {version}");
+        }
     }
 
     #[test]
