@@ -52,7 +52,7 @@ impl Admin {
         };
         let (routes, stop) = (Arc::new(RwLock::new(routes)), CancellationToken::new());
         let current = current(Arc::clone(&routes));
-        let serving = connections::serve(listener, current, limits, tls, None, stop.clone());
+        let serving = connections::serve(listener, current, None, limits, tls, None, stop.clone());
         Ok(Self {
             routes,
             stop,

@@ -111,7 +111,7 @@ impl App {
                 schemas,
                 settings.backup_places.clone(),
             )),
-            cluster: databases.cluster().cloned(),
+            cluster: databases.cluster_node().map(|node| Arc::clone(&node.cluster)),
             databases,
             metrics,
             access,

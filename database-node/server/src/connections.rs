@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +12,8 @@ use axum::body::Body;
 use axum::http::header::CONNECTION;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::rt::{Read, Write};
@@ -41,6 +44,11 @@ impl Peer {
     pub(crate) const UNKNOWN: Self = Self(SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), 0));
 }
 
+/// Serves a request without the router, or returns it.
+pub(crate) type Shortcut = Arc<
+    dyn Fn(Request<Body>, Peer) -> ControlFlow<BoxFuture<'static, Response>, Request<Body>> + Send + Sync,
+>;
+
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
     pub(crate) connections: usize,
@@ -58,6 +66,7 @@ pub(crate) struct Limits {
 pub(crate) async fn serve(
     listener: TcpListener,
     router: Router,
+    shortcut: Option<Shortcut>,
     limits: Limits,
     tls: Option<TlsAcceptor>,
     metrics: Option<Arc<Metrics>>,
@@ -96,13 +105,25 @@ pub(crate) async fn serve(
         let budget = ReadBudget::default();
         let stream = LimitedStream::new(stream, budget.clone());
         let routes = TowerToHyperService::new(router.clone());
+        // A token of its own, because every use of a token takes its lock.
+        let (stop, shortcut) = (stop.child_token(), shortcut.clone());
         let stopping = stop.clone();
         // Not a layer, which would be instantiated for every route on every connection.
         let service = service_fn(move |request: Request<Incoming>| {
-            let mut request = request.map(Body::new);
-            request.extensions_mut().insert(Peer(peer));
-            request.extensions_mut().insert(budget.clone());
-            let (response, stopping) = (routes.call(request), stopping.clone());
+            let request = request.map(Body::new);
+            let taken = match &shortcut {
+                Some(shortcut) => shortcut(request, Peer(peer)),
+                None => ControlFlow::Continue(request),
+            };
+            let response = match taken {
+                ControlFlow::Break(response) => response.map(Ok).left_future(),
+                ControlFlow::Continue(mut request) => {
+                    request.extensions_mut().insert(Peer(peer));
+                    request.extensions_mut().insert(budget.clone());
+                    routes.call(request).boxed().right_future()
+                }
+            };
+            let stopping = stopping.clone();
             async move {
                 let mut response = response.await?;
                 if stopping.is_cancelled() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
@@ -116,7 +137,7 @@ pub(crate) async fn serve(
         let open = metrics
             .as_ref()
             .map(|metrics| metrics.track_connection(Protocol::Http));
-        let (http, tls, stop) = (http.clone(), tls.clone(), stop.clone());
+        let (http, tls) = (http.clone(), tls.clone());
         connections.spawn(async move {
             let stop = async {
                 stop.cancelled().await;

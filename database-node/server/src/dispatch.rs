@@ -11,8 +11,8 @@ use pliantdb_core::protocol::{
     BackupSummary, COLLECTIONS_API, DatabaseHandle, Reply, SchemaOffer, ServerRequest,
 };
 use pliantdb_core::{
-    CollectionName, Consistency, DatabaseName, Document, DocumentId, Error, Message, Position, Request,
-    Response, SchemaName, TopicPattern,
+    CollectionName, Consistency, DatabaseName, Document, DocumentId, Error, Inbox, Message, Position,
+    Request, Response, SchemaName, TopicPattern,
 };
 use pliantdb_storage::Found;
 
@@ -20,7 +20,7 @@ use crate::access::Caller;
 use crate::accounts;
 use crate::audit::AuditedAction;
 use crate::backup_place;
-use crate::databases::{Databases, HeldSnapshot, Messages};
+use crate::databases::{Databases, HeldSnapshot};
 use crate::detach::DetachOnDrop;
 use crate::idempotency;
 use crate::request_memory::Reserved;
@@ -72,7 +72,7 @@ impl Dispatcher {
             ServerRequest::OpenDatabase {
                 name,
                 schema: Some(schema),
-            } if self.has_schema(name, schema).await => {
+            } if Box::pin(self.has_schema(name, schema)).await => {
                 caller.check_need(&Need::Any(name))?;
                 return self.execute(caller, command, options).await;
             }
@@ -80,7 +80,7 @@ impl Dispatcher {
                 database,
                 request: Request::Call { api, .. },
             } if api.as_str() == COLLECTIONS_API => {
-                return self.call_collections(caller, database, options.consistency).await;
+                return Box::pin(self.call_collections(caller, database, options.consistency)).await;
             }
             command => caller.check(command)?,
         }
@@ -132,6 +132,27 @@ impl Dispatcher {
         command: ServerRequest,
         options: RequestOptions,
     ) -> Result<Outcome, Error> {
+        let ServerRequest::Request { database, request } = command else {
+            // Boxed, because these futures are large and every request would move them.
+            return Box::pin(self.administer(caller, command))
+                .await
+                .map(Outcome::from);
+        };
+        idempotency::check_namespace(&request)?;
+        let is_long_poll = matches!(request, Request::Changes { .. });
+        let (response, position) = self.databases.request(&database, request, options).await?;
+        if is_long_poll {
+            // The permission may have been revoked during the long poll.
+            caller.check_need(&Need::Action(Action::Read, Resource::Database(&database.name)))?;
+        }
+        Ok(Outcome {
+            reply: Reply::Response(response),
+            position,
+        })
+    }
+
+    /// Executes a request that is not addressed to one database's contents.
+    async fn administer(&self, caller: &Caller, command: ServerRequest) -> Result<Reply, Error> {
         match command {
             ServerRequest::Accounts(command) => accounts::execute(&self.databases, caller, command).await,
             ServerRequest::Databases => self.databases.names().await.map(Reply::Databases),
@@ -146,27 +167,21 @@ impl Dispatcher {
                 self.databases.open(name, schema).await.map(Reply::Database)
             }
             ServerRequest::DeleteDatabase { name } => self.databases.delete(name).await.map(|()| Reply::Done),
-            ServerRequest::Request { database, request } => {
-                idempotency::check_namespace(&request)?;
-                let is_long_poll = matches!(request, Request::Changes { .. });
-                let (response, position) = self.databases.request(&database, request, options).await?;
-                if is_long_poll {
-                    // The permission may have been revoked during the long poll.
-                    let changes = Resource::Database(&database.name);
-                    caller.check_need(&Need::Action(Action::Read, changes))?;
-                }
-                let reply = Reply::Response(response);
-                return Ok(Outcome { reply, position });
-            }
+            ServerRequest::Request { .. } => Err(Error::unexpected_response()),
             ServerRequest::Backup { to } => self.back_up(to).await.map(Reply::Backup),
-            ServerRequest::Nodes { database } => Ok(Reply::Nodes(self.databases.nodes(database.as_ref()))),
+            ServerRequest::Nodes { database } => {
+                let nodes = self
+                    .databases
+                    .cluster_node()
+                    .map(|node| node.nodes(database.as_ref()));
+                Ok(Reply::Nodes(nodes.unwrap_or_default()))
+            }
             ServerRequest::Subscribe { .. }
             | ServerRequest::Snapshot { .. }
             | ServerRequest::RequestAt { .. } => Err(Error::invalid(
                 "subscriptions and snapshots require a QUIC or WebSocket connection",
             )),
         }
-        .map(Outcome::from)
     }
 
     /// Reads one document unless its body exceeds `max_bytes`, so that the caller can reserve memory first.
@@ -274,7 +289,7 @@ impl Dispatcher {
 
 /// A subscription that rechecks the caller's permission for every message.
 pub(crate) struct Subscription {
-    messages: Messages,
+    messages: Arc<Inbox>,
     caller: Caller,
     command: ServerRequest,
 }
@@ -286,7 +301,7 @@ impl Subscription {
     /// [`Error::Lagged`] if messages were dropped. All other errors are final: [`Error::Closed`] if the database was
     /// closed, [`Error::Denied`] or [`Error::Unauthenticated`] if the subscriber lost access.
     pub(crate) async fn receive(&self) -> Result<Message, Error> {
-        let message = self.messages.receive().await;
+        let message = self.messages.receive_async().await;
         self.caller.check(&self.command)?;
         message
     }

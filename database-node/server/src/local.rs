@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use pliantdb_core::protocol::{DatabaseHandle, SchemaOffer};
 use pliantdb_core::{
-    CollectionName, Connection, Consistency, DatabaseName, Error, LatestPosition, Message, Position, Request,
-    Response, Schema, Schematic, Step, StorageConnection, Subscriber, TakeSnapshot, TopicPattern,
+    CollectionName, Connection, Consistency, DatabaseName, Error, Inbox, LatestPosition, Message, Position,
+    Request, Response, Schema, Schematic, Step, StorageConnection, Subscriber, TakeSnapshot, TopicPattern,
     run_steps_async,
 };
 
-use crate::databases::{Databases, HeldSnapshot, Messages};
+use crate::databases::{Databases, HeldSnapshot};
 use crate::work::RequestOptions;
 
 type Future<T> = Pin<Box<dyn std::future::Future<Output = Result<T, Error>> + Send>>;
@@ -138,7 +138,7 @@ impl Connection for LocalDatabase {
         let database = self.clone();
         Box::pin(async move {
             let messages = database.databases.subscribe(&database.handle, patterns?).await?;
-            Ok(LocalSubscription(Arc::new(messages)))
+            Ok(LocalSubscription(messages))
         })
     }
 }
@@ -159,12 +159,12 @@ impl TakeSnapshot for LocalDatabase {
 }
 
 /// A subscription to the messages of a [`LocalDatabase`].
-pub struct LocalSubscription(Arc<Messages>);
+pub struct LocalSubscription(Arc<Inbox>);
 
 impl Subscriber<LocalDatabase> for LocalSubscription {
     fn receive(&self) -> Future<Message> {
         let messages = Arc::clone(&self.0);
-        Box::pin(async move { messages.receive().await })
+        Box::pin(async move { messages.receive_async().await })
     }
 
     fn try_receive(&self) -> Result<Option<Message>, Error> {

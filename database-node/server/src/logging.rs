@@ -4,13 +4,16 @@ use std::io;
 
 use anyhow::Context;
 use tracing::level_filters::LevelFilter;
-use tracing_subscriber::filter::filter_fn;
+use tracing_subscriber::filter::{Targets, filter_fn};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, fmt};
 
 use crate::config::{LogFormat, LogLevel};
 pub use crate::traces::Traces;
+
+/// The target of spans that the log ignores above the debug level, because formatting them would slow down every request.
+pub(crate) const HOT_PATH: &str = "pliantdb_server::hot_path";
 
 /// Sends this process's log to standard error.
 ///
@@ -50,6 +53,12 @@ fn log(format: LogFormat, level: LogLevel) -> Box<dyn Layer<Registry> + Send + S
         LogLevel::Debug => LevelFilter::DEBUG,
         LogLevel::Trace => LevelFilter::TRACE,
     };
+    let hot_path = if level >= LevelFilter::DEBUG {
+        level
+    } else {
+        LevelFilter::OFF
+    };
+    let level = Targets::new().with_default(level).with_target(HOT_PATH, hot_path);
     let log = fmt::layer().with_writer(io::stderr);
     match format {
         LogFormat::Text => log

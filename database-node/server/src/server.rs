@@ -371,6 +371,7 @@ impl Server {
         let mut api = tokio::spawn(connections::serve(
             listener,
             http::api(Arc::clone(&app)),
+            Some(http::shortcut(Arc::clone(&app))),
             limits,
             tls,
             Some(Arc::clone(&app.metrics)),

@@ -369,6 +369,12 @@ impl Connection for AsyncDatabase {
 pub struct AsyncSubscription(Arc<Inbox>);
 
 impl AsyncSubscription {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn into_inbox(self) -> Arc<Inbox> {
+        self.0
+    }
+
     /// Closes the subscription and wakes pending receivers. It no longer counts as a subscriber.
     pub fn end(&self) {
         self.0.close();

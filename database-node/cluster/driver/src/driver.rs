@@ -12,8 +12,8 @@ use pliantdb_storage::store::OrderedStore;
 use tokio::sync::{Semaphore, watch};
 
 use crate::clock::Clock;
-use crate::deferred_applies::DeferredApplies;
-use crate::event_loop::{EventLoop, PendingRequests};
+use crate::deferred::Deferred;
+use crate::event_loop::{self, EventLoop, PendingRequests};
 use crate::failure::{Failure, OpenError, Stopped};
 use crate::handle::{Handle, MetaView};
 use crate::inbox::Inbox;
@@ -105,14 +105,15 @@ impl<L: OrderedStore> Driver<L> {
             inbox: Arc::clone(&handle.inbox),
             writes,
             tasks: task,
-            deferred: DeferredApplies::default(),
+            held_writes: Deferred::new(event_loop::MAX_PROPOSAL_DELAY),
+            held_entries: Deferred::new(event_loop::MAX_APPLY_DELAY),
             transport,
             on_event: Box::new(on_event),
             counters: Arc::clone(&handle.event_loop),
             pending: PendingRequests::default(),
             pending_bootstrap: None,
             written: 0,
-            persisted: 0,
+
             lease_states: Arc::clone(&handle.lease_states),
             meta_view: meta_sender,
         };

@@ -7,16 +7,18 @@ use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use pliantdb_cluster::applier::Task;
-use pliantdb_cluster::node::{BootstrapError, Event};
+use pliantdb_cluster::node::{BootstrapError, Event, NodeRequest};
 use pliantdb_cluster::{Input, Instant, Node, Output};
+use pliantdb_core::{GroupId, Operation};
+use pliantdb_storage::group::LogEntry;
 use pliantdb_storage::store::OrderedStore;
 use tokio::sync::{oneshot, watch};
 
 use crate::clock::Clock;
-use crate::deferred_applies::DeferredApplies;
+use crate::deferred::Deferred;
 use crate::failure::Failure;
 use crate::handle::MetaView;
-use crate::inbox::{Inbox, Incoming, Requester};
+use crate::inbox::{Inbox, Incoming, Requester, WakeOn};
 use crate::lease_states::LeaseStates;
 use crate::log_writer::Write;
 use crate::transport::Transport;
@@ -24,8 +26,12 @@ use crate::transport::Transport;
 /// The maximum number of inputs per step.
 const MAX_INPUTS_PER_STEP: u32 = 1024;
 
-/// How long writes wait to be batched while a log write is in flight.
-const BATCH_DELAY: Duration = Duration::from_micros(300);
+/// The longest that a write waits for its group's previous batch. A batch costs each replica a sync and several wake-ups,
+/// whatever its size. A single writer never waits.
+pub(crate) const MAX_PROPOSAL_DELAY: Duration = Duration::from_millis(4);
+
+/// The longest that a follower postpones applying an entry.
+pub(crate) const MAX_APPLY_DELAY: Duration = Duration::from_millis(10);
 
 /// Receives events on the node thread. Must not block.
 pub(crate) type OnEvent = Box<dyn FnMut(Event) + Send>;
@@ -70,7 +76,10 @@ pub(crate) struct EventLoop<L: OrderedStore, T> {
     pub(crate) inbox: Arc<Inbox<L>>,
     pub(crate) writes: Sender<Write>,
     pub(crate) tasks: Sender<Task>,
-    pub(crate) deferred: DeferredApplies,
+    /// Writes that wait for their group's previous batch to commit.
+    pub(crate) held_writes: Deferred<(Operation, Requester)>,
+    /// Committed entries that no request waits for.
+    pub(crate) held_entries: Deferred<LogEntry>,
     pub(crate) transport: T,
     pub(crate) on_event: OnEvent,
     pub(crate) counters: Arc<AtomicCounters>,
@@ -79,8 +88,7 @@ pub(crate) struct EventLoop<L: OrderedStore, T> {
     pub(crate) pending_bootstrap: Option<(u64, oneshot::Sender<Result<(), BootstrapError>>)>,
     /// The number of the last batch sent to the log writer.
     pub(crate) written: u64,
-    /// The number of the last persisted batch.
-    pub(crate) persisted: u64,
+
     pub(crate) lease_states: Arc<LeaseStates>,
     pub(crate) meta_view: watch::Sender<MetaView>,
 }
@@ -105,17 +113,19 @@ impl<L: OrderedStore, T: Transport> EventLoop<L, T> {
     pub(crate) fn run(mut self) {
         let mut incoming = Vec::new();
         loop {
-            // New writes must wait for the sync in flight anyway, and each unbatched write costs a step on every node.
-            let batch_delay = if self.written > self.persisted {
-                BATCH_DELAY
+            // While writes are held, further ones would most likely be held too, so they do not wake this thread.
+            let now = self.clock.now().monotonic;
+            let timers = [self.held_writes.until_due(now), self.held_entries.until_due(now)];
+            let timeout = timers
+                .into_iter()
+                .flatten()
+                .fold(self.tick.saturating_sub(now.since(self.last_tick)), Duration::min);
+            let wake_on = if timers[0].is_some() {
+                WakeOn::Urgent
             } else {
-                Duration::ZERO
+                WakeOn::Anything
             };
-            if self
-                .inbox
-                .take(&mut incoming, self.until_timer(), batch_delay)
-                .is_err()
-            {
+            if self.inbox.take(&mut incoming, timeout, wake_on).is_err() {
                 return;
             }
             let mut inputs = 0;
@@ -139,23 +149,43 @@ impl<L: OrderedStore, T: Transport> EventLoop<L, T> {
         }
     }
 
-    /// The time until the next tick, or until deferred entries are due.
-    fn until_timer(&self) -> Duration {
+    fn submit(&mut self, request: NodeRequest, requester: Requester) {
+        let token = self.pending.add(requester);
+        self.feed(Input::Request { token, request });
+    }
+
+    /// Proposes the held writes of the groups that are ready for their next batch.
+    fn release_writes(&mut self) {
         let now = self.clock.now().monotonic;
-        self.tick
-            .saturating_sub(now.since(self.last_tick))
-            .min(self.deferred.until_due(now))
+        for (group, writes) in self
+            .held_writes
+            .release(now, |group| !self.node.is_replicating(group))
+        {
+            for (operation, requester) in writes {
+                self.submit(NodeRequest::Write { group, operation }, requester);
+            }
+        }
+    }
+
+    /// Sends held entries to the applier.
+    fn release_entries(&mut self, now: Instant, is_ready: impl Fn(&Node<L>, GroupId) -> bool) {
+        for (group, entries) in self
+            .held_entries
+            .release(now, |group| is_ready(&self.node, group))
+        {
+            let _ = self.tasks.send(Task::Apply { group, entries });
+        }
     }
 
     fn handle(&mut self, incoming: Incoming<L>) {
         match incoming {
-            Incoming::Request(request, requester) => {
-                let token = self.pending.add(requester);
-                self.feed(Input::Request { token, request });
+            Incoming::Request(NodeRequest::Write { group, operation }, requester) => {
+                self.held_writes
+                    .extend(group, [(operation, requester)], self.clock.now().monotonic);
             }
+            Incoming::Request(request, requester) => self.submit(request, requester),
             Incoming::Receive(envelope) => self.feed(Input::Receive(envelope)),
             Incoming::Persisted(number) => {
-                self.persisted = number;
                 self.feed(Input::Persisted(number));
                 if let Some((_, done)) = self.pending_bootstrap.take_if(|(awaited, _)| *awaited <= number) {
                     // Fails only if the caller has stopped waiting.
@@ -185,6 +215,7 @@ impl<L: OrderedStore, T: Transport> EventLoop<L, T> {
     }
 
     fn step(&mut self) {
+        self.release_writes();
         self.counters.steps.fetch_add(1, Ordering::Relaxed);
         let now = self.clock.now();
         let outputs = self.node.take_outputs(now);
@@ -200,7 +231,7 @@ impl<L: OrderedStore, T: Transport> EventLoop<L, T> {
             }
             has_changed
         });
-        let run = |task| drop(self.tasks.send(task));
+
         for output in outputs {
             match output {
                 Output::Persist {
@@ -217,7 +248,16 @@ impl<L: OrderedStore, T: Transport> EventLoop<L, T> {
                     // If the thread has exited, it recorded the reason in the inbox, and the next iteration stops.
                     let _ = self.writes.send(write);
                 }
-                Output::Run(task) => self.deferred.submit(task, now.monotonic, run),
+                Output::Run(Task::Apply { group, entries }) => {
+                    self.held_entries.extend(group, entries, now.monotonic);
+                }
+                Output::Run(task) => {
+                    // The tasks of a group must stay in order.
+                    self.release_entries(now.monotonic, |_, group| {
+                        task.group().is_none_or(|own| own == group)
+                    });
+                    let _ = self.tasks.send(task);
+                }
                 Output::Send { to, envelope } => {
                     self.counters.sent.fetch_add(1, Ordering::Relaxed);
                     self.transport.send(to, envelope);
@@ -235,7 +275,6 @@ impl<L: OrderedStore, T: Transport> EventLoop<L, T> {
                 }
             }
         }
-        self.deferred
-            .release(now.monotonic, |group| self.node.is_apply_awaited(group), run);
+        self.release_entries(now.monotonic, Node::is_apply_awaited);
     }
 }

@@ -107,7 +107,7 @@ struct State<L: pliantdb_storage::store::OrderedStore> {
 
 /// Which inputs wake the node thread.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum WakeOn {
+pub(crate) enum WakeOn {
     /// The thread is running.
     #[default]
     Nothing,
@@ -192,26 +192,22 @@ impl<L: pliantdb_storage::store::OrderedStore> Inbox<L> {
         }
     }
 
-    /// Moves all queued inputs into the empty buffer `into`, waiting up to `wait` for the first. If only writes are
-    /// queued, waits up to `batch_delay` longer for more writes, or until another kind of input arrives.
+    /// Moves all queued inputs into the empty buffer `into`, after waiting up to `wait` for one that `wake_on` selects.
     pub(crate) fn take(
         &self,
         into: &mut Vec<Incoming<L>>,
         wait: Duration,
-        batch_delay: Duration,
+        wake_on: WakeOn,
     ) -> Result<(), Stopped> {
         let mut state = self.state();
-        if state.queue.is_empty() && state.stop_reason.is_none() && !wait.is_zero() {
-            state.wake_on = WakeOn::Anything;
+        let has_input = if wake_on == WakeOn::Urgent {
+            state.urgent > 0
+        } else {
+            !state.queue.is_empty()
+        };
+        if !has_input && state.stop_reason.is_none() && !wait.is_zero() {
+            state.wake_on = wake_on;
             state = self.has_input.wait(state, Some(wait));
-        }
-        if !batch_delay.is_zero()
-            && !state.queue.is_empty()
-            && state.urgent == 0
-            && state.stop_reason.is_none()
-        {
-            state.wake_on = WakeOn::Urgent;
-            state = self.has_input.wait(state, Some(batch_delay));
         }
         state.wake_on = WakeOn::Nothing;
         if let Some(stop_reason) = &state.stop_reason {
@@ -282,7 +278,7 @@ mod tests {
         let start = Instant::now();
         while all.len() < 1000 {
             inbox
-                .take(&mut incoming, Duration::from_secs(60), Duration::ZERO)
+                .take(&mut incoming, Duration::from_secs(60), WakeOn::Anything)
                 .unwrap();
             all.extend(incoming.drain(..).map(|incoming| match incoming {
                 Incoming::Persisted(number) => number,
@@ -293,7 +289,7 @@ mod tests {
         assert!(all.into_iter().eq(0..1000) && start.elapsed() < Duration::from_secs(60));
         // An empty queue times out.
         inbox
-            .take(&mut incoming, Duration::from_millis(10), Duration::ZERO)
+            .take(&mut incoming, Duration::from_millis(10), WakeOn::Anything)
             .unwrap();
         assert!(incoming.is_empty());
     }
@@ -305,11 +301,15 @@ mod tests {
         for _ in 0..5 {
             inbox.receive(envelope(), 10);
         }
-        inbox.take(&mut incoming, Duration::ZERO, Duration::ZERO).unwrap();
+        inbox
+            .take(&mut incoming, Duration::ZERO, WakeOn::Anything)
+            .unwrap();
         assert_eq!((incoming.len(), inbox.dropped()), (2, 3));
         incoming.clear();
         inbox.receive(envelope(), 10);
-        inbox.take(&mut incoming, Duration::ZERO, Duration::ZERO).unwrap();
+        inbox
+            .take(&mut incoming, Duration::ZERO, WakeOn::Anything)
+            .unwrap();
         assert_eq!(incoming.len(), 1);
     }
 
@@ -322,14 +322,18 @@ mod tests {
             inbox.dropped()
         });
         assert_eq!(dropped, [0, 1, 2]);
-        inbox.take(&mut incoming, Duration::ZERO, Duration::ZERO).unwrap();
+        inbox
+            .take(&mut incoming, Duration::ZERO, WakeOn::Anything)
+            .unwrap();
         incoming.clear();
         let dropped = [60, 60, 40].map(|bytes| {
             inbox.receive(envelope(), bytes);
             inbox.dropped()
         });
         assert_eq!(dropped, [2, 3, 3]);
-        inbox.take(&mut incoming, Duration::ZERO, Duration::ZERO).unwrap();
+        inbox
+            .take(&mut incoming, Duration::ZERO, WakeOn::Anything)
+            .unwrap();
         assert_eq!(incoming.len(), 2);
     }
 
@@ -339,7 +343,7 @@ mod tests {
         let failure = Failure::Core("broken".to_owned());
         let consumer = Arc::clone(&inbox);
         let thread =
-            thread::spawn(move || consumer.take(&mut Vec::new(), Duration::from_secs(600), Duration::ZERO));
+            thread::spawn(move || consumer.take(&mut Vec::new(), Duration::from_secs(600), WakeOn::Anything));
         thread::sleep(Duration::from_millis(20));
         inbox.fail(failure.clone());
         inbox.close(Stopped::ByOwner);
@@ -380,15 +384,16 @@ mod tests {
             producer.put(Incoming::Persisted(1)).unwrap();
         });
         let mut incoming = Vec::new();
-        let (wait, batch_delay) = (Duration::from_secs(60), Duration::from_secs(60));
-        inbox.take(&mut incoming, wait, batch_delay).unwrap();
+        inbox
+            .take(&mut incoming, Duration::from_secs(60), WakeOn::Urgent)
+            .unwrap();
         assert_eq!(incoming.len(), 3);
         thread.join().unwrap();
-        // The batch delay is an upper bound.
+        // The wait is an upper bound.
         incoming.clear();
         inbox.put(write()).unwrap();
         inbox
-            .take(&mut incoming, wait, Duration::from_millis(20))
+            .take(&mut incoming, Duration::from_millis(20), WakeOn::Urgent)
             .unwrap();
         assert_eq!(incoming.len(), 1);
     }

@@ -26,7 +26,7 @@
 #![cfg_attr(not(test), warn(clippy::indexing_slicing, clippy::string_slice))]
 
 mod clock;
-mod deferred_applies;
+mod deferred;
 mod driver;
 mod event_loop;
 mod failure;

@@ -170,7 +170,9 @@ mod tests {
     /// The batch numbers reported as persisted.
     fn persisted(inbox: &Inbox<MemoryStore>) -> Vec<u64> {
         let mut incoming = Vec::new();
-        inbox.take(&mut incoming, Duration::ZERO, Duration::ZERO).unwrap();
+        inbox
+            .take(&mut incoming, Duration::ZERO, crate::inbox::WakeOn::Anything)
+            .unwrap();
         let numbers = incoming.into_iter().map(|incoming| match incoming {
             Incoming::Persisted(number) => number,
             _ => panic!("unexpected input"),
@@ -244,7 +246,7 @@ mod tests {
         send_all(&writes, [write(1, true)]);
         run(&store, &queue, &inbox, &counters);
         store.set_fault(Fault::None);
-        let result = inbox.take(&mut Vec::new(), Duration::ZERO, Duration::ZERO);
+        let result = inbox.take(&mut Vec::new(), Duration::ZERO, crate::inbox::WakeOn::Anything);
         assert!(
             matches!(result, Err(Stopped::Failed(Failure::Log(StoreError::NoSpace(_))))),
             "{result:?}"

@@ -209,7 +209,9 @@ impl Access {
         };
         let (user, hash) = self.verify_password(user, password, peer).await?;
         let (session, token) = self.0.sessions.create(user.clone(), hash.clone())?;
-        self.databases()?.share_session(session.hash(), session.shared());
+        if let Some(node) = self.databases()?.cluster_node() {
+            node.share_session(session.hash(), session.shared());
+        }
         let credential = VerifiedCredential::User {
             user: user.clone(),
             password: hash,
@@ -271,16 +273,16 @@ impl Access {
             sessions, throttle, ..
         } = self.0.as_ref();
         let hash = secrets::hash(token.expose().as_bytes());
-        let remote = self.databases().ok().filter(|databases| {
+        let databases = self.databases().ok();
+        let remote = databases.and_then(Databases::cluster_node).filter(|_| {
             token.expose().starts_with(login_sessions::PREFIX)
-                && databases.cluster().is_some()
                 && sessions.find(token).is_none()
                 && !sessions.was_ended(hash)
         });
         let mut lookup_attempt = None;
-        if let Some(databases) = remote {
+        if let Some(node) = remote {
             let (attempt, _permit) = throttle.session_lookup(hash, peer.ip()).await?;
-            if let Some(found) = databases.session(hash).await {
+            if let Some(found) = node.session(hash).await {
                 sessions.adopt(hash, found);
             }
             lookup_attempt = Some(attempt);
@@ -438,8 +440,10 @@ impl Access {
     /// Ends a session on all reachable nodes.
     async fn end_session(&self, session: &Session) {
         self.0.sessions.end(session);
-        if let Ok(databases) = self.databases() {
-            databases.end_session(session.hash()).await;
+        if let Ok(databases) = self.databases()
+            && let Some(node) = databases.cluster_node()
+        {
+            node.end_session(session.hash()).await;
         }
     }
 

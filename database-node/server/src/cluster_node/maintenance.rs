@@ -63,7 +63,7 @@ fn run(cluster: &Weak<ClusterNode>, retention: Duration) {
         };
         round += 1;
         cluster.router.snapshots.remove_expired();
-        cluster.backup_snapshots.remove_idle();
+        cluster.backup_snapshots.remove_expired();
         let is_running = || !cluster.stop.is_cancelled();
         let is_due = round % FULL_ROUND_EVERY == 0;
         let can_upgrade = is_due && cluster.all_nodes_have_same_schemas();

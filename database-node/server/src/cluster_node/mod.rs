@@ -28,8 +28,9 @@ use pliantdb_cluster_member::Member;
 use pliantdb_core::protocol::{DatabaseHandle, NodeAddress, Nodes};
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{DatabaseName, Error, Request, Response};
+use pliantdb_storage::group::GroupSnapshot;
 use pliantdb_storage::store::StoreError;
-use pliantdb_storage::{SharedAccounts, Stats, StorageError};
+use pliantdb_storage::{SharedAccounts, StateStore, Stats, StorageError};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -37,28 +38,25 @@ use tokio_util::sync::CancellationToken;
 use crate::cluster::{Cluster, FINGERPRINT, HTTP, QUIC};
 use crate::executor::Executor;
 use crate::login_sessions::Sessions;
-use crate::router::{Catalog, Group, Router};
+use crate::router::{Catalog, Group, Router, SnapshotRegistry};
 use crate::schemas::Schemas;
 use crate::work::{Output, RequestOptions, Served, Work};
-use backup_source::BackupSnapshots;
+
 use pubsub::{Subscribers, Undelivered};
 use readiness::LaggingGroups;
 pub(crate) use replicas::ReplicaContext;
 
 pub(crate) struct ClusterNode {
     pub(crate) router: Arc<Router>,
-    cluster: Arc<Cluster>,
+    pub(crate) cluster: Arc<Cluster>,
     schemas: Arc<Schemas>,
-    accounts: Arc<SharedAccounts>,
+    pub(crate) accounts: Arc<SharedAccounts>,
     sessions: Arc<Sessions>,
-
     /// Held while updating the state that is derived from the meta group.
     sync_lock: Mutex<()>,
-
     subscribers: Subscribers,
     undelivered: Undelivered,
-
-    backup_snapshots: BackupSnapshots,
+    backup_snapshots: SnapshotRegistry<Arc<GroupSnapshot<StateStore>>>,
     lagging: LaggingGroups,
     runtime: tokio::runtime::Handle,
     /// Cancelled on close.
@@ -92,13 +90,10 @@ impl ClusterNode {
             schemas: Arc::clone(&context.schemas),
             accounts: Arc::new(SharedAccounts::new(meta.accounts().clone())),
             sessions,
-
             sync_lock: Mutex::default(),
-
             subscribers: Subscribers::default(),
             undelivered: Undelivered::default(),
-
-            backup_snapshots: BackupSnapshots::default(),
+            backup_snapshots: SnapshotRegistry::new(),
             lagging: LaggingGroups::default(),
             runtime: tokio::runtime::Handle::current(),
             stop: CancellationToken::new(),
@@ -114,10 +109,6 @@ impl ClusterNode {
         maintenance::start(&clustered, retention);
         clustered.track_catch_up();
         Ok(clustered)
-    }
-
-    pub(crate) fn cluster(&self) -> &Arc<Cluster> {
-        &self.cluster
     }
 
     fn member(&self) -> &Member {
@@ -155,11 +146,6 @@ impl ClusterNode {
             disk_reserve,
             subscriptions: self.subscribers.count(),
         })
-    }
-
-    /// The users, roles and API keys.
-    pub(crate) fn accounts(&self) -> &Arc<SharedAccounts> {
-        &self.accounts
     }
 
     fn catalog(&self) -> Result<Arc<Catalog>, Error> {
@@ -214,15 +200,14 @@ impl ClusterNode {
             hint.or_else(|| catalog.assigned_leader(group))
         });
         let known = catalog.meta.nodes();
-        let address =
-            |attributes: &std::collections::BTreeMap<String, String>, key| attributes.get(key).cloned();
+
         let mut nodes: Vec<_> = known
             .values()
             .map(|record| NodeAddress {
                 name: record.name.clone(),
-                http: address(&record.attributes, HTTP),
-                quic: address(&record.attributes, QUIC),
-                fingerprint: address(&record.attributes, FINGERPRINT),
+                http: record.attributes.get(HTTP).cloned(),
+                quic: record.attributes.get(QUIC).cloned(),
+                fingerprint: record.attributes.get(FINGERPRINT).cloned(),
             })
             .collect();
         nodes.sort_by(|one, other| one.name.cmp(&other.name));
@@ -258,7 +243,7 @@ impl ClusterNode {
         self.subscribers.close();
         self.router.groups.close();
         self.router.snapshots.close();
-        self.backup_snapshots.clear();
+        self.backup_snapshots.close();
         if let Err(failure) = self.cluster.stop().await {
             tracing::error!(%failure, "The node had already failed before the shutdown");
         }

@@ -8,6 +8,7 @@ use pliantdb_cluster::routing::Failure;
 use tokio::time::timeout;
 
 use super::ClusterNode;
+use crate::executor::read_snapshot;
 use crate::router::{rpc, serve_batch};
 use crate::work::Output;
 
@@ -31,11 +32,11 @@ macro_rules! dispatch {
 impl ClusterNode {
     pub(super) async fn handle_rpc(self: &Arc<Self>, bytes: &[u8]) -> Vec<u8> {
         if rpc::is::<rpc::Forward>(bytes) {
-            return self.handle_forward(bytes).await;
+            return self.handle_forward(bytes, false).await;
         }
         let (router, groups) = (&self.router, &self.router.groups);
         dispatch! { bytes,
-            ForwardBatch { requests } => serve_batch(requests.iter().map(|bytes| self.handle_forward(bytes))).await,
+            ForwardBatch { requests } => serve_batch(requests.iter().map(|bytes| self.handle_forward(bytes, true))).await,
             Propose { group, operation } => router.replica(&groups.get(group)).propose(operation).await?,
             ReadIndex { group } => router.replica(&groups.get(group)).read_index(Freshness::Linearizable).await?,
             QuorumReadIndex { group } => router.replica(&groups.get(group)).read_index(Freshness::Quorum).await?,
@@ -55,12 +56,15 @@ impl ClusterNode {
                 self.sessions.end_by_hash(hash);
                 1
             },
-            ReadSnapshot { number, request } => (Output::Response(router.snapshots.read(number, request).await?), None),
-            HoldSnapshot { number } => router.snapshots.confirm(number),
+            ReadSnapshot { number, request } => {
+                let snapshot = router.snapshots.get(number, Duration::ZERO)?;
+                (Output::Response(read_snapshot(&snapshot, request).await?), None)
+            },
+            HoldSnapshot { number } => router.snapshots.get(number, router.snapshot_lifetime).is_ok(),
             ReleaseSnapshot { number } => router.snapshots.remove(number).is_some(),
             OpenBackupSnapshot { group } => self.open_backup_snapshot(group).await?,
-            ReadBackupChunk { number, after } => self.backup_snapshots.read(number, after).await?,
-            CloseBackupSnapshot { number } => self.backup_snapshots.remove(number),
+            ReadBackupChunk { number, after } => self.read_backup_chunk(number, after).await?,
+            CloseBackupSnapshot { number } => self.backup_snapshots.remove(number).is_some(),
             LastMetaIndex {} => self.last_meta_index().await,
             AwaitMeta { index } => {
                 // The sender polls again after a timeout.
@@ -70,10 +74,14 @@ impl ClusterNode {
         }
     }
 
-    async fn handle_forward(&self, bytes: &[u8]) -> Vec<u8> {
-        let router = &self.router;
+    async fn handle_forward(&self, bytes: &[u8], is_batched: bool) -> Vec<u8> {
         dispatch! { bytes,
-            Forward { group, work, options } => router.replica(&router.groups.get(group)).execute(work, options).await?,
+            Forward { group, work, options } => {
+                let group = self.router.groups.get(group);
+                let mut replica = self.router.replica(&group);
+                replica.is_batched = is_batched;
+                replica.execute(work, options).await?
+            },
         }
     }
 }

@@ -19,6 +19,6 @@ pub(crate) fn register_standalone(metrics: &Metrics, storage: &Storage) {
 
 /// Adds the cluster, storage and process metrics of a cluster node.
 pub(crate) fn register_clustered(metrics: &Metrics, clustered: &Arc<ClusterNode>) {
-    metrics.register(ClusterCollector::new(clustered.cluster()));
+    metrics.register(ClusterCollector::new(&clustered.cluster));
     metrics.register(StorageCollector::new(Source::Node(Arc::downgrade(clustered))));
 }

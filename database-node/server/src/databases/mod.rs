@@ -3,24 +3,20 @@
 mod standalone;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use pliantdb_core::access::AccountsChange;
-use pliantdb_core::protocol::{BackupSummary, DatabaseHandle, Nodes, SchemaOffer};
+use pliantdb_core::protocol::{BackupSummary, DatabaseHandle, SchemaOffer};
 use pliantdb_core::{
-    CollectionName, Connection, Consistency, DatabaseName, Document, DocumentId, Error, Inbox, Message,
-    Position, Request, RequestId, Response, Subscriber, TakeSnapshot, TopicPattern,
+    CollectionName, Connection, Consistency, DatabaseName, Document, DocumentId, Error, Inbox, Position,
+    Request, RequestId, Response, TakeSnapshot, TopicPattern,
 };
-use pliantdb_storage::{
-    AsyncDatabase, AsyncDatabaseSnapshot, AsyncSubscription, Found, SharedAccounts, StorageError,
-};
+use pliantdb_storage::{AsyncDatabase, AsyncDatabaseSnapshot, Found, SharedAccounts, StorageError};
 
 pub(crate) use standalone::Standalone;
 
-use crate::cluster::Cluster;
 use crate::cluster_node::ClusterNode;
 use crate::executor::{MAX_PAGE_BYTES, read_snapshot, too_large};
-use crate::login_sessions::SharedSession;
+
 use crate::patch::Patch;
 use crate::router::{self, RemoteSnapshot};
 use crate::work::{Output, RequestOptions, Served, Work};
@@ -241,16 +237,13 @@ impl Databases {
         &self,
         database: &DatabaseHandle,
         patterns: Vec<TopicPattern>,
-    ) -> Result<Messages, Error> {
+    ) -> Result<Arc<Inbox>, Error> {
         match self {
             Self::Standalone(standalone) => {
                 let subscription = standalone.find(database)?.subscribe_to(Ok(patterns)).await?;
-                Ok(Messages::Local(subscription))
+                Ok(subscription.into_inbox())
             }
-            Self::Clustered(cluster) => cluster
-                .subscribe(database, patterns)
-                .await
-                .map(Messages::Clustered),
+            Self::Clustered(cluster) => cluster.subscribe(database, patterns).await,
         }
     }
 
@@ -305,47 +298,15 @@ impl Databases {
     pub(crate) fn accounts(&self) -> Arc<SharedAccounts> {
         match self {
             Self::Standalone(standalone) => standalone.storage().accounts(),
-            Self::Clustered(cluster) => Arc::clone(cluster.accounts()),
-        }
-    }
-
-    /// Looks up a session on the other nodes by its token hash.
-    pub(crate) async fn session(&self, hash: [u8; 32]) -> Option<SharedSession> {
-        match self {
-            Self::Standalone(_) => None,
-            Self::Clustered(cluster) => cluster.session(hash).await,
-        }
-    }
-
-    /// Sends a session to the other nodes in the background.
-    pub(crate) fn share_session(&self, hash: [u8; 32], session: SharedSession) {
-        match self {
-            Self::Standalone(_) => {}
-            Self::Clustered(cluster) => cluster.share_session(hash, session),
-        }
-    }
-
-    /// Ends a session on the other reachable nodes.
-    pub(crate) async fn end_session(&self, hash: [u8; 32]) {
-        match self {
-            Self::Standalone(_) => {}
-            Self::Clustered(cluster) => cluster.end_session(hash).await,
+            Self::Clustered(cluster) => Arc::clone(&cluster.accounts),
         }
     }
 
     /// `None` on a standalone node.
-    pub(crate) fn cluster(&self) -> Option<&Arc<Cluster>> {
+    pub(crate) fn cluster_node(&self) -> Option<&Arc<ClusterNode>> {
         match self {
             Self::Standalone(_) => None,
-            Self::Clustered(cluster) => Some(cluster.cluster()),
-        }
-    }
-
-    /// The nodes that clients can connect to, and the database's leader.
-    pub(crate) fn nodes(&self, database: Option<&DatabaseName>) -> Nodes {
-        match self {
-            Self::Standalone(_) => Nodes::default(),
-            Self::Clustered(cluster) => cluster.nodes(database),
+            Self::Clustered(node) => Some(node),
         }
     }
 
@@ -365,22 +326,6 @@ impl Databases {
         }
     }
 
-    /// Whether the local replicas have caught up with their leaders once since startup.
-    pub(crate) fn has_caught_up(&self) -> bool {
-        match self {
-            Self::Standalone(_) => true,
-            Self::Clustered(cluster) => cluster.has_caught_up(),
-        }
-    }
-
-    /// Transfers leadership of this node's groups before a shutdown, waiting at most `time_limit`.
-    pub(crate) async fn transfer_leadership(&self, time_limit: Duration) {
-        match self {
-            Self::Standalone(_) => {}
-            Self::Clustered(cluster) => cluster.transfer_leadership(time_limit).await,
-        }
-    }
-
     /// Stops accepting writes and flushes, so that the next start is fast.
     pub(crate) async fn close(&self) {
         match self {
@@ -396,41 +341,6 @@ impl Databases {
                 }
             }
             Self::Clustered(cluster) => cluster.close().await,
-        }
-    }
-}
-
-/// A subscriber's message stream.
-pub(crate) enum Messages {
-    Local(AsyncSubscription),
-    Clustered(Arc<Inbox>),
-}
-
-impl Messages {
-    /// Waits for the next message.
-    ///
-    /// # Errors
-    /// [`Error::Lagged`] if messages were dropped. All other errors are final.
-    pub(crate) async fn receive(&self) -> Result<Message, Error> {
-        match self {
-            Self::Local(subscription) => subscription.receive().await,
-            Self::Clustered(inbox) => inbox.receive_async().await,
-        }
-    }
-
-    /// Like [`Messages::receive`], without waiting.
-    pub(crate) fn try_receive(&self) -> Result<Option<Message>, Error> {
-        match self {
-            Self::Local(subscription) => subscription.try_receive(),
-            Self::Clustered(inbox) => inbox.try_receive(),
-        }
-    }
-
-    /// Closes the subscription and wakes any pending `receive`.
-    pub(crate) fn close(&self) {
-        match self {
-            Self::Local(subscription) => subscription.end(),
-            Self::Clustered(inbox) => inbox.close(),
         }
     }
 }

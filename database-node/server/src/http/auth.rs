@@ -1,6 +1,7 @@
 //! `Authorization: Bearer TOKEN`, or `Basic` with a user's name and password.
 
 use axum::extract::{Request, State};
+use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -15,24 +16,30 @@ use crate::access::{Access, Caller};
 use crate::connections::Peer;
 
 /// Authenticates a request and attaches the [`Caller`] as an extension.
-pub(super) async fn authenticate(State(access): State<Access>, mut request: Request, next: Next) -> Response {
+pub(super) async fn authenticate(State(access): State<Access>, request: Request, next: Next) -> Response {
     let peer = request
         .extensions()
         .get::<Peer>()
         .map_or(Peer::UNKNOWN, |peer| *peer);
-    let credentials = parse_credentials(&request);
-    match access.authenticate(credentials.as_ref(), peer.0).await {
+    let (mut parts, body) = request.into_parts();
+    match caller(&access, &parts.headers, peer).await {
         Ok(caller) => {
-            request.extensions_mut().insert(caller);
-            next.run(request).await
+            parts.extensions.insert(caller);
+            next.run(Request::from_parts(parts, body)).await
         }
-        Err(Error::Unauthenticated(_)) if credentials.is_none() => Problem::unauthorized(
-            "authentication is required: send the header \"Authorization: Bearer TOKEN\", or Basic credentials",
-            "Bearer realm=\"pliantdb\"",
-        )
-        .into_response(),
-        Err(error) => Problem::from(error).into_response(),
+        Err(problem) => problem.into_response(),
     }
+}
+
+pub(super) async fn caller(access: &Access, headers: &HeaderMap, peer: Peer) -> Result<Caller, Problem> {
+    let credentials = parse_credentials(headers);
+    access.authenticate(credentials.as_ref(), peer.0).await.map_err(|error| match error {
+  Error::Unauthenticated(_) if credentials.is_none() => Problem::unauthorized(
+   "authentication is required: send the header \"Authorization: Bearer TOKEN\", or Basic credentials",
+   "Bearer realm=\"pliantdb\"",
+  ),
+  error => error.into(),
+ })
 }
 
 /// Requires the permission to monitor. Must run after [`authenticate`].
@@ -48,8 +55,8 @@ pub(super) async fn require_monitor(request: Request, next: Next) -> Response {
 }
 
 /// The credentials in the request's one Authorization header. The scheme's case does not matter (RFC 9110).
-fn parse_credentials(request: &Request) -> Option<Credentials> {
-    let mut headers = request.headers().get_all(AUTHORIZATION).iter();
+fn parse_credentials(headers: &HeaderMap) -> Option<Credentials> {
+    let mut headers = headers.get_all(AUTHORIZATION).iter();
     let (Some(header), None) = (headers.next(), headers.next()) else {
         return None;
     };

@@ -36,6 +36,16 @@ impl ResponsePosition {
             let _ = self.0.set(position);
         }
     }
+
+    pub(super) fn add_to(&self, response: &mut Response) {
+        if let Some(Ok(value)) = self
+            .0
+            .get()
+            .map(|position| HeaderValue::try_from(position.to_string()))
+        {
+            response.headers_mut().insert(POSITION, value);
+        }
+    }
 }
 
 /// Middleware that sets the `Position` response header.
@@ -46,13 +56,7 @@ pub(super) async fn add_position_header<F: Future<Output = Response>>(
     let slot = ResponsePosition::default();
     request.extensions_mut().insert(slot.clone());
     let mut response = next(request).await;
-    let value = slot
-        .0
-        .get()
-        .map(|position| HeaderValue::try_from(position.to_string()));
-    if let Some(Ok(value)) = value {
-        response.headers_mut().insert(POSITION, value);
-    }
+    slot.add_to(&mut response);
     response
 }
 

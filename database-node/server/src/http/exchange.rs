@@ -1,5 +1,6 @@
 //! The per-request context of a handler: the caller, the path parameters and the common headers.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,12 +31,14 @@ const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 /// Pins a request to one incarnation of a database name.
 const DATABASE_NUMBER: &str = "Database-Number";
 
+/// A route's path parameters, by name.
+pub(super) type Segments = Vec<(Cow<'static, str>, String)>;
+
 /// One request, without its query and body.
 pub(super) struct Exchange {
     pub(super) app: Arc<App>,
     pub(super) caller: Caller,
-    /// The route's path parameters.
-    segments: Vec<(String, String)>,
+    segments: Segments,
     number: Option<u32>,
     key: Option<IdempotencyKey>,
     consistency: Consistency,
@@ -53,6 +56,20 @@ impl FromRequestParts<Arc<App>> for Exchange {
         let Path(segments) = segments.map_err(|error| invalid_path(parts, &error))?;
         let caller = Extension::<Caller>::from_request_parts(parts, app).await;
         let Extension(caller) = caller.map_err(|_| Problem::from(Error::unexpected_response()))?;
+        let segments = segments.into_iter().map(|(name, value)| (name.into(), value));
+        let position = parts.extensions.get().cloned().unwrap_or_default();
+        Self::new(app, caller, segments.collect(), parts, position)
+    }
+}
+
+impl Exchange {
+    pub(super) fn new(
+        app: &Arc<App>,
+        caller: Caller,
+        segments: Segments,
+        parts: &Parts,
+        response_position: consistency::ResponsePosition,
+    ) -> Result<Self, Problem> {
         Ok(Self {
             app: Arc::clone(app),
             caller,
@@ -68,7 +85,7 @@ impl FromRequestParts<Arc<App>> for Exchange {
                 "1 to 255 printable ASCII characters, such as a new UUID for each write",
             )?,
             consistency: consistency::from_headers(parts)?,
-            response_position: parts.extensions.get().cloned().unwrap_or_default(),
+            response_position,
         })
     }
 }

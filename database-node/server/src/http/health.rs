@@ -24,7 +24,11 @@ pub(super) async fn ready(State(app): State<Arc<App>>) -> Result<&'static str, P
     if app.is_draining() {
         return Err(not_ready("the server is shutting down"));
     }
-    if !app.databases.has_caught_up() {
+    if app
+        .databases
+        .cluster_node()
+        .is_some_and(|node| !node.has_caught_up())
+    {
         return Err(not_ready(
             "this node is still catching up with its databases' leaders after starting",
         ));

@@ -24,6 +24,7 @@ mod openapi;
 mod openapi_schemas;
 mod parameters;
 mod patch;
+mod point;
 mod problem;
 mod rebalance;
 mod routes;
@@ -48,6 +49,8 @@ use crate::access::Access;
 use crate::app::App;
 use crate::metrics::Metrics;
 use crate::startup_progress::StartupProgress;
+
+pub(crate) use point::shortcut;
 pub(crate) use problem::Problem;
 
 /// The routes of the client listener.
@@ -137,8 +140,9 @@ async fn common_middleware(
     request: Request,
     next: Next,
 ) -> Response {
+    let route = observe::Route::Matched(request.extensions().get().cloned());
     let checked = move |request| framing::check(unprotected, request, |request| next.run(request));
     let with_position = |request| consistency::add_position_header(request, checked);
     let read = |request| unread_body::discard_unread(request, with_position);
-    observe::observe(&metrics, request, read).await
+    observe::observe(&metrics, route, request, read).await
 }

@@ -4,10 +4,13 @@ use std::time::Instant;
 
 use axum::extract::{MatchedPath, Request};
 use axum::http::header::HeaderName;
-use axum::http::{HeaderValue, Method};
+use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::Response;
+use pliantdb_core::RequestId;
 use tracing::Instrument;
+use uuid::Uuid;
 
+use crate::logging::HOT_PATH;
 use crate::metrics::Metrics;
 use crate::traces;
 
@@ -15,18 +18,34 @@ const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 /// The maximum length of a client-supplied request id.
 const MAX_ID_LENGTH: usize = 64;
 
+pub(super) enum Route {
+    /// `None` if no route matches.
+    Matched(Option<MatchedPath>),
+    /// A route that the shortcut serves.
+    Point(&'static str),
+}
+
 /// Middleware for every request on every listener.
 pub(super) async fn observe<F: Future<Output = Response>>(
     metrics: &Metrics,
+    route: Route,
     request: Request,
     next: impl FnOnce(Request) -> F,
 ) -> Response {
     let start = Instant::now();
-    let id = request_id(&request);
+    let supplied_id = supplied_id(&request);
+    let is_traced = supplied_id.is_some() || matches!(route, Route::Matched(_));
+    let id = supplied_id.unwrap_or_else(new_id);
     let method = name(request.method());
-    let route = request.extensions().get::<MatchedPath>().cloned();
-    let route = route.as_ref().map_or("unmatched", MatchedPath::as_str);
-    let span = tracing::info_span!("request", id = id.to_str().unwrap_or_default(), method, route);
+    let route = match &route {
+        Route::Matched(path) => path.as_ref().map_or("unmatched", MatchedPath::as_str),
+        Route::Point(path) => path,
+    };
+    let span = if is_traced {
+        tracing::info_span!("request", id = id.to_str().unwrap_or_default(), method, route)
+    } else {
+        tracing::info_span!(target: HOT_PATH, "request", id = id.to_str().unwrap_or_default(), method, route)
+    };
     traces::continue_trace(&span, request.headers());
     let mut response = {
         let _in_flight = metrics.track_request();
@@ -39,12 +58,20 @@ pub(super) async fn observe<F: Future<Output = Response>>(
     if response.status().is_server_error() {
         traces::mark_failed(&span, "the server failed the request");
     }
+    if !is_traced && response.status() == StatusCode::INTERNAL_SERVER_ERROR {
+        tracing::error!(
+            id = id.to_str().unwrap_or_default(),
+            method,
+            route,
+            "Request failed"
+        );
+    }
     response.headers_mut().insert(REQUEST_ID, id);
     response
 }
 
-/// Uses the client's request id if it is safe to log, and otherwise generates one.
-fn request_id(request: &Request) -> HeaderValue {
+/// The client's request id, if it is safe to log.
+fn supplied_id(request: &Request) -> Option<HeaderValue> {
     let is_safe = |id: &&HeaderValue| {
         let id = id.as_bytes();
         (1..=MAX_ID_LENGTH).contains(&id.len())
@@ -52,11 +79,17 @@ fn request_id(request: &Request) -> HeaderValue {
                 .iter()
                 .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(byte))
     };
-    let supplied = request.headers().get(REQUEST_ID).filter(is_safe).cloned();
-    supplied.unwrap_or_else(|| {
-        let id = uuid::Uuid::now_v7().to_string();
-        HeaderValue::try_from(id).unwrap_or(HeaderValue::from_static("none"))
-    })
+    request.headers().get(REQUEST_ID).filter(is_safe).cloned()
+}
+
+/// A version 7 UUID. `Uuid::now_v7` would take a lock and make a system call.
+fn new_id() -> HeaderValue {
+    let id = RequestId::new(crate::router::now_ms(), rand::random());
+    let mut buffer = Uuid::encode_buffer();
+    let text = Uuid::from_bytes(id.to_bytes())
+        .hyphenated()
+        .encode_lower(&mut buffer);
+    HeaderValue::from_str(text).unwrap_or(HeaderValue::from_static("none"))
 }
 
 /// The value of the `method` label. Its cardinality must stay low.

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
+use futures::future::join_all;
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_core::sync::Mutex;
@@ -22,9 +21,7 @@ const MAX_WRITES: usize = 128;
 /// The largest request or response in a batch.
 const MAX_ITEM_BYTES: usize = 16 << 10;
 /// How long writes wait for the previous batch to complete.
-const MAX_DELAY: Duration = Duration::from_millis(2);
-/// How long the first response of a batch waits for the others. A view build can block a write for much longer.
-const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(250);
+const MAX_DELAY: Duration = Duration::from_millis(5);
 
 /// Items for a task that exists only while there are any.
 pub(super) struct Queue<T>(Mutex<Option<Vec<T>>>);
@@ -123,48 +120,34 @@ async fn send(router: Arc<Router>, node: NodeId, writes: Vec<QueuedWrite>) {
     }
 }
 
-/// Runs the writes of a batch concurrently. One that is slow or has a large response is reported as ambiguous, so the
-/// sender repeats it under its request id.
+/// Runs the writes of a batch concurrently. A large response is replaced with an ambiguous failure, so the sender repeats
+/// that write under its request id and gets the recorded outcome.
 pub(crate) async fn serve_batch<F: Future<Output = Vec<u8>>>(
     writes: impl Iterator<Item = F>,
 ) -> Vec<ByteBuf> {
-    let mut pending: FuturesUnordered<_> = writes
-        .enumerate()
-        .map(|(index, write)| async move { (index, write.await) })
-        .collect();
-    let mut responses = vec![None; pending.len()];
-    let mut store = |(index, response): (usize, Vec<u8>)| {
-        if let Some(slot) = responses
-            .get_mut(index)
-            .filter(|_| response.len() <= MAX_ITEM_BYTES)
-        {
-            *slot = Some(response);
-        }
-    };
-    if let Some(first) = pending.next().await {
-        store(first);
-    }
-    let others = async {
-        while let Some(next) = pending.next().await {
-            store(next);
-        }
-    };
-    let _ = timeout(STRAGGLER_TIMEOUT, others).await;
-    let unfinished = || {
+    let too_large = || {
         rpc::encode_failure(&Failure::Ambiguous(
-            "the write did not complete in its batch".to_owned(),
+            "the response is too large for a batch".to_owned(),
         ))
     };
-    responses
+    let bounded = |response: Vec<u8>| {
+        if response.len() <= MAX_ITEM_BYTES {
+            response
+        } else {
+            too_large()
+        }
+    };
+    join_all(writes)
+        .await
         .into_iter()
-        .map(|response| response.unwrap_or_else(unfinished).into())
+        .map(bounded)
+        .map(ByteBuf::from)
         .collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt;
-    use futures::future::{pending, ready};
+    use std::future::ready;
 
     use super::*;
 
@@ -178,20 +161,13 @@ mod tests {
         assert!(queue.push(5));
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn blocked_or_large_write_is_ambiguous_and_does_not_hold_back_its_batch() {
-        let writes = [
-            pending().boxed(),
-            ready(vec![7]).boxed(),
-            ready(vec![0; MAX_ITEM_BYTES + 1]).boxed(),
-        ];
-        let responses = serve_batch(writes.into_iter()).await;
+    #[tokio::test]
+    async fn large_response_is_left_to_a_retry() {
+        let responses = serve_batch([ready(vec![0; MAX_ITEM_BYTES + 1]), ready(vec![7])].into_iter()).await;
+        assert!(matches!(
+            rpc::decode_response::<rpc::Forward>(&responses[0]),
+            Err(Failure::Ambiguous(_))
+        ));
         assert_eq!(responses[1].as_slice(), [7]);
-        for response in [&responses[0], &responses[2]] {
-            assert!(matches!(
-                rpc::decode_response::<rpc::Forward>(response),
-                Err(Failure::Ambiguous(_))
-            ));
-        }
     }
 }

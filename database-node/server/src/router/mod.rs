@@ -19,6 +19,7 @@ mod peers;
 mod remote_snapshot;
 mod replica;
 pub(crate) mod rpc;
+mod snapshot_registry;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -27,13 +28,13 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::node::{Freshness, LogPosition};
-use pliantdb_cluster::routing::{Access, Attempt, Failure, Route};
+use pliantdb_cluster::routing::{Access, Attempt, Failure, LeaderCache, Route};
 use pliantdb_cluster_driver::Handle;
 use pliantdb_core::{
     CollectionName, Consistency, DocumentId, Error, LatestPosition, Operation, Outcome, Position, Rejection,
     Request, RequestId, Response,
 };
-use pliantdb_storage::{AsyncDatabase, Found, StateStore};
+use pliantdb_storage::{AsyncDatabase, AsyncDatabaseSnapshot, Found, StateStore};
 
 use crate::cluster::Cluster;
 use crate::executor::Executor;
@@ -45,16 +46,17 @@ use catalog::CatalogCache;
 pub(crate) use groups::{Group, Groups};
 use peer::Peer;
 pub(crate) use peers::Peers;
-use remote_snapshot::HostedSnapshots;
 pub(crate) use remote_snapshot::RemoteSnapshot;
 use replica::Replica;
+pub(crate) use snapshot_registry::SnapshotRegistry;
 
 pub(crate) struct Router {
     pub(crate) node: NodeId,
     pub(crate) handle: Handle<StateStore>,
     pub(crate) groups: Arc<Groups>,
     pub(crate) peers: Peers,
-    pub(crate) snapshots: HostedSnapshots,
+    pub(crate) snapshots: SnapshotRegistry<AsyncDatabaseSnapshot>,
+    pub(crate) snapshot_lifetime: Duration,
     catalog: CatalogCache,
     executor: Arc<Executor>,
 }
@@ -103,7 +105,8 @@ impl Router {
             handle,
             groups,
             peers: Peers::new(node, cluster),
-            snapshots: HostedSnapshots::new(snapshot_lifetime),
+            snapshots: SnapshotRegistry::new(),
+            snapshot_lifetime,
             executor,
         }
     }
@@ -114,7 +117,11 @@ impl Router {
 
     /// This node's replica of a group, which may not exist.
     pub(crate) fn replica<'r>(self: &'r Arc<Self>, group: &'r Arc<Group>) -> Replica<'r> {
-        Replica { router: self, group }
+        Replica {
+            router: self,
+            group,
+            is_batched: false,
+        }
     }
 
     fn shard<'r>(self: &'r Arc<Self>, group: &'r Arc<Group>, attempt: Attempt) -> Shard<'r> {
@@ -167,7 +174,7 @@ impl Router {
     }
 
     /// A group's leader cache, updated from the local replica.
-    pub(crate) fn leaders(&self, group: &Group) -> pliantdb_cluster::routing::LeaderCache {
+    pub(crate) fn leaders(&self, group: &Group) -> LeaderCache {
         let mut hints = group.hints();
         hints.leaders.observe(self.handle.leader(group.id));
         hints.leaders

@@ -18,7 +18,7 @@ const MAX_FORWARDED_WAIT: Duration = Duration::from_secs(1);
 /// How often a pending request checks whether its target is still the leader.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// How long a former leader has to report the outcome of the requests that it has started.
-const DEPOSED_LEADER_GRACE: Duration = Duration::from_millis(100);
+const DEPOSED_LEADER_GRACE: Duration = Duration::from_millis(150);
 
 #[derive(Clone, Copy)]
 pub(super) struct Peer<'r> {
@@ -41,7 +41,7 @@ impl Peer<'_> {
             options,
         })?;
         let node = self.attempt.target;
-        // A batch leaves its slow and large responses to a retry, which is sent alone.
+        // A batch leaves blocked writes and large responses to a retry, which is sent alone.
         let response = if is_write
             && self.attempt.is_first
             && self.attempt.is_repeatable

@@ -9,6 +9,7 @@ use pliantdb_core::{
 };
 use pliantdb_storage::{AsyncDatabase, StorageError, into_response};
 
+use super::remote_snapshot::CONFIRM_TIMEOUT;
 use super::{Group, Router};
 use crate::work::{Output, RequestOptions, Served, Work};
 
@@ -16,6 +17,8 @@ use crate::work::{Output, RequestOptions, Served, Work};
 pub(crate) struct Replica<'r> {
     pub(super) router: &'r Arc<Router>,
     pub(super) group: &'r Arc<Group>,
+    /// Whether other requests wait for this one, so that it must not wait for a view build.
+    pub(crate) is_batched: bool,
 }
 
 impl Replica<'_> {
@@ -68,6 +71,9 @@ impl Replica<'_> {
         loop {
             let operation = database.prepare(request.clone(), id).await?;
             let outcome = self.propose(operation).await?;
+            if let (true, Err(building @ Rejection::ViewBuilding { .. })) = (self.is_batched, &outcome) {
+                return Err(Failure::Retryable(building.to_string()));
+            }
             if let Some(result) = retry
                 .settle(into_response(outcome.map_err(StorageError::from)))
                 .await
@@ -123,16 +129,13 @@ impl Replica<'_> {
     }
 
     async fn run(self, database: &AsyncDatabase, work: Work) -> Result<Output, Failure> {
-        let Router {
-            node,
-            snapshots,
-            executor,
-            ..
-        } = self.router.as_ref();
-        Ok(match work {
-            Work::Snapshot => Output::Snapshot(*node, snapshots.insert(database.snapshot().await?)?),
-            work => executor.run(database, work, None).await?,
-        })
+        let router = self.router;
+        if let Work::Snapshot = work {
+            let lifetime = CONFIRM_TIMEOUT.min(router.snapshot_lifetime);
+            let number = router.snapshots.insert(database.snapshot().await?, lifetime)?;
+            return Ok(Output::Snapshot(router.node, number));
+        }
+        Ok(router.executor.run(database, work, None).await?)
     }
 
     fn database(self) -> Result<AsyncDatabase, Failure> {

@@ -53,6 +53,8 @@ impl Running {
             // Groups with other voters need a few round trips, even if the promotion used up the budget.
             budget = budget.saturating_sub(start.elapsed()).max(budget / 8);
         }
-        self.app.databases.transfer_leadership(budget).await;
+        if let Some(node) = self.app.databases.cluster_node() {
+            node.transfer_leadership(budget).await;
+        }
     }
 }

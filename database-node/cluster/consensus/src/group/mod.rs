@@ -146,8 +146,8 @@ pub(crate) struct Group<L: OrderedStore> {
     campaigns: u64,
     /// The remaining ticks on which the group's initial leader campaigns again.
     early_campaigns: u32,
-    /// Whether entries were proposed since the last [`Group::collect`].
-    has_unsent_entries: bool,
+    /// Whether the next [`Group::collect`] must send new entries or the commit index to the followers.
+    must_broadcast: bool,
     pending_readies: VecDeque<PendingReady>,
     leader_contact: Option<LeaderContact>,
     /// The latest bound that the local commit index has reached.
@@ -238,7 +238,7 @@ impl<L: OrderedStore> Group<L> {
             lease: timing.leader_lease(),
             campaigns: 0,
             early_campaigns: 0,
-            has_unsent_entries: false,
+            must_broadcast: false,
             pending_readies: VecDeque::new(),
             leader_contact: None,
             staleness_bound: None,
@@ -508,10 +508,10 @@ impl<L: OrderedStore> Group<L> {
     /// Broadcasts the commit index if it advanced past `before` and no entries are in flight. Otherwise it goes out
     /// with the next entries or when they commit, which saves a message and its response.
     fn broadcast_commit(&mut self, before: u64) {
-        let raft = &mut self.raft.raft;
+        let raft = &self.raft.raft;
         let is_fully_committed = raft.raft_log.committed == raft.raft_log.last_index();
         if raft.state == StateRole::Leader && raft.raft_log.committed > before && is_fully_committed {
-            raft.bcast_append();
+            self.must_broadcast = true;
         }
     }
 
@@ -531,7 +531,7 @@ impl<L: OrderedStore> Group<L> {
             ..Entry::default()
         };
         raft.append_entry(&mut [entry]).then_some(())?;
-        self.has_unsent_entries = true;
+        self.must_broadcast = true;
         Some(self.last())
     }
 

@@ -24,15 +24,13 @@ impl<L: OrderedStore> Group<L> {
         mut budget: u64,
     ) -> Result<Vec<Committed>, Halt> {
         let mut committed = Vec::new();
-        if std::mem::take(&mut self.has_unsent_entries) && self.leadership.is_some() {
-            self.raft.raft.bcast_append();
-        }
+
         if self.halt.is_some()
             && let Some(at) = self.installed.take()
         {
             self.reset_log_to_snapshot(at, number, io)?;
         }
-        while self.halt.is_none() && self.installing.is_none() && self.raft.has_ready() {
+        while self.halt.is_none() && self.installing.is_none() && self.has_ready() {
             self.take_ready(now, number, io)?;
             self.dispatch_committed(&mut committed, &mut budget)?;
             self.refresh();
@@ -40,6 +38,14 @@ impl<L: OrderedStore> Group<L> {
         self.dispatch_committed(&mut committed, &mut budget)?;
         self.persist_commit(number, io)?;
         Ok(committed)
+    }
+
+    /// Whether Raft has pending work, after everything that this step has to broadcast was added to it.
+    fn has_ready(&mut self) -> bool {
+        if std::mem::take(&mut self.must_broadcast) && self.leadership.is_some() {
+            self.raft.raft.bcast_append();
+        }
+        self.raft.has_ready()
     }
 
     /// Whether an entry may be dispatched. A membership change must wait until its commit is durable: Raft uses the

@@ -175,6 +175,9 @@ impl ApplyState {
 /// A group with nothing in flight may always dispatch this fraction of the total budget, so that no group starves.
 const MIN_BUDGET_DIVISOR: u64 = 256;
 
+/// A log is compacted once it is this many entries longer than its tail, as far as its entries are durably applied.
+const TRUNCATE_ENTRIES: u64 = 16_384;
+
 /// While a replica fetches a snapshot, the log may always grow to this many times its usual length.
 const MAX_LOG_GROWTH: u64 = 32;
 
@@ -437,7 +440,8 @@ impl<L: OrderedStore> Node<L> {
         let Some(group) = self.groups.get(&id) else {
             return;
         };
-        let is_long = group.log().len() >= limits.tail_entries + limits.flush_entries;
+        let usual_length = limits.tail_entries + limits.flush_entries.min(TRUNCATE_ENTRIES);
+        let is_long = group.log().len() >= usual_length;
         let must_shrink = self.free_space_level < FreeSpaceLevel::Sufficient && id != META;
         if group.is_installing() || !(is_long || must_shrink) {
             return;
@@ -464,8 +468,7 @@ impl<L: OrderedStore> Node<L> {
                 .usage
                 .free_bytes
                 .is_some_and(|free| log_bytes < free / 2);
-        let may_retain =
-            has_space || group.log().len() < MAX_LOG_GROWTH * (limits.tail_entries + limits.flush_entries);
+        let may_retain = has_space || group.log().len() < MAX_LOG_GROWTH * usual_length;
         let retained = self.needed_by_transfers(id).filter(|_| may_retain);
         let up_to = up_to.min(retained.unwrap_or(u64::MAX));
         if up_to <= group.log().truncated().index {

@@ -56,8 +56,8 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            flush_entries: 16_384,
-            flush_bytes: 256 << 20,
+            flush_entries: 262_144,
+            flush_bytes: 32 << 20,
             apply_bytes: 64 << 20,
             committed_queue_bytes: 4 << 20,
             tail_entries: 8_192,

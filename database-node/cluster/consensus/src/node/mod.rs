@@ -284,6 +284,14 @@ impl<L: OrderedStore> Node<L> {
             .is_some_and(|group| group.leadership().is_some())
     }
 
+    /// Whether this node leads a group and waits for entries to commit. The driver may batch new writes meanwhile.
+    #[must_use]
+    pub fn is_replicating(&self, group: GroupId) -> bool {
+        self.groups
+            .get(&group)
+            .is_some_and(|group| group.leadership().is_some() && group.committed() < group.last().index)
+    }
+
     /// Whether a request waits for this node to apply a group's entries. If not, the driver may batch [`Task::Apply`].
     #[must_use]
     pub fn is_apply_awaited(&self, group: GroupId) -> bool {

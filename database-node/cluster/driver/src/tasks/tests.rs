@@ -185,7 +185,7 @@ impl Running {
         while results.len() < expected.len() && began.elapsed() < TIMEOUT {
             let mut taken = Vec::new();
             self.inbox
-                .take(&mut taken, POLL_INTERVAL, Duration::ZERO)
+                .take(&mut taken, POLL_INTERVAL, crate::inbox::WakeOn::Anything)
                 .unwrap();
             results.extend(taken.iter().map(|incoming| match incoming {
                 Incoming::Done(done) => describe(done),

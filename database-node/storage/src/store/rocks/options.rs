@@ -46,7 +46,18 @@ pub(super) fn options(cache: &Cache, memory: MemoryPlan, kind: Kind) -> Result<O
     blocks.set_block_cache(cache);
     blocks.set_block_size(16 * 1024);
     blocks.set_format_version(6);
-    blocks.set_bloom_filter(10.0, false);
+    // A log is read by range and truncated soon, so filters and compression would only cost time.
+    let is_log = kind == Kind::Log;
+    if !is_log {
+        blocks.set_bloom_filter(10.0, false);
+    }
+    let compressed = |compression| {
+        if is_log {
+            DBCompressionType::None
+        } else {
+            compression
+        }
+    };
     blocks.set_optimize_filters_for_memory(true);
     // Indexes and filters count against the cache, so that it bounds memory.
     blocks.set_cache_index_and_filter_blocks(true);
@@ -56,7 +67,7 @@ pub(super) fn options(cache: &Cache, memory: MemoryPlan, kind: Kind) -> Result<O
     // Start a memtable insert near the previous one in the same slot and space (the first seven key bytes), because
     // change log keys and generated ids increase over time. This option has no setter.
     let mut option_string = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.7".to_owned();
-    if kind == Kind::Log {
+    if is_log {
         // Every memtable read checks all of its range deletions.
         option_string.push_str(&format!(
             ";memtable_max_range_deletions={MAX_LOG_RANGE_DELETIONS}"
@@ -64,8 +75,8 @@ pub(super) fn options(cache: &Cache, memory: MemoryPlan, kind: Kind) -> Result<O
     }
     let mut options = Options::default().get_options_from_string(option_string)?;
     options.set_block_based_table_factory(&blocks);
-    options.set_compression_type(DBCompressionType::Lz4);
-    options.set_bottommost_compression_type(DBCompressionType::Zstd);
+    options.set_compression_type(compressed(DBCompressionType::Lz4));
+    options.set_bottommost_compression_type(compressed(DBCompressionType::Zstd));
     options.set_level_compaction_dynamic_level_bytes(true);
     options.set_max_background_jobs(2);
     options.set_max_open_files(i32::from(match kind {
@@ -78,7 +89,7 @@ pub(super) fn options(cache: &Cache, memory: MemoryPlan, kind: Kind) -> Result<O
     options.set_enable_blob_files(true);
     options.set_min_blob_size(64 * 1024);
     options.set_blob_file_size(memory.table_file as u64);
-    options.set_blob_compression_type(DBCompressionType::Lz4);
+    options.set_blob_compression_type(compressed(DBCompressionType::Lz4));
     options.set_enable_blob_gc(true);
     // Compaction copies the live blobs of the oldest files, however little garbage they hold. Limit that to a few
     // files, because it needs disk space. Force it when half of those files is garbage.
@@ -91,8 +102,10 @@ pub(super) fn options(cache: &Cache, memory: MemoryPlan, kind: Kind) -> Result<O
 
     // A memtable bloom filter speeds up misses, which every insert and every read from the tables causes. 1 % of the
     // memtable gives at least ten bits per key.
-    options.set_memtable_prefix_bloom_ratio(0.01);
-    options.set_memtable_whole_key_filtering(true);
+    if !is_log {
+        options.set_memtable_prefix_bloom_ratio(0.01);
+        options.set_memtable_whole_key_filtering(true);
+    }
     let write_buffer = match kind {
         Kind::Database | Kind::State => memory.write_buffer,
         // Log entries are truncated soon, and the memtable's contents must be replayed after a crash.
