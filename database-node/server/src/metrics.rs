@@ -303,11 +303,12 @@ impl OperationTracker<'_> {
         }
     }
 
-    /// Awaits `future` and records its result.
-    pub(crate) async fn observe<T>(self, future: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        let result = future.await;
-        self.finish(result.as_ref().err());
-        result
+    /// Records the result of `future`. Not an `async fn`, whose state would hold the future twice.
+    pub(crate) fn observe<T>(
+        self,
+        future: impl Future<Output = Result<T, Error>>,
+    ) -> impl Future<Output = Result<T, Error>> {
+        futures::FutureExt::inspect(future, move |result| self.finish(result.as_ref().err()))
     }
 }
 
