@@ -17,8 +17,8 @@ use crate::{
 /// because storage keys are built from them. Those rules are therefore part of the version: tightening them requires a
 /// new version, and older commands must still decode by the older rules. Bodies are not validated again.
 ///
-/// Version 2 gives these commands the same results as version 1, but a replica's request record omits the value that the
-/// request set. It also adds rebalancing and placement to a cluster's meta group.
+/// Version 2 gives these commands the same results as version 1, but a request record omits the value that the request
+/// set. It also adds rebalancing and placement to a cluster's meta group.
 pub const APPLY_VERSION: u16 = 2;
 
 /// One state change. Applying it is deterministic: it reads no clock and generates nothing.

@@ -280,6 +280,10 @@ impl AsyncDatabase {
     }
 
     async fn write(&self, request: Request, id: Option<RequestId>) -> Result<Response, Error> {
+        // A transaction can have many changes, so clone it for retries only if its view entries can become stale.
+        if !self.0.engine.has_eager_views(self.0.name())? {
+            return self.submit(self.prepare(request, id).await?).await;
+        }
         self.retry_while_building(|| async { self.submit(self.prepare(request.clone(), id).await?).await })
             .await
     }

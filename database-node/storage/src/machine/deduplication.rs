@@ -13,7 +13,7 @@ use crate::{keys, records};
 /// How long request ids are remembered, in milliseconds.
 pub(crate) const DEDUP_WINDOW_MS: u64 = DEDUPLICATION_WINDOW.as_millis() as u64;
 
-/// From this apply version on, a replica's request record omits a value that the request itself contains.
+/// From this apply version on, a request record omits a value that the request itself contains.
 const COMPACT_RECORD_VERSION: u16 = 2;
 
 /// The value in `write`, if `outcome` shows that it became the key's value.
@@ -75,9 +75,7 @@ impl<S: OrderedStore> Applier<'_, S> {
         if let Some(request) = request {
             let record = match &outcome {
                 Outcome::Key(key)
-                    if self.version >= COMPACT_RECORD_VERSION
-                        && self.scope.is_shard()
-                        && written_value(key, write).is_some() =>
+                    if self.version >= COMPACT_RECORD_VERSION && written_value(key, write).is_some() =>
                 {
                     let previous = key.previous.clone();
                     records::encode_outcome(&Outcome::Key(KeyOutcome {
@@ -309,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn replica_omits_the_set_value_from_its_request_record_from_version_2() {
+    fn request_record_omits_the_set_value_from_version_2() {
         let body = |json: &str| Body::parse(json.as_bytes().to_vec()).unwrap();
         let set = |json: &str| WriteAction::ChangeKey {
             namespace: "n".parse().unwrap(),
