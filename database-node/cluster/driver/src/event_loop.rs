@@ -27,7 +27,7 @@ use crate::transport::Transport;
 const MAX_INPUTS_PER_STEP: u32 = 1024;
 
 /// The longest that a write waits for its group's previous batch. A batch costs each replica a sync and several wake-ups,
-/// whatever its size. A single writer never waits.
+/// whatever its size. Writes to other groups can wait as long meanwhile. A node's only writer never waits.
 pub(crate) const MAX_PROPOSAL_DELAY: Duration = Duration::from_millis(4);
 
 /// The longest that a follower postpones applying an entry.

@@ -14,12 +14,12 @@ use pliantdb_cluster::wire::{Envelope, Peer};
 use pliantdb_cluster::{Meta, Node, NodeId};
 use pliantdb_core::GroupId;
 use pliantdb_storage::store::OrderedStore;
-use tokio::sync::{Semaphore, TryAcquireError, oneshot, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 
 use crate::clock::Clock;
 use crate::event_loop::{self, EventLoopCounters};
 use crate::failure::{Failure, Stopped};
-use crate::inbox::{Inbox, Incoming, Requester, ResponseCallback, Waiter};
+use crate::inbox::{Inbox, Incoming, Requester};
 use crate::lease_states::LeaseStates;
 use crate::log_writer::{self, LogCounters};
 
@@ -77,7 +77,7 @@ impl<L: OrderedStore> Handle<L> {
         let permit = Arc::clone(&self.permits).acquire_owned().await;
         let (sender, receiver) = oneshot::channel();
         let permit = permit.map_err(|_| self.stopped())?;
-        let requester = Requester::new(Waiter::Task(sender), permit);
+        let requester = Requester::new(sender, permit);
         self.inbox.put(Incoming::Request(request, requester))?;
         receiver.await.map_err(|_| self.stopped())
     }
@@ -116,36 +116,6 @@ impl<L: OrderedStore> Handle<L> {
         self.lease_states
             .get(group)
             .is_some_and(|lease| lease.has_applied(position))
-    }
-
-    /// Sends a request without blocking. `done` is called exactly once: with the response on the node thread, where it
-    /// must not block, or with [`Stopped`] on whichever thread detects that the node has stopped.
-    ///
-    /// # Errors
-    /// Returns the request and the uncalled `done` if [`crate::Options::max_requests`] are in flight.
-    #[expect(
-        clippy::result_large_err,
-        reason = "returns the request unchanged, and rarely"
-    )]
-    pub fn try_request<F>(&self, request: NodeRequest, done: F) -> Result<(), (NodeRequest, F)>
-    where
-        F: FnOnce(Result<NodeResponse, Stopped>) + Send + 'static,
-    {
-        let permit = match Arc::clone(&self.permits).try_acquire_owned() {
-            Ok(permit) => permit,
-            Err(TryAcquireError::NoPermits) => return Err((request, done)),
-            Err(TryAcquireError::Closed) => {
-                done(Err(self.stopped()));
-                return Ok(());
-            }
-        };
-        let inbox = Arc::clone(&self.inbox);
-        let callback =
-            ResponseCallback::new(move |response| done(response.ok_or_else(|| stop_reason(&inbox))));
-        let requester = Requester::new(Waiter::Call(callback), permit);
-        // On failure the requester is dropped, which calls `done`.
-        let _ = self.inbox.put(Incoming::Request(request, requester));
-        Ok(())
     }
 
     /// Delivers an envelope from another node. Drops it if [`crate::Options::max_envelopes`] are queued or the node has

@@ -1,7 +1,7 @@
 //! The node thread's FIFO input queue.
 
 use std::mem;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+
 use std::time::Duration;
 
 use pliantdb_cluster::applier::TaskResult;
@@ -32,56 +32,21 @@ pub(crate) enum Incoming<L: pliantdb_storage::store::OrderedStore> {
 
 /// The recipient of a response, with the permit that its request holds.
 pub(crate) struct Requester {
-    waiter: Waiter,
+    /// Dropping it signals that the node has stopped.
+    sender: oneshot::Sender<NodeResponse>,
     permit: OwnedSemaphorePermit,
 }
 
-pub(crate) enum Waiter {
-    /// A task or thread. Dropping the sender signals that the node has stopped.
-    Task(oneshot::Sender<NodeResponse>),
-    Call(ResponseCallback),
-}
-
-/// A callback that runs exactly once. If dropped before the response, it runs with `None`.
-pub(crate) struct ResponseCallback(Option<Box<dyn FnOnce(Option<NodeResponse>) + Send>>);
-
 impl Requester {
-    pub(crate) fn new(waiter: Waiter, permit: OwnedSemaphorePermit) -> Self {
-        Self { waiter, permit }
+    pub(crate) fn new(sender: oneshot::Sender<NodeResponse>, permit: OwnedSemaphorePermit) -> Self {
+        Self { sender, permit }
     }
 
     pub(crate) fn respond(self, response: NodeResponse) {
-        let Self { waiter, permit } = self;
         // Release the permit first, so that a caller that sends its next request at once finds one.
-        drop(permit);
-        match waiter {
-            Waiter::Task(sender) => {
-                // Fails only if the caller has stopped waiting.
-                let _ = sender.send(response);
-            }
-            Waiter::Call(mut callback) => callback.call(Some(response)),
-        }
-    }
-}
-
-impl ResponseCallback {
-    pub(crate) fn new(call: impl FnOnce(Option<NodeResponse>) + Send + 'static) -> Self {
-        Self(Some(Box::new(call)))
-    }
-
-    fn call(&mut self, response: Option<NodeResponse>) {
-        if let Some(call) = self.0.take()
-            // A panicking callback must not take down the node thread.
-            && catch_unwind(AssertUnwindSafe(|| call(response))).is_err()
-        {
-            tracing::error!("a callback panicked on the node thread");
-        }
-    }
-}
-
-impl Drop for ResponseCallback {
-    fn drop(&mut self) {
-        self.call(None);
+        drop(self.permit);
+        // Fails only if the caller has stopped waiting.
+        let _ = self.sender.send(response);
     }
 }
 
@@ -366,10 +331,7 @@ mod tests {
         };
         let permits = Arc::new(tokio::sync::Semaphore::new(1));
         let permit = permits.try_acquire_owned().unwrap();
-        Incoming::Request(
-            request,
-            Requester::new(Waiter::Call(ResponseCallback::new(|_| {})), permit),
-        )
+        Incoming::Request(request, Requester::new(oneshot::channel().0, permit))
     }
 
     #[test]

@@ -1,15 +1,14 @@
 //! Store failures, and how callers are notified when a node stops.
 
-use std::sync::mpsc::channel;
 use std::thread;
 use std::time::Duration;
 
-use pliantdb_cluster::node::{Freshness, NodeResponse};
+use pliantdb_cluster::node::Freshness;
 use pliantdb_cluster::{Mode, meta::MetaCommand};
 use pliantdb_cluster_driver::{Failure, Stopped};
 use pliantdb_storage::store::{Fault, StoreError};
 
-use crate::cluster::{Cluster, Memory, get, leaders, set_request, set_via, wait_until};
+use crate::cluster::{Cluster, Memory, get, leaders, set_via, wait_until};
 
 #[test]
 fn log_write_failure_stops_acknowledgements() {
@@ -92,55 +91,6 @@ fn state_write_failure_stops_the_node() {
     let read = get(&cluster.handle(0), group, "key", Freshness::AtLeast(last));
     assert_eq!(read, Ok(Some(2)));
     cluster.stop(0).unwrap();
-}
-
-#[test]
-fn callback_runs_exactly_once() {
-    let mut cluster = Cluster::new(Memory::default());
-    cluster.options.max_requests = 2;
-    cluster.bootstrap(3);
-    let group = cluster.create_database("first");
-    cluster.change(&MetaCommand::Switch { to: Mode::Quorum });
-    cluster.wait_for_meta(3, |meta| meta.mode() == Mode::Quorum && meta.switch().is_none());
-    cluster.set(group, "first", "key", 1);
-    wait_until(|| leaders(&cluster, 3, group).len() == 1);
-    let leader = *leaders(&cluster, 3, group).first().unwrap();
-    let handle = cluster.handle(leader);
-    let (sender, receiver) = channel();
-    let submit = |value: u64| {
-        let sender = sender.clone();
-        let done = move |response| sender.send((value, response)).unwrap();
-        let submitted = handle.try_request(set_request(group, "first", "key", value), done);
-        submitted.map_err(drop)
-    };
-    assert!(submit(2).is_ok());
-    let (value, response) = receiver.recv_timeout(Duration::from_secs(10)).unwrap();
-    assert!(
-        matches!(
-            (value, &response),
-            (2, Ok(NodeResponse::Written { result: Ok(_), .. }))
-        ),
-        "{response:?}"
-    );
-    // A panicking callback does not stop the node.
-    let panicking = handle.try_request(set_request(group, "first", "key", 3), |_| {
-        panic!("deliberate panic in a callback")
-    });
-    assert!(panicking.is_ok());
-    cluster.set(group, "first", "key", 4);
-
-    for other in (0..3).filter(|node| *node != leader) {
-        cluster.stop(other).unwrap();
-    }
-    // Without a majority nothing commits, so requests beyond the limit are returned.
-    assert!(submit(5).is_ok() && submit(6).is_ok());
-    assert!(submit(7).is_err());
-    assert!(receiver.try_recv().is_err());
-    cluster.stop(leader).unwrap();
-    assert!(submit(8).is_ok());
-    let mut results: Vec<_> = receiver.try_iter().collect();
-    results.sort_by_key(|(value, _)| *value);
-    assert_eq!(results, [5, 6, 8].map(|value| (value, Err(Stopped::ByOwner))));
 }
 
 #[test]
