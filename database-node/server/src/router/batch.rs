@@ -18,8 +18,10 @@ use super::{Group, Router, rpc};
 /// The message level that added [`rpc::ForwardBatch`].
 const MESSAGE_LEVEL: u16 = 4;
 const MAX_WRITES: usize = 128;
-/// The largest request or response in a batch.
-const MAX_ITEM_BYTES: usize = 16 << 10;
+/// The largest request in a batch.
+const MAX_REQUEST_BYTES: usize = 16 << 10;
+/// The limit for all responses of a batch. A small write can return a large previous value.
+const MAX_RESPONSE_BYTES: usize = 8 << 20;
 /// How long writes wait for the previous batch to complete.
 const MAX_DELAY: Duration = Duration::from_millis(5);
 
@@ -61,7 +63,7 @@ pub(super) fn accepts(router: &Router, node: NodeId, request: &[u8]) -> bool {
         .catalog()
         .ok()
         .and_then(|catalog| Some(catalog.meta.nodes().get(&node)?.message_level()));
-    request.len() <= MAX_ITEM_BYTES && level >= Some(MESSAGE_LEVEL)
+    request.len() <= MAX_REQUEST_BYTES && level >= Some(MESSAGE_LEVEL)
 }
 
 /// Sends an encoded write in the group's next batch, and returns the encoded response.
@@ -120,7 +122,7 @@ async fn send(router: Arc<Router>, node: NodeId, writes: Vec<QueuedWrite>) {
     }
 }
 
-/// Runs the writes of a batch concurrently. A large response is replaced with an ambiguous failure, so the sender repeats
+/// Runs the writes of a batch concurrently. A response that does not fit is replaced with an ambiguous failure, so the sender repeats
 /// that write under its request id and gets the recorded outcome.
 pub(crate) async fn serve_batch<F: Future<Output = Vec<u8>>>(
     writes: impl Iterator<Item = F>,
@@ -130,12 +132,13 @@ pub(crate) async fn serve_batch<F: Future<Output = Vec<u8>>>(
             "the response is too large for a batch".to_owned(),
         ))
     };
+    let mut budget = MAX_RESPONSE_BYTES;
     let bounded = |response: Vec<u8>| {
-        if response.len() <= MAX_ITEM_BYTES {
-            response
-        } else {
-            too_large()
-        }
+        let Some(left) = budget.checked_sub(response.len()) else {
+            return too_large();
+        };
+        budget = left;
+        response
     };
     join_all(writes)
         .await
@@ -163,7 +166,8 @@ mod tests {
 
     #[tokio::test]
     async fn large_response_is_left_to_a_retry() {
-        let responses = serve_batch([ready(vec![0; MAX_ITEM_BYTES + 1]), ready(vec![7])].into_iter()).await;
+        let responses =
+            serve_batch([ready(vec![0; MAX_RESPONSE_BYTES + 1]), ready(vec![7])].into_iter()).await;
         assert!(matches!(
             rpc::decode_response::<rpc::Forward>(&responses[0]),
             Err(Failure::Ambiguous(_))

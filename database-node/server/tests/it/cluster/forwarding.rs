@@ -1,4 +1,4 @@
-//! Patches, idempotency keys and collection listings through any node.
+//! Requests through nodes that do not lead the database.
 
 use serde_json::json;
 
@@ -54,4 +54,45 @@ fn every_node_serves_patches_keys_and_collections_with_or_without_a_replica() {
             json!([{"name": "items", "views": []}, {"name": "orders", "views": []}])
         );
     }
+}
+
+#[test]
+fn concurrent_forwarded_writes_each_get_their_own_response() {
+    let cluster = TestCluster::new();
+    let [a, b, c] = cluster.three();
+    assert_eq!(a.put("/v1/default/items/taken", "{}").status, 201);
+    let write = |node: &Node| {
+        let conflict = node.send("PUT", "/v1/default/items/taken", &[("If-None-Match", "*")], "{}");
+        assert_eq!(conflict.status, 412);
+        node.send("POST", "/v1/default/_kv/counts/n/_increment", &[], "{}")
+            .json()["value"]
+            .as_u64()
+            .unwrap()
+    };
+    let mut counts: Vec<u64> = std::thread::scope(|scope| {
+        let writers = [&b, &c]
+            .repeat(8)
+            .into_iter()
+            .map(|node| scope.spawn(move || [(); 10].map(|()| write(node))));
+        let writers: Vec<_> = writers.collect();
+        writers
+            .into_iter()
+            .flat_map(|writer| writer.join().unwrap())
+            .collect()
+    });
+    counts.sort_unstable();
+    assert_eq!(counts, Vec::from_iter(1..=160));
+}
+
+#[test]
+fn small_forwarded_write_returns_a_previous_value_that_is_too_large_for_a_batch() {
+    let cluster = TestCluster::new();
+    let [a, b, _c] = cluster.three();
+    let large = "x".repeat(9 << 20);
+    assert_eq!(
+        a.put("/v1/default/_kv/n/k", &json!(large).to_string()).status,
+        201
+    );
+    let replaced = b.put("/v1/default/_kv/n/k?return_previous=true", "1").json();
+    assert!(replaced == json!({"status": "updated", "previous": large}));
 }
