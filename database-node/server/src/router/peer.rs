@@ -59,7 +59,7 @@ impl Peer<'_> {
         }
     }
 
-    /// Also waits until the local replica has applied the operation, because the caller goes on to read there.
+    /// Also waits until the local replica has applied the operation, because the caller then reads there.
     pub(super) async fn propose(self, operation: Operation) -> Result<Result<Outcome, Rejection>, Failure> {
         let outcome = self
             .call(rpc::Propose {
