@@ -18,8 +18,8 @@ use crate::{
 /// new version, and older commands must still decode by the older rules. Bodies are not validated again.
 ///
 /// Version 2 gives these commands the same results as version 1, but a request record omits the value that the request
-/// set. It also adds rebalancing and placement to a cluster's meta group.
-pub const APPLY_VERSION: u16 = 2;
+/// set. It also adds rebalancing and placement to a cluster's meta group. Version 3 adds databases with several shards.
+pub const APPLY_VERSION: u16 = 3;
 
 /// One state change. Applying it is deterministic: it reads no clock and generates nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

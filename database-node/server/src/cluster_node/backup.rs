@@ -31,7 +31,7 @@ impl ClusterNode {
             .replica(&self.router.groups.get(META))
             .catch_up()
             .await?;
-        let inventory = inventory(self.catalog()?.as_ref())?;
+        let inventory = inventory(self.catalog()?.as_ref());
         let mut read_indexes = BTreeMap::new();
         for (id, name, _) in &inventory.databases {
             let group = self.router.groups.get(*id);
@@ -227,18 +227,16 @@ fn backup_error(error: BackupError) -> Error {
     }
 }
 
-fn inventory(catalog: &Catalog) -> Result<Inventory, Error> {
-    let databases = catalog.databases.iter().map(|(name, (group, _))| {
-        let shard = catalog
-            .shard(*group)
-            .ok_or_else(|| Error::UnknownDatabase(name.clone()))?;
-        Ok((*group, name.clone(), shard.entry))
-    });
-    Ok(Inventory {
-        databases: databases.collect::<Result<_, Error>>()?,
+fn inventory(catalog: &Catalog) -> Inventory {
+    let databases = catalog
+        .databases
+        .iter()
+        .map(|(name, map)| (map.first, name.clone(), map.entry));
+    Inventory {
+        databases: databases.collect(),
         last_database: u32::try_from(catalog.meta.last_group()).unwrap_or(u32::MAX),
         accounts: catalog.meta.accounts().clone(),
-    })
+    }
 }
 
 #[cfg(test)]

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use pliantdb_cluster::NodeId;
-use pliantdb_cluster::meta::{MetaCommand, MetaRejection};
+use pliantdb_cluster::meta::{Layout, MetaCommand, MetaRejection};
 use pliantdb_cluster_driver::MetaView;
 use pliantdb_cluster_member::ChangeError;
 use pliantdb_core::access::AccountsChange;
 use pliantdb_core::protocol::SchemaOffer;
 
-use pliantdb_core::{DatabaseName, Error, Rejection, SlotCount};
+use pliantdb_core::{DatabaseName, Error, Rejection};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -52,7 +52,7 @@ impl ClusterNode {
     ///
     /// # Errors
     /// [`Rejection::DatabaseExists`], [`Error::Unavailable`] and [`Error::UnknownOutcome`].
-    pub(crate) async fn create(&self, name: &DatabaseName) -> Result<(), Error> {
+    pub(crate) async fn create(&self, name: &DatabaseName, layout: Layout) -> Result<(), Error> {
         self.cluster
             .prepare_placement(name)
             .await
@@ -62,8 +62,17 @@ impl ClusterNode {
                 }
                 _ => Error::Invalid(error.to_string()),
             })?;
-        let (name, slots) = (name.clone(), SlotCount::default());
-        self.change(MetaCommand::CreateDatabase { name, slots }).await
+        let name = name.clone();
+        // Older nodes can apply only the first command.
+        let command = if layout == Layout::default() {
+            MetaCommand::CreateDatabase {
+                name,
+                slots: layout.slots(),
+            }
+        } else {
+            MetaCommand::CreateShardedDatabase { name, layout }
+        };
+        self.change(command).await
     }
 
     /// Deletes a database and all its data. Returns once every reachable node has applied the change.
@@ -195,7 +204,7 @@ impl ClusterNode {
         self.router
             .groups
             .retain(|group| catalog.meta.group(group).is_some());
-        let databases = catalog.databases.values().map(|(_, number)| *number);
+        let databases = catalog.databases.values().map(|map| map.entry.id.get());
         self.subscribers.close_deleted(databases.collect());
     }
 }

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pliantdb_cluster::META;
+use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::routing;
 use pliantdb_cluster_driver::Failure;
 use pliantdb_cluster_member::Member;
@@ -38,7 +39,7 @@ use tokio_util::sync::CancellationToken;
 use crate::cluster::{Cluster, FINGERPRINT, HTTP, QUIC};
 use crate::executor::Executor;
 use crate::login_sessions::Sessions;
-use crate::router::{Catalog, Group, Router, SnapshotRegistry};
+use crate::router::{Catalog, Router, SnapshotRegistry};
 use crate::schemas::Schemas;
 use crate::work::{Output, RequestOptions, Served, Work};
 
@@ -152,15 +153,15 @@ impl ClusterNode {
         self.router.catalog()
     }
 
-    /// Resolves a handle to its group and database number. An unknown database may be new, so the node catches up with
+    /// Resolves a handle to its shards. An unknown database may be new, so the node catches up with
     /// the meta group and tries again.
-    pub(crate) async fn find(&self, database: &DatabaseHandle) -> Result<(Arc<Group>, u32), Error> {
+    pub(crate) async fn find(&self, database: &DatabaseHandle) -> Result<Arc<ShardMap>, Error> {
         let mut found = self.catalog()?.find(database);
         if found.is_err() {
             Box::pin(self.catch_up_meta()).await;
             found = self.catalog()?.find(database);
         }
-        found.map(|(group, number)| (self.router.groups.get(group), number))
+        found
     }
 
     pub(crate) async fn execute(
@@ -169,7 +170,7 @@ impl ClusterNode {
         work: Work,
         options: RequestOptions,
     ) -> Result<Served, Error> {
-        let (group, _) = self.find(database).await?;
+        let group = self.router.groups.get(self.find(database).await?.first);
         if let Work::Request(Request::Publish(message)) = work {
             let receivers = Box::pin(self.publish(group.id, message)).await;
             return Ok((Output::Response(Response::Count(receivers)), None));
@@ -192,7 +193,7 @@ impl ClusterNode {
             return Nodes::default();
         };
         let group = match database {
-            Some(name) => catalog.databases.get(name).map(|(group, _)| *group),
+            Some(name) => catalog.databases.get(name).map(|map| map.first),
             None => Some(META),
         };
         let leader = group.and_then(|group| {

@@ -93,11 +93,8 @@ impl ClusterNode {
         database: &DatabaseHandle,
         patterns: Vec<TopicPattern>,
     ) -> Result<Arc<Inbox>, Error> {
-        let (_, number) = self.find(database).await?;
-        let inbox = self
-            .subscribers
-            .broker
-            .subscribe(DatabaseId::from(number), patterns);
+        let number = self.find(database).await?.entry.id;
+        let inbox = self.subscribers.broker.subscribe(number, patterns);
         // The database may have been deleted concurrently.
         self.catalog()?.find(database)?;
         Ok(inbox)

@@ -41,7 +41,7 @@ impl ClusterNode {
     /// Starts tracking the replicas that are currently assigned to this node.
     pub(super) fn track_catch_up(self: &Arc<Self>) {
         let Ok(catalog) = self.catalog() else { return };
-        let groups = catalog.databases.values().map(|(group, _)| *group);
+        let groups = catalog.meta.shards().map(|(group, ..)| group);
         let held: BTreeSet<_> = groups.filter(|group| self.holds(*group)).collect();
         self.lagging.groups().clone_from(&held);
         let cluster = Arc::clone(self);

@@ -4,6 +4,7 @@ mod standalone;
 
 use std::sync::Arc;
 
+use pliantdb_cluster::meta::Layout;
 use pliantdb_core::access::AccountsChange;
 use pliantdb_core::protocol::{BackupSummary, DatabaseHandle, SchemaOffer};
 use pliantdb_core::{
@@ -52,7 +53,7 @@ impl Databases {
     pub(crate) async fn create(&self, name: &DatabaseName) -> Result<(), Error> {
         match self {
             Self::Standalone(standalone) => standalone.create(name).await,
-            Self::Clustered(cluster) => cluster.create(name).await,
+            Self::Clustered(cluster) => cluster.create(name, Layout::default()).await,
         }
     }
 
@@ -69,7 +70,7 @@ impl Databases {
         let mut database = DatabaseHandle::from(name);
         database.number = Some(match self {
             Self::Standalone(standalone) => standalone.find(&database)?.number(),
-            Self::Clustered(cluster) => cluster.find(&database).await?.1,
+            Self::Clustered(cluster) => cluster.find(&database).await?.entry.id.get(),
         });
         if let Some(schema) = schema {
             self.execute(&database, Work::Define(schema), RequestOptions::default())
@@ -124,7 +125,10 @@ impl Databases {
             Self::Standalone(standalone) => standalone.find(database).map(Some),
             Self::Clustered(cluster) => Ok(cluster
                 .router
-                .readable(&cluster.find(database).await?.0, consistency)
+                .readable(
+                    &cluster.router.groups.get(cluster.find(database).await?.first),
+                    consistency,
+                )
                 .await?),
         }
     }
@@ -193,7 +197,7 @@ impl Databases {
                 Ok((database.get_within(&collection, &id, max_bytes).await?, None))
             }
             Self::Clustered(cluster) => {
-                let (group, _) = cluster.find(database).await?;
+                let group = cluster.router.groups.get(cluster.find(database).await?.first);
                 Ok(cluster
                     .router
                     .look_up(&group, (collection, id), max_bytes, consistency)

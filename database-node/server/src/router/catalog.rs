@@ -1,8 +1,9 @@
-//! Maps database names to groups.
+//! Maps database names to shards.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::{Meta, NodeId};
 use pliantdb_cluster_driver::MetaView;
 use pliantdb_core::protocol::DatabaseHandle;
@@ -14,26 +15,29 @@ use tokio::sync::watch;
 /// An index of the databases in one version of the meta state.
 pub(crate) struct Catalog {
     pub(crate) meta: Arc<Meta>,
-    /// Each database's group and number.
-    pub(crate) databases: HashMap<DatabaseName, (GroupId, u32)>,
+
+    pub(crate) databases: HashMap<DatabaseName, Arc<ShardMap>>,
 }
 
 impl Catalog {
     fn of(meta: Arc<Meta>) -> Self {
-        let databases = meta.groups().iter().filter_map(|(group, record)| {
-            let shard = record.shard.as_ref()?;
-            Some((shard.database.clone(), (*group, shard.entry.id.get())))
-        });
+        let databases = meta
+            .shard_maps()
+            .into_iter()
+            .map(|(name, map)| (name, Arc::new(map)));
         Self {
             databases: databases.collect(),
             meta,
         }
     }
 
-    /// Resolves a handle to its group and database number.
-    pub(crate) fn find(&self, handle: &DatabaseHandle) -> Result<(GroupId, u32), Error> {
-        let found = self.databases.get(&handle.name).copied();
-        let found = found.filter(|(_, number)| handle.number.is_none_or(|expected| expected == *number));
+    pub(crate) fn find(&self, handle: &DatabaseHandle) -> Result<Arc<ShardMap>, Error> {
+        let found = self.databases.get(&handle.name).cloned();
+        let found = found.filter(|map| {
+            handle
+                .number
+                .is_none_or(|expected| expected == map.entry.id.get())
+        });
         found.ok_or_else(|| Error::UnknownDatabase(handle.name.clone()))
     }
 

@@ -65,6 +65,12 @@ pub struct Shard {
 }
 
 impl Shard {
+    /// Whether the shard has all slots of its database.
+    #[must_use]
+    pub fn is_whole(&self) -> bool {
+        self.first_slot == 0 && self.end_slot == self.entry.slots.get()
+    }
+
     /// Returns the validated slot range.
     ///
     /// # Errors

@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use pliantdb_core::{DatabaseName, GroupId, SlotCount};
+use pliantdb_core::GroupId;
 use pliantdb_storage::group::Shard;
 use pliantdb_storage::node::StandaloneContents;
-use pliantdb_storage::{DatabaseEntry, DatabaseId};
 
 use super::{
-    Consent, Failover, Force, GroupRecord, META, Meta, MetaCommand, MetaOutcome, MetaRejection, Mode,
+    Consent, Failover, Force, GroupRecord, Layout, META, Meta, MetaCommand, MetaOutcome, MetaRejection, Mode,
     NodeRecord, NodeState, Switch,
 };
 use crate::group::config::Members;
@@ -48,7 +47,10 @@ impl Meta {
             }
             MetaCommand::SetDraining { node, is_draining } => self.set_draining(*node, *is_draining),
             MetaCommand::RemoveNode { node, is_lost } => self.remove_node(*node, *is_lost),
-            MetaCommand::CreateDatabase { name, slots } => self.create_database(name, *slots),
+            MetaCommand::CreateDatabase { name, slots } => self.create_database(name, Layout::single(*slots)),
+            MetaCommand::CreateShardedDatabase { name, layout } => self
+                .require_sharding()
+                .and_then(|()| self.create_database(name, *layout)),
             MetaCommand::DeleteDatabase { name } => self.delete_database(name),
             MetaCommand::SetAttributes { node, attributes } => {
                 self.node(*node)?.attributes.clone_from(attributes);
@@ -204,34 +206,6 @@ impl Meta {
         Ok(MetaOutcome::Done)
     }
 
-    pub(crate) fn create_database(&mut self, name: &DatabaseName, slots: SlotCount) -> Outcome {
-        let shards = self.groups.values().filter_map(|record| record.shard.as_ref());
-        if shards.clone().any(|shard| shard.database == *name) {
-            return Err(MetaRejection::DatabaseExists(name.clone()));
-        }
-        let policy = self.policy(name);
-        if self.is_planner_active() && policy.eligible.is_some() {
-            self.check_policy(policy)?;
-        }
-        self.last_group += 1;
-        let group = GroupId::new(self.last_group);
-        // A database starts as one shard, so it can use the id of its first group.
-        let id = u32::try_from(self.last_group).ok().and_then(DatabaseId::new);
-        let id = id.ok_or_else(|| {
-            MetaRejection::Invalid(
-                "cannot create the database: the cluster has run out of database ids".to_owned(),
-            )
-        })?;
-        let shard = Shard {
-            database: name.clone(),
-            entry: DatabaseEntry { id, slots },
-            first_slot: 0,
-            end_slot: slots.get(),
-        };
-        self.add_group(group, Some(shard));
-        Ok(MetaOutcome::Group(group))
-    }
-
     /// Imports the databases and accounts of a standalone storage. Each database becomes a group with the same id.
     pub(crate) fn inherit(&mut self, heritage: &StandaloneContents) {
         for (name, entry) in &heritage.databases {
@@ -250,15 +224,6 @@ impl Meta {
         }
         self.last_group = self.last_group.max(heritage.last_database.into());
         self.accounts = heritage.accounts.clone();
-    }
-
-    fn delete_database(&mut self, name: &DatabaseName) -> Outcome {
-        let (group, _) = self
-            .database(name)
-            .ok_or_else(|| MetaRejection::UnknownDatabase(name.clone()))?;
-        self.groups.remove(&group);
-        self.rebalancing.policies.remove(name);
-        Ok(MetaOutcome::Done)
     }
 
     /// Adds a group, with its desired replicas as the initial members.
@@ -301,6 +266,7 @@ impl Meta {
                     return Err(MetaRejection::Invalid(format!("node {leader} is draining")));
                 }
                 self.refuse_one_leader_with_filters()?;
+                self.refuse_one_leader_with_shards()?;
             }
         }
         // The switch needs a new id even if nothing has to move.

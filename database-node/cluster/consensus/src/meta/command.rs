@@ -6,7 +6,7 @@ use pliantdb_core::access::AccountsChange;
 use pliantdb_core::{DatabaseName, GroupId, Rejection, SlotCount};
 use serde::{Deserialize, Serialize};
 
-use super::{Failover, Mode, RebalanceCommand};
+use super::{Failover, Layout, Mode, RebalanceCommand};
 use crate::ids::{EntryId, Epoch, NodeId, ReplicaId};
 
 /// A change to the meta group's state. Add new variants at the end: their order is the encoding.
@@ -95,6 +95,8 @@ pub enum MetaCommand {
     },
     /// Changes placement or rebalancing. Proposing it before apply version 2 would halt older nodes.
     Rebalance(RebalanceCommand),
+    /// Creates a database with a given layout. Proposing it before apply version 3 would halt older nodes.
+    CreateShardedDatabase { name: DatabaseName, layout: Layout },
 }
 
 /// The parameters of a forced failover.

@@ -10,6 +10,7 @@ mod command;
 mod desired_state;
 mod placement;
 mod rebalancing;
+mod shards;
 #[cfg(test)]
 mod tests;
 
@@ -27,6 +28,8 @@ pub use rebalancing::{
     MANAGED, Move, MoveEnd, MoveLimits, Permit, Plan, PlanEnd, PlannedNode, REBALANCING_VERSION,
     RebalanceCommand, Rebalancing, RunningMove, Step,
 };
+
+pub use shards::{InvalidLayout, Layout, MAX_SHARDED_SLOTS, MAX_SHARDS, SHARDING_VERSION, ShardMap};
 
 use crate::group::config::Members;
 use crate::ids::{EntryId, Epoch, Incarnation, NodeId, ReplicaId};

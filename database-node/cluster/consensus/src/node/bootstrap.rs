@@ -42,7 +42,7 @@ impl BootstrapNode {
         let identity = self.identity();
         let mut meta = self.meta();
         for (name, slots) in databases {
-            if let Err(rejection) = meta.create_database(name, *slots) {
+            if let Err(rejection) = meta.create_database(name, crate::meta::Layout::single(*slots)) {
                 return Ok(Err(rejection));
             }
         }

@@ -577,6 +577,9 @@ impl<L: OrderedStore> Node<L> {
             MetaCommand::Rebalance(_) => self
                 .meta()
                 .and_then(|meta| Some(meta.require_rebalancing().err()?.to_string())),
+            MetaCommand::CreateShardedDatabase { .. } => self
+                .meta()
+                .and_then(|meta| Some(meta.require_sharding().err()?.to_string())),
             MetaCommand::SetDraining {
                 node,
                 is_draining: true,

@@ -1,0 +1,255 @@
+//! Databases with several shards: creating them, and finding the group that owns a slot.
+
+use pliantdb_core::{DatabaseName, GroupId, Slot, SlotCount};
+use pliantdb_storage::group::Shard;
+use pliantdb_storage::{DatabaseEntry, DatabaseId};
+use serde::{Deserialize, Serialize};
+
+use super::{GroupRecord, Meta, MetaOutcome, MetaRejection, Mode};
+
+/// The apply version that introduces databases with several shards.
+pub const SHARDING_VERSION: u16 = 3;
+/// A read across shards calls every one of them.
+pub const MAX_SHARDS: u16 = 64;
+/// Shards divide the timestamps of each millisecond by slot, so more slots would let their clocks run ahead.
+pub const MAX_SHARDED_SLOTS: u16 = 256;
+
+/// How a new database is divided.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Layout {
+    shards: u16,
+    slots: SlotCount,
+}
+
+impl Default for Layout {
+    fn default() -> Self {
+        Self {
+            shards: 1,
+            slots: SlotCount::default(),
+        }
+    }
+}
+
+/// Why a [`Layout`] is invalid.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{field} is {value}; choose {min} to {max}")]
+pub struct InvalidLayout {
+    /// `shards` or `slots`.
+    pub field: &'static str,
+    pub value: u64,
+    min: u16,
+    max: u16,
+}
+
+impl Layout {
+    /// The default is one shard. The default number of slots is 16, or 64 for more than 16 shards.
+    ///
+    /// # Errors
+    /// [`InvalidLayout`] if a number is out of range. Every shard needs at least one slot.
+    pub fn new(shards: Option<u64>, slots: Option<u64>) -> Result<Self, InvalidLayout> {
+        let check = |field, value: u64, min: u16, max: u16| {
+            let valid = u16::try_from(value)
+                .ok()
+                .filter(|value| (min..=max).contains(value));
+            valid.ok_or(InvalidLayout {
+                field,
+                value,
+                min,
+                max,
+            })
+        };
+        let shards = check("shards", shards.unwrap_or(1), 1, MAX_SHARDS)?;
+        let usual = SlotCount::default().get();
+        let default = if shards <= usual { usual } else { MAX_SHARDS };
+        let slots = check(
+            "slots",
+            slots.unwrap_or(default.into()),
+            shards,
+            MAX_SHARDED_SLOTS,
+        )?;
+        let slots = SlotCount::try_from(slots).unwrap_or_default();
+        Ok(Self { shards, slots })
+    }
+
+    #[must_use]
+    pub const fn shards(self) -> u16 {
+        self.shards
+    }
+
+    #[must_use]
+    pub const fn slots(self) -> SlotCount {
+        self.slots
+    }
+
+    pub(crate) const fn single(slots: SlotCount) -> Self {
+        Self { shards: 1, slots }
+    }
+
+    /// The first slot of the `shard`-th shard, or the slot count for the one after the last.
+    fn boundary(self, shard: u16) -> u16 {
+        let slot = (u32::from(shard) * u32::from(self.slots.get())).checked_div(self.shards.into());
+        slot.and_then(|slot| u16::try_from(slot).ok()).unwrap_or_default()
+    }
+}
+
+/// The groups of one database, by slot.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ShardMap {
+    pub entry: DatabaseEntry,
+    /// The group that owns slot 0. It also runs custom APIs, and addresses the database's messages.
+    pub first: GroupId,
+    /// The first slot and the group of each other shard, in slot order.
+    others: Vec<(u16, GroupId)>,
+}
+
+impl ShardMap {
+    #[must_use]
+    pub fn is_sharded(&self) -> bool {
+        !self.others.is_empty()
+    }
+
+    /// The groups, in slot order.
+    pub fn groups(&self) -> impl Iterator<Item = GroupId> + '_ {
+        std::iter::once(self.first).chain(self.others.iter().map(|(_, group)| *group))
+    }
+
+    /// The group that owns a slot.
+    #[must_use]
+    pub fn group_at(&self, slot: u16) -> GroupId {
+        let owner = self.others.iter().rfind(|(first_slot, _)| *first_slot <= slot);
+        owner.map_or(self.first, |(_, group)| *group)
+    }
+
+    #[must_use]
+    pub fn group_of(&self, slot: Slot) -> GroupId {
+        self.group_at(slot.get())
+    }
+}
+
+impl Meta {
+    /// The shards of all databases.
+    pub fn shards(&self) -> impl Iterator<Item = (GroupId, &GroupRecord, &Shard)> {
+        let groups = self.groups.iter();
+        groups.filter_map(|(group, record)| Some((*group, record, record.shard.as_ref()?)))
+    }
+
+    /// The shard map of every database.
+    #[must_use]
+    pub fn shard_maps(&self) -> Vec<(DatabaseName, ShardMap)> {
+        let mut shards: Vec<_> = self.shards().map(|(group, _, shard)| (shard, group)).collect();
+        shards.sort_by_key(|(shard, _)| (shard.entry.id, shard.first_slot));
+        let databases = shards.chunk_by(|(one, _), (other, _)| one.entry.id == other.entry.id);
+        let maps = databases.filter_map(|shards| {
+            let ((shard, first), others) = shards.split_first()?;
+            let others = others
+                .iter()
+                .map(|(shard, group)| (shard.first_slot, *group))
+                .collect();
+            Some((
+                shard.database.clone(),
+                ShardMap {
+                    entry: shard.entry,
+                    first: *first,
+                    others,
+                },
+            ))
+        });
+        maps.collect()
+    }
+
+    /// The databases that have more than one shard.
+    pub fn sharded_databases(&self) -> impl Iterator<Item = &DatabaseName> {
+        let shards = self.shards().map(|(_, _, shard)| shard);
+        shards
+            .filter(|shard| shard.first_slot == 0 && !shard.is_whole())
+            .map(|shard| &shard.database)
+    }
+
+    /// Refuses while a node that cannot apply the commands of shards may be in the cluster.
+    ///
+    /// # Errors
+    /// [`MetaRejection::Invalid`], which names the nodes to upgrade.
+    pub fn require_sharding(&self) -> Result<(), MetaRejection> {
+        if self.apply_version >= SHARDING_VERSION {
+            return Ok(());
+        }
+        let behind = self
+            .nodes
+            .values()
+            .filter(|node| node.apply_version < SHARDING_VERSION);
+        let behind: Vec<&str> = behind.map(|node| node.name.as_str()).collect();
+        Err(MetaRejection::Invalid(format!(
+            "shards and slots need apply version {SHARDING_VERSION}, but these nodes announce an older one: {}. Upgrade them, \
+             and unset PLIANT_MAX_APPLY_VERSION",
+            behind.join(", ")
+        )))
+    }
+
+    /// In one-leader mode, an ordinary failover loses writes per group, so it could tear a transaction across shards.
+    pub(super) fn refuse_one_leader_with_shards(&self) -> Result<(), MetaRejection> {
+        let names: Vec<&str> = self.sharded_databases().map(DatabaseName::as_str).collect();
+        if names.is_empty() {
+            return Ok(());
+        }
+        Err(MetaRejection::Invalid(format!(
+            "one-leader mode needs one shard per database, but these databases have several: {}. Shards cannot be merged; \
+             export each database, and import it into one with a single shard",
+            names.join(", ")
+        )))
+    }
+
+    /// Returns the group of the first shard.
+    pub(crate) fn create_database(
+        &mut self,
+        name: &DatabaseName,
+        layout: Layout,
+    ) -> Result<MetaOutcome, MetaRejection> {
+        if self.database(name).is_some() {
+            return Err(MetaRejection::DatabaseExists(name.clone()));
+        }
+        if layout.shards > 1 && (self.mode != Mode::Quorum || self.switch.is_some()) {
+            return Err(MetaRejection::Invalid(format!(
+                "shards is {}, but only quorum mode supports more than one; finish a switch to quorum mode first, or create \
+                 the database with one shard",
+                layout.shards
+            )));
+        }
+        let policy = self.policy(name);
+        if self.is_planner_active() && policy.eligible.is_some() {
+            self.check_policy(policy)?;
+        }
+        // The database takes the id of its first group.
+        let first = self.last_group + 1;
+        let id = u32::try_from(first)
+            .ok()
+            .and_then(DatabaseId::new)
+            .ok_or_else(|| {
+                MetaRejection::Invalid(
+                    "cannot create the database: the cluster has run out of database ids".to_owned(),
+                )
+            })?;
+        for number in 0..layout.shards {
+            self.last_group += 1;
+            let shard = Shard {
+                database: name.clone(),
+                entry: DatabaseEntry {
+                    id,
+                    slots: layout.slots,
+                },
+                first_slot: layout.boundary(number),
+                end_slot: layout.boundary(number + 1),
+            };
+            self.add_group(GroupId::new(self.last_group), Some(shard));
+        }
+        Ok(MetaOutcome::Group(GroupId::new(first)))
+    }
+
+    pub(super) fn delete_database(&mut self, name: &DatabaseName) -> Result<MetaOutcome, MetaRejection> {
+        self.database(name)
+            .ok_or_else(|| MetaRejection::UnknownDatabase(name.clone()))?;
+        self.groups
+            .retain(|_, record| record.shard.as_ref().is_none_or(|shard| shard.database != *name));
+        self.rebalancing.policies.remove(name);
+        Ok(MetaOutcome::Done)
+    }
+}
