@@ -79,6 +79,13 @@ impl Slot {
     /// A pseudo-slot for node-local data that is derived from all slots. No database has it.
     pub const LOCAL: Self = Self(u16::MAX);
 
+    /// Like [`Slot::LOCAL`], for the shard that starts at `first_slot`.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn local(first_slot: u16) -> Self {
+        Self(u16::MAX - first_slot % MAX_SLOTS)
+    }
+
     /// The number, from 0.
     #[must_use]
     pub const fn get(self) -> u16 {

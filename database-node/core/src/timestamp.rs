@@ -1,8 +1,11 @@
 //! Hybrid logical time.
 
 use std::fmt;
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
+
+use crate::SlotCount;
 
 /// The number of bits that count commits within a millisecond.
 const COUNTER_BITS: u32 = 16;
@@ -69,6 +72,8 @@ pub struct Clock {
     last: Timestamp,
     /// The required low bits of its timestamps, if any.
     incarnation: Option<u64>,
+    /// The shard's first slot, the end of its slots, and the database's number of slots.
+    slots: Option<[u64; 3]>,
 }
 
 impl Clock {
@@ -78,6 +83,7 @@ impl Clock {
         Self {
             last,
             incarnation: None,
+            slots: None,
         }
     }
 
@@ -91,7 +97,23 @@ impl Clock {
         Self {
             last,
             incarnation: Some(u64::from(incarnation) & ((1 << INCARNATION_BITS) - 1)),
+            slots: None,
         }
+    }
+
+    /// Restricts the clock to the share of timestamps that belongs to a shard's slots, so that no two shards of a database
+    /// commit at the same timestamp. A shard with all slots keeps all timestamps.
+    #[must_use]
+    pub fn for_slots(self, slots: Range<u16>, count: SlotCount) -> Self {
+        Self {
+            slots: Some([slots.start, slots.end, count.get()].map(u64::from)),
+            ..self
+        }
+    }
+
+    /// Makes all later timestamps greater than `seen`.
+    pub fn observe(&mut self, seen: Timestamp) {
+        self.last = self.last.max(seen);
     }
 
     #[doc(hidden)]
@@ -113,7 +135,14 @@ impl Clock {
         let padding = self.incarnation.map_or(0, |incarnation| {
             incarnation.wrapping_sub(earliest) & ((1 << INCARNATION_BITS) - 1)
         });
-        self.last = Timestamp(earliest.saturating_add(padding));
+        let earliest = earliest.saturating_add(padding);
+        let skipped = self.slots.map_or(0, |[first, end, count]| {
+            match (earliest >> INCARNATION_BITS) % count {
+                slot if (first..end).contains(&slot) => 0,
+                slot => (first + count - slot) % count,
+            }
+        });
+        self.last = Timestamp(earliest.saturating_add(skipped << INCARNATION_BITS));
         self.last
     }
 }

@@ -62,10 +62,8 @@ impl Executor {
             Work::Collections => {
                 Output::Collections(database.run(|database| Ok(database.collections()?)).await?)
             }
-            Work::Snapshot => {
-                return Err(Error::invalid(
-                    "only a cluster node holds snapshots for other nodes",
-                ));
+            Work::Snapshot | Work::Shard(_) => {
+                return Err(Error::invalid("only a cluster node does this for other nodes"));
             }
         })
     }
@@ -145,7 +143,7 @@ pub(crate) async fn read_snapshot(
 }
 
 /// Caps the page size of a listing request.
-fn bounded(mut request: Request) -> Request {
+pub(crate) fn bounded(mut request: Request) -> Request {
     match &mut request {
         Request::List { listing, .. } => listing.max_bytes = listing.max_bytes.min(MAX_PAGE_BYTES),
         Request::ListKeys { listing, .. } => listing.max_bytes = listing.max_bytes.min(MAX_PAGE_BYTES),

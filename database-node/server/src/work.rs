@@ -9,6 +9,7 @@ use pliantdb_core::{CollectionName, Consistency, Document, Error, Position, Requ
 use serde::{Deserialize, Serialize};
 
 use crate::patch::Patch;
+use crate::router::{ShardOutput, ShardWork};
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct RequestOptions {
@@ -39,6 +40,7 @@ pub(crate) enum Work {
     /// Lists the collections that hold documents.
     Collections,
     Patch(Patch),
+    Shard(ShardWork),
 }
 
 impl Work {
@@ -48,6 +50,7 @@ impl Work {
             Self::Request(request) if !request.can_be_repeated() => Access::NonIdempotent,
             Self::Patch(_) => Access::Write(id),
             Self::Define(_) => Access::Idempotent,
+            Self::Shard(work) => work.access(),
             Self::Request(_) | Self::Schema | Self::Snapshot | Self::Collections => Access::Read,
         }
     }
@@ -71,6 +74,7 @@ pub(crate) enum Output {
     /// The node that holds the snapshot, and its number there.
     Snapshot(NodeId, u64),
     Collections(Vec<CollectionName>),
+    Shard(ShardOutput),
 }
 
 /// An output, and the log position that it reflects if the database is replicated.

@@ -176,7 +176,9 @@ impl AsyncDatabase {
     ) -> Result<Found, Error> {
         let (entry, store) = (self.0.entry()?, self.0.engine.store.as_ref());
         let cached = || reading::get_within_cached(store, entry, collection, id, max_bytes);
-        if let Some(found) = self.0.engine.read(cached)? {
+        if self.0.router.is_none()
+            && let Some(found) = self.0.engine.read(cached)?
+        {
             return Ok(found);
         }
         let (database, collection, id) = (self.0.clone(), collection.clone(), id.clone());
@@ -200,6 +202,9 @@ impl AsyncDatabase {
     async fn dispatch(&self, request: Request, id: Option<RequestId>) -> Result<Response, Error> {
         let engine = &self.0.engine;
         let entry = self.0.entry()?;
+        if self.0.router.is_some() {
+            return self.run(move |database| database.dispatch(request, id)).await;
+        }
         match request {
             Request::Get { collection, ids } => {
                 if let [id] = ids.as_slice()

@@ -15,8 +15,10 @@ use crate::catalog::{DatabaseEntry, DatabaseId};
 use crate::engine::Engine;
 use crate::error::StorageError;
 use crate::reading::{self, Found};
+use crate::shard::{self, ShardRouter, storage_error};
 use crate::storage::{Inner, Options, StateStore, Storage, generate_document_id};
 use crate::store::OrderedStore;
+use crate::views::delete_matching;
 
 /// A database of a [`Storage`], or a group replica's database ([`crate::group::GroupState::database`]). Every call
 /// blocks. A write returns once it is on disk or, on a replica, once it is committed and applied.
@@ -31,6 +33,8 @@ pub struct Database {
     name: DatabaseName,
     /// Distinguishes this database from earlier or later ones with the same name.
     id: DatabaseId,
+    /// If set, requests go to all shards of the database instead of this replica.
+    pub(crate) router: Option<Arc<dyn ShardRouter>>,
 }
 
 impl Database {
@@ -41,6 +45,7 @@ impl Database {
             owner: Some(inner),
             name,
             id,
+            router: None,
         }
     }
 
@@ -57,6 +62,17 @@ impl Database {
             owner: None,
             name,
             id,
+            router: None,
+        }
+    }
+
+    /// Returns a handle to the whole database that this replica has a shard of.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_router(&self, router: Arc<dyn ShardRouter>) -> Self {
+        Self {
+            router: Some(router),
+            ..self.clone()
         }
     }
 
@@ -161,9 +177,15 @@ impl Database {
 
     pub(crate) fn dispatch(&self, request: Request, id: Option<RequestId>) -> Result<Response, Error> {
         self.entry()?;
-        match request {
-            Request::Call { api, body } => self.apis.call(self, &api, &body).map(Response::Called),
-            request => self.engine.execute(&self.name, request, id),
+        match (request, &self.router) {
+            (Request::Call { api, body }, _) => self.apis.call(self, &api, &body).map(Response::Called),
+            (request @ Request::Publish(_), _) | (request, None) => {
+                self.engine.execute(&self.name, request, id)
+            }
+            (Request::DeleteMatching(query), Some(router)) => {
+                delete_matching(query, &|request, _| router.execute(request, None))
+            }
+            (request, Some(router)) => router.execute(request, id),
         }
     }
 
@@ -196,6 +218,11 @@ impl Database {
         id: &DocumentId,
     ) -> Result<Option<Document>, StorageError> {
         let entry = self.entry()?;
+        if self.router.is_some() {
+            return Ok(self
+                .get_multiple_within(collection, std::slice::from_ref(id), usize::MAX)?
+                .and_then(|mut found| found.pop()));
+        }
         self.engine
             .read(|| reading::get(self.engine.store.as_ref(), entry, collection, id))
     }
@@ -212,6 +239,9 @@ impl Database {
         max_bytes: usize,
     ) -> Result<Found, StorageError> {
         let entry = self.entry()?;
+        if self.router.is_some() {
+            return Ok(Found::within(self.get(collection, id)?, max_bytes));
+        }
         self.engine
             .read(|| reading::get_within(self.engine.store.as_ref(), entry, collection, id, max_bytes))
     }
@@ -228,6 +258,10 @@ impl Database {
         max_bytes: usize,
     ) -> Result<Option<Vec<Document>>, StorageError> {
         let entry = self.entry()?;
+        if self.router.is_some() {
+            return shard::get_all(|request| self.execute(request), collection, ids, max_bytes)
+                .map_err(storage_error);
+        }
         let snapshot = self
             .engine
             .read(|| Ok::<_, StorageError>(self.engine.store.snapshot()))?;
@@ -240,10 +274,20 @@ impl Database {
     /// As [`Database::get`].
     pub fn list(&self, collection: &CollectionName, listing: &Listing) -> Result<Page, StorageError> {
         let entry = self.entry()?;
+        if self.router.is_some() {
+            let request = Request::List {
+                collection: collection.clone(),
+                listing: listing.clone(),
+            };
+            return match self.execute(request).map_err(storage_error)? {
+                Response::Page(page) => Ok(page),
+                _ => Err(storage_error(Error::unexpected_response())),
+            };
+        }
         let snapshot = self
             .engine
             .read(|| Ok::<_, StorageError>(self.engine.store.snapshot()))?;
-        reading::list(&snapshot, entry, collection, listing)
+        reading::list(&snapshot, self.engine.scope.extent(entry), collection, listing)
     }
 
     /// The names of the collections that hold at least one document, in order.
@@ -252,10 +296,15 @@ impl Database {
     /// As [`Database::get`].
     pub fn collections(&self) -> Result<Vec<CollectionName>, StorageError> {
         let entry = self.entry()?;
+        if let Some(router) = &self.router {
+            return router.collections().map_err(storage_error);
+        }
         let snapshot = self
             .engine
             .read(|| Ok::<_, StorageError>(self.engine.store.snapshot()))?;
-        Ok(reading::collections(&snapshot, entry)?.into_iter().collect())
+        Ok(reading::collections(&snapshot, self.engine.scope.extent(entry))?
+            .into_iter()
+            .collect())
     }
 
     /// Writes a document if `precondition` holds. Returns its revision and whether it was created.

@@ -14,13 +14,15 @@ use pliantdb_core::{
 use crate::broker::Broker;
 use crate::catalog::{DatabaseEntry, DatabaseState, SharedCatalog, ViewState};
 use crate::error::StorageError;
+use crate::extent::Extent;
 use crate::log_clock::LogClock;
 use crate::machine::Scope;
 use crate::progress::Progress;
 use crate::proposer::{Done, LocalWriter, Proposer};
 use crate::schemas::Schemas;
+use crate::shard::Monitor;
 use crate::store::{Batch, OrderedStore};
-use crate::views::ViewRuntimes;
+use crate::views::{ViewRuntimes, delete_matching};
 use crate::{feed, reading, values};
 
 /// Maximum total size in bytes of the bodies in a transaction, or of a value in the key-value store.
@@ -38,6 +40,7 @@ pub(crate) struct Engine<S> {
     pub(crate) catalog: SharedCatalog,
     pub(crate) progress: Arc<Progress>,
     pub(crate) log_clock: Arc<LogClock>,
+    pub(crate) monitor: Arc<Monitor>,
     pub(crate) broker: Broker,
     pub(crate) views: ViewRuntimes,
     pub(crate) schemas: Schemas,
@@ -52,6 +55,7 @@ pub(crate) struct EngineParts<S> {
     pub(crate) catalog: SharedCatalog,
     pub(crate) progress: Arc<Progress>,
     pub(crate) log_clock: Arc<LogClock>,
+    pub(crate) monitor: Arc<Monitor>,
 }
 
 impl<S: OrderedStore> Engine<S> {
@@ -64,6 +68,7 @@ impl<S: OrderedStore> Engine<S> {
             catalog,
             progress,
             log_clock,
+            monitor,
         } = parts;
         Self {
             store,
@@ -73,6 +78,7 @@ impl<S: OrderedStore> Engine<S> {
             catalog,
             progress,
             log_clock,
+            monitor,
             broker: Broker::default(),
             views: ViewRuntimes::default(),
             schemas: Schemas::default(),
@@ -114,6 +120,11 @@ impl<S: OrderedStore> Engine<S> {
             .get(name)
             .ok_or_else(|| Error::UnknownDatabase(name.clone()))?;
         Ok(state.entry)
+    }
+
+    /// The slots of a database that this engine has.
+    pub(crate) fn extent(&self, name: &DatabaseName) -> Result<Extent, Error> {
+        Ok(self.scope.extent(self.entry(name)?))
     }
 
     pub(crate) fn has_eager_views(&self, name: &DatabaseName) -> Result<bool, Error> {
@@ -313,7 +324,13 @@ impl<S: OrderedStore> Engine<S> {
     pub(crate) fn handle_read(&self, name: &DatabaseName, request: &Request) -> Result<Response, Error> {
         match request {
             // Its reads and writes each check that the replica is open.
-            Request::DeleteMatching(query) => self.delete_matching(name, query.clone()).map(Response::Count),
+            Request::DeleteMatching(query) => delete_matching(query.clone(), &|request, may_wait| {
+                if may_wait {
+                    self.execute(name, request, None)
+                } else {
+                    self.handle_read(name, &request)
+                }
+            }),
             Request::Publish(message) => Ok(Response::Count(self.publish(name, message)?)),
             request => self.read(|| self.handle_read_unchecked(name, request)),
         }
@@ -334,13 +351,11 @@ impl<S: OrderedStore> Engine<S> {
                 ))
             }
             Request::List { collection, listing } => {
-                let entry = self.entry(name)?;
-                let page = reading::list(&self.store.snapshot(), entry, collection, listing)?;
+                let page = reading::list(&self.store.snapshot(), self.extent(name)?, collection, listing)?;
                 Ok(Response::Page(page))
             }
             Request::Count { collection, listing } => {
-                let (entry, snapshot) = (self.entry(name)?, self.store.snapshot());
-                let count = reading::count(&snapshot, entry, collection, listing);
+                let count = reading::count(&self.store.snapshot(), self.extent(name)?, collection, listing);
                 Ok(Response::Count(count.map_err(StorageError::from)?))
             }
             Request::Query { .. } | Request::Reduce(_) | Request::ReduceGrouped(_) => {
@@ -362,8 +377,8 @@ impl<S: OrderedStore> Engine<S> {
                 Ok(Response::Value(value.map_err(StorageError::from)?))
             }
             Request::ListKeys { namespace, listing } => {
-                let (entry, snapshot) = (self.entry(name)?, self.store.snapshot());
-                let page = values::list(&snapshot, entry, namespace, listing, self.log_clock.now_ms());
+                let (extent, snapshot) = (self.extent(name)?, self.store.snapshot());
+                let page = values::list(&snapshot, extent, namespace, listing, self.log_clock.now_ms());
                 Ok(Response::Keys(page.map_err(StorageError::from)?))
             }
             Request::Changes { from, limit, .. } => {
@@ -460,7 +475,15 @@ impl<S: OrderedStore> Engine<S> {
             .scope
             .metadata_at(&snapshot, entry)
             .map_err(StorageError::from)?;
-        feed::read(&snapshot, name, entry, &metadata, from, now, limit)
+        feed::read(
+            &snapshot,
+            name,
+            self.scope.extent(entry),
+            &metadata,
+            from,
+            now,
+            limit,
+        )
     }
 
     /// Calls [`operation`] with the database's current state and schema.

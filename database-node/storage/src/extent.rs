@@ -30,6 +30,28 @@ impl Extent {
         all.skip(self.first.into())
     }
 
+    /// The slot with this number, if it is in the range.
+    pub(crate) fn slot(self, number: u16) -> Option<Slot> {
+        self.slots().find(|slot| slot.get() == number)
+    }
+
+    pub(crate) fn first_slot(self) -> Slot {
+        self.slots().next().unwrap_or(Slot::LOCAL)
+    }
+
+    /// The pseudo-slot for node-local data that is derived from these slots.
+    pub(crate) fn local_slot(self) -> Slot {
+        Slot::local(self.first)
+    }
+
+    pub(crate) fn slot_count(self) -> u16 {
+        self.end - self.first
+    }
+
+    pub(crate) fn is_whole(self) -> bool {
+        self == self.database.into()
+    }
+
     /// Every key in these slots.
     pub(crate) fn keys(self) -> KeyRange {
         let id = self.database.id.get().to_be_bytes();

@@ -149,7 +149,7 @@ fn remove_expired<S: OrderedStore>(
     for _ in 0..MAX_EXPIRY_BATCHES {
         let keys = values::expired(
             &engine.store.snapshot(),
-            state.entry,
+            engine.scope.extent(state.entry),
             engine.log_clock.now_ms(),
             EXPIRY_BATCH,
         )?;
@@ -177,7 +177,7 @@ fn trim<S: OrderedStore>(
     // Start after the trimmed changes, to avoid scanning their tombstones.
     let before_first = Timestamp::from_bits(state.makeup.changes_from.bits().saturating_sub(1));
     let snapshot = engine.store.snapshot();
-    let oldest = Changes::after(&snapshot, state.entry, before_first)?.next()?;
+    let oldest = Changes::after(&snapshot, engine.scope.extent(state.entry), before_first)?.next()?;
     drop(snapshot);
     if oldest.is_some_and(|oldest| oldest.timestamp < before) {
         // Otherwise a lazy view that was not queried within the retention period would need a rebuild.
@@ -196,7 +196,7 @@ fn purge_request_ids<S: OrderedStore>(
 ) -> Result<(), StorageError> {
     let before = engine.log_clock.now_ms().saturating_sub(DEDUP_WINDOW_MS);
     let snapshot = engine.store.snapshot();
-    for slot in state.entry.slots.slots() {
+    for slot in engine.scope.extent(state.entry).slots() {
         let range = keys::requests_before(state.entry.id, slot, before);
         if snapshot.scan(range, Order::Ascending)?.entry().is_some() {
             let database = name.clone();

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! database id   u32, big-endian     0 for the meta range
-//! slot          u16, big-endian     65,535 (never a real slot) for node-local data
+//! slot          u16, big-endian     for node-local data, 65,535 minus the shard's first slot (never a real slot)
 //! space         u8                  the kind of data:
 //!
 //!   1 documents   collection 00 id
@@ -16,6 +16,9 @@
 //!   9 values      namespace 00 key                       the key-value store
 //!  10 expiries    milliseconds u64 | namespace 00 key    its expiry index
 //!  11 requests    request id (16 bytes)                  the outcome of a write, for deduplication
+//!  12 intents     transaction id (16 bytes)              a prepared part of a transaction; in its shard's first slot
+//!  13 decisions   transaction id (16 bytes)              whether a transaction committed; in its home slot
+//!  14 position    view u32                               a lazy view's position, unless the shard has slot 0; local
 //!
 //! 0 | 1                             the applied record of the embedded database
 //! 0 | 2 | name                      a database
@@ -48,6 +51,7 @@ use pliantdb_core::{
 };
 
 use crate::catalog::{DatabaseEntry, DatabaseId};
+use crate::extent::Extent;
 use crate::store::KeyRange;
 
 /// The kind of data stored under a key.
@@ -64,6 +68,9 @@ pub(crate) enum Space {
     Values = 9,
     Expiries = 10,
     Requests = 11,
+    Intents = 12,
+    Decisions = 13,
+    Position = 14,
 }
 
 /// The spaces whose keys start with a view id.
@@ -163,13 +170,18 @@ pub(crate) fn metadata(database: DatabaseId) -> Vec<u8> {
 }
 
 /// The key of a lazy view's position in the change log.
-pub(crate) fn lazy_view(database: DatabaseId, view: ViewId) -> Vec<u8> {
-    [
-        &LAZY_VIEWS[..],
-        &database.get().to_be_bytes(),
-        &view.get().to_be_bytes(),
-    ]
-    .concat()
+pub(crate) fn lazy_view(slots: impl Into<Extent>, view_id: ViewId) -> Vec<u8> {
+    let extent = slots.into();
+    let database = extent.database.id;
+    match extent.local_slot() {
+        Slot::LOCAL => [
+            &LAZY_VIEWS[..],
+            &database.get().to_be_bytes(),
+            &view_id.get().to_be_bytes(),
+        ]
+        .concat(),
+        local => view(database, local, Space::Position, view_id, 0),
+    }
 }
 
 /// The range of a database's lazy view positions.
@@ -312,11 +324,19 @@ pub(crate) fn split_entry(entry: &[u8]) -> Option<(&[u8], &[u8])> {
     ))
 }
 
+pub(crate) fn slot_of_owner(database: DatabaseEntry, view_id: ViewId, key: &[u8]) -> Slot {
+    database
+        .slots
+        .slot_of(&[&view_id.get().to_be_bytes(), key].concat())
+}
+
+pub(crate) fn slot_of_key(database: DatabaseEntry, namespace: &NamespaceName, key: &KeyName) -> Slot {
+    database.slots.slot_of(&namespaced(namespace, key.as_str()))
+}
+
 /// The key that records which document owns a key of a unique view.
 pub(crate) fn owner(database: DatabaseEntry, view_id: ViewId, key: &[u8]) -> Vec<u8> {
-    let slot = database
-        .slots
-        .slot_of(&[&view_id.get().to_be_bytes(), key].concat());
+    let slot = slot_of_owner(database, view_id, key);
     let mut owner = view(database.id, slot, Space::Owners, view_id, key.len());
     owner.extend_from_slice(key);
     owner
@@ -363,18 +383,32 @@ pub(crate) fn expiry(
 pub(crate) fn request(database: DatabaseEntry, id: RequestId, write: &WriteAction) -> Option<Vec<u8>> {
     let slot = match write {
         WriteAction::Transact(changes) => slot_of(database, &changes.first()?.id),
-        WriteAction::ChangeKey { namespace, key, .. } => {
-            database.slots.slot_of(&namespaced(namespace, key.as_str()))
-        }
+        WriteAction::ChangeKey { namespace, key, .. } => slot_of_key(database, namespace, key),
     };
-    let mut request = space(database.id, slot, Space::Requests, 16);
-    request.extend_from_slice(&id.to_bytes());
-    Some(request)
+    Some(dated(database.id, slot, Space::Requests, id))
+}
+
+/// The key of a record in a space that is ordered by request or transaction id, and therefore by time.
+pub(crate) fn dated(database: DatabaseId, slot: Slot, in_space: Space, id: RequestId) -> Vec<u8> {
+    let mut key = space(database, slot, in_space, 16);
+    key.extend_from_slice(&id.to_bytes());
+    key
+}
+
+/// Whether a key in a database slot holds an intent or a decision.
+pub(crate) fn is_transaction_record(key: &[u8]) -> bool {
+    key.get(6)
+        .is_some_and(|space| [Space::Intents as u8, Space::Decisions as u8].contains(space))
 }
 
 /// The range of a slot's outcomes whose request ids are older than `millis` since the Unix epoch.
 pub(crate) fn requests_before(database: DatabaseId, slot: Slot, millis: u64) -> KeyRange {
-    let start = space(database, slot, Space::Requests, 0);
+    dated_before(database, slot, Space::Requests, millis)
+}
+
+/// The range of a slot's [`dated`] records that are older than `millis` since the Unix epoch.
+pub(crate) fn dated_before(database: DatabaseId, slot: Slot, in_space: Space, millis: u64) -> KeyRange {
+    let start = space(database, slot, in_space, 0);
     // The first six bytes of a request id are its timestamp.
     let [time @ .., _, _] = Timestamp::at_millis(millis).bits().to_be_bytes();
     let end = Some([&start[..], &time].concat());
@@ -458,13 +492,13 @@ mod tests {
         }
         assert_eq!(metadata(entry.id), b"\0\0\0\0\x05\0\0\0\x01");
         assert_eq!(
-            view_of(&lazy_view(entry.id, ViewId::FIRST)),
+            view_of(&lazy_view(entry, ViewId::FIRST)),
             Some((entry.id, ViewId::FIRST))
         );
         let key = view(entry.id, slot, Space::Stale, ViewId::FIRST.next(), 0);
         assert_eq!(view_of(&key), Some((entry.id, ViewId::FIRST.next())));
         assert_eq!(
-            lazy_view(entry.id, ViewId::FIRST),
+            lazy_view(entry, ViewId::FIRST),
             b"\0\0\0\0\x07\0\0\0\x01\0\0\0\x01"
         );
     }

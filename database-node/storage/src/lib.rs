@@ -28,6 +28,7 @@
 //! - `keys`, `records`: the stable on-disk encoding of keys and values
 //! - [`machine`]: the state machine, the only code that changes state
 //! - [`group`]: the shards of consensus groups, each with its own log, sharing one store
+//! - `shard`: transactions and reads across the shards of one database
 //! - `extent`, `merge`, `reading`, `feed`, `values`, `views`: reads, ordered across all slots
 //! - `writer`: the group commit thread; `progress`: the applied timestamp and change notifications
 //! - `engine`: request handling on any store; `proposer`: its write path; `schemas`: registered view code
@@ -85,6 +86,8 @@ mod reading;
 mod records;
 mod retry;
 mod schemas;
+#[doc(hidden)]
+pub mod shard;
 pub mod snapshot;
 mod standalone;
 pub mod storage;

@@ -9,6 +9,7 @@ use pliantdb_core::{
 use crate::catalog::{DatabaseId, DatabaseState};
 use crate::engine::Engine;
 use crate::error::StorageError;
+use crate::extent::Extent;
 use crate::machine::Scope;
 use crate::schemas::SchemaVersions;
 use crate::store::{OrderedStore, Snapshot, SnapshotReader};
@@ -17,9 +18,10 @@ use crate::{feed, reading, values};
 
 /// The context needed to serve reads from a store snapshot.
 pub(crate) struct PointInTime {
-    name: DatabaseName,
-    state: DatabaseState,
-    views: ViewsAt,
+    pub(crate) name: DatabaseName,
+    pub(crate) state: DatabaseState,
+    pub(crate) extent: Extent,
+    pub(crate) views: ViewsAt,
     /// The last durable command in the snapshot.
     synced: Timestamp,
     /// The time that decides expiry, in milliseconds since the Unix epoch.
@@ -28,10 +30,10 @@ pub(crate) struct PointInTime {
 
 /// Engine state captured together with a snapshot.
 pub(crate) struct CapturedState {
-    known: Arc<SchemaVersions>,
-    synced: Timestamp,
-    now_ms: u64,
-    scope: Scope,
+    pub(crate) known: Arc<SchemaVersions>,
+    pub(crate) synced: Timestamp,
+    pub(crate) now_ms: u64,
+    pub(crate) scope: Scope,
 }
 
 impl<S: OrderedStore> Engine<S> {
@@ -93,7 +95,13 @@ impl PointInTime {
         };
         Ok(Self {
             name: name.clone(),
-            views: ViewsAt::new(state.clone(), captured.known.resolve(&state.makeup), applied),
+            extent: scope.extent(entry),
+            views: ViewsAt::new(
+                scope,
+                state.clone(),
+                captured.known.resolve(&state.makeup),
+                applied,
+            ),
             state,
             synced: captured.synced,
             now_ms: captured.now_ms,
@@ -123,22 +131,25 @@ impl PointInTime {
             }
             Request::List { collection, listing } => {
                 return Ok(Response::Page(reading::list(
-                    snapshot, entry, collection, listing,
+                    snapshot,
+                    self.extent,
+                    collection,
+                    listing,
                 )?));
             }
             Request::Count { collection, listing } => {
-                reading::count(snapshot, entry, collection, listing).map(Response::Count)
+                reading::count(snapshot, self.extent, collection, listing).map(Response::Count)
             }
             Request::GetKey { namespace, key } => {
                 values::get(&SnapshotReader(snapshot), entry, namespace, key, self.now_ms)
                     .map(Response::Value)
             }
             Request::ListKeys { namespace, listing } => {
-                values::list(snapshot, entry, namespace, listing, self.now_ms).map(Response::Keys)
+                values::list(snapshot, self.extent, namespace, listing, self.now_ms).map(Response::Keys)
             }
             Request::Changes { from, limit, .. } => {
                 let (name, metadata) = (&self.name, &self.state.makeup);
-                let page = feed::read(snapshot, name, entry, metadata, from, self.synced, *limit);
+                let page = feed::read(snapshot, name, self.extent, metadata, from, self.synced, *limit);
                 return page.map(Response::Changes);
             }
             Request::Query { .. }
@@ -147,7 +158,7 @@ impl PointInTime {
             | Request::ViewStatus { .. } => {
                 return self
                     .views
-                    .handle_read(snapshot, request)?
+                    .handle_read(snapshot, request, |_| {})?
                     .ok_or_else(Error::unexpected_response);
             }
             Request::Transact(_) => return read_only("changing documents"),

@@ -10,7 +10,8 @@ use pliantdb_core::sync::{Condvar, Mutex, MutexGuard};
 use pliantdb_core::{DatabaseName, Timestamp};
 use tokio::sync::Notify;
 
-/// Tracks the timestamp of the last durably applied command, and whether the state machine is closed.
+/// Tracks the timestamp up to which every commit is durably applied, and whether the state machine is closed. On a shard,
+/// that is [`crate::shard::Status::resolved`].
 #[derive(Debug)]
 pub(crate) struct Progress {
     state: Mutex<State>,

@@ -97,6 +97,20 @@ pub enum Found {
     Larger(usize),
 }
 
+impl Found {
+    /// Applies a size limit to a document that has already been read.
+    #[must_use]
+    pub fn within(document: Option<Document>, max_bytes: usize) -> Self {
+        match document {
+            None => Self::Nothing,
+            Some(document) if document.body.as_str().len() > max_bytes => {
+                Self::Larger(document.body.as_str().len())
+            }
+            Some(document) => Self::Document(document),
+        }
+    }
+}
+
 /// Reads a document if its body has at most `max_bytes` bytes.
 pub(crate) fn get_within(
     store: &impl OrderedStore,
@@ -195,11 +209,11 @@ pub(crate) fn count(
 /// The collections that hold at least one document. It costs one seek per slot and collection, whatever their size.
 pub(crate) fn collections(
     snapshot: &impl Snapshot,
-    database: DatabaseEntry,
+    slots: impl Into<Extent>,
 ) -> Result<BTreeSet<CollectionName>, StoreError> {
-    let mut names = BTreeSet::new();
-    for slot in database.slots.slots() {
-        let base = keys::space(database.id, slot, keys::Space::Documents, 0);
+    let (extent, mut names) = (slots.into(), BTreeSet::new());
+    for slot in extent.slots() {
+        let base = keys::space(extent.database.id, slot, keys::Space::Documents, 0);
         let mut remaining = KeyRange::prefixed(&base);
         loop {
             let cursor = snapshot.scan(remaining.clone(), Order::Ascending)?;

@@ -13,6 +13,7 @@ use self_cell::self_cell;
 use crate::asynchronous::{AsyncDatabase, Future, blocking};
 use crate::database::Database;
 use crate::point_in_time::PointInTime;
+use crate::shard::{self, RoutedSnapshot};
 use crate::storage::StateStore;
 use crate::store::OrderedStore;
 
@@ -41,7 +42,13 @@ self_cell!(
 /// that was still being built returns an error. An open snapshot keeps overwritten and deleted data on disk and keeps
 /// the storage open, so drop it promptly. A replica's snapshot stays readable after the replica is removed.
 #[derive(Clone)]
-pub struct DatabaseSnapshot(Arc<Shared>);
+pub struct DatabaseSnapshot(Source);
+
+#[derive(Clone)]
+enum Source {
+    Local(Arc<Shared>),
+    Routed(RoutedSnapshot),
+}
 
 struct Shared {
     point_in_time: PointInTime,
@@ -50,6 +57,9 @@ struct Shared {
 
 impl DatabaseSnapshot {
     fn take(database: &Database) -> Result<Self, Error> {
+        if let Some(router) = &database.router {
+            return router.snapshot().map(Source::Routed).map(Self);
+        }
         let (engine, name, id) = (&database.engine, database.name(), database.entry()?.id);
         // Leaves few view entries to compute in memory.
         engine.update_lazy_views(name, &engine.state(name)?);
@@ -58,7 +68,7 @@ impl DatabaseSnapshot {
         })?;
         let point_in_time =
             owned.with_dependent(|_, snapshot| PointInTime::new(snapshot, name, id, captured))?;
-        Ok(Self(Arc::new(Shared { point_in_time, owned })))
+        Ok(Self(Source::Local(Arc::new(Shared { point_in_time, owned }))))
     }
 
     /// Executes a read request.
@@ -66,8 +76,12 @@ impl DatabaseSnapshot {
     /// # Errors
     /// [`Error::ReadOnlySnapshot`] for any other request, and any read error.
     pub fn execute(&self, request: &Request) -> Result<Response, Error> {
-        let Shared { point_in_time, owned } = self.0.as_ref();
-        owned.with_dependent(|_, snapshot| point_in_time.handle_read(snapshot, request))
+        match &self.0 {
+            Source::Local(shared) => shared
+                .owned
+                .with_dependent(|_, snapshot| shared.point_in_time.handle_read(snapshot, request)),
+            Source::Routed(read) => read(request.clone()),
+        }
     }
 }
 
@@ -137,9 +151,13 @@ impl AsyncDatabaseSnapshot {
         max_bytes: usize,
     ) -> Result<Option<Vec<Document>>, Error> {
         let snapshot = self.0.clone();
-        blocking(move || {
-            let Shared { point_in_time, owned } = snapshot.0.as_ref();
-            owned.with_dependent(|_, snapshot| point_in_time.get_all(snapshot, &collection, &ids, max_bytes))
+        blocking(move || match &snapshot.0 {
+            Source::Local(shared) => shared.owned.with_dependent(|_, snapshot| {
+                shared
+                    .point_in_time
+                    .get_all(snapshot, &collection, &ids, max_bytes)
+            }),
+            Source::Routed(read) => shard::get_all(read.as_ref(), &collection, &ids, max_bytes),
         })
         .await
     }

@@ -52,6 +52,7 @@ impl<S: OrderedStore> Standalone<S> {
             catalog,
             progress,
             log_clock,
+            monitor: Arc::default(),
         });
         Ok(Self {
             engine: Arc::new(engine),

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use pliantdb_core::{Error, GroupId, Request, Response};
 use pliantdb_storage::StorageError;
 use pliantdb_storage::group::{
-    Chunk, GroupSnapshot, GroupState, Installation, LogEntry, Position, Shard, Staged, discard_staged,
-    install, is_installing, stage, staged,
+    Chunk, GroupSnapshot, GroupState, Installation, Position, Shard, Staged, discard_staged, install,
+    is_installing, stage, staged,
 };
-use pliantdb_storage::machine::CommandResult;
+use pliantdb_storage::shard::{Entry, EntryResult};
 use pliantdb_storage::store::{OrderedStore, StoreError};
 
 use crate::ids::{EntryId, NodeId};
@@ -34,7 +34,7 @@ pub enum Task {
     Apply {
         group: GroupId,
         /// The entries, contiguous with those already applied.
-        entries: Vec<LogEntry>,
+        entries: Vec<Entry>,
     },
     /// Serves a read.
     Read {
@@ -134,7 +134,7 @@ pub enum TaskResult {
         /// The position of the last entry.
         position: Position,
         /// The result of each command.
-        results: Vec<(EntryId, CommandResult)>,
+        results: Vec<(EntryId, EntryResult)>,
     },
     /// A read was served.
     Read {
@@ -515,7 +515,7 @@ impl<S: OrderedStore> Applier<S> {
         self.states.remove(&group);
     }
 
-    fn apply(&mut self, group: GroupId, entries: &[LogEntry]) -> TaskResult {
+    fn apply(&mut self, group: GroupId, entries: &[Entry]) -> TaskResult {
         let Some(state) = self.states.get_mut(&group) else {
             return failed(group, StorageError::Closed);
         };
@@ -523,11 +523,11 @@ impl<S: OrderedStore> Applier<S> {
         let altered = crate::applier_bugs::alter_entries(entries, self.skew_ms);
         #[cfg(feature = "mistakes")]
         let entries = altered.as_slice();
-        match state.apply_up_to(self.apply_version, entries) {
+        match state.apply_entries(self.apply_version, entries) {
             Ok(outcomes) => {
                 let results = entries.iter().zip(outcomes);
                 let results = results.filter_map(|(entry, outcome)| {
-                    let (index, term) = (entry.index, entry.term);
+                    let (index, term) = (entry.log.index, entry.log.term);
                     Some((EntryId { index, term }, outcome?))
                 });
                 TaskResult::Applied {

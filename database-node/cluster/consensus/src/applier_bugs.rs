@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use pliantdb_core::{Operation, Timestamp};
-use pliantdb_storage::group::LogEntry;
+use pliantdb_storage::shard::Entry;
 
 use crate::seeded_bugs::{SeededBug, has};
 
@@ -12,9 +12,9 @@ thread_local! {
 }
 
 /// Returns the entries as the active seeded bug would apply them.
-pub(crate) fn alter_entries(entries: &[LogEntry], skew_ms: u64) -> Vec<LogEntry> {
+pub(crate) fn alter_entries(entries: &[Entry], skew_ms: u64) -> Vec<Entry> {
     let mut entries = entries.to_vec();
-    for command in entries.iter_mut().filter_map(|entry| entry.command.as_mut()) {
+    for command in entries.iter_mut().filter_map(|entry| entry.log.command.as_mut()) {
         if has(SeededBug::ApplyWithWallClock) {
             let bits = command.timestamp.bits() + (skew_ms << 16);
             command.timestamp = Timestamp::from_bits(bits);

@@ -9,8 +9,8 @@ use std::time::Duration;
 use pliantdb_cluster::applier::Task;
 use pliantdb_cluster::node::{BootstrapError, Event, NodeRequest};
 use pliantdb_cluster::{Input, Instant, Node, Output};
-use pliantdb_core::{GroupId, Operation};
-use pliantdb_storage::group::LogEntry;
+use pliantdb_core::GroupId;
+use pliantdb_storage::shard::Entry;
 use pliantdb_storage::store::OrderedStore;
 use tokio::sync::{oneshot, watch};
 
@@ -77,9 +77,9 @@ pub(crate) struct EventLoop<L: OrderedStore, T> {
     pub(crate) writes: Sender<Write>,
     pub(crate) tasks: Sender<Task>,
     /// Writes that wait for their group's previous batch to commit.
-    pub(crate) held_writes: Deferred<(Operation, Requester)>,
+    pub(crate) held_writes: Deferred<(NodeRequest, Requester)>,
     /// Committed entries that no request waits for.
-    pub(crate) held_entries: Deferred<LogEntry>,
+    pub(crate) held_entries: Deferred<Entry>,
     pub(crate) transport: T,
     pub(crate) on_event: OnEvent,
     pub(crate) counters: Arc<AtomicCounters>,
@@ -157,12 +157,12 @@ impl<L: OrderedStore, T: Transport> EventLoop<L, T> {
     /// Proposes the held writes of the groups that are ready for their next batch.
     fn release_writes(&mut self) {
         let now = self.clock.now().monotonic;
-        for (group, writes) in self
+        for (_, writes) in self
             .held_writes
             .release(now, |group| !self.node.is_replicating(group))
         {
-            for (operation, requester) in writes {
-                self.submit(NodeRequest::Write { group, operation }, requester);
+            for (request, requester) in writes {
+                self.submit(request, requester);
             }
         }
     }
@@ -179,9 +179,12 @@ impl<L: OrderedStore, T: Transport> EventLoop<L, T> {
 
     fn handle(&mut self, incoming: Incoming<L>) {
         match incoming {
-            Incoming::Request(NodeRequest::Write { group, operation }, requester) => {
+            Incoming::Request(
+                request @ (NodeRequest::Write { group, .. } | NodeRequest::ShardWrite { group, .. }),
+                requester,
+            ) => {
                 self.held_writes
-                    .extend(group, [(operation, requester)], self.clock.now().monotonic);
+                    .extend(group, [(request, requester)], self.clock.now().monotonic);
             }
             Incoming::Request(request, requester) => self.submit(request, requester),
             Incoming::Receive(envelope) => self.feed(Input::Receive(envelope)),

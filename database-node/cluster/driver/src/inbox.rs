@@ -83,7 +83,13 @@ pub(crate) enum WakeOn {
 
 impl<L: pliantdb_storage::store::OrderedStore> Incoming<L> {
     fn is_write(&self) -> bool {
-        matches!(self, Self::Request(node::NodeRequest::Write { .. }, _))
+        matches!(
+            self,
+            Self::Request(
+                node::NodeRequest::Write { .. } | node::NodeRequest::ShardWrite { .. },
+                _
+            )
+        )
     }
 }
 

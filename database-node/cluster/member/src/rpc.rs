@@ -150,6 +150,7 @@ impl From<NodeResponse> for MemberResponse {
             }
             NodeResponse::Refused(refusal) => Self::Rejected(refusal.to_string()),
             NodeResponse::Written { .. }
+            | NodeResponse::ShardWritten { .. }
             | NodeResponse::Read { .. }
             | NodeResponse::Ready { .. }
             | NodeResponse::LeadershipTransferred { .. } => {

@@ -6,20 +6,23 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
 
+use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::routing::{Failure, MAX_BACKOFF, RETRY_TIMEOUT};
 use pliantdb_cluster::{META, NodeId};
 use pliantdb_core::protocol::BackupSummary;
-use pliantdb_core::{DatabaseName, Error, GroupId};
+use pliantdb_core::{Consistency, DatabaseName, Error, GroupId};
 use pliantdb_storage::backup::{BackupError, BackupReport, NodeBackup};
 use pliantdb_storage::group::Chunk;
 use pliantdb_storage::node::{ImportError, Inventory};
+use pliantdb_storage::shard::{ShardRead, ShardResponse};
 use pliantdb_storage::{DatabaseEntry, StorageError};
 use tokio::task::spawn_blocking;
 
 use super::ClusterNode;
+use super::backup_source::{CHUNK_BYTES, IDLE_TIMEOUT};
 use crate::backup_place;
-use crate::router::Catalog;
 use crate::router::rpc::{self, Rpc};
+use crate::router::{Catalog, Purpose};
 
 impl ClusterNode {
     /// Backs up the accounts and all databases, with every write that was acknowledged before this call.
@@ -35,7 +38,13 @@ impl ClusterNode {
         let mut read_indexes = BTreeMap::new();
         for (id, name, _) in &inventory.databases {
             let group = self.router.groups.get(*id);
-            let is_local = || self.holds(*id) && group.database().is_some();
+            // The shards of a database must be from one point in time, which a checkpoint is not.
+            let is_local = || {
+                self.holds(*id)
+                    && group
+                        .database()
+                        .is_some_and(|local| local.blocking().shard().is_none())
+            };
             if !is_local() {
                 continue;
             }
@@ -120,6 +129,16 @@ impl Importer<'_> {
             if first_failure.is_some_and(|at: Instant| at.elapsed() >= RETRY_TIMEOUT) {
                 return Err(no_source(name, &reasons));
             }
+            if let Some(map) = catalog.map_of(group).filter(|map| map.is_sharded()) {
+                match self.transfer_shards(&map) {
+                    Ok(()) => return Ok(Imported::Complete),
+                    Err(TransferError::Local(error)) => return Err(error),
+                    Err(TransferError::Source(reason)) => drop(reasons.insert("a shard".to_owned(), reason)),
+                }
+                first_failure.get_or_insert_with(Instant::now);
+                thread::sleep(MAX_BACKOFF);
+                continue;
+            }
             let mut nodes: Vec<_> = record.replicas.keys().copied().collect();
             // Followers come first, to keep the load off the leader.
             nodes.sort_by_key(|node| (self.failed_nodes.contains(node), *node == record.leader));
@@ -161,13 +180,49 @@ impl Importer<'_> {
         cluster
             .runtime
             .spawn(async move { send(&closing, node, close).await });
-        imported.map_err(|error| match error {
+        Ok(imported?)
+    }
+
+    fn transfer_shards(&mut self, map: &Arc<ShardMap>) -> Result<(), TransferError> {
+        let cluster = self.cluster;
+        let snapshot = block_on(
+            cluster,
+            cluster
+                .router
+                .snapshot_shards(map, Purpose::Scan, Consistency::default(), IDLE_TIMEOUT),
+        )?;
+        let (groups, mut held_at) = (snapshot.groups().collect::<Vec<_>>(), Instant::now());
+        Ok(self.backup.import_shards(&groups, map.entry, |group, after| {
+            // The other shards wait for their turn.
+            if held_at.elapsed() > IDLE_TIMEOUT / 4 {
+                held_at = Instant::now();
+                block_on(cluster, snapshot.hold(IDLE_TIMEOUT))?;
+            }
+            let read = ShardRead::Chunk {
+                after: after.to_vec(),
+                limit: CHUNK_BYTES,
+            };
+            let ShardResponse::Chunk(chunk) = block_on(cluster, snapshot.read_part(group, read))? else {
+                return Err(TransferError::Local(Error::unexpected_response()));
+            };
+            cluster
+                .member()
+                .check_disk_space(chunk.bytes.len())
+                .map_err(|error| TransferError::Local(no_space(&error)))?;
+            Ok(chunk)
+        })?)
+    }
+}
+
+impl From<ImportError<Self>> for TransferError {
+    fn from(error: ImportError<Self>) -> Self {
+        match error {
             ImportError::Fetch(error) => error,
             ImportError::Storage(error @ StorageError::InvalidChunk { .. }) => {
-                TransferError::Source(error.to_string())
+                Self::Source(error.to_string())
             }
-            ImportError::Storage(error) => TransferError::Local(error.into()),
-        })
+            ImportError::Storage(error) => Self::Local(error.into()),
+        }
     }
 }
 
@@ -182,8 +237,14 @@ async fn send<R: Rpc>(cluster: &Arc<ClusterNode>, node: NodeId, request: R) -> R
 
 /// Sends a request and blocks until its response arrives or the server stops.
 fn call<R: Rpc>(cluster: &Arc<ClusterNode>, node: NodeId, request: R) -> Result<R::Response, TransferError> {
-    let sending = cluster.stop.run_until_cancelled(send(cluster, node, request));
-    let response = cluster.runtime.block_on(sending);
+    block_on(cluster, send(cluster, node, request))
+}
+
+fn block_on<T>(
+    cluster: &ClusterNode,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, TransferError> {
+    let response = cluster.runtime.block_on(cluster.stop.run_until_cancelled(work));
     let response = response.ok_or(TransferError::Local(Error::Closed))?;
     response.map_err(|failure| TransferError::Source(reason(&failure)))
 }

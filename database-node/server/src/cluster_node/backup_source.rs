@@ -13,9 +13,9 @@ use tokio::task::spawn_blocking;
 use super::ClusterNode;
 
 /// The approximate size of a chunk. A backup has one chunk in flight.
-const CHUNK_BYTES: usize = 1 << 20;
+pub(super) const CHUNK_BYTES: usize = 1 << 20;
 /// A snapshot pins disk space, so it is released if no chunk is read for this long.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl ClusterNode {
     /// Reads the chunk after a cursor.

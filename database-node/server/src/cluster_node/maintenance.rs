@@ -63,6 +63,7 @@ fn run(cluster: &Weak<ClusterNode>, retention: Duration) {
         };
         round += 1;
         cluster.router.snapshots.remove_expired();
+        cluster.router.shard_snapshots.remove_expired();
         cluster.backup_snapshots.remove_expired();
         let is_running = || !cluster.stop.is_cancelled();
         let is_due = round % FULL_ROUND_EVERY == 0;

@@ -100,6 +100,9 @@ impl ClusterNode {
             stop: CancellationToken::new(),
         });
         context.connect(&clustered);
+        for (group, database) in clustered.router.groups.local() {
+            clustered.start_recovery(group, database.blocking());
+        }
         clustered.sync_from_meta();
         // Apply the account and catalog changes from the node's downtime before accepting clients.
         clustered.catch_up_meta().await;
@@ -170,21 +173,24 @@ impl ClusterNode {
         work: Work,
         options: RequestOptions,
     ) -> Result<Served, Error> {
-        let group = self.router.groups.get(self.find(database).await?.first);
+        let map = self.find(database).await?;
+        let group = self.router.groups.get(map.first);
         if let Work::Request(Request::Publish(message)) = work {
             let receivers = Box::pin(self.publish(group.id, message)).await;
             return Ok((Output::Response(Response::Count(receivers)), None));
         }
-        self.router
-            .execute(&group, work, options)
-            .await
-            .or_else(|failure| match failure {
-                routing::Failure::Rejected(error) => Err(error),
-                _ if self.catalog()?.shard(group.id).is_none() => {
-                    Err(Error::UnknownDatabase(database.name.clone()))
-                }
-                failure => Err(failure.into()),
-            })
+        let served = if map.is_sharded() {
+            self.router.execute_sharded(&map, work, options).await
+        } else {
+            self.router.execute(&group, work, options).await
+        };
+        served.or_else(|failure| match failure {
+            routing::Failure::Rejected(error) => Err(error),
+            _ if self.catalog()?.shard(group.id).is_none() => {
+                Err(Error::UnknownDatabase(database.name.clone()))
+            }
+            failure => Err(failure.into()),
+        })
     }
 
     /// The nodes that clients can connect to, and the database's leader.
@@ -244,6 +250,7 @@ impl ClusterNode {
         self.subscribers.close();
         self.router.groups.close();
         self.router.snapshots.close();
+        self.router.shard_snapshots.close();
         self.backup_snapshots.close();
         if let Err(failure) = self.cluster.stop().await {
             tracing::error!(%failure, "The node had already failed before the shutdown");

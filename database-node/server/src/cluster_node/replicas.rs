@@ -11,10 +11,10 @@ use pliantdb_cluster_member::Services;
 use pliantdb_core::{Error, GroupId, Message, Operation};
 use pliantdb_storage::group::GroupState;
 use pliantdb_storage::store::StoreError;
-use pliantdb_storage::{Apis, Done, Proposer, StateStore, StorageError};
+use pliantdb_storage::{Apis, Database, Done, Proposer, StateStore, StorageError};
 
 use super::{ClusterNode, maintenance};
-use crate::router::{Groups, rpc};
+use crate::router::{Group, Groups, rpc};
 use crate::schemas::Schemas;
 
 /// The running node. It is set late, because replicas open before the node has started.
@@ -68,8 +68,22 @@ impl ReplicaContext {
         let (group, link) = (state.group(), self.link.clone());
         let database = state.database(Arc::new(RoutedProposer { group, link }), Arc::clone(&self.apis))?;
         self.schemas.register_with(&database)?;
-        self.groups.set_database(group, Some(database.into()));
+        self.groups.set_database(group, Some(database.clone().into()));
+        if let Some(node) = self.link.get() {
+            node.start_recovery(self.groups.get(group), &database);
+        }
         Ok(())
+    }
+}
+
+impl ClusterNode {
+    /// Starts the recovery of a shard's transactions. A second task for the same replica is harmless.
+    pub(super) fn start_recovery(&self, group: Arc<Group>, database: &Database) {
+        if let Some(shard) = database.shard() {
+            let recovery = Arc::clone(&self.router).recover_transactions(group, Arc::clone(shard.monitor()));
+            self.runtime
+                .spawn(self.stop.clone().run_until_cancelled_owned(recovery));
+        }
     }
 }
 

@@ -62,6 +62,11 @@ impl ClusterNode {
             },
             HoldSnapshot { number } => router.snapshots.get(number, router.snapshot_lifetime).is_ok(),
             ReleaseSnapshot { number } => router.snapshots.remove(number).is_some(),
+            ReadShardSnapshot { number, at, read, lifetime } => {
+                let part = router.shard_snapshots.get(number, lifetime);
+                part.map_err(|error| Failure::Retryable(error.to_string()))?.read(router, at, read).await?
+            },
+            ReleaseShardSnapshot { number } => router.shard_snapshots.remove(number).is_some(),
             OpenBackupSnapshot { group } => self.open_backup_snapshot(group).await?,
             ReadBackupChunk { number, after } => self.read_backup_chunk(number, after).await?,
             CloseBackupSnapshot { number } => self.backup_snapshots.remove(number).is_some(),

@@ -19,7 +19,7 @@ use crate::cluster_node::ClusterNode;
 use crate::executor::{MAX_PAGE_BYTES, read_snapshot, too_large};
 
 use crate::patch::Patch;
-use crate::router::{self, RemoteSnapshot};
+use crate::router::{self, ClusterSnapshot, Purpose, RemoteSnapshot};
 use crate::work::{Output, RequestOptions, Served, Work};
 
 /// The served databases. Clones share state.
@@ -197,7 +197,11 @@ impl Databases {
                 Ok((database.get_within(&collection, &id, max_bytes).await?, None))
             }
             Self::Clustered(cluster) => {
-                let group = cluster.router.groups.get(cluster.find(database).await?.first);
+                let map = cluster.find(database).await?;
+                let group = cluster
+                    .router
+                    .groups
+                    .get(map.group_of(map.entry.slots.slot_of(id.as_str().as_bytes())));
                 Ok(cluster
                     .router
                     .look_up(&group, (collection, id), max_bytes, consistency)
@@ -256,6 +260,18 @@ impl Databases {
         database: &DatabaseHandle,
         consistency: Consistency,
     ) -> Result<HeldSnapshot, Error> {
+        if let Self::Clustered(cluster) = self
+            && let map = cluster.find(database).await?
+            && map.is_sharded()
+        {
+            let taking = cluster.router.snapshot_shards(
+                &map,
+                Purpose::Anything,
+                consistency,
+                cluster.router.snapshot_lifetime,
+            );
+            return Ok(HeldSnapshot::Sharded(Arc::new(Box::pin(taking).await?)));
+        }
         if let Some(local) = self.readable(database, consistency).await? {
             return local.snapshot().await.map(HeldSnapshot::Local);
         }
@@ -355,6 +371,7 @@ pub(crate) enum HeldSnapshot {
     Local(AsyncDatabaseSnapshot),
     /// Held by another node.
     Remote(Arc<RemoteSnapshot>),
+    Sharded(Arc<ClusterSnapshot>),
 }
 
 impl HeldSnapshot {
@@ -362,6 +379,7 @@ impl HeldSnapshot {
         match self {
             Self::Local(snapshot) => read_snapshot(snapshot, request).await,
             Self::Remote(remote) => remote.read(request).await,
+            Self::Sharded(snapshot) => Ok(Box::pin(snapshot.read(request)).await?),
         }
     }
 }

@@ -43,12 +43,23 @@ impl<'r> Replica<'r> {
     }
 
     async fn at_least(self, position: Position) -> Result<(), Failure> {
-        if position.group != self.group.id {
+        let first = self.shard_map()?.first;
+        if position.group != first {
             return Err(Failure::Rejected(Error::Invalid(format!(
                 "the position {position} belongs to another database or to a deleted one: this database's \
-                 positions start with {}.",
-                self.group.id
+                 positions start with {first}."
             ))));
+        }
+        if let Some(database) = self
+            .group
+            .database()
+            .filter(|database| database.blocking().shard().is_some())
+        {
+            return if self.has_reached(&database, position)? {
+                Ok(())
+            } else {
+                self.linearizable().await
+            };
         }
         let target = LogPosition {
             incarnation: Incarnation::from_parts(position.incarnation),

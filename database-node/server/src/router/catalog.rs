@@ -17,6 +17,7 @@ pub(crate) struct Catalog {
     pub(crate) meta: Arc<Meta>,
 
     pub(crate) databases: HashMap<DatabaseName, Arc<ShardMap>>,
+    by_group: HashMap<GroupId, Arc<ShardMap>>,
 }
 
 impl Catalog {
@@ -25,8 +26,14 @@ impl Catalog {
             .shard_maps()
             .into_iter()
             .map(|(name, map)| (name, Arc::new(map)));
+        let databases: HashMap<_, _> = databases.collect();
+        let by_group = databases
+            .values()
+            .flat_map(|map| map.groups().map(|group| (group, Arc::clone(map))))
+            .collect();
         Self {
-            databases: databases.collect(),
+            databases,
+            by_group,
             meta,
         }
     }
@@ -39,6 +46,11 @@ impl Catalog {
                 .is_none_or(|expected| expected == map.entry.id.get())
         });
         found.ok_or_else(|| Error::UnknownDatabase(handle.name.clone()))
+    }
+
+    /// The shards of a group's database.
+    pub(crate) fn map_of(&self, group: GroupId) -> Option<Arc<ShardMap>> {
+        self.by_group.get(&group).cloned()
     }
 
     pub(crate) fn shard(&self, group: GroupId) -> Option<&Shard> {

@@ -8,7 +8,7 @@
 //!    responds once the entry is synced on a quorum and applied.
 //!
 //! A read runs on the local replica after a `barrier`, or on the leader if that replica is missing or lags. Every
-//! step fails with a [`Failure`].
+//! step fails with a [`Failure`]. For a database with several `shards`, that module chooses the groups.
 
 mod barrier;
 mod batch;
@@ -19,6 +19,7 @@ mod peers;
 mod remote_snapshot;
 mod replica;
 pub(crate) mod rpc;
+mod shards;
 mod snapshot_registry;
 
 use std::sync::Arc;
@@ -34,6 +35,7 @@ use pliantdb_core::{
     CollectionName, Consistency, DocumentId, Error, LatestPosition, Operation, Outcome, Position, Rejection,
     Request, RequestId, Response,
 };
+use pliantdb_storage::shard::operation_slot;
 use pliantdb_storage::{AsyncDatabase, AsyncDatabaseSnapshot, Found, StateStore};
 
 use crate::cluster::Cluster;
@@ -48,7 +50,12 @@ use peer::Peer;
 pub(crate) use peers::Peers;
 pub(crate) use remote_snapshot::RemoteSnapshot;
 use replica::Replica;
+pub(crate) use shards::{ClusterSnapshot, Purpose, ShardOutput, ShardWork};
+use shards::{Coordinating, OpenSnapshot};
 pub(crate) use snapshot_registry::SnapshotRegistry;
+
+/// Every read across shards holds one per shard while it runs.
+const MAX_SHARD_SNAPSHOTS: usize = 1 << 16;
 
 pub(crate) struct Router {
     pub(crate) node: NodeId,
@@ -56,7 +63,9 @@ pub(crate) struct Router {
     pub(crate) groups: Arc<Groups>,
     pub(crate) peers: Peers,
     pub(crate) snapshots: SnapshotRegistry<AsyncDatabaseSnapshot>,
+    pub(crate) shard_snapshots: SnapshotRegistry<Arc<OpenSnapshot>>,
     pub(crate) snapshot_lifetime: Duration,
+    coordinating: Coordinating,
     catalog: CatalogCache,
     executor: Arc<Executor>,
 }
@@ -106,6 +115,8 @@ impl Router {
             groups,
             peers: Peers::new(node, cluster),
             snapshots: SnapshotRegistry::new(),
+            shard_snapshots: SnapshotRegistry::with_limit(MAX_SHARD_SNAPSHOTS),
+            coordinating: Coordinating::default(),
             snapshot_lifetime,
             executor,
         }
@@ -210,12 +221,18 @@ impl Router {
         }
     }
 
-    /// Appends a prepared operation to a group's log. Returns once the local replica has applied it.
+    /// Appends a prepared operation to a group's log, or to that of its first document or key. Returns once the local replica has
+    /// applied it.
     pub(crate) async fn propose(
         self: &Arc<Self>,
         group: &Arc<Group>,
         operation: Operation,
     ) -> Result<Result<Outcome, Rejection>, Failure> {
+        let home = self
+            .catalog()?
+            .map_of(group.id)
+            .and_then(|map| Some(map.group_of(operation_slot(map.entry, &operation)?)));
+        let group = &home.map_or_else(|| Arc::clone(group), |home| self.groups.get(home));
         let attempt = |attempt| self.shard(group, attempt).propose(operation.clone());
         self.run(group, self.route(group, Access::NonIdempotent), attempt)
             .await
@@ -262,6 +279,7 @@ impl Router {
         consistency: Consistency,
     ) -> Result<(Found, Option<Position>), Failure> {
         if let Some(local) = self.readable(group, consistency).await? {
+            Replica::wait_for_locks(&local, Some((&collection, std::slice::from_ref(&id)))).await?;
             let found = local.get_within(&collection, &id, max_bytes).await?;
             return Ok((found, self.replica(group).position()));
         }
@@ -271,14 +289,7 @@ impl Router {
         });
         let (output, position) =
             Box::pin(self.execute(group, work, RequestOptions::read(consistency))).await?;
-        let found = match output.into_documents()?.pop() {
-            None => Found::Nothing,
-            Some(document) if document.body.as_str().len() > max_bytes => {
-                Found::Larger(document.body.as_str().len())
-            }
-            Some(document) => Found::Document(document),
-        };
-        Ok((found, position))
+        Ok((Found::within(output.into_documents()?.pop(), max_bytes), position))
     }
 
     /// Runs a patch's compare-and-swap loop on this node. Its reads and writes are routed like any other.

@@ -10,7 +10,7 @@ use pliantdb_core::{Operation, Outcome, Rejection};
 use tokio::time::sleep;
 
 use super::rpc::{self, Class};
-use super::{Group, Router, batch};
+use super::{Group, Router, ShardWork, batch};
 use crate::work::{RequestOptions, Served, Work, outdated_node};
 
 /// Caps a forwarded long poll, because the number of concurrent long polls between nodes is limited.
@@ -33,7 +33,8 @@ impl Peer<'_> {
         if let Some(wait) = work.long_poll() {
             (*wait, class) = (MAX_FORWARDED_WAIT.min(*wait), Class::LongPoll);
         }
-        let is_write = matches!(&work, Work::Request(request) if request.is_write());
+        let is_write = matches!(&work, Work::Request(request) if request.is_write())
+            || matches!(work, Work::Shard(ShardWork::Propose(_)));
         let has_fallback = matches!(work, Work::Collections | Work::Patch(_));
         let request = rpc::encode(&rpc::Forward {
             group: self.group.id,

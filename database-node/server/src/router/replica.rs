@@ -7,6 +7,7 @@ use pliantdb_cluster::routing::{Access, Failure};
 use pliantdb_core::{
     Consistency, Error, Operation, Outcome, Position, Rejection, Request, RequestId, Response, TakeSnapshot,
 };
+use pliantdb_storage::shard::needs_coordination;
 use pliantdb_storage::{AsyncDatabase, StorageError, into_response};
 
 use super::remote_snapshot::CONFIRM_TIMEOUT;
@@ -30,14 +31,29 @@ impl Replica<'_> {
                 .write(&database, request, options.id)
                 .await
                 .map(Output::Response),
+            Work::Shard(work) => Box::pin(self.execute_shard_work(&database, work, options.consistency))
+                .await
+                .map(Output::Shard),
             work if access == Access::Read => {
                 self.barrier(options.consistency).await?;
+                match &work {
+                    Work::Request(Request::Get { collection, ids }) => {
+                        Self::wait_for_locks(&database, Some((collection, ids))).await?;
+                    }
+                    Work::Request(Request::ViewStatus { .. }) | Work::Schema => {
+                        Self::wait_for_locks(&database, None).await?;
+                    }
+                    _ => {}
+                }
                 self.run(&database, work).await
             }
             work => {
                 Box::pin(self.confirm_leadership(options.consistency)).await?;
                 match work {
                     Work::Patch(patch) => return self.router.patch(self.group, patch, options.id).await,
+                    work if database.blocking().shard().is_some() => {
+                        Box::pin(self.run(&self.whole_database(&database)?, work)).await
+                    }
                     work => Box::pin(self.run(&database, work)).await,
                 }
             }
@@ -83,22 +99,52 @@ impl Replica<'_> {
         }
     }
 
-    /// Appends an operation to the log, and waits until it is committed and applied. Only the leader can.
+    /// Commits an operation, together with the other shards that it involves. Only the leader can.
     pub(crate) async fn propose(self, operation: Operation) -> Result<Result<Outcome, Rejection>, Failure> {
-        let request = NodeRequest::Write {
-            group: self.group.id,
-            operation,
+        let database = self.group.database();
+        let Some(shard) = database.as_ref().and_then(|database| database.blocking().shard()) else {
+            return self.append(operation).await;
         };
-        match self.router.handle.request_async(request).await {
-            Ok(NodeResponse::Written { at, result }) => {
+        let (catalog, metadata) = (self.router.catalog()?, shard.metadata()?);
+        let range = catalog.shard(self.group.id).ok_or(Failure::NotLeader(None))?;
+        let result = if needs_coordination(&operation, range, &metadata) {
+            self.coordinate(operation).await?
+        } else {
+            self.append(operation).await?
+        };
+        Self::wait_for_clock(shard.monitor()).await;
+        Ok(result)
+    }
+
+    /// Appends an operation to the log, and waits until it is committed and applied.
+    async fn append(self, operation: Operation) -> Result<Result<Outcome, Rejection>, Failure> {
+        match self
+            .submit(NodeRequest::Write {
+                group: self.group.id,
+                operation,
+            })
+            .await?
+        {
+            // The operation was prepared for another range of slots, or before a unique view existed.
+            NodeResponse::Written {
+                result: Err(wrong @ Rejection::WrongShard { .. }),
+                ..
+            } => Err(Failure::Retryable(wrong.to_string())),
+            NodeResponse::Written { at, result } => {
                 self.group.record_position(Some(at));
                 Ok(result)
             }
+            _ => Err(Error::unexpected_response().into()),
+        }
+    }
+
+    pub(super) async fn submit(self, write: NodeRequest) -> Result<NodeResponse, Failure> {
+        match self.router.handle.request_async(write).await {
             Ok(NodeResponse::Refused(halted @ Refusal::Halted(_))) => {
                 Err(Error::Storage(halted.to_string()).into())
             }
             Ok(NodeResponse::Refused(refusal)) => Err(refusal.into()),
-            Ok(_) => Err(Error::unexpected_response().into()),
+            Ok(response) => Ok(response),
             Err(stopped) => Err(Failure::Ambiguous(stopped.to_string())),
         }
     }
@@ -113,7 +159,7 @@ impl Replica<'_> {
     }
 
     /// Waits until this replica is confirmed as the leader and has applied every acknowledged write.
-    async fn confirm_leadership(self, consistency: Consistency) -> Result<(), Failure> {
+    pub(super) async fn confirm_leadership(self, consistency: Consistency) -> Result<(), Failure> {
         let freshness = match consistency {
             Consistency::Quorum => Freshness::Quorum,
             _ if self.is_current_leader() => return Ok(()),
@@ -138,7 +184,7 @@ impl Replica<'_> {
         Ok(router.executor.run(database, work, None).await?)
     }
 
-    fn database(self) -> Result<AsyncDatabase, Failure> {
+    pub(super) fn database(self) -> Result<AsyncDatabase, Failure> {
         match self.group.database() {
             Some(database) => Ok(database),
             None => Err(Failure::NotLeader(
@@ -150,6 +196,9 @@ impl Replica<'_> {
     /// A position that covers every response of this replica. It includes the commit index, because a read sees
     /// everything that is applied, which may be more than it waited for.
     pub(crate) fn position(self) -> Option<Position> {
+        if let Some(position) = self.shard_position() {
+            return Some(position);
+        }
         let group = self.group.id;
         let at = self.group.record_position(self.router.handle.committed(group))?;
         Some(Position {

@@ -9,22 +9,34 @@ use pliantdb_core::sync::Mutex;
 /// Limited because each snapshot pins disk space.
 const MAX_SNAPSHOTS: usize = 1024;
 
-/// Snapshots and their deadlines, by number. `None` once closed.
-pub(crate) struct SnapshotRegistry<T>(Mutex<Option<HashMap<u64, (T, Instant)>>>);
+/// Snapshots and their deadlines, by number.
+pub(crate) struct SnapshotRegistry<T> {
+    /// `None` once closed.
+    held: Mutex<Option<HashMap<u64, (T, Instant)>>>,
+    limit: usize,
+}
 
 impl<T: Clone> SnapshotRegistry<T> {
     pub(crate) fn new() -> Self {
-        Self(Mutex::new(Some(HashMap::new())))
+        Self::with_limit(MAX_SNAPSHOTS)
+    }
+
+    pub(crate) fn with_limit(limit: usize) -> Self {
+        Self {
+            held: Mutex::new(Some(HashMap::new())),
+            limit,
+        }
     }
 
     /// Holds a snapshot and returns its number, which is random so that one from before a restart matches nothing.
     pub(crate) fn insert(&self, snapshot: T, lifetime: Duration) -> Result<u64, Error> {
-        let (mut held, number) = (self.0.lock(), rand::random());
+        let (mut held, number) = (self.held.lock(), rand::random());
         let held = held.as_mut().ok_or(Error::Closed)?;
-        if held.len() >= MAX_SNAPSHOTS {
+        if held.len() >= self.limit {
             return Err(Error::Unavailable(format!(
-                "the node has reached its limit of {MAX_SNAPSHOTS} snapshots held for other nodes: release some, or \
-                 connect to a node that has a replica"
+                "the node has reached its limit of {} snapshots held for other nodes: release some, or \
+                 connect to a node that has a replica",
+                self.limit
             )));
         }
         held.insert(number, (snapshot, Instant::now() + lifetime));
@@ -33,7 +45,7 @@ impl<T: Clone> SnapshotRegistry<T> {
 
     /// Returns a snapshot, and holds it for at least `lifetime` from now.
     pub(crate) fn get(&self, number: u64, lifetime: Duration) -> Result<T, Error> {
-        let mut held = self.0.lock();
+        let mut held = self.held.lock();
         let found = held.as_mut().and_then(|held| held.get_mut(&number));
         let (snapshot, deadline) = found.ok_or_else(|| unavailable("it expired, or the node restarted"))?;
         *deadline = (*deadline).max(Instant::now() + lifetime);
@@ -41,18 +53,18 @@ impl<T: Clone> SnapshotRegistry<T> {
     }
 
     pub(crate) fn remove(&self, number: u64) -> Option<T> {
-        Some(self.0.lock().as_mut()?.remove(&number)?.0)
+        Some(self.held.lock().as_mut()?.remove(&number)?.0)
     }
 
     pub(crate) fn remove_expired(&self) {
-        if let Some(held) = self.0.lock().as_mut() {
+        if let Some(held) = self.held.lock().as_mut() {
             held.retain(|_, (_, deadline)| Instant::now() < *deadline);
         }
     }
 
     /// Releases all snapshots, which would keep the store open, and refuses new ones.
     pub(crate) fn close(&self) {
-        *self.0.lock() = None;
+        *self.held.lock() = None;
     }
 }
 

@@ -110,9 +110,23 @@ impl<'a> NodeBackup<'a> {
         &mut self,
         group: GroupId,
         database: DatabaseEntry,
-        fetch: impl FnMut(&[u8]) -> Result<Chunk, E>,
+        mut fetch: impl FnMut(&[u8]) -> Result<Chunk, E>,
     ) -> Result<(), ImportError<E>> {
-        self.state.import(group, database, fetch)
+        self.state.import(&[group], database, |_, after| fetch(after))
+    }
+
+    /// Like [`NodeBackup::import`], for the shards of a database in slot order. They must be snapshots at one timestamp. The
+    /// backup stores them as a single shard, which belongs to the first group.
+    ///
+    /// # Errors
+    /// As [`NodeBackup::import`].
+    pub fn import_shards<E>(
+        &mut self,
+        groups: &[GroupId],
+        database: DatabaseEntry,
+        fetch: impl FnMut(GroupId, &[u8]) -> Result<Chunk, E>,
+    ) -> Result<(), ImportError<E>> {
+        self.state.import(groups, database, fetch)
     }
 
     /// Sends the databases and accounts of `inventory` to `target`.

@@ -22,7 +22,7 @@ pub(super) fn check(snapshot: &impl Snapshot, report: &mut CheckReport) -> Resul
                 continue;
             }
             let lazy = snapshot
-                .get(&keys::lazy_view(entry.id, record.id), records::decode_lazy_view)?
+                .get(&keys::lazy_view(entry, record.id), records::decode_lazy_view)?
                 .transpose()?;
             let is_local =
                 record.definition.policy == ViewPolicy::Lazy && !matches!(lazy, Some(LazyView::InSlots));

@@ -18,7 +18,7 @@ use crate::storage::StateStore;
 use crate::store::OrderedStore;
 
 impl GroupState<StateStore> {
-    /// Returns the shard's database. The shard must cover all of its slots. Reads see what this replica has applied.
+    /// Returns the shard's database. Reads see what this replica has applied, in its own slots only.
     /// Writes go to `proposer` and become visible here once applied. `apis` handles its custom APIs.
     ///
     /// The database closes when this state is dropped, which must happen before the replica is removed or replaced by a
@@ -27,21 +27,11 @@ impl GroupState<StateStore> {
     /// its original `proposer`.
     ///
     /// # Errors
-    /// [`StorageError::InvalidShard`] if the shard covers only part of the database, and [`StorageError::InvalidApi`]
-    /// if an API cannot be registered.
+    /// [`StorageError::InvalidApi`] if an API cannot be registered.
     pub fn database(&self, proposer: Arc<dyn Proposer>, apis: Arc<Apis>) -> Result<Database, StorageError> {
         apis.check()?;
         let shard = self.shard();
-        if shard.first_slot != 0 || shard.end_slot != shard.entry.slots.get() {
-            return Err(StorageError::InvalidShard(format!(
-                "the shard has only the slots {}..{} of the database {:?}, which has {} slots, so it cannot \
-                 serve the whole database",
-                shard.first_slot,
-                shard.end_slot,
-                shard.database,
-                shard.entry.slots.get()
-            )));
-        }
+
         let (name, id) = (shard.database.clone(), shard.entry.id);
         Ok(Database::without_storage(self.engine(proposer), apis, name, id))
     }
@@ -63,6 +53,7 @@ impl<S: OrderedStore> GroupState<S> {
             catalog: self.catalog.clone(),
             progress: Arc::clone(&self.progress),
             log_clock: Arc::clone(&self.log_clock),
+            monitor: Arc::clone(&self.monitor),
         }));
         *engine = Arc::downgrade(&new);
         new

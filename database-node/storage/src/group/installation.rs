@@ -73,7 +73,7 @@ impl Installation {
         let mut batch = Batch::default();
         for shard in shards {
             batch.delete_range(shard.extent()?.keys());
-            delete_local_data(&mut batch, shard.entry.id);
+            delete_local_data(&mut batch, shard.extent()?);
         }
         write(store, &batch)?;
         Ok(Self {

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use pliantdb_core::sync::RwLock;
 use pliantdb_core::{Slot, ViewId};
 
-use crate::catalog::{DatabaseId, DatabaseMetadata, SharedCatalog, ViewRecord};
+use crate::catalog::{DatabaseMetadata, SharedCatalog, ViewRecord};
 use crate::error::StorageError;
+use crate::extent::Extent;
 use crate::keys;
 use crate::proposer::LocalWriter;
 use crate::store::{Batch, Durability, OrderedStore};
@@ -63,24 +64,26 @@ impl<S: OrderedStore> LocalWriter for LocalData<S> {
     }
 }
 
-/// Deletes a database's node-local data that is stored outside the shard's slots.
-pub(super) fn delete_local_data(batch: &mut Batch, database: DatabaseId) {
-    batch.delete_range(keys::slot_range(database, Slot::LOCAL));
-    batch.delete_range(keys::lazy_views(database));
+/// Deletes a shard's node-local data that is stored outside its slots.
+pub(super) fn delete_local_data(batch: &mut Batch, extent: Extent) {
+    batch.delete_range(keys::slot_range(extent.database.id, extent.local_slot()));
+    if extent.local_slot() == Slot::LOCAL {
+        batch.delete_range(keys::lazy_views(extent.database.id));
+    }
 }
 
 /// Deletes the local data of the view versions that are in `before` but not in `after`.
 pub(super) fn delete_removed_views(
     batch: &mut Batch,
-    database: DatabaseId,
+    extent: Extent,
     before: &DatabaseMetadata,
     after: &DatabaseMetadata,
 ) {
     for removed in versions(before).difference(&versions(after)) {
-        for range in keys::view_ranges(database, Slot::LOCAL, *removed) {
+        for range in keys::view_ranges(extent.database.id, extent.local_slot(), *removed) {
             batch.delete_range(range);
         }
-        batch.delete(keys::lazy_view(database, *removed));
+        batch.delete(keys::lazy_view(extent, *removed));
     }
 }
 

@@ -48,6 +48,7 @@ pub(crate) use reader::ChunkReader;
 pub(crate) use records::decode_all as decode_records;
 pub use size::SizeScan;
 pub use snapshot::GroupSnapshot;
+pub(crate) use snapshot::backup_chunk;
 pub use staging::{Staged, discard_staged, stage, staged};
 pub use state::GroupState;
 

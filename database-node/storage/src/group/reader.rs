@@ -4,7 +4,8 @@ use pliantdb_core::GroupId;
 
 use super::chunk::{self, Chunk};
 use super::records::Head;
-use crate::catalog::DatabaseEntry;
+use super::{Position, Shard};
+use crate::catalog::{DatabaseEntry, DatabaseMetadata};
 use crate::error::StorageError;
 use crate::store::Batch;
 
@@ -67,16 +68,14 @@ impl ChunkReader {
         Ok(batch)
     }
 
-    /// Returns the group records that turn the data of all chunks into a replica.
-    pub(crate) fn into_records(self) -> Result<Batch, StorageError> {
+    /// The replica's metadata, once all chunks have been read.
+    pub(crate) fn finish(self) -> Result<(Shard, DatabaseMetadata, Position), StorageError> {
         let (Some(head), None) = (self.head, self.cursor) else {
             return Err(StorageError::InvalidChunk {
                 group: self.group,
                 reason: "the last chunk is missing".to_owned(),
             });
         };
-        let mut batch = Batch::default();
-        head.write(self.group, &mut batch)?;
-        Ok(batch)
+        Ok((head.shard, head.metadata, head.position))
     }
 }

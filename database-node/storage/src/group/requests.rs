@@ -1,10 +1,15 @@
 //! Shard reads, and the conversion of write requests into operations.
 
+use std::sync::Arc;
+
 use pliantdb_core::{Error, KeyName, NamespaceName, Operation, Request, RequestId, Response, Schematic};
 
 use super::GroupState;
 use crate::catalog::DatabaseState;
 use crate::error::StorageError;
+use crate::machine::Scope;
+use crate::point_in_time::CapturedState;
+use crate::shard::ShardSnapshot;
 use crate::store::OrderedStore;
 use crate::{engine, keys, reading, values};
 
@@ -13,8 +18,8 @@ impl<S: OrderedStore> GroupState<S> {
     /// Values expire by log time, the timestamp of the last applied command.
     ///
     /// # Errors
-    /// [`pliantdb_core::Rejection::WrongShard`] for a document or key of another shard, [`Error::Invalid`] for an
-    /// unsupported request, and any store error.
+    /// [`pliantdb_core::Rejection::WrongShard`] for a document or key of another shard, [`Error::Busy`] for a
+    /// locked document, [`Error::Invalid`] for an unsupported request, and any store error.
     pub fn handle_read(&self, request: &Request) -> Result<Response, Error> {
         let (store, extent) = (self.store.as_ref(), self.extent);
         let (entry, now) = (extent.database, self.position().timestamp.millis());
@@ -23,6 +28,15 @@ impl<S: OrderedStore> GroupState<S> {
             Request::Get { collection, ids } => {
                 for id in ids {
                     extent.check_slot(keys::slot_of(entry, id).get())?;
+                }
+                if !self
+                    .monitor
+                    .status()
+                    .locks
+                    .holders(Some((collection, ids)))
+                    .is_empty()
+                {
+                    return Err(Error::Busy);
                 }
                 if let [id] = ids.as_slice() {
                     let found = reading::get(store, entry, collection, id)?;
@@ -63,6 +77,31 @@ impl<S: OrderedStore> GroupState<S> {
             | Request::Call { .. } => Err(Error::invalid("the request is not a read")),
         }
     }
+    /// Opens the shard's part of a snapshot across shards. It has no view code.
+    ///
+    /// # Errors
+    /// Any store error.
+    #[doc(hidden)]
+    pub fn open_shard_snapshot(&self) -> Result<ShardSnapshot<S>, Error> {
+        let (shard, synced) = (self.shard(), self.position().timestamp);
+        let scope = Scope::Shard {
+            group: self.group,
+            extent: self.extent,
+        };
+        ShardSnapshot::open(
+            &self.store,
+            &self.monitor,
+            &shard.database,
+            shard.entry.id,
+            || CapturedState {
+                known: Arc::default(),
+                synced,
+                now_ms: synced.millis(),
+                scope,
+            },
+        )
+    }
+
     #[doc(hidden)]
     #[deprecated(note = "renamed to `handle_read`")]
     pub fn answer(&self, request: &Request) -> Result<Response, Error> {

@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
-use pliantdb_core::{GroupId, Order};
+use pliantdb_core::{GroupId, Order, Timestamp};
 
 use super::chunk::{self, Chunk, Header};
 use super::records::Head;
 use super::{Position, Shard};
 use crate::error::StorageError;
-use crate::extent::Extent;
 use crate::keys;
 use crate::store::{Cursor, Holds, OrderedStore, Snapshot};
 
@@ -19,17 +18,15 @@ use crate::store::{Cursor, Holds, OrderedStore, Snapshot};
 pub struct GroupSnapshot<S: OrderedStore> {
     group: GroupId,
     head: Head,
-    extent: Extent,
     snapshot: S::Kept,
 }
 
 impl<S: OrderedStore> GroupSnapshot<S> {
-    pub(super) fn take(store: &Arc<S>, group: GroupId, head: Head, extent: Extent) -> Self {
+    pub(super) fn take(store: &Arc<S>, group: GroupId, head: Head) -> Self {
         let holder: Arc<dyn Holds<S>> = Arc::clone(store) as _;
         Self {
             group,
             head,
-            extent,
             snapshot: S::keep(holder),
         }
     }
@@ -43,7 +40,6 @@ impl<S: OrderedStore> GroupSnapshot<S> {
         };
         Ok(Some(Self {
             group,
-            extent: head.shard.extent()?,
             head,
             snapshot,
         }))
@@ -66,45 +62,78 @@ impl<S: OrderedStore> GroupSnapshot<S> {
     /// # Errors
     /// [`StorageError::InvalidChunk`] if `after` is not a valid cursor, and [`StorageError::Store`].
     pub fn chunk(&self, after: &[u8], limit: usize) -> Result<Chunk, StorageError> {
-        let mut range = self.extent.keys();
-        if !after.is_empty() {
-            let successor = [after, &[0]].concat();
-            let is_within =
-                range.start <= successor && range.end.as_ref().is_some_and(|end| successor <= *end);
-            if !is_within {
-                return Err(StorageError::InvalidChunk {
-                    group: self.group,
-                    reason: format!(
-                        "the requested cursor \"{}\" is outside the shard",
-                        after.escape_ascii()
-                    ),
-                });
-            }
-            range.start = successor;
-        }
-        let mut cursor = self.snapshot.scan(range, Order::Ascending)?;
-        let (mut entries, mut size, mut last, mut next) = (Vec::new(), 0, None, None);
-        while let Some((key, value)) = cursor.entry() {
-            if keys::is_replicated(key) {
-                if size >= limit && last.is_some() {
-                    next = last;
-                    break;
-                }
-                size += key.len() + value.len();
-                chunk::push_entry(&mut entries, key, value)?;
-                last = Some(key.to_vec());
-            }
-            cursor.advance()?;
-        }
-        let header = Header {
-            group: self.group,
-            index: self.head.position.index,
-            term: self.head.position.term,
-            after: after.to_vec(),
-            next: next.clone(),
-            head: after.is_empty().then(|| self.head.clone()),
-        };
-        let bytes = chunk::encode(&header, &entries)?;
-        Ok(Chunk { bytes, next })
+        read_chunk(
+            &self.snapshot,
+            self.group,
+            &self.head,
+            after,
+            limit,
+            keys::is_replicated,
+        )
     }
+}
+
+/// A chunk of a shard's `data` as of `at`, without the records of transactions. `base` has the group's own records.
+pub(crate) fn backup_chunk(
+    base: &impl Snapshot,
+    data: &impl Snapshot,
+    group: GroupId,
+    at: Timestamp,
+    after: &[u8],
+    limit: usize,
+) -> Result<Chunk, StorageError> {
+    let mut head = Head::read(base, group)?.ok_or(StorageError::Closed)?;
+    head.position.timestamp = head.position.timestamp.max(at);
+    read_chunk(data, group, &head, after, limit, |key| {
+        keys::is_replicated(key) && !keys::is_transaction_record(key)
+    })
+}
+
+fn read_chunk(
+    snapshot: &impl Snapshot,
+    group: GroupId,
+    head: &Head,
+    after: &[u8],
+    limit: usize,
+    includes: fn(&[u8]) -> bool,
+) -> Result<Chunk, StorageError> {
+    let mut range = head.shard.extent()?.keys();
+    if !after.is_empty() {
+        let successor = [after, &[0]].concat();
+        let is_within = range.start <= successor && range.end.as_ref().is_some_and(|end| successor <= *end);
+        if !is_within {
+            return Err(StorageError::InvalidChunk {
+                group,
+                reason: format!(
+                    "the requested cursor \"{}\" is outside the shard",
+                    after.escape_ascii()
+                ),
+            });
+        }
+        range.start = successor;
+    }
+    let mut cursor = snapshot.scan(range, Order::Ascending)?;
+    let (mut entries, mut size, mut last, mut next) = (Vec::new(), 0, None, None);
+    while let Some((key, value)) = cursor.entry() {
+        if includes(key) {
+            if size >= limit && last.is_some() {
+                next = last;
+                break;
+            }
+            size += key.len() + value.len();
+            chunk::push_entry(&mut entries, key, value)?;
+            last = Some(key.to_vec());
+        }
+        cursor.advance()?;
+    }
+    let header = Header {
+        group,
+        index: head.position.index,
+        term: head.position.term,
+        after: after.to_vec(),
+        next: next.clone(),
+        head: after.is_empty().then(|| head.clone()),
+    };
+    let bytes = chunk::encode(&header, &entries)?;
+    Ok(Chunk { bytes, next })
 }

@@ -17,6 +17,7 @@ use crate::keys::{self, GroupRecord};
 use crate::log_clock::LogClock;
 use crate::machine::{Applied, Applier, CommandResult, Scope};
 use crate::progress::Progress;
+use crate::shard::{Entry, EntryResult, Locks, Monitor, ShardCommand};
 use crate::store::{Batch, BatchNumber, Durability, KeyRange, OrderedStore};
 
 /// A group's replica in a store: its shard's data and its applied log position.
@@ -34,6 +35,7 @@ pub struct GroupState<S> {
     pub(super) catalog: SharedCatalog,
     pub(super) progress: Arc<Progress>,
     pub(super) log_clock: Arc<LogClock>,
+    pub(super) monitor: Arc<Monitor>,
     /// Writes node-local data, until this replica is dropped.
     pub(super) local_data: Arc<LocalData<S>>,
     /// The database's engine, while a handle to it exists.
@@ -45,6 +47,7 @@ impl<S> Drop for GroupState<S> {
     /// After this, the group's keys may be wiped and reused by another replica.
     fn drop(&mut self) {
         self.progress.close();
+        self.monitor.close();
         self.local_data.close();
         let engine = self.engine.lock();
         if let Some(engine) = engine.upgrade() {
@@ -90,7 +93,14 @@ impl<S: OrderedStore> GroupState<S> {
         head.write(group, &mut batch)?;
         let written = store.write(&batch, Durability::Buffered);
         let last_batch = written.map_err(StorageError::Commit)?;
-        Ok(Self::from_head(store, group, head, extent, last_batch))
+        Ok(Self::from_head(
+            store,
+            group,
+            head,
+            extent,
+            Locks::default(),
+            last_batch,
+        ))
     }
 
     /// Opens an existing replica. Returns `None` if there is none, including while a snapshot is being installed
@@ -103,7 +113,15 @@ impl<S: OrderedStore> GroupState<S> {
         let head = Head::read(&store.snapshot(), group)?;
         let Some(head) = head else { return Ok(None) };
         let extent = head.shard.extent()?;
-        Ok(Some(Self::from_head(store, group, head, extent, store.written())))
+        let locks = Locks::load(&store.snapshot(), extent)?;
+        Ok(Some(Self::from_head(
+            store,
+            group,
+            head,
+            extent,
+            locks,
+            store.written(),
+        )))
     }
 
     fn from_head(
@@ -111,6 +129,7 @@ impl<S: OrderedStore> GroupState<S> {
         group: GroupId,
         head: Head,
         extent: Extent,
+        locks: Locks,
         last_batch: BatchNumber,
     ) -> Self {
         let mut catalog = Catalog::default();
@@ -120,12 +139,14 @@ impl<S: OrderedStore> GroupState<S> {
         };
         catalog.insert(head.shard.database.clone(), state);
         let catalog = SharedCatalog::new(catalog);
+        let monitor = Arc::new(Monitor::new(head.position.timestamp, locks));
         Self {
             store: Arc::clone(store),
             group,
             shard: head.shard,
             extent,
-            progress: Arc::new(Progress::new(head.position.timestamp)),
+            progress: Arc::new(Progress::new(monitor.status().resolved())),
+            monitor,
             log_clock: Arc::new(LogClock::after(head.position.timestamp)),
             position: head.position,
             local_data: Arc::new(LocalData::new(store, &catalog)),
@@ -138,6 +159,11 @@ impl<S: OrderedStore> GroupState<S> {
     /// The group id.
     pub fn group(&self) -> GroupId {
         self.group
+    }
+
+    #[doc(hidden)]
+    pub fn monitor(&self) -> &Arc<Monitor> {
+        &self.monitor
     }
 
     /// The shard that the group owns.
@@ -187,7 +213,38 @@ impl<S: OrderedStore> GroupState<S> {
         max_version: u16,
         entries: &[LogEntry],
     ) -> Result<Vec<Option<CommandResult>>, StorageError> {
-        if entries.is_empty() {
+        let results = self.apply_all(max_version, entries.iter().map(|entry| (entry, None)))?;
+        let results = results.into_iter().map(|result| match result {
+            Some(EntryResult::Command(result)) => Some(result),
+            _ => None,
+        });
+        Ok(results.collect())
+    }
+
+    /// Like [`GroupState::apply_up_to`], including the entries of transactions across shards.
+    ///
+    /// # Errors
+    /// As [`GroupState::apply`].
+    #[doc(hidden)]
+    pub fn apply_entries(
+        &mut self,
+        max_version: u16,
+        entries: &[Entry],
+    ) -> Result<Vec<Option<EntryResult>>, StorageError> {
+        self.apply_all(
+            max_version,
+            entries
+                .iter()
+                .map(|entry| (&entry.log, entry.shard_command.as_deref())),
+        )
+    }
+
+    fn apply_all<'e>(
+        &mut self,
+        max_version: u16,
+        entries: impl ExactSizeIterator<Item = (&'e LogEntry, Option<&'e ShardCommand>)>,
+    ) -> Result<Vec<Option<EntryResult>>, StorageError> {
+        if entries.len() == 0 {
             return Ok(Vec::new());
         }
         let (accounts, store) = (Accounts::default(), self.store.as_ref());
@@ -200,9 +257,11 @@ impl<S: OrderedStore> GroupState<S> {
         // This method is the catalog's only writer (see below).
         let catalog = self.catalog.read();
         let mut applier = Applier::new(store, scope, max_version, &catalog, &accounts, applied);
+        applier.locks = self.monitor.status().locks;
         let mut position = self.position.clone();
+        let mut writes = Vec::new();
         let mut results = Vec::with_capacity(entries.len());
-        for entry in entries {
+        for (entry, shard_command) in entries {
             let expected = position.index.saturating_add(1);
             if entry.index != expected {
                 return Err(StorageError::EntryOrder {
@@ -210,42 +269,50 @@ impl<S: OrderedStore> GroupState<S> {
                     expected,
                 });
             }
-            let result = entry
-                .command
-                .as_ref()
-                .map(|command| applier.apply_command(command));
-            results.push(result.transpose()?);
+            let start = applier.pending.length();
+            let (result, written_at) = applier.apply_entry(extent, entry.command.as_ref(), shard_command)?;
+            writes.extend(written_at.map(|at| (at, start..applier.pending.length())));
+            results.push(result);
             (position.index, position.term) = (entry.index, entry.term);
             if let Some(config) = &entry.config {
                 position.config.clone_from(config);
             }
         }
         position.timestamp = applier.applied.timestamp;
-        let Applier { pending, changed, .. } = applier;
+        let Applier {
+            pending,
+            changed,
+            locks,
+            ..
+        } = applier;
         let mut batch = pending.into_batch();
         drop(catalog);
         debug_assert!(
             self.owns(&batch),
             "the log of group {group} changed keys outside its shard"
         );
+        let last_write = writes.iter().map(|(at, _)| *at).max();
+        self.monitor.announce(last_write.unwrap_or_default());
+        let mut changes_views = false;
         match changed {
-            None => self.commit(batch, position)?,
+            None => self.commit(&mut batch, position)?,
             Some(changed) => {
                 let (before, after) = (self.metadata(), metadata_of(&changed, &self.shard));
-                delete_removed_views(&mut batch, self.shard.entry.id, &before, &after);
+                changes_views = before.views != after.views;
+                delete_removed_views(&mut batch, extent, &before, &after);
                 let (local_data, catalog) = (Arc::clone(&self.local_data), self.catalog.clone());
                 local_data.pause(|| {
-                    self.commit(batch, position)?;
+                    self.commit(&mut batch, position)?;
                     *catalog.write() = changed;
                     Ok::<_, StorageError>(())
                 })?;
             }
         }
         self.log_clock.advance_to(self.position.timestamp);
-        let is_changed = results.iter().flatten().any(Result::is_ok);
-        let changed = is_changed.then_some(&self.shard.database);
+        self.monitor.record(batch, writes, changes_views);
+        let resolved = self.monitor.publish(self.position.timestamp, locks);
         self.progress
-            .advance(self.position.timestamp, changed.into_iter());
+            .advance(resolved, last_write.map(|_| &self.shard.database).into_iter());
         Ok(results)
     }
 
@@ -258,14 +325,14 @@ impl<S: OrderedStore> GroupState<S> {
             config,
             ..self.position.clone()
         };
-        self.commit(Batch::default(), position)
+        self.commit(&mut Batch::default(), position)
     }
 
     /// Writes a batch together with the resulting position.
-    fn commit(&mut self, mut batch: Batch, position: Position) -> Result<(), StorageError> {
+    fn commit(&mut self, batch: &mut Batch, position: Position) -> Result<(), StorageError> {
         let key = keys::group_record(self.group, GroupRecord::Position);
         batch.put(key, records::encode_position(&position)?);
-        let written = self.store.write(&batch, Durability::Buffered);
+        let written = self.store.write(batch, Durability::Buffered);
         self.last_batch = written.map_err(StorageError::Commit)?;
         self.position = position;
         Ok(())
@@ -288,7 +355,7 @@ impl<S: OrderedStore> GroupState<S> {
         let mut batch = Batch::default();
         for shard in records::shards(&store.snapshot(), group)? {
             batch.delete_range(shard.extent()?.keys());
-            delete_local_data(&mut batch, shard.entry.id);
+            delete_local_data(&mut batch, shard.extent()?);
         }
         batch.delete_range(KeyRange::prefixed(&keys::group(group)));
         store
@@ -303,7 +370,7 @@ impl<S: OrderedStore> GroupState<S> {
             metadata: (*self.metadata()).clone(),
             position: self.position.clone(),
         };
-        GroupSnapshot::take(&self.store, self.group, head, self.extent)
+        GroupSnapshot::take(&self.store, self.group, head)
     }
 }
 

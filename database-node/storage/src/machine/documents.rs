@@ -2,11 +2,11 @@
 
 use pliantdb_core::{
     ChangeKind, ChangeOutcome, DocumentAction, DocumentChange, DocumentId, Precondition, Rejection, Revision,
-    Timestamp, ViewPolicy,
+    Timestamp, ViewEntry, ViewPolicy,
 };
 
-use super::{Applier, views};
-use crate::catalog::{DatabaseState, ViewState};
+use super::{Applier, Pending, views};
+use crate::catalog::{DatabaseState, ViewRecord, ViewState};
 use crate::error::StorageError;
 use crate::store::OrderedStore;
 use crate::{keys, records};
@@ -21,16 +21,28 @@ impl<S: OrderedStore> Applier<'_, S> {
         // Growing by doubling would copy and rehash a bulk write several times.
         let bytes = changes.iter().map(stored_size).sum();
         self.pending.reserve(changes.len(), changes.len(), bytes);
-        let change = |(number, change)| self.change(database, change, time, number);
+        let extent = self.scope.extent(database.entry);
+        let change = |(number, change): (u32, &DocumentChange)| {
+            self.change(database, change, time, number, |pending, view, old, entries| {
+                views::update_owners(pending, extent, view, &change.id, old, entries)
+            })
+        };
         (0..).zip(changes).map(change).collect()
     }
 
-    fn change(
+    /// `on_unique` receives the old keys and the new entries of each unique view.
+    pub(super) fn change(
         &mut self,
         database: &DatabaseState,
         change: &DocumentChange,
         time: Timestamp,
         number: u32,
+        mut on_unique: impl FnMut(
+            &mut Pending<'_, S>,
+            &ViewRecord,
+            &[Vec<u8>],
+            &[ViewEntry],
+        ) -> Result<(), StorageError>,
     ) -> Result<ChangeOutcome, StorageError> {
         let DocumentChange {
             collection,
@@ -79,7 +91,7 @@ impl<S: OrderedStore> Applier<'_, S> {
                 let (collection, view) = (collection.clone(), view.definition.name.clone());
                 return Err(Rejection::ViewBuilding { collection, view }.into());
             }
-            views::replace(
+            let old = views::replace(
                 &mut self.pending,
                 extent,
                 view,
@@ -88,6 +100,9 @@ impl<S: OrderedStore> Applier<'_, S> {
                 entries,
                 Some(time),
             )?;
+            if view.definition.policy == ViewPolicy::Unique {
+                on_unique(&mut self.pending, view, &old, entries)?;
+            }
         }
         let slot = keys::slot_of(entry, id);
         self.pending

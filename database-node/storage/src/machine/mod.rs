@@ -6,6 +6,7 @@ mod documents;
 mod pending;
 mod schema;
 mod scope;
+mod transactions;
 mod values;
 pub(crate) mod views;
 
@@ -21,6 +22,7 @@ use crate::error::StorageError;
 use crate::keys;
 pub use crate::records::Applied;
 use crate::records::{self, corrupt};
+use crate::shard::Locks;
 use crate::store::{Batch, Cursor, Durability, KeyRange, OrderedStore, Snapshot};
 pub(crate) use deduplication::DEDUP_WINDOW_MS;
 pub(crate) use pending::Pending;
@@ -229,6 +231,8 @@ pub(crate) struct Applier<'a, S> {
     /// The new accounts, if the batch may have changed them.
     changed_accounts: Option<Accounts>,
     pub(crate) applied: Applied,
+    /// The locks of a shard's prepared transactions.
+    pub(crate) locks: Arc<Locks>,
 }
 
 impl<'a, S: OrderedStore> Applier<'a, S> {
@@ -250,47 +254,48 @@ impl<'a, S: OrderedStore> Applier<'a, S> {
             accounts,
             changed_accounts: None,
             applied,
+            locks: Arc::default(),
         }
     }
 
-    /// Applies one command. A rejected command changes nothing.
-    pub(crate) fn apply_command(&mut self, apply_command: &Command) -> Result<CommandResult, StorageError> {
-        if !(OLDEST_VERSION..=self.max_version).contains(&apply_command.version) {
+    /// Checks a command's version and timestamp, and counts it as applied.
+    pub(crate) fn begin(&mut self, version: u16, timestamp: Timestamp) -> Result<(), StorageError> {
+        if !(OLDEST_VERSION..=self.max_version).contains(&version) {
             return Err(StorageError::UnknownApplyVersion {
-                found: apply_command.version,
+                found: version,
                 supported: self.max_version,
             });
         }
-        if apply_command.timestamp <= self.applied.timestamp {
-            let last = self.applied.timestamp;
+        if timestamp <= self.applied.timestamp {
             return Err(StorageError::TimestampOrder {
-                found: apply_command.timestamp,
-                last,
+                found: timestamp,
+                last: self.applied.timestamp,
             });
         }
-        self.version = apply_command.version;
-        let before = self.pending.savepoint();
-        let result = match self.apply_operation(&apply_command.operation, apply_command.timestamp) {
-            Ok(outcome) => Ok(outcome),
-            Err(StorageError::Rejected(rejection)) => {
-                self.pending.roll_back(&before);
-                Err(rejection)
-            }
-            Err(failure) => return Err(failure),
-        };
+        self.version = version;
         self.applied = Applied {
             index: self.applied.index + 1,
-            timestamp: apply_command.timestamp,
+            timestamp,
         };
-        Ok(result)
+        Ok(())
     }
 
-    fn apply_operation(
-        &mut self,
-        apply_operation: &Operation,
-        time: Timestamp,
-    ) -> Result<Outcome, StorageError> {
-        match apply_operation {
+    /// Applies one command. A rejected command changes nothing.
+    pub(crate) fn apply_command(&mut self, command: &Command) -> Result<CommandResult, StorageError> {
+        self.begin(command.version, command.timestamp)?;
+        let before = self.pending.savepoint();
+        match self.apply_operation(&command.operation, command.timestamp) {
+            Ok(outcome) => Ok(Ok(outcome)),
+            Err(StorageError::Rejected(rejection)) => {
+                self.pending.roll_back(&before);
+                Ok(Err(rejection))
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    fn apply_operation(&mut self, operation: &Operation, time: Timestamp) -> Result<Outcome, StorageError> {
+        match operation {
             Operation::CreateDatabase { .. }
             | Operation::DeleteDatabase { .. }
             | Operation::ChangeAccounts(_)

@@ -16,10 +16,8 @@ use crate::records;
 use crate::store::{OrderedStore, PointReader};
 
 /// Replaces a document's entries in a view. `existed` says whether the document can have had entries. `stale_at` is the
-/// timestamp for marking entries that partials do not include yet, or `None` if there are no partials.
-///
-/// # Errors
-/// [`Rejection::NotUnique`], [`Rejection::WrongShard`] if a unique key's slot is outside `extent`, and any store error.
+/// timestamp for marking entries that partials do not include yet, or `None` if there are no partials. Returns the
+/// document's old keys. For a unique view, the caller must also update their owners.
 pub(crate) fn replace<S: PointReader>(
     pending: &mut Pending<'_, S>,
     extent: Extent,
@@ -28,10 +26,10 @@ pub(crate) fn replace<S: PointReader>(
     existed: bool,
     entries: &[ViewEntry],
     stale_at: Option<Timestamp>,
-) -> Result<(), StorageError> {
+) -> Result<Vec<Vec<u8>>, StorageError> {
     let database = extent.database;
     let slot = match view.definition.policy {
-        ViewPolicy::Lazy => Slot::LOCAL,
+        ViewPolicy::Lazy => extent.local_slot(),
         ViewPolicy::Eager | ViewPolicy::Unique => keys::slot_of(database, id),
     };
     let base = |space, extra_capacity| keys::view(database.id, slot, space, view.id, extra_capacity);
@@ -44,7 +42,7 @@ pub(crate) fn replace<S: PointReader>(
         Vec::new()
     };
     let new_keys: Vec<&[u8]> = entries.iter().map(|entry| entry.key.as_slice()).collect();
-    let is_unique = view.definition.policy == ViewPolicy::Unique;
+
     let mark_stale = |pending: &mut Pending<'_, S>, entry: &[u8]| {
         if let Some(time) = stale_at.filter(|_| view.definition.reduces) {
             let stale_key = concat(base(Space::Stale, 8 + entry.len()), &time.bits().to_be_bytes());
@@ -55,30 +53,7 @@ pub(crate) fn replace<S: PointReader>(
         mark_stale(pending, &entry);
         pending.delete_unread(concat(base(Space::Entries, entry.len()), &entry));
     }
-    if is_unique {
-        for key in before.iter().filter(|key| !new_keys.contains(&key.as_slice())) {
-            let owner = keys::owner(database, view.id, key);
-            extent.check(&owner)?;
-            pending.delete(owner);
-        }
-        for key in &new_keys {
-            let owner = keys::owner(database, view.id, key);
-            extent.check(&owner)?;
-            match pending.get(&owner, records::decode_owner)? {
-                Some(existing) if existing != *id => {
-                    return Err(Rejection::NotUnique {
-                        collection: view.definition.collection.clone(),
-                        view: view.definition.name.clone(),
-                        id: id.clone(),
-                        existing,
-                    }
-                    .into());
-                }
-                Some(_) => {}
-                None => pending.put(owner, records::encode_owner(id)),
-            }
-        }
-    }
+
     for (entry, ViewEntry { value, .. }) in numbered(new_keys.iter().copied(), id).zip(entries) {
         mark_stale(pending, &entry);
         pending.put_unread(concat(base(Space::Entries, entry.len()), &entry), value.clone());
@@ -87,6 +62,67 @@ pub(crate) fn replace<S: PointReader>(
         pending.put(emitted_key, records::encode_emitted(&new_keys)?);
     } else if !before.is_empty() {
         pending.delete(emitted_key);
+    }
+    Ok(before)
+}
+
+/// Releases the unique keys that a document no longer has, and claims those of its entries.
+///
+/// # Errors
+/// [`Rejection::NotUnique`], [`Rejection::WrongShard`] if a key's slot is outside `extent`, and any store error.
+pub(super) fn update_owners<S: PointReader>(
+    pending: &mut Pending<'_, S>,
+    extent: Extent,
+    view: &ViewRecord,
+    id: &DocumentId,
+    old: &[Vec<u8>],
+    entries: &[ViewEntry],
+) -> Result<(), StorageError> {
+    for key in old
+        .iter()
+        .filter(|key| !entries.iter().any(|entry| entry.key == **key))
+    {
+        release(pending, extent, view.id, key)?;
+    }
+    entries
+        .iter()
+        .try_for_each(|entry| claim(pending, extent, view, &entry.key, id))
+}
+
+pub(super) fn release<S: PointReader>(
+    pending: &mut Pending<'_, S>,
+    extent: Extent,
+    view: ViewId,
+    key: &[u8],
+) -> Result<(), StorageError> {
+    let owner = keys::owner(extent.database, view, key);
+    extent.check(&owner)?;
+    pending.delete(owner);
+    Ok(())
+}
+
+pub(super) fn claim<S: PointReader>(
+    pending: &mut Pending<'_, S>,
+    extent: Extent,
+    view: &ViewRecord,
+    key: &[u8],
+    id: &DocumentId,
+) -> Result<(), StorageError> {
+    let owner = keys::owner(extent.database, view.id, key);
+    extent.check(&owner)?;
+    match pending.get(&owner, records::decode_owner)? {
+        Some(existing) if existing != *id => {
+            let (collection, view) = (view.definition.collection.clone(), view.definition.name.clone());
+            return Err(Rejection::NotUnique {
+                collection,
+                view,
+                id: id.clone(),
+                existing,
+            }
+            .into());
+        }
+        Some(_) => {}
+        None => pending.put(owner, records::encode_owner(id)),
     }
     Ok(())
 }
@@ -142,15 +178,15 @@ impl<S: OrderedStore> Applier<'_, S> {
                 continue;
             }
             let before = self.pending.savepoint();
-            match replace(
-                &mut self.pending,
-                extent,
-                view,
-                &document.id,
-                true,
-                &document.entries,
-                Some(time),
-            ) {
+            let (owner, entries) = (&document.id, document.entries.as_slice());
+            let indexed = replace(&mut self.pending, extent, view, owner, true, entries, Some(time))
+                .and_then(|old| match view.definition.policy {
+                    ViewPolicy::Unique => {
+                        update_owners(&mut self.pending, extent, view, owner, &old, entries)
+                    }
+                    ViewPolicy::Lazy | ViewPolicy::Eager => Ok(()),
+                });
+            match indexed {
                 Err(StorageError::Rejected(rejection)) => {
                     self.pending.roll_back(&before);
                     // This text becomes replicated state, so all versions must format these rejections identically.
@@ -207,7 +243,7 @@ impl<S: OrderedStore> Applier<'_, S> {
             }
         }
         if local.is_some() {
-            self.pending.delete_unread(keys::lazy_view(database.id, id));
+            self.pending.delete_unread(keys::lazy_view(database, id));
         }
     }
 }

@@ -13,7 +13,7 @@ use pliantdb_core::{DatabaseName, GroupId, Order};
 use super::{Locked, with_encryption};
 use crate::accounts;
 use crate::backup::BackupError;
-use crate::catalog::{DatabaseEntry, DatabaseId};
+use crate::catalog::{DatabaseEntry, DatabaseId, DatabaseMetadata};
 use crate::directory::DataDirectory;
 use crate::encryption::SecretKey;
 use crate::error::StorageError;
@@ -96,14 +96,45 @@ impl StateCopy {
         Ok(head.map(|(_, _, position)| position))
     }
 
-    /// Replaces the copy's replica of a group with a snapshot. After an error the copy has no replica of the group.
+    /// Replaces a database in the copy with snapshots of its shards. They become one replica of the first group. After an error
+    /// the copy has no replica of that group.
     pub(crate) fn import<E>(
         &mut self,
+        groups: &[GroupId],
+        database: DatabaseEntry,
+        mut fetch: impl FnMut(GroupId, &[u8]) -> Result<Chunk, E>,
+    ) -> Result<(), ImportError<E>> {
+        let Some((first, others)) = groups.split_first() else {
+            return Ok(());
+        };
+        self.remove(*first, database.id)?;
+        let (mut whole, mut metadata, mut position) = self.ingest(*first, database, &mut fetch)?;
+        for group in others {
+            let (shard, its_metadata, its_position) = self.ingest(*group, database, &mut fetch)?;
+            if shard.first_slot != whole.end_slot || its_metadata.views != metadata.views {
+                let reason = "it does not continue the previous shard".to_owned();
+                return Err(StorageError::InvalidChunk {
+                    group: *group,
+                    reason,
+                }
+                .into());
+            }
+            whole.end_slot = shard.end_slot;
+            metadata.changes_from = metadata.changes_from.max(its_metadata.changes_from);
+            position.timestamp = position.timestamp.max(its_position.timestamp);
+        }
+        let mut batch = Batch::default();
+        group::put_head(*first, &whole, &metadata, &position, &mut batch)?;
+        self.store.write(&batch, Durability::Buffered)?;
+        Ok(())
+    }
+
+    fn ingest<E>(
+        &self,
         group: GroupId,
         database: DatabaseEntry,
-        mut fetch: impl FnMut(&[u8]) -> Result<Chunk, E>,
-    ) -> Result<(), ImportError<E>> {
-        self.remove(group, database.id)?;
+        fetch: &mut impl FnMut(GroupId, &[u8]) -> Result<Chunk, E>,
+    ) -> Result<(Shard, DatabaseMetadata, Position), ImportError<E>> {
         let scratch = self.path.join("import");
         fs::create_dir(&scratch).map_err(|error| StorageError::io("create", &scratch, error))?;
         let mut reader = ChunkReader::new(group, database);
@@ -111,13 +142,12 @@ impl StateCopy {
             let Some(cursor) = reader.cursor() else {
                 return Ok(None);
             };
-            let chunk = fetch(cursor).map_err(ImportError::Fetch)?;
+            let chunk = fetch(group, cursor).map_err(ImportError::Fetch)?;
             Ok(Some(self.store.encrypt(reader.read(&chunk)?)?))
         });
         fs::remove_dir_all(&scratch).map_err(|error| StorageError::io("remove", &scratch, error))?;
         ingested?;
-        self.store.write(&reader.into_records()?, Durability::Buffered)?;
-        Ok(())
+        Ok(reader.finish()?)
     }
 
     /// Removes an outdated or half-installed replica.

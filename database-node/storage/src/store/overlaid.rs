@@ -15,8 +15,13 @@ pub(crate) struct Overlay(BTreeMap<Vec<u8>, Option<Vec<u8>>>);
 impl Overlay {
     /// Collects the puts and deletes of a batch, which must not delete ranges.
     pub(crate) fn from_batch(batch: &Batch) -> Self {
+        Self::from_changes(batch.changes())
+    }
+
+    /// Collects puts and deletes, and ignores range deletions.
+    pub(crate) fn from_changes<'b>(all: impl Iterator<Item = Change<'b>>) -> Self {
         let mut changes = BTreeMap::new();
-        for change in batch.changes() {
+        for change in all {
             match change {
                 Change::Put(key, value) => drop(changes.insert(key.to_vec(), Some(value.to_vec()))),
                 Change::Delete(key) => drop(changes.insert(key.to_vec(), None)),

@@ -3,8 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use pliantdb_core::{
-    DatabaseName, Document, DocumentId, Error, IndexedDocument, Operation, Order, Slot, SlotCount, Timestamp,
-    ViewPolicy,
+    DatabaseName, Document, DocumentId, Error, IndexedDocument, Operation, Order, Slot, Timestamp, ViewPolicy,
 };
 
 use super::update::BATCH_BYTES;
@@ -12,6 +11,7 @@ use super::{ResolvedView, ViewRuntime, store_result};
 use crate::catalog::ViewState;
 use crate::engine::{Engine, MAX_WRITE_BYTES};
 use crate::error::StorageError;
+use crate::extent::Extent;
 use crate::machine::{Pending, views};
 use crate::records::{LazyView, corrupt};
 use crate::store::{Cursor, KeyRange, OrderedStore, Snapshot, StoreError};
@@ -30,10 +30,12 @@ impl<S: OrderedStore> Engine<S> {
                 }
                 match self.build(&name, &view, keep_running) {
                     Ok(()) => {}
+                    Err(Error::Busy) => {
+                        tracing::debug!(database = %name, view = %view.record.definition.name, "view build deferred");
+                    }
                     // The build is retried, in this process or after the next start.
                     Err(
                         error @ (Error::Closed
-                        | Error::Busy
                         | Error::DiskFull(_)
                         | Error::UnknownOutcome(_)
                         | Error::Corrupt(_)
@@ -62,14 +64,17 @@ impl<S: OrderedStore> Engine<S> {
         keep_running: &dyn Fn() -> bool,
     ) -> Result<(), Error> {
         let runtime = self.views.get(view.database.id, view.id);
-        if view.record.definition.policy == ViewPolicy::Lazy {
-            let mut up_to = runtime.up_to.lock();
-            *up_to = Some(self.build_lazy_view(name, view, &runtime)?);
-            drop(up_to);
-            self.add_documents(name, view, Vec::new(), true)
-        } else {
-            self.build_eager_view(name, view, &runtime, keep_running)
+        // The last command fails until every shard of the database has come this far.
+        if !runtime.is_built.load(Ordering::Acquire) {
+            if view.record.definition.policy == ViewPolicy::Lazy {
+                let mut up_to = runtime.up_to.lock();
+                *up_to = Some(self.build_lazy_view(name, view, &runtime)?);
+            } else {
+                self.build_eager_view(name, view, &runtime, keep_running)?;
+            }
+            runtime.is_built.store(true, Ordering::Release);
         }
+        self.add_documents(name, view, Vec::new(), true)
     }
 
     /// Maps all documents in a snapshot and returns its timestamp. The caller holds the view's `up_to` lock.
@@ -85,24 +90,23 @@ impl<S: OrderedStore> Engine<S> {
         let is_in_slots = matches!(store_result(self.lazy_position(view))?, Some(LazyView::InSlots));
         let mut pending = Pending::new(self.store.as_ref());
         if !is_in_slots {
-            pending.delete_unread(keys::lazy_view(view.database.id, view.id));
+            pending.delete_unread(keys::lazy_view(view.extent, view.id));
         }
-        for range in keys::view_ranges(view.database.id, Slot::LOCAL, view.id) {
+        for range in keys::view_ranges(view.database.id, view.extent.local_slot(), view.id) {
             store_result(self.delete_range_if_present(&mut pending, range))?;
         }
         self.write_pending(std::mem::replace(&mut pending, Pending::new(self.store.as_ref())))?;
-        let snapshot = self.store.snapshot();
-        let now = store_result(self.scope.applied_at(&snapshot))?;
+        let (snapshot, now) = self.resolved_snapshot()?;
         // The partials are computed in one pass at the end.
         let mut record = view.record.clone();
         record.definition.reduces = false;
-        for slot in view.database.slots.slots() {
+        for slot in view.extent.slots() {
             let mut documents = store_result(SlotDocuments::scan(&snapshot, view, slot))?;
             while let Some(document) = fail_if_corrupt(view, documents.next())? {
                 let entries = view.entries_of(&document)?;
                 views::replace(
                     &mut pending,
-                    view.database.into(),
+                    view.extent,
                     &record,
                     &document.id,
                     false,
@@ -121,13 +125,13 @@ impl<S: OrderedStore> Engine<S> {
         }
         drop(snapshot);
         pending.put_unread(
-            keys::lazy_view(view.database.id, view.id),
+            keys::lazy_view(view.extent, view.id),
             store_result(records::encode_lazy_view(now))?,
         );
         for slot in is_in_slots
-            .then_some(view.database.slots)
+            .then_some(view.extent)
             .into_iter()
-            .flat_map(SlotCount::slots)
+            .flat_map(Extent::slots)
         {
             for range in keys::view_ranges(view.database.id, slot, view.id) {
                 pending.delete_range(range);
@@ -151,7 +155,7 @@ impl<S: OrderedStore> Engine<S> {
         let snapshot = self.store.snapshot();
         let mut found = Vec::new();
         let mut bytes = 0;
-        for slot in view.database.slots.slots() {
+        for slot in view.extent.slots() {
             let mut documents = store_result(SlotDocuments::scan(&snapshot, view, slot))?;
             while let Some(document) = fail_if_corrupt(view, documents.next())? {
                 let entries = view.entries_of(&document)?;
@@ -183,8 +187,7 @@ impl<S: OrderedStore> Engine<S> {
         }
         drop(snapshot);
         self.add_documents(name, view, found, false)?;
-        self.rebuild_partials(view)?;
-        self.add_documents(name, view, Vec::new(), true)
+        self.rebuild_partials(view)
     }
 
     fn add_documents(

@@ -1,6 +1,7 @@
 //! Views: building them, updating lazy ones, and serving queries.
 
 mod build;
+mod deletion;
 mod entries;
 mod partials;
 mod point_in_time;
@@ -11,20 +12,24 @@ mod update;
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::{
-    CollectionName, DatabaseName, DocumentId, Error, Freshness, Query, Rejection, Schematic, Slot, SlotCount,
-    Timestamp, ViewDefinition, ViewId, ViewName, ViewPolicy, ViewSchema, ViewStatus,
+    CollectionName, DatabaseName, DocumentId, Error, Freshness, Query, Rejection, Schematic, Slot, Timestamp,
+    ViewDefinition, ViewId, ViewName, ViewPolicy, ViewSchema, ViewStatus,
 };
 
+pub(crate) use self::deletion::delete_matching;
 use self::partials::MarkedFrom;
 pub(crate) use self::point_in_time::ViewsAt;
+pub(crate) use self::query::MAX_RESPONSE_BYTES;
 use crate::catalog::{DatabaseEntry, DatabaseId, DatabaseState, ViewRecord, ViewState};
 use crate::engine::Engine;
 use crate::error::StorageError;
+use crate::extent::Extent;
 use crate::keys;
+use crate::machine::Scope;
 use crate::records::{self, LazyView, corrupt};
 use crate::store::{OrderedStore, Snapshot, StoreError};
 
@@ -46,6 +51,8 @@ pub(crate) struct ViewRuntime {
     documents: AtomicU64,
     /// Slots that the build has finished.
     slots_done: AtomicU16,
+    /// Whether the build has finished all slots, so that only the change of the view's state is left.
+    is_built: AtomicBool,
 }
 
 impl ViewRuntimes {
@@ -63,6 +70,7 @@ impl ViewRuntimes {
 /// A view version resolved for reading.
 struct ResolvedView {
     database: DatabaseEntry,
+    extent: Extent,
     record: ViewRecord,
     /// The version to read: the record's own, or its predecessor.
     id: ViewId,
@@ -73,28 +81,27 @@ struct ResolvedView {
 #[derive(Clone, Copy)]
 enum EntryLocation {
     /// In the local slot, as lazy views do.
-    Local,
+    Local(Slot),
     /// In the slots of their documents.
-    Slots(SlotCount),
+    Slots(Extent),
 }
 
 impl EntryLocation {
     fn slots(self) -> impl Iterator<Item = Slot> {
         let (local, slots) = match self {
-            Self::Local => (Some(Slot::LOCAL), None),
+            Self::Local(slot) => (Some(slot), None),
             Self::Slots(slots) => (None, Some(slots)),
         };
-        local
-            .into_iter()
-            .chain(slots.into_iter().flat_map(SlotCount::slots))
+        local.into_iter().chain(slots.into_iter().flat_map(Extent::slots))
     }
 }
 
 impl ResolvedView {
     /// The current version of a view.
-    fn current(state: &DatabaseState, record: &ViewRecord, schematic: &Arc<Schematic>) -> Self {
+    fn current(scope: Scope, state: &DatabaseState, record: &ViewRecord, schematic: &Arc<Schematic>) -> Self {
         Self {
             database: state.entry,
+            extent: scope.extent(state.entry),
             record: record.clone(),
             id: record.id,
             schematic: Arc::clone(schematic),
@@ -120,9 +127,9 @@ impl ResolvedView {
     /// Where the view writes its entries.
     fn location(&self) -> EntryLocation {
         if self.is_lazy() {
-            EntryLocation::Local
+            EntryLocation::Local(self.extent.local_slot())
         } else {
-            EntryLocation::Slots(self.database.slots)
+            EntryLocation::Slots(self.extent)
         }
     }
 
@@ -133,14 +140,14 @@ impl ResolvedView {
         if is_current && !self.is_lazy() {
             return Ok(self.location());
         }
-        let key = keys::lazy_view(self.database.id, self.id);
+        let key = keys::lazy_view(self.extent, self.id);
         Ok(
             match snapshot.get(&key, records::decode_lazy_view)?.transpose()? {
-                Some(LazyView::Local(_)) => EntryLocation::Local,
-                Some(LazyView::InSlots) => EntryLocation::Slots(self.database.slots),
+                Some(LazyView::Local(_)) => EntryLocation::Local(self.extent.local_slot()),
+                Some(LazyView::InSlots) => EntryLocation::Slots(self.extent),
                 // The view is being built, or was never lazy.
-                None if is_current => EntryLocation::Local,
-                None => EntryLocation::Slots(self.database.slots),
+                None if is_current => self.location(),
+                None => EntryLocation::Slots(self.extent),
             },
         )
     }
@@ -180,7 +187,7 @@ impl<S: OrderedStore> Engine<S> {
                 collection: query.collection.clone(),
                 view: query.view.clone(),
             })?;
-        let mut resolved = ResolvedView::current(&state, record, &schematic);
+        let mut resolved = ResolvedView::current(self.scope, &state, record, &schematic);
         let is_lazy = record.definition.policy == ViewPolicy::Lazy;
         if let (ViewState::Building, Some(previous), Freshness::Stale) =
             (&record.state, record.previous, query.freshness)
@@ -242,6 +249,36 @@ impl<S: OrderedStore> Engine<S> {
         }
     }
 
+    /// Brings a view up to date for a read from a snapshot that is taken next.
+    pub(crate) fn prepare_view(&self, name: &DatabaseName, query: &Query) -> Result<(), Error> {
+        let view = self.resolve_view(name, query)?;
+        if view.id == view.record.id && view.record.state == ViewState::Ready {
+            let refreshed = self.refresh_partials(&view, &self.views.get(view.database.id, view.id));
+            self.unless_replaced(name, &view, refreshed)?;
+        }
+        Ok(())
+    }
+
+    /// Whether this process has indexed all documents of this engine for a view.
+    pub(crate) fn is_view_built(&self, database: DatabaseId, view: ViewId) -> bool {
+        self.views.get(database, view).is_built.load(Ordering::Acquire)
+    }
+
+    /// Takes a snapshot, with a timestamp up to which it has every commit.
+    fn resolved_snapshot(&self) -> Result<(S::Snapshot<'_>, Timestamp), Error> {
+        // A shard can still receive commits that are earlier than its last entry.
+        let (resolved, snapshot) = (self.progress.applied(), self.store.snapshot());
+        let applied = store_result(self.scope.applied_at(&snapshot))?;
+        Ok((
+            snapshot,
+            if self.scope.is_shard() {
+                resolved.min(applied)
+            } else {
+                applied
+            },
+        ))
+    }
+
     /// Whether a database has an unfinished view that this process can build.
     pub(crate) fn has_views_to_build(&self, name: &DatabaseName) -> Result<bool, Error> {
         let views = self.known_views(&self.state(name)?);
@@ -258,7 +295,8 @@ impl<S: OrderedStore> Engine<S> {
         }
         let runtime = self.views.get(state.entry.id, record.id);
         let up_to = *runtime.up_to.try_lock()?;
-        (up_to >= Some(self.progress.applied())).then(|| ResolvedView::current(&state, record, &schematic))
+        (up_to >= Some(self.progress.applied()))
+            .then(|| ResolvedView::current(self.scope, &state, record, &schematic))
     }
 
     /// The views of a database whose map function this process has.
@@ -267,7 +305,7 @@ impl<S: OrderedStore> Engine<S> {
         let records = state.makeup.views.iter();
         records
             .filter(|record| find(&schematic, record).is_some())
-            .map(|record| ResolvedView::current(state, record, &schematic))
+            .map(|record| ResolvedView::current(self.scope, state, record, &schematic))
             .collect()
     }
 
@@ -292,7 +330,7 @@ impl<S: OrderedStore> Engine<S> {
             ViewState::Building => ViewStatus::Building {
                 documents: runtime.documents.load(Ordering::Relaxed),
                 slots_done: runtime.slots_done.load(Ordering::Relaxed),
-                slots: state.entry.slots.get(),
+                slots: self.scope.extent(state.entry).slot_count(),
                 serves_previous: record.previous.is_some(),
             },
         })

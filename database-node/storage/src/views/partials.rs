@@ -283,7 +283,7 @@ impl<S: OrderedStore> Engine<S> {
         let mut marked_from = runtime.partials.lock();
         let reducer = Reducer::new(view)?;
         let rebuild_threshold = match view.location() {
-            EntryLocation::Local => REBUILD_THRESHOLD * usize::from(view.database.slots.get()),
+            EntryLocation::Local(_) => REBUILD_THRESHOLD * usize::from(view.extent.slot_count()),
             EntryLocation::Slots(_) => REBUILD_THRESHOLD,
         };
         for slot in view.location().slots() {

@@ -9,12 +9,12 @@ use pliantdb_core::{
     ViewStatus,
 };
 
-use super::partials::MarkedFrom;
+use super::partials::{MarkedFrom, Reducer};
 use super::{ResolvedView, query, store_result};
 use crate::catalog::{DatabaseState, ViewRecord, ViewState};
 use crate::feed::Changes;
 use crate::keys;
-use crate::machine::{Pending, views};
+use crate::machine::{Pending, Scope, views};
 use crate::records::{self, LazyView};
 use crate::store::{Overlaid, Overlay, Snapshot, SnapshotReader};
 
@@ -25,6 +25,7 @@ const MAX_BYTES: usize = 64 << 20;
 
 /// The views of a database as of a snapshot.
 pub(crate) struct ViewsAt {
+    scope: Scope,
     state: DatabaseState,
     schematic: Arc<Schematic>,
     /// The timestamp of the last command in the snapshot.
@@ -34,8 +35,14 @@ pub(crate) struct ViewsAt {
 }
 
 impl ViewsAt {
-    pub(crate) fn new(state: DatabaseState, schematic: Arc<Schematic>, applied: Timestamp) -> Self {
+    pub(crate) fn new(
+        scope: Scope,
+        state: DatabaseState,
+        schematic: Arc<Schematic>,
+        applied: Timestamp,
+    ) -> Self {
         Self {
+            scope,
             state,
             schematic,
             applied,
@@ -43,11 +50,12 @@ impl ViewsAt {
         }
     }
 
-    /// Serves a view read. Returns `None` for any other request.
+    /// Serves a view read. Returns `None` for any other request. `on_row` receives the cursor of each row.
     pub(crate) fn handle_read(
         &self,
         snapshot: &impl Snapshot,
         request: &Request,
+        on_row: impl FnMut(&[u8]),
     ) -> Result<Option<Response>, Error> {
         let query = match request {
             Request::Query { query, .. } | Request::Reduce(query) | Request::ReduceGrouped(query) => query,
@@ -91,9 +99,15 @@ impl ViewsAt {
                     query,
                     with_documents,
                     query::MAX_RESPONSE_BYTES,
+                    on_row,
                 )?)
             }
         }))
+    }
+
+    /// Reduces values that were already reduced.
+    pub(crate) fn reduce(&self, query: &Query, values: Vec<Vec<u8>>) -> Result<Vec<u8>, Error> {
+        Reducer::new(&self.view(query)?)?.reduce(values)
     }
 
     fn record(&self, collection: &CollectionName, view: &ViewName) -> Result<&ViewRecord, Error> {
@@ -106,7 +120,7 @@ impl ViewsAt {
 
     fn view(&self, query: &Query) -> Result<ResolvedView, Error> {
         let record = self.record(&query.collection, &query.view)?;
-        let mut view = ResolvedView::current(&self.state, record, &self.schematic);
+        let mut view = ResolvedView::current(self.scope, &self.state, record, &self.schematic);
         match (&record.state, record.previous) {
             (ViewState::Ready, _) => {}
             (ViewState::Failed(reason), _) => return Err(view.failed(reason)),
@@ -130,7 +144,7 @@ impl ViewsAt {
         if let Some(overlay) = overlays.get(&view.id) {
             return Ok(Arc::clone(overlay));
         }
-        let key = keys::lazy_view(view.database.id, view.id);
+        let key = keys::lazy_view(view.extent, view.id);
         let read = store_result(
             snapshot
                 .get(&key, records::decode_lazy_view)
@@ -153,7 +167,7 @@ impl ViewsAt {
                  entries behind; query the view, then take another snapshot"
             ))
         };
-        let mut changes = store_result(Changes::after(snapshot, view.database, since))?;
+        let mut changes = store_result(Changes::after(snapshot, view.extent, since))?;
         let mut changed = BTreeSet::new();
         while let Some(transaction) = store_result(changes.next())? {
             let of_collection = transaction
@@ -169,7 +183,7 @@ impl ViewsAt {
         let mut pending = Pending::new(&reader);
         for id in changed {
             let entries = view.map(snapshot, &id)?;
-            let (extent, record, now) = (view.database.into(), &view.record, Some(self.applied));
+            let (extent, record, now) = (view.extent, &view.record, Some(self.applied));
             views::replace(&mut pending, extent, record, &id, true, &entries, now)?;
             if pending.size() > MAX_BYTES {
                 return Err(too_many());
@@ -188,7 +202,7 @@ impl ViewsAt {
             ViewState::Building => ViewStatus::Building {
                 documents: 0,
                 slots_done: 0,
-                slots: self.state.entry.slots.get(),
+                slots: self.scope.extent(self.state.entry).slot_count(),
                 serves_previous: record.previous.is_some(),
             },
         })

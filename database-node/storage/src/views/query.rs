@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use pliantdb_core::{
-    Change, ChangeAction, DatabaseName, Document, DocumentId, Error, Freshness, Group, KeySelection, Order,
-    Precondition, Query, Rejection, Request, Response, RowCursor, Rows, Slot, ViewPolicy,
+    DatabaseName, Document, DocumentId, Error, Freshness, Group, KeySelection, Order, Query, RowCursor, Rows,
+    Slot, ViewPolicy,
 };
 
 use super::entries::Entries;
@@ -17,13 +17,12 @@ use crate::records::{self, corrupt};
 use crate::store::{KeyRange, OrderedStore, Snapshot, StoreError};
 
 /// A response takes no more rows once it reaches this size.
-pub(super) const MAX_RESPONSE_BYTES: usize = 4 << 20;
+pub(crate) const MAX_RESPONSE_BYTES: usize = 4 << 20;
 /// A query with more bytes or keys than these limits is not served inline on an async thread.
 const INLINE_MAX_BYTES: usize = 32 << 10;
 /// Each key needs its own seek.
 const INLINE_MAX_KEYS: usize = 16;
-/// Number of documents deleted per transaction.
-const DELETE_BATCH: usize = 500;
+
 /// A group with more entries than this is reduced from its partials.
 const LARGE_GROUP: usize = 128;
 
@@ -43,7 +42,14 @@ impl<S: OrderedStore> Engine<S> {
             let snapshot = self.store.snapshot();
             // If the version is gone, a newer one has replaced it or the replica was removed.
             if store_result(version_exists(self.scope, &snapshot, &view))? {
-                return rows(&snapshot, &view, query, with_documents, MAX_RESPONSE_BYTES);
+                return rows(
+                    &snapshot,
+                    &view,
+                    query,
+                    with_documents,
+                    MAX_RESPONSE_BYTES,
+                    |_| {},
+                );
             }
             self.check_open()?;
         }
@@ -64,7 +70,7 @@ impl<S: OrderedStore> Engine<S> {
         if !version_exists(self.scope, &snapshot, &view).ok()? {
             return None;
         }
-        let rows = rows(&snapshot, &view, query, false, INLINE_MAX_BYTES).ok()?;
+        let rows = rows(&snapshot, &view, query, false, INLINE_MAX_BYTES, |_| {}).ok()?;
         // The size limit cut the result short, so it is not a full page.
         let is_truncated = rows.next.is_some() && query.limit.is_none_or(|limit| rows.len() < limit);
         (!is_truncated && self.check_open().is_ok()).then_some(rows)
@@ -80,78 +86,6 @@ impl<S: OrderedStore> Engine<S> {
     pub(crate) fn reduce_grouped(&self, name: &DatabaseName, query: &Query) -> Result<Vec<Group>, Error> {
         let (view, marked_from, snapshot) = self.resolve_for_reduce(name, query)?;
         reduce_grouped_at(&snapshot, &view, &marked_from, query)
-    }
-
-    /// Deletes the documents of the matching view entries, except those that are changed concurrently.
-    pub(crate) fn delete_matching(&self, name: &DatabaseName, mut query: Query) -> Result<u64, Error> {
-        let mut deleted = 0;
-        // A stale entry must not delete a document that no longer matches.
-        query.freshness = Freshness::Current;
-        let limit = query.limit;
-        let (mut seen, mut rows_read) = (BTreeSet::new(), 0);
-        loop {
-            query.limit = Some(limit.map_or(DELETE_BATCH, |limit| DELETE_BATCH.min(limit - rows_read)));
-            let rows = match rows_read {
-                // Nothing has been deleted yet, so the caller can retry.
-                0 => self.rows_to_delete(name, &query)?,
-                _ => self.retry_while_building(name, || self.rows_to_delete(name, &query))?,
-            };
-            rows_read += rows.len();
-            let documents: Vec<Document> = rows
-                .documents
-                .into_iter()
-                .filter(|document| seen.insert(document.id.clone()))
-                .collect();
-            deleted += self.delete_unchanged(name, &query, &documents)?;
-            query.after = rows.next;
-            if query.after.is_none() || limit.is_some_and(|limit| rows_read >= limit) {
-                return Ok(deleted);
-            }
-        }
-    }
-
-    fn rows_to_delete(&self, name: &DatabaseName, query: &Query) -> Result<Rows, Error> {
-        let (query, with_documents) = (query.clone(), true);
-        match self.handle_read(
-            name,
-            &Request::Query {
-                query,
-                with_documents,
-            },
-        )? {
-            Response::Rows(rows) => Ok(rows),
-            _ => Err(Error::unexpected_response()),
-        }
-    }
-
-    /// Deletes documents at the revisions that were read: in one transaction, or one by one if any has changed.
-    fn delete_unchanged(
-        &self,
-        name: &DatabaseName,
-        query: &Query,
-        documents: &[Document],
-    ) -> Result<u64, Error> {
-        let delete = |documents: &[Document]| {
-            let changes = documents.iter().map(|document| Change {
-                collection: query.collection.clone(),
-                action: ChangeAction::Delete {
-                    id: document.id.clone(),
-                    precondition: Precondition::Revision(document.revision),
-                },
-            });
-            match self.execute(name, Request::Transact(changes.collect()), None) {
-                Ok(Response::Transacted(outcomes)) => Ok(outcomes.len() as u64),
-                Err(Error::Rejected(
-                    Rejection::PreconditionFailed { .. } | Rejection::UnknownDocument { .. },
-                )) => Ok(0),
-                Ok(_) => Err(Error::unexpected_response()),
-                Err(error) => Err(error),
-            }
-        };
-        match delete(documents)? {
-            0 if documents.len() > 1 => documents.chunks(1).map(delete).sum(),
-            deleted => Ok(deleted),
-        }
     }
 
     /// Resolves a view for a reduce. Also returns where its stale markers start, and a snapshot that contains it.
@@ -193,9 +127,16 @@ pub(super) fn reduce_at(
             store_result(slot.values(&start, end.as_deref(), &mut values))?;
         }
     }
+    let reducer = Reducer::new(view)?;
+    // The reduction of no values need not be neutral, so a shard without entries returns no JSON at all.
+    let value = if values.is_empty() && !view.extent.is_whole() {
+        Vec::new()
+    } else {
+        reducer.reduce(values)?
+    };
     Ok(Group {
         key: Vec::new(),
-        value: Reducer::new(view)?.reduce(values)?,
+        value,
     })
 }
 
@@ -307,13 +248,14 @@ fn entry_location(
     }
 }
 
-/// Reads entries of a view, up to about `max_bytes`.
+/// Reads entries of a view, up to about `max_bytes`. `on_row` receives the cursor of each row.
 pub(super) fn rows(
     snapshot: &impl Snapshot,
     view: &ResolvedView,
     query: &Query,
     with_documents: bool,
     max_bytes: usize,
+    mut on_row: impl FnMut(&[u8]),
 ) -> Result<Rows, Error> {
     let mut rows = Rows::default();
     if query.limit == Some(0) {
@@ -372,6 +314,7 @@ pub(super) fn rows(
                     .map_or(0, |document| document.body.as_str().len());
                 bytes += entry.len() + value.len() + size;
                 entry.clone_into(&mut last);
+                on_row(entry);
                 rows.push(key, id, value);
                 rows.documents.extend(document);
             }
@@ -405,7 +348,10 @@ fn slot_of_owner(
     view: &ResolvedView,
     key: &[u8],
 ) -> Result<Option<Option<Slot>>, StoreError> {
-    if view.id != view.record.id || pliantdb_core::key::encoded_length(key) != Some(key.len()) {
+    if view.id != view.record.id
+        || !view.extent.is_whole()
+        || pliantdb_core::key::encoded_length(key) != Some(key.len())
+    {
         return Ok(None);
     }
     let key = keys::owner(view.database, view.id, key);

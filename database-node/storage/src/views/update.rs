@@ -38,7 +38,7 @@ impl<S: OrderedStore> Engine<S> {
         let up_to = runtime.up_to.lock();
         let mut pending = Pending::new(self.store.as_ref());
         if let Some(up_to) = *up_to {
-            let key = keys::lazy_view(view.database.id, view.id);
+            let key = keys::lazy_view(view.extent, view.id);
             pending.put_unread(key, store_result(records::encode_lazy_view(up_to))?);
         }
         self.write_pending(pending)
@@ -87,20 +87,19 @@ impl<S: OrderedStore> Engine<S> {
 
     /// Reads a lazy view's stored position.
     pub(super) fn lazy_position(&self, view: &ResolvedView) -> Result<Option<LazyView>, StoreError> {
-        let key = keys::lazy_view(view.database.id, view.id);
+        let key = keys::lazy_view(view.extent, view.id);
         self.store.get(&key, records::decode_lazy_view)?.transpose()
     }
 
     /// Maps the documents changed after `since` and returns the new position. Returns `None` if the changes were
     /// trimmed.
     fn read_changes(&self, view: &ResolvedView, since: Timestamp) -> Result<Option<Timestamp>, Error> {
-        let snapshot = self.store.snapshot();
-        let now = store_result(self.scope.applied_at(&snapshot))?;
+        let (snapshot, now) = self.resolved_snapshot()?;
         let metadata = store_result(self.scope.metadata_at(&snapshot, view.database))?;
         if since.bits().saturating_add(1) < metadata.changes_from.bits() {
             return Ok(None);
         }
-        let mut changes = store_result(Changes::after(&snapshot, view.database, since))?;
+        let mut changes = store_result(Changes::after(&snapshot, view.extent, since))?;
         let mut changed = BTreeSet::new();
         let mut reached = now;
         while let Some(transaction) = store_result(changes.next())? {
@@ -110,7 +109,7 @@ impl<S: OrderedStore> Engine<S> {
                 .filter(|change| change.collection == view.record.definition.collection);
             changed.extend(of_collection.map(|change| change.id));
             if changed.len() >= DOCUMENTS_PER_STEP {
-                reached = transaction.timestamp;
+                reached = transaction.timestamp.min(now);
                 break;
             }
         }
@@ -119,7 +118,7 @@ impl<S: OrderedStore> Engine<S> {
             let entries = view.map(&snapshot, &id)?;
             views::replace(
                 &mut pending,
-                view.database.into(),
+                view.extent,
                 &view.record,
                 &id,
                 true,
@@ -131,7 +130,7 @@ impl<S: OrderedStore> Engine<S> {
             }
         }
         pending.put_unread(
-            keys::lazy_view(view.database.id, view.id),
+            keys::lazy_view(view.extent, view.id),
             store_result(records::encode_lazy_view(reached))?,
         );
         // With no entries to write, skip storing the position. The next update can safely start from the old one.

@@ -21,6 +21,8 @@ pub enum Payload {
     },
     /// A command for the meta group's state machine.
     Meta(MetaCommand),
+    /// An encoded [`pliantdb_storage::shard::ShardCommand`], from apply version 3.
+    ShardCommand(#[serde(with = "serde_bytes")] Vec<u8>),
 }
 
 /// A log entry that cannot be decoded.

@@ -5,6 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use pliantdb_core::{Command, DocumentAction, GroupId, Operation, Order, WriteAction};
+use pliantdb_storage::shard::ShardCommand;
 use pliantdb_storage::store::{Batch, Cursor as _, KeyRange, OrderedStore, Snapshot as _, StoreError};
 use raft::eraftpb::{Entry, EntryType};
 
@@ -70,14 +71,33 @@ fn is_write(operation: Operation) -> bool {
     }
 }
 
+/// Decodes an entry's command. A shard's part of a transaction becomes a transaction of its own.
+fn decode(entry: &[u8]) -> Result<Option<Command>, Box<dyn std::error::Error>> {
+    Ok(match Payload::decode(entry)? {
+        Some(Payload::Command(bytes)) => Some(postcard::from_bytes(&bytes)?),
+        Some(Payload::ShardCommand(bytes)) => {
+            let ShardCommand {
+                version,
+                timestamp,
+                operation,
+            } = postcard::from_bytes(&bytes)?;
+            operation.into_write().map(|operation| Command {
+                version,
+                timestamp,
+                operation,
+            })
+        }
+        _ => None,
+    })
+}
+
 /// Adds the client writes in a log tail to a batch, so that they outlive the replica.
 pub(crate) fn save_lost(batch: &mut Batch, group: GroupId, incarnation: Incarnation, tail: &[Entry]) {
     let entries = tail
         .iter()
         .filter(|entry| entry.get_entry_type() == EntryType::EntryNormal);
     for entry in entries {
-        if let Ok(Some(Payload::Command(bytes))) = Payload::decode(&entry.data)
-            && postcard::from_bytes(&bytes).is_ok_and(|command: Command| is_write(command.operation))
+        if decode(&entry.data).is_ok_and(|command| command.is_some_and(|command| is_write(command.operation)))
         {
             batch.put(keys::lost(group, incarnation, entry.index), &entry.data);
         }
@@ -109,12 +129,11 @@ pub fn read_lost(
         let corrupt =
             |error: &dyn fmt::Display| StoreError::Corrupt(format!("cannot decode a lost write: {error}"));
         let at = LostWriteId::from_key(key).ok_or_else(|| corrupt(&"the key has an invalid length"))?;
-        if let Some(Payload::Command(command)) = Payload::decode(value).map_err(|error| corrupt(&error))? {
-            found.push((
-                at,
-                postcard::from_bytes(&command).map_err(|error| corrupt(&error))?,
-            ));
-        }
+        found.extend(
+            decode(value)
+                .map_err(|error| corrupt(&error))?
+                .map(|command| (at, command)),
+        );
         cursor.advance()?;
     }
     Ok(found)

@@ -98,6 +98,8 @@ pub struct ShardMap {
     pub entry: DatabaseEntry,
     /// The group that owns slot 0. It also runs custom APIs, and addresses the database's messages.
     pub first: GroupId,
+    /// The number of forced failovers, summed over the shards.
+    pub forced: u32,
     /// The first slot and the group of each other shard, in slot order.
     others: Vec<(u16, GroupId)>,
 }
@@ -141,6 +143,11 @@ impl Meta {
         let databases = shards.chunk_by(|(one, _), (other, _)| one.entry.id == other.entry.id);
         let maps = databases.filter_map(|shards| {
             let ((shard, first), others) = shards.split_first()?;
+            let forced = shards
+                .iter()
+                .filter_map(|(_, group)| self.group(*group))
+                .map(|record| record.incarnation.predecessor_count())
+                .sum();
             let others = others
                 .iter()
                 .map(|(shard, group)| (shard.first_slot, *group))
@@ -150,6 +157,7 @@ impl Meta {
                 ShardMap {
                     entry: shard.entry,
                     first: *first,
+                    forced,
                     others,
                 },
             ))

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use pliantdb_core::{Clock, Command, GroupId, Timestamp};
+use pliantdb_core::{Clock, GroupId, Timestamp};
 use pliantdb_storage::StorageError;
 use pliantdb_storage::group::{LogEntry, Position};
-use pliantdb_storage::machine::CommandResult;
+use pliantdb_storage::shard::{Entry, EntryResult};
 use pliantdb_storage::store::OrderedStore;
 
 use super::replicas::{InactiveReplicas, Unreconciled, encode_config};
-use super::{Checkpoint, Event, FreeSpaceLevel, LogPosition, Node, NodeResponse, SwitchPhase};
+use super::{Checkpoint, Event, FreeSpaceLevel, LogPosition, Node, NodeResponse, Refusal, SwitchPhase};
 use crate::applier::Task;
 use crate::group::config::GroupConfig;
 use crate::group::payload::Payload;
@@ -191,33 +191,40 @@ impl<L: OrderedStore> Node<L> {
         let mut entries = Vec::with_capacity(committed.len());
         let mut dispatched_bytes = 0;
         for Committed { at, payload, config } in committed {
-            let command = match payload {
-                None => None,
-                Some(Payload::Command(bytes)) => match postcard::from_bytes::<Command>(&bytes) {
-                    Ok(command) => {
-                        dispatched_bytes += bytes.len() as u64;
-                        Some(command)
+            let (mut command, mut shard_command) = (None, None);
+            match &payload {
+                None => {}
+                Some(Payload::Command(bytes) | Payload::ShardCommand(bytes)) => {
+                    dispatched_bytes += bytes.len() as u64;
+                    let decoded = match payload {
+                        Some(Payload::Command(_)) => {
+                            postcard::from_bytes(bytes).map(|decoded| command = Some(decoded))
+                        }
+                        _ => postcard::from_bytes(bytes).map(|decoded| shard_command = Some(decoded)),
+                    };
+                    if let Err(error) = decoded {
+                        return self.stop(id, self.decode_failure(bytes, &error));
                     }
-                    Err(error) => return self.stop(id, self.decode_failure(&bytes, &error)),
-                },
+                }
                 Some(_) => {
                     return self.stop(
                         id,
                         Halt::State("a shard's log contains an entry that is not a shard command".to_owned()),
                     );
                 }
-            };
+            }
             let progress = self.apply.groups.entry(id).or_default();
             progress.dispatched = at.index;
             progress.applied_entries += 1;
             let config = config.or_else(|| progress.next_config.take());
             progress.next_config = None;
-            entries.push(LogEntry {
+            let log = LogEntry {
                 index: at.index,
                 term: at.term,
                 command,
                 config: config.as_ref().map(encode_config),
-            });
+            };
+            entries.push(Entry { log, shard_command });
         }
         self.apply
             .record_dispatched(id, self.apply.dispatched(id), dispatched_bytes);
@@ -343,7 +350,7 @@ impl<L: OrderedStore> Node<L> {
         now: Now,
         id: GroupId,
         position: &Position,
-        results: Vec<(EntryId, CommandResult)>,
+        results: Vec<(EntryId, EntryResult)>,
     ) {
         let Some(group) = self.groups.get_mut(&id) else {
             return;
@@ -375,7 +382,15 @@ impl<L: OrderedStore> Node<L> {
             && let Some(leadership) = group.leadership_mut()
             && !leadership.has_clock()
         {
-            leadership.set_clock(Clock::for_incarnation(timestamp, incarnation_number));
+            let clock = Clock::for_incarnation(timestamp, incarnation_number);
+            let shard = self
+                .meta
+                .as_ref()
+                .and_then(|checkpoint| checkpoint.meta.group(id)?.shard.as_ref());
+            leadership.set_clock(match shard {
+                Some(shard) => clock.for_slots(shard.first_slot..shard.end_slot, shard.entry.slots),
+                None => clock,
+            });
         }
     }
 
@@ -525,7 +540,7 @@ impl<L: OrderedStore> Node<L> {
         }
     }
 
-    pub(super) fn reply_written(&mut self, id: GroupId, token: u64, at: EntryId, result: CommandResult) {
+    pub(super) fn reply_written(&mut self, id: GroupId, token: u64, at: EntryId, result: EntryResult) {
         let Some(incarnation) = self.incarnation(id) else {
             return;
         };
@@ -534,6 +549,13 @@ impl<L: OrderedStore> Node<L> {
             term: at.term,
             index: at.index,
         };
-        self.reply(token, NodeResponse::Written { at, result });
+        self.reply(
+            token,
+            match result {
+                EntryResult::Command(result) => NodeResponse::Written { at, result },
+                EntryResult::Shard(outcome) => NodeResponse::ShardWritten { at, outcome },
+                EntryResult::Locked => NodeResponse::Refused(Refusal::Locked),
+            },
+        );
     }
 }

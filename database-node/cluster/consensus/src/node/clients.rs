@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use pliantdb_core::{Command, Error, GroupId, Operation, Request, Response};
-use pliantdb_storage::machine::CommandResult;
+use pliantdb_core::{Error, GroupId, Request, Response};
+use pliantdb_storage::shard::EntryResult;
 use pliantdb_storage::store::OrderedStore;
 
-use super::{FreeSpaceLevel, Freshness, LogPosition, Node, NodeRequest, NodeResponse, Refusal};
+use super::proposal::Proposal;
+use super::{Freshness, LogPosition, Node, NodeRequest, NodeResponse, Refusal};
 use crate::applier::Task;
 use crate::group::payload::Payload;
 use crate::group::{Group, Halt};
@@ -16,8 +17,6 @@ use crate::meta::{META, MetaCommand, MetaOutcome, MetaRejection, Mode};
 use crate::seeded_bugs::{SeededBug, has};
 use crate::timing::{Instant, Now};
 
-/// The maximum size of a command, which is replicated in one piece: the largest write (64 MiB) plus overhead.
-pub const MAX_COMMAND: usize = 72 << 20;
 /// How long a deposed leader waits for the outcome of its pending writes.
 const ORPHANED_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a read waits for its replica to catch up, or for a majority to confirm the leader.
@@ -99,7 +98,12 @@ impl<L: OrderedStore> Node<L> {
             return self.refuse(token, Refusal::Busy("this node has not joined a cluster yet"));
         }
         match node_request {
-            NodeRequest::Write { group, operation } => self.handle_write(now, token, group, operation),
+            NodeRequest::Write { group, operation } => {
+                self.handle_write(now, token, group, Proposal::Write(operation));
+            }
+            NodeRequest::ShardWrite { group, operation } => {
+                self.handle_write(now, token, group, Proposal::Shard(operation));
+            }
             NodeRequest::Read {
                 group,
                 request,
@@ -143,7 +147,7 @@ impl<L: OrderedStore> Node<L> {
         self.meta()?.group(id).map(|record| record.leader)
     }
 
-    fn handle_write(&mut self, now: Now, token: u64, id: GroupId, operation: Operation) {
+    fn handle_write(&mut self, now: Now, token: u64, id: GroupId, proposal: Proposal) {
         if id == META {
             return self.refuse(
                 token,
@@ -161,7 +165,7 @@ impl<L: OrderedStore> Node<L> {
                     "the new leader is still applying entries of earlier terms",
                 ))
             }
-            Ok(_) if !self.has_space_for(&operation) => Some(Refusal::DiskFull),
+            Ok(_) if self.free_space_level < proposal.needed_space() => Some(Refusal::DiskFull),
             Ok(_) if !self.may_act_as_leader(now, id) => {
                 Some(Refusal::Busy("the leader is waiting for its lease"))
             }
@@ -174,44 +178,20 @@ impl<L: OrderedStore> Node<L> {
         let Some(group) = self.groups.get_mut(&id) else {
             return;
         };
-        let Some(timestamp) = group
-            .leadership_mut()
-            .and_then(|leadership| Some(leadership.clock()?.next(now.wall_ms)))
-        else {
+        let Some(clock) = group.leadership_mut().and_then(|leadership| leadership.clock()) else {
             return;
         };
-        let command = Command {
-            version,
-            timestamp,
-            operation,
+        let payload = match proposal.into_payload(version, clock, now.wall_ms) {
+            Ok(payload) => payload,
+            Err(reason) => return self.refuse(token, Refusal::Invalid(reason)),
         };
-        let bytes = match postcard::to_stdvec(&command) {
-            Ok(bytes) => bytes,
-            Err(error) => return self.refuse(token, Refusal::Invalid(error.to_string())),
-        };
-        if bytes.len() > MAX_COMMAND {
-            let reason = format!(
-                "the operation is {} bytes, but the limit is {MAX_COMMAND}; split it into smaller writes",
-                bytes.len()
-            );
-            return self.refuse(token, Refusal::Invalid(reason));
-        }
-        match group.propose(&Payload::Command(bytes)) {
+        match group.propose(&payload) {
             Some(at) => self.register_write(id, at, token),
             None => self.refuse(
                 token,
                 Refusal::Busy("the leader has too many uncommitted writes, or is transferring leadership"),
             ),
         }
-    }
-
-    fn has_space_for(&self, operation: &Operation) -> bool {
-        self.free_space_level
-            >= if operation.frees() {
-                FreeSpaceLevel::Low
-            } else {
-                FreeSpaceLevel::Sufficient
-            }
     }
 
     /// The version of the commands that this node writes. A stale meta state can only yield a lower version, which is
@@ -234,7 +214,7 @@ impl<L: OrderedStore> Node<L> {
     }
 
     /// Responds to the write at `at` with its result.
-    pub(super) fn complete_write(&mut self, now: Now, id: GroupId, at: EntryId, result: CommandResult) {
+    pub(super) fn complete_write(&mut self, now: Now, id: GroupId, at: EntryId, result: EntryResult) {
         let Some((term, token)) = self.take_write(id, at.index) else {
             return;
         };

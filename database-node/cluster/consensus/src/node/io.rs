@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use pliantdb_core::{Error, GroupId, Operation, Rejection, Request, Response};
 use pliantdb_core::{Outcome, Timestamp};
+use pliantdb_storage::shard::{ShardOperation, ShardOutcome};
 use pliantdb_storage::store::Batch;
 
 use crate::applier::{Task, TaskResult};
@@ -109,6 +110,11 @@ pub enum NodeRequest {
         group: GroupId,
         operation: Operation,
     },
+    /// A step of a transaction or read across shards.
+    ShardWrite {
+        group: GroupId,
+        operation: ShardOperation,
+    },
     Read {
         /// The target group.
         group: GroupId,
@@ -184,6 +190,8 @@ pub enum NodeResponse {
         /// The result of the write.
         result: Result<Outcome, Rejection>,
     },
+    /// A [`NodeRequest::ShardWrite`] was committed and applied.
+    ShardWritten { at: LogPosition, outcome: ShardOutcome },
     /// A read was served.
     Read {
         /// The position that the result reflects.
@@ -231,6 +239,9 @@ pub enum Refusal {
          another node"
     )]
     DiskFull,
+    /// The write was not applied, and can be retried once the transaction is resolved.
+    #[error("a transaction across shards has locked the document or the schema; retry shortly")]
+    Locked,
     /// The replica is too stale for the read.
     #[error("the replica may be {behind:?} behind, but the read allows at most {allowed:?}")]
     Stale {

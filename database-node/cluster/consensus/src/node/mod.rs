@@ -25,6 +25,7 @@ mod clocks;
 mod io;
 mod join;
 mod lease_state;
+mod proposal;
 mod quiescence;
 mod replicas;
 mod reports;
@@ -57,7 +58,6 @@ use apply::ApplyState;
 pub use bootstrap::BootstrapNode;
 pub(crate) use checkpoint::Checkpoint;
 use clients::Clients;
-pub use clients::MAX_COMMAND;
 use clocks::{Clocks, Sample};
 pub use io::{
     Event, FreeSpaceLevel, Freshness, Input, Limits, LogPosition, NodeRequest, NodeResponse, Output, Refusal,
@@ -65,6 +65,7 @@ pub use io::{
 };
 use join::JoinState;
 pub use lease_state::LeaseState;
+pub use proposal::MAX_COMMAND;
 use quiescence::QuiescenceState;
 use replicas::Unreconciled;
 use reports::Reporting;

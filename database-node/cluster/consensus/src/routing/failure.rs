@@ -34,6 +34,7 @@ impl From<Refusal> for Failure {
             Refusal::Invalid(_) => Self::Rejected(Error::Invalid(reason)),
             Refusal::UnknownGroup(_)
             | Refusal::Busy(_)
+            | Refusal::Locked
             | Refusal::Stale { .. }
             | Refusal::IncarnationMismatch { .. }
             | Refusal::Halted(_) => Self::Retryable(reason),

@@ -32,7 +32,7 @@ pub const MAX_BACKOFF: Duration = Duration::from_millis(250);
 pub enum Access {
     /// A read that any replica can serve.
     Read,
-    /// A read that only the leader can serve.
+    /// A read that only the leader can serve, or a repeatable step whose outcome is not that of the client's request.
     LeaderRead,
     /// A write that the log deduplicates if it has a request id. A forwarded write without one is given one.
     Write(Option<RequestId>),

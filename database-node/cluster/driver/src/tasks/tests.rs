@@ -104,12 +104,15 @@ fn create(group: GroupId) -> Task {
 }
 
 fn apply(group: GroupId, index: u64) -> Task {
-    let entries = vec![LogEntry {
-        index,
-        term: 1,
-        command: None,
-        config: None,
-    }];
+    let entries = vec![
+        LogEntry {
+            index,
+            term: 1,
+            command: None,
+            config: None,
+        }
+        .into(),
+    ];
     Task::Apply { group, entries }
 }
 

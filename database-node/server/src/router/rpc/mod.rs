@@ -6,10 +6,13 @@
 #[cfg(test)]
 mod tests;
 
+use std::time::Duration;
+
 use pliantdb_cluster::node::LogPosition;
 use pliantdb_cluster::routing::Failure;
 use pliantdb_cluster::wire::ChunkData;
-use pliantdb_core::{Error, GroupId, Message, Operation, Outcome, Position, Rejection, Request};
+use pliantdb_core::{Error, GroupId, Message, Operation, Outcome, Position, Rejection, Request, Timestamp};
+use pliantdb_storage::shard::{ShardRead, ShardResponse};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -94,6 +97,9 @@ rpcs! {
     16, Control: CloseBackupSnapshot { number: u64 } -> [2] bool;
     /// Executes several encoded [`Forward`] requests, and returns their encoded responses.
     17, Bulk: ForwardBatch { requests: Vec<ByteBuf> } -> [12] Vec<ByteBuf>;
+/// Seals a shard's part of a snapshot at `at`, holds it for at least `lifetime`, and reads from it.
+18, Bulk: ReadShardSnapshot { number: u64, at: Timestamp, read: Option<ShardRead>, lifetime: Duration } -> [13] Option<ShardResponse>;
+19, Control: ReleaseShardSnapshot { number: u64 } -> [2] bool;
 }
 
 /// The tags of failures.

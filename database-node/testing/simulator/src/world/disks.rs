@@ -157,20 +157,20 @@ impl World {
             self.log(|| {
                 format!(
                     "host {host} applies {group} {} {} {:?} {:?}",
-                    entry.index,
-                    entry.term,
-                    entry.command.as_ref().map(|command| command.timestamp),
-                    entry.config
+                    entry.log.index,
+                    entry.log.term,
+                    entry.log.command.as_ref().map(|command| command.timestamp),
+                    entry.log.config
                 )
             });
-            let digest = xxh3_64(format!("{:?}", entry.command).as_bytes());
-            let key = (*group, incarnation, entry.index);
-            let (term, other, known) = *self.applied.entry(key).or_insert((entry.term, host, digest));
-            if (term, known) != (entry.term, digest) {
+            let digest = xxh3_64(format!("{:?}", (&entry.log.command, &entry.shard_command)).as_bytes());
+            let key = (*group, incarnation, entry.log.index);
+            let (term, other, known) = *self.applied.entry(key).or_insert((entry.log.term, host, digest));
+            if (term, known) != (entry.log.term, digest) {
                 let divergence = format!(
                     "hosts {other} and {host} applied different entries at index {} of group {group} in \
                      {incarnation}, with terms {term} and {}",
-                    entry.index, entry.term
+                    entry.log.index, entry.log.term
                 );
                 self.log(|| divergence.clone());
                 self.divergences.push(divergence);

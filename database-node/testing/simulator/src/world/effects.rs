@@ -6,6 +6,8 @@ use pliantdb_cluster::Incarnation;
 use pliantdb_cluster::applier::{Task, TaskResult};
 use pliantdb_core::{ChangeOutcome, DocumentAction, GroupId, Operation, Outcome, Revision, WriteAction};
 
+use pliantdb_storage::shard::EntryResult;
+
 use super::World;
 use crate::history::Value;
 
@@ -19,7 +21,12 @@ pub(super) fn written_values(task: &Task) -> BTreeMap<u64, Value> {
     };
     entries
         .iter()
-        .filter_map(|entry| Some((entry.index, written_value(&entry.command.as_ref()?.operation)?)))
+        .filter_map(|entry| {
+            Some((
+                entry.log.index,
+                written_value(&entry.log.command.as_ref()?.operation)?,
+            ))
+        })
         .collect()
 }
 
@@ -51,7 +58,8 @@ impl World {
             return;
         };
         for (at, result) in results {
-            if let (Some(value), Ok(Outcome::Transacted(outcomes))) = (values.get(&at.index), result)
+            if let (Some(value), EntryResult::Command(Ok(Outcome::Transacted(outcomes)))) =
+                (values.get(&at.index), result)
                 && let Some(ChangeOutcome::Written { revision, .. }) = outcomes.first()
             {
                 let executions = self.effects.entry((*group, *value)).or_default();

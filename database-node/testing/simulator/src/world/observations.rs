@@ -75,7 +75,9 @@ impl World {
         let known = self.observations.meta.get(&host);
         let is_meta_new = known.is_none_or(|(at, _)| *at < applied);
         let changes_members = |output: &Output| match output {
-            Output::Run(Task::Apply { entries, .. }) => entries.iter().any(|entry| entry.config.is_some()),
+            Output::Run(Task::Apply { entries, .. }) => {
+                entries.iter().any(|entry| entry.log.config.is_some())
+            }
             _ => false,
         };
         if !is_meta_new && !outputs.iter().any(changes_members) {

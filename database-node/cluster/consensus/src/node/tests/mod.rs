@@ -233,7 +233,7 @@ impl Cluster {
                     }
                     Output::Run(task) => {
                         if let Task::Apply { entries, .. } = &task {
-                            let commands = entries.iter().filter_map(|entry| entry.command.as_ref());
+                            let commands = entries.iter().filter_map(|entry| entry.log.command.as_ref());
                             self.versions.extend(commands.map(|command| command.version));
                         }
                         inputs.extend(applier.run(task).map(Input::Done));

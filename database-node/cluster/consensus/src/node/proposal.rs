@@ -1,0 +1,66 @@
+//! Turns a write to a shard into a log entry.
+
+use pliantdb_core::{Clock, Command, Operation};
+use pliantdb_storage::shard::{ShardCommand, ShardOperation};
+
+use super::FreeSpaceLevel;
+use crate::group::payload::Payload;
+use crate::meta::SHARDING_VERSION;
+
+/// The maximum size of a command, which is replicated in one piece: the largest write (64 MiB) plus overhead.
+pub const MAX_COMMAND: usize = 72 << 20;
+
+pub(super) enum Proposal {
+    Write(Operation),
+    Shard(ShardOperation),
+}
+
+impl Proposal {
+    pub(super) fn needed_space(&self) -> FreeSpaceLevel {
+        match self {
+            // Reads and locked documents wait for these.
+            Self::Shard(operation) if operation.part().is_none() => FreeSpaceLevel::Exhausted,
+            Self::Shard(operation) if operation.frees() => FreeSpaceLevel::Low,
+            Self::Write(operation) if operation.frees() => FreeSpaceLevel::Low,
+            Self::Shard(_) | Self::Write(_) => FreeSpaceLevel::Sufficient,
+        }
+    }
+
+    /// Assigns the timestamp and encodes the command. The error says why it cannot be proposed.
+    pub(super) fn into_payload(
+        self,
+        version: u16,
+        clock: &mut Clock,
+        wall_ms: u64,
+    ) -> Result<Payload, String> {
+        let checked = |encoded: postcard::Result<Vec<u8>>| match encoded.map_err(|error| error.to_string())? {
+            bytes if bytes.len() > MAX_COMMAND => Err(format!(
+                "the operation is {} bytes, but the limit is {MAX_COMMAND}; split it into smaller writes",
+                bytes.len()
+            )),
+            bytes => Ok(bytes),
+        };
+        match self {
+            Self::Write(operation) => {
+                let command = Command {
+                    version,
+                    timestamp: clock.next(wall_ms),
+                    operation,
+                };
+                checked(postcard::to_stdvec(&command)).map(Payload::Command)
+            }
+            Self::Shard(_) if version < SHARDING_VERSION => {
+                Err(format!("shards need apply version {SHARDING_VERSION}"))
+            }
+            Self::Shard(operation) => {
+                clock.observe(operation.after());
+                let command = ShardCommand {
+                    version,
+                    timestamp: clock.next(wall_ms),
+                    operation,
+                };
+                checked(postcard::to_stdvec(&command)).map(Payload::ShardCommand)
+            }
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Gives blocking code, such as a custom API handler, a database that reaches all shards.
+
+use std::sync::Arc;
+use std::sync::mpsc::sync_channel;
+
+use pliantdb_cluster::meta::ShardMap;
+use pliantdb_cluster::routing::Failure;
+use pliantdb_core::{CollectionName, Consistency, Error, Request, RequestId, Response};
+use pliantdb_storage::AsyncDatabase;
+use pliantdb_storage::shard::{RoutedSnapshot, ShardRouter};
+use tokio::runtime::Handle;
+
+use super::Purpose;
+use crate::router::{Replica, Router};
+use crate::work::{Output, RequestOptions, Work};
+
+struct BlockingRouter {
+    router: Arc<Router>,
+    map: Arc<ShardMap>,
+    runtime: Handle,
+}
+
+impl Replica<'_> {
+    pub(in crate::router) fn whole_database(self, shard: &AsyncDatabase) -> Result<AsyncDatabase, Failure> {
+        let router = BlockingRouter {
+            router: Arc::clone(self.router),
+            map: self.shard_map()?,
+            runtime: Handle::current(),
+        };
+        Ok(shard.blocking().with_router(Arc::new(router)).into())
+    }
+}
+
+/// Unlike `block_on`, this also works on a thread that runs the handler's own runtime.
+fn wait<T: Send + 'static>(
+    runtime: &Handle,
+    work: impl Future<Output = Result<T, Failure>> + Send + 'static,
+) -> Result<T, Error> {
+    let (done, result) = sync_channel(1);
+    runtime.spawn(async move { done.send(work.await).is_ok() });
+    Ok(result.recv().map_err(|_| Error::Closed)??)
+}
+
+impl BlockingRouter {
+    fn run(&self, work: Work, id: Option<RequestId>) -> Result<Output, Error> {
+        let (router, map, options) = (
+            Arc::clone(&self.router),
+            Arc::clone(&self.map),
+            RequestOptions {
+                id,
+                ..RequestOptions::default()
+            },
+        );
+        wait(&self.runtime, async move {
+            Ok(router.execute_sharded(&map, work, options).await?.0)
+        })
+    }
+}
+
+impl ShardRouter for BlockingRouter {
+    fn execute(&self, request: Request, id: Option<RequestId>) -> Result<Response, Error> {
+        self.run(Work::Request(request), id)?.into_response()
+    }
+
+    fn collections(&self) -> Result<Vec<CollectionName>, Error> {
+        match self.run(Work::Collections, None)? {
+            Output::Collections(names) => Ok(names),
+            _ => Err(Error::unexpected_response()),
+        }
+    }
+
+    fn snapshot(&self) -> Result<RoutedSnapshot, Error> {
+        let (router, map, runtime) = (
+            Arc::clone(&self.router),
+            Arc::clone(&self.map),
+            self.runtime.clone(),
+        );
+        let taking = async move {
+            router
+                .snapshot_shards(
+                    &map,
+                    Purpose::Anything,
+                    Consistency::default(),
+                    router.snapshot_lifetime,
+                )
+                .await
+        };
+        let snapshot = Arc::new(wait(&runtime, taking)?);
+        Ok(Arc::new(move |request| {
+            let snapshot = Arc::clone(&snapshot);
+            wait(&runtime, async move { snapshot.read(request).await })
+        }))
+    }
+}

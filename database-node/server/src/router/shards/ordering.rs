@@ -1,0 +1,117 @@
+//! Positions of a database with several shards, and the waits that keep its reads and acknowledgements in order.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use pliantdb_cluster::meta::ShardMap;
+use pliantdb_cluster::node::LogPosition;
+use pliantdb_cluster::routing::Failure;
+use pliantdb_core::{CollectionName, DocumentId, Error, GroupId, Position, Timestamp};
+use pliantdb_storage::AsyncDatabase;
+use pliantdb_storage::shard::{Monitor, Status};
+use tokio::time::{sleep, timeout};
+
+use crate::router::{Replica, now_ms};
+
+/// How long a read waits for transactions to be resolved before it is routed again.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A position that covers every commit up to a timestamp, on every shard. Clients keep the greatest position that they have
+/// seen, so the group is constant and the incarnation is greater than that of any log position.
+pub(super) fn position(map: &ShardMap, at: Timestamp) -> Position {
+    Position {
+        group: GroupId::new(map.entry.id.get().into()),
+        incarnation: [u32::MAX, 0, 0, map.forced],
+        term: 0,
+        index: at.bits(),
+    }
+}
+
+pub(super) async fn wait_for_status(
+    monitor: &Monitor,
+    is_reached: impl Fn(&Status) -> bool,
+) -> Result<(), Failure> {
+    match timeout(LOCK_TIMEOUT, monitor.wait(is_reached)).await {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(Failure::Retryable("the local replica was replaced".to_owned())),
+        Err(_) => Err(Failure::Retryable(
+            "a transaction across shards is not resolved yet; one of its shards may have no leader"
+                .to_owned(),
+        )),
+    }
+}
+
+impl Replica<'_> {
+    pub(in crate::router) fn shard_map(self) -> Result<Arc<ShardMap>, Failure> {
+        self.router
+            .catalog()?
+            .map_of(self.group.id)
+            .ok_or(Failure::NotLeader(None))
+    }
+
+    /// `None` unless this is a replica of one of several shards.
+    pub(in crate::router) fn shard_position(self) -> Option<Position> {
+        let last_write = self.group.database()?.blocking().shard()?.monitor().last_write();
+        Some(position(self.shard_map().ok()?.as_ref(), last_write))
+    }
+
+    /// Whether the replica has every entry up to a position's timestamp. If not, the read must be linearizable.
+    pub(in crate::router) fn has_reached(
+        self,
+        database: &AsyncDatabase,
+        wanted: Position,
+    ) -> Result<bool, Failure> {
+        let (catalog, current) = (
+            self.router.catalog()?,
+            position(self.shard_map()?.as_ref(), Timestamp::ZERO),
+        );
+        if wanted.incarnation[0] == u32::MAX && wanted.incarnation < current.incarnation {
+            return Err(Error::Unavailable(
+                "the requested position may have been lost in a forced failover".to_owned(),
+            )
+            .into());
+        }
+        let is_current = catalog.meta.group(self.group.id).is_some_and(|record| {
+            self.router.handle.has_position(
+                self.group.id,
+                LogPosition {
+                    incarnation: record.incarnation,
+                    term: 0,
+                    index: 0,
+                },
+            )
+        });
+        let applied = database
+            .blocking()
+            .shard()
+            .map(|shard| shard.monitor().status().applied.bits());
+        Ok(is_current && wanted.incarnation == current.incarnation && applied >= Some(wanted.index))
+    }
+
+    /// Waits for the transactions that now lock the schema or these documents, because they may have been acknowledged.
+    pub(in crate::router) async fn wait_for_locks(
+        database: &AsyncDatabase,
+        documents: Option<(&CollectionName, &[DocumentId])>,
+    ) -> Result<(), Failure> {
+        let Some(monitor) = database.blocking().shard().map(|shard| shard.monitor()) else {
+            return Ok(());
+        };
+        let holders = monitor.status().locks.holders(documents);
+        if holders.is_empty() {
+            return Ok(());
+        }
+        Box::pin(wait_for_status(monitor, |status| {
+            !holders.iter().any(|holder| status.locks.contains(*holder))
+        }))
+        .await
+    }
+
+    /// Delays an acknowledgement until the millisecond of its commit has passed. The client's next write then gets a later
+    /// timestamp from any shard whose clock agrees.
+    pub(in crate::router) async fn wait_for_clock(monitor: &Monitor) {
+        let committed = monitor.last_write().millis();
+        while now_ms() == committed {
+            sleep(Duration::from_micros(500)).await;
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Finishes transactions whose coordinator failed, and removes decisions that no shard needs any more.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{join_all, try_join_all};
+use pliantdb_cluster::routing::Failure;
+use pliantdb_core::{Consistency, DEDUPLICATION_WINDOW, Timestamp};
+use pliantdb_storage::shard::{Monitor, ShardOperation, ShardOutcome, TransactionId};
+use tokio::time::{Instant, sleep};
+
+use super::work::{shard_of, unexpected};
+use super::{ShardOutput, ShardWork};
+use crate::router::{Group, Replica, Router};
+
+/// An intent that is still there after this long is looked into.
+const INTENT_TIMEOUT: Duration = Duration::from_millis(250);
+const PURGE_INTERVAL: Duration = Duration::from_secs(60);
+
+impl Router {
+    /// Runs recovery for a local replica until it closes.
+    pub(crate) async fn recover_transactions(self: Arc<Self>, group: Arc<Group>, monitor: Arc<Monitor>) {
+        let (replica, mut next_purge) = (self.replica(&group), Instant::now() + PURGE_INTERVAL);
+        let is_leader = || {
+            self.handle
+                .leader(group.id)
+                .is_some_and(|(leader, _)| leader == self.node)
+        };
+        loop {
+            let has_intents = monitor.wait(|status| status.locks.transactions().next().is_some());
+            if let Ok(false) = tokio::time::timeout_at(next_purge, has_intents).await {
+                return;
+            }
+            let earlier = monitor.status().locks;
+            sleep(INTENT_TIMEOUT).await;
+            if is_leader() {
+                let locks = monitor.status().locks;
+                let old = earlier
+                    .transactions()
+                    .filter(|(transaction, _)| locks.contains(*transaction));
+                for failure in join_all(old.map(|(transaction, _)| replica.recover(transaction)))
+                    .await
+                    .into_iter()
+                    .filter_map(Result::err)
+                {
+                    tracing::debug!(group = %group.id, %failure, "Transaction recovery failed; retrying");
+                }
+            }
+            if Instant::now() >= next_purge {
+                next_purge = Instant::now() + PURGE_INTERVAL;
+                if is_leader()
+                    && let Err(failure) = replica.purge_decisions().await
+                {
+                    tracing::debug!(group = %group.id, %failure, "Failed to remove old transaction decisions; retrying later");
+                }
+            }
+        }
+    }
+}
+
+impl Replica<'_> {
+    async fn recover(self, transaction: TransactionId) -> Result<(), Failure> {
+        let home = self.shard_map()?.group_at(transaction.home);
+        if let ShardOutput::Applied(_, ShardOutcome::Decided(decision)) = self
+            .router
+            .call_shard(home, ShardWork::Decide(transaction), Consistency::default())
+            .await?
+        {
+            self.append_shard_operation(ShardOperation::Resolve {
+                transaction,
+                decision,
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    async fn purge_decisions(self) -> Result<(), Failure> {
+        let window = u64::try_from(DEDUPLICATION_WINDOW.as_millis()).unwrap_or(u64::MAX);
+        let has_old = self.database()?.run(move |database| {
+            shard_of(database)?.has_decisions_before(database.now_ms().saturating_sub(window))
+        });
+        if !has_old.await? {
+            return Ok(());
+        }
+        // From this entry on, transactions older than the window cannot commit. Those that did were prepared before it, so the
+        // reads below find every intent that still needs its decision.
+        let (_, ShardOutcome::Done(now)) = self
+            .append_shard_operation(ShardOperation::Advance { to: Timestamp::ZERO })
+            .await?
+        else {
+            return Err(unexpected());
+        };
+        let (map, mut before) = (self.shard_map()?, now.millis().saturating_sub(window));
+        for oldest in try_join_all(map.groups().map(|group| {
+            self.router
+                .call_shard(group, ShardWork::OldestIntent, Consistency::Quorum)
+        }))
+        .await?
+        {
+            let ShardOutput::OldestIntent(oldest) = oldest else {
+                return Err(unexpected());
+            };
+            before = before.min(oldest.unwrap_or(before));
+        }
+        self.append_shard_operation(ShardOperation::Forget { before })
+            .await
+            .map(drop)
+    }
+}

@@ -1,0 +1,172 @@
+//! What one shard does for a transaction or read across shards. Nodes forward these types, so add variants only at the end.
+
+use std::sync::Arc;
+
+use pliantdb_cluster::NodeId;
+use pliantdb_cluster::node::{LogPosition, NodeRequest, NodeResponse};
+use pliantdb_cluster::routing::{Access, Failure};
+use pliantdb_core::{Consistency, Error, GroupId, ViewId};
+use pliantdb_storage::shard::{
+    Bounds, DocumentKey, ShardOperation, ShardOutcome, ShardReplica, StoredKeys, TransactionId,
+};
+use pliantdb_storage::{AsyncDatabase, Database};
+use serde::{Deserialize, Serialize};
+
+use super::Purpose;
+use crate::router::remote_snapshot::CONFIRM_TIMEOUT;
+use crate::router::{Replica, Router};
+use crate::work::{Output, RequestOptions, Work};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum ShardWork {
+    /// Proposes an entry that is safe to repeat.
+    Propose(ShardOperation),
+    /// Asks a transaction's home for its decision. The home aborts it, unless it has committed or is still being coordinated.
+    Decide(TransactionId),
+    StoredKeys(Vec<DocumentKey>),
+    IsViewBuilt(ViewId),
+    /// Gets the start time of the oldest prepared transaction.
+    OldestIntent,
+    /// Opens the shard's part of a snapshot, and holds it for the sender.
+    Open(Purpose),
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum ShardOutput {
+    Applied(LogPosition, ShardOutcome),
+    /// The transaction's coordinator is still running.
+    Undecided,
+    StoredKeys(Vec<StoredKeys>),
+    IsViewBuilt(bool),
+    /// In milliseconds since the Unix epoch.
+    OldestIntent(Option<u64>),
+    Opened {
+        node: NodeId,
+        number: u64,
+        bounds: Bounds,
+    },
+}
+
+impl ShardWork {
+    pub(crate) fn access(&self) -> Access {
+        match self {
+            // Repeating or losing one of these never changes whether the client's request is applied.
+            Self::Propose(_) | Self::Decide(_) | Self::IsViewBuilt(_) | Self::StoredKeys(_) => {
+                Access::LeaderRead
+            }
+            Self::OldestIntent | Self::Open(_) => Access::Read,
+        }
+    }
+}
+
+pub(super) fn unexpected() -> Failure {
+    Error::unexpected_response().into()
+}
+
+pub(super) fn shard_of(database: &Database) -> Result<ShardReplica<'_>, Error> {
+    database.shard().ok_or(Error::Closed)
+}
+
+impl Router {
+    pub(super) async fn call_shard(
+        self: &Arc<Self>,
+        group: GroupId,
+        work: ShardWork,
+        consistency: Consistency,
+    ) -> Result<ShardOutput, Failure> {
+        match self
+            .execute(
+                &self.groups.get(group),
+                Work::Shard(work),
+                RequestOptions::read(consistency),
+            )
+            .await?
+        {
+            (Output::Shard(output), _) => Ok(output),
+            _ => Err(unexpected()),
+        }
+    }
+
+    pub(super) async fn propose_to(
+        self: &Arc<Self>,
+        group: GroupId,
+        operation: ShardOperation,
+    ) -> Result<(LogPosition, ShardOutcome), Failure> {
+        match self
+            .call_shard(group, ShardWork::Propose(operation), Consistency::default())
+            .await?
+        {
+            ShardOutput::Applied(at, outcome) => Ok((at, outcome)),
+            _ => Err(unexpected()),
+        }
+    }
+}
+
+impl Replica<'_> {
+    pub(in crate::router) async fn execute_shard_work(
+        self,
+        database: &AsyncDatabase,
+        work: ShardWork,
+        consistency: Consistency,
+    ) -> Result<ShardOutput, Failure> {
+        match work.access() {
+            Access::Read => self.barrier(consistency).await?,
+            // A successful proposal proves that this node is the leader.
+            _ if matches!(work, ShardWork::Propose(_)) => {}
+            _ => self.confirm_leadership(consistency).await?,
+        }
+        let shard = shard_of(database.blocking())?;
+        let operation = match work {
+            ShardWork::Propose(operation) => operation,
+            ShardWork::Decide(transaction) if self.router.coordinating.contains(transaction) => {
+                return Ok(ShardOutput::Undecided);
+            }
+            ShardWork::Decide(transaction) => ShardOperation::Abort { transaction },
+            ShardWork::StoredKeys(documents) => {
+                return Ok(ShardOutput::StoredKeys(
+                    database
+                        .run(move |database| shard_of(database)?.stored_keys(&documents))
+                        .await?,
+                ));
+            }
+            ShardWork::IsViewBuilt(view) => return Ok(ShardOutput::IsViewBuilt(shard.is_view_built(view)?)),
+            ShardWork::OldestIntent => {
+                let locks = shard.monitor().status().locks;
+                return Ok(ShardOutput::OldestIntent(
+                    locks
+                        .transactions()
+                        .map(|(transaction, _)| transaction.id.millis())
+                        .min(),
+                ));
+            }
+            ShardWork::Open(purpose) => {
+                let open = self.open_snapshot(database, purpose).await?;
+                let (node, bounds) = (self.router.node, open.bounds());
+                return Ok(ShardOutput::Opened {
+                    node,
+                    bounds,
+                    number: self.router.shard_snapshots.insert(open, CONFIRM_TIMEOUT)?,
+                });
+            }
+        };
+        let (at, outcome) = self.append_shard_operation(operation).await?;
+        Ok(ShardOutput::Applied(at, outcome))
+    }
+
+    /// Appends an entry to the log, and waits until it is committed and applied. Only the leader can.
+    pub(super) async fn append_shard_operation(
+        self,
+        operation: ShardOperation,
+    ) -> Result<(LogPosition, ShardOutcome), Failure> {
+        match self
+            .submit(NodeRequest::ShardWrite {
+                group: self.group.id,
+                operation,
+            })
+            .await?
+        {
+            NodeResponse::ShardWritten { at, outcome } => Ok((at, outcome)),
+            _ => Err(unexpected()),
+        }
+    }
+}

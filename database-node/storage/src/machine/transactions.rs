@@ -1,0 +1,352 @@
+//! Applies the entries of transactions across shards. [`crate::shard`] describes the protocol.
+
+use std::sync::Arc;
+
+use pliantdb_core::{
+    ChangeOutcome, Command, Outcome, Rejection, RequestId, Revision, Timestamp, ViewEntry, ViewId,
+};
+
+use super::{Applier, DEDUP_WINDOW_MS, Pending, views};
+use crate::catalog::{DatabaseState, ViewRecord, ViewState};
+use crate::error::StorageError;
+use crate::extent::Extent;
+use crate::keys::{self, Space};
+use crate::records::{self, corrupt};
+use crate::shard::{
+    Action, Decision, EntryResult, Intent, Part, Prepared, ShardCommand, ShardOperation, ShardOutcome,
+    TransactionId,
+};
+use crate::store::OrderedStore;
+
+/// The outcomes of a part's changes, or the reason why it was not applied.
+type PartResult = Result<Vec<(u32, ChangeOutcome)>, ShardOutcome>;
+
+impl<S: OrderedStore> Applier<'_, S> {
+    /// Applies an entry of a group's log. Also returns the commit timestamp of the data that it wrote, if any.
+    pub(crate) fn apply_entry(
+        &mut self,
+        extent: Extent,
+        command: Option<&Command>,
+        shard_command: Option<&ShardCommand>,
+    ) -> Result<(Option<EntryResult>, Option<Timestamp>), StorageError> {
+        Ok(match (command, shard_command) {
+            (Some(command), _) if self.locks.blocks_operation(&command.operation) => {
+                self.begin(command.version, command.timestamp)?;
+                (Some(EntryResult::Locked), None)
+            }
+            (Some(command), _) => {
+                let result = self.apply_command(command)?;
+                let written_at = result.is_ok().then_some(command.timestamp);
+                (Some(EntryResult::Command(result)), written_at)
+            }
+            (None, Some(command)) => {
+                let (outcome, written_at) = self.apply_shard_command(extent, command)?;
+                (Some(EntryResult::Shard(outcome)), written_at)
+            }
+            (None, None) => (None, None),
+        })
+    }
+
+    fn apply_shard_command(
+        &mut self,
+        extent: Extent,
+        command: &ShardCommand,
+    ) -> Result<(ShardOutcome, Option<Timestamp>), StorageError> {
+        let time = command.timestamp;
+        self.begin(command.version, time)?;
+        let outcome = match &command.operation {
+            ShardOperation::Prepare { transaction, part } => {
+                self.prepare(extent, *transaction, part, time)?
+            }
+            ShardOperation::Commit {
+                transaction,
+                part,
+                request,
+                prepared,
+            } => self.commit(extent, *transaction, part, *request, prepared.as_ref(), time)?,
+            ShardOperation::Abort { transaction } => self.abort(extent, *transaction, time)?,
+            ShardOperation::Resolve {
+                transaction,
+                decision,
+            } => {
+                return Ok((
+                    ShardOutcome::Done(time),
+                    self.resolve(extent, *transaction, *decision)?,
+                ));
+            }
+            ShardOperation::Advance { .. } => ShardOutcome::Done(time),
+            ShardOperation::Forget { before } => {
+                // A transaction that can still commit must keep its abort record.
+                let before = (*before).min(time.millis().saturating_sub(DEDUP_WINDOW_MS));
+                for slot in extent.slots() {
+                    self.pending.delete_range(keys::dated_before(
+                        extent.database.id,
+                        slot,
+                        Space::Decisions,
+                        before,
+                    ));
+                }
+                ShardOutcome::Done(time)
+            }
+        };
+        let written_at = matches!(outcome, ShardOutcome::Committed { .. }).then_some(time);
+        Ok((outcome, written_at))
+    }
+
+    fn prepare(
+        &mut self,
+        extent: Extent,
+        transaction: TransactionId,
+        part: &Part,
+        time: Timestamp,
+    ) -> Result<ShardOutcome, StorageError> {
+        if self.locks.blocks_part(transaction, part) {
+            return Ok(ShardOutcome::Conflict);
+        }
+        let outcomes = match self.try_part(extent, part, time, false)? {
+            Ok(outcomes) => outcomes,
+            Err(refusal) => return Ok(refusal),
+        };
+        if !self.locks.contains(transaction) {
+            let intent = Intent {
+                transaction,
+                prepared_at: time,
+                part,
+            };
+            self.pending.put(
+                intent_key(extent, transaction),
+                records::encode("intent", &intent)?,
+            );
+            Arc::make_mut(&mut self.locks).insert(transaction, time, part);
+        }
+        // The other intents were checked against the current schema.
+        if part.is_exclusive() && self.locks.transactions().count() > 1 {
+            return Ok(ShardOutcome::Draining);
+        }
+        Ok(ShardOutcome::Prepared(Prepared { at: time, outcomes }))
+    }
+
+    fn commit(
+        &mut self,
+        extent: Extent,
+        transaction: TransactionId,
+        part: &Part,
+        request: Option<RequestId>,
+        prepared: Option<&Prepared>,
+        time: Timestamp,
+    ) -> Result<ShardOutcome, StorageError> {
+        let Some(home) = extent
+            .slot(transaction.home)
+            .filter(|_| !has_expired(transaction, time))
+        else {
+            return Ok(ShardOutcome::Conflict);
+        };
+        let decision_key = keys::dated(extent.database.id, home, Space::Decisions, transaction.id);
+        let request_key = request.map(|id| keys::dated(extent.database.id, home, Space::Requests, id));
+        if let Some(id) = request.filter(|id| id.millis().abs_diff(time.millis()) > DEDUP_WINDOW_MS) {
+            let rejection = Rejection::RequestExpired {
+                id,
+                now: time.millis(),
+            };
+            return Ok(ShardOutcome::Rejected { number: 0, rejection });
+        }
+        if let Some(key) = &request_key
+            && let Some(outcome) = self.pending.get(key, records::decode_outcome)?
+        {
+            return Ok(ShardOutcome::Duplicate(outcome));
+        }
+        if self.pending.get(&decision_key, |_| Ok(()))?.is_some() || self.locks.blocks_part(transaction, part)
+        {
+            return Ok(ShardOutcome::Conflict);
+        }
+        let mut outcomes = match (self.try_part(extent, part, time, prepared.is_some())?, prepared) {
+            (Err(refusal), _) => return Ok(refusal),
+            (Ok(_), None) => return Ok(ShardOutcome::Done(time)),
+            (Ok(own), Some(prepared)) => [own.as_slice(), &prepared.outcomes].concat(),
+        };
+        outcomes.sort_by_key(|(number, _)| *number);
+        let mut outcomes: Vec<_> = outcomes.into_iter().map(|(_, outcome)| outcome).collect();
+        for outcome in &mut outcomes {
+            if let ChangeOutcome::Written { revision, .. } = outcome {
+                *revision = Revision::at(time);
+            }
+        }
+        let outcome = if outcomes.is_empty() {
+            Outcome::Done
+        } else {
+            Outcome::Transacted(outcomes)
+        };
+        self.pending.put(
+            decision_key,
+            records::encode("decision", &Decision::Committed(time))?,
+        );
+        if let Some(key) = request_key {
+            self.pending.put(key, records::encode_outcome(&outcome)?);
+        }
+        Ok(ShardOutcome::Committed { at: time, outcome })
+    }
+
+    fn abort(
+        &mut self,
+        extent: Extent,
+        transaction: TransactionId,
+        time: Timestamp,
+    ) -> Result<ShardOutcome, StorageError> {
+        let Some(home) = extent.slot(transaction.home) else {
+            return Ok(ShardOutcome::Conflict);
+        };
+        let key = keys::dated(extent.database.id, home, Space::Decisions, transaction.id);
+        let decided = self
+            .pending
+            .get(&key, |value| records::decode("decision", value))?;
+        // An expired transaction needs no record. Whether its old one is still visible may also depend on batching.
+        if decided.is_none() && !has_expired(transaction, time) {
+            self.pending
+                .put(key, records::encode("decision", &Decision::Aborted)?);
+        }
+        Ok(ShardOutcome::Decided(decided.unwrap_or(Decision::Aborted)))
+    }
+
+    /// Returns the commit timestamp if the intent was applied.
+    fn resolve(
+        &mut self,
+        extent: Extent,
+        transaction: TransactionId,
+        decision: Decision,
+    ) -> Result<Option<Timestamp>, StorageError> {
+        let key = intent_key(extent, transaction);
+        let Some(intent) = self
+            .pending
+            .get(&key, |value| records::decode::<Intent>("intent", value))?
+        else {
+            return Ok(None);
+        };
+        self.pending.delete(key);
+        Arc::make_mut(&mut self.locks).remove(transaction);
+        match decision {
+            // An intent that is later than the commit comes from a delayed copy of a prepare that was already resolved.
+            Decision::Committed(at) if intent.prepared_at < at => {
+                match self.try_part(extent, &intent.part, at, true)? {
+                    Ok(_) => Ok(Some(at)),
+                    Err(refusal) => {
+                        Err(corrupt("intent", format_args!("it no longer applies: {refusal:?}")).into())
+                    }
+                }
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// Applies a part as of `time`, and keeps its changes if it succeeds and `keep` is set.
+    fn try_part(
+        &mut self,
+        extent: Extent,
+        part: &Part,
+        time: Timestamp,
+        keep: bool,
+    ) -> Result<PartResult, StorageError> {
+        let (savepoint, catalog) = (
+            self.pending.savepoint(),
+            part.is_exclusive().then(|| self.changed.clone()),
+        );
+        let (mut outcomes, mut refusal) = (Vec::new(), None);
+        for (number, action) in &part.actions {
+            let applied = self
+                .database(&part.database)
+                .and_then(|state| self.act(extent, &state, action, (time, *number), &mut outcomes));
+            refusal = match applied {
+                Ok(true) => continue,
+                Ok(false) | Err(StorageError::Rejected(Rejection::WrongShard { .. })) => {
+                    Some(ShardOutcome::Conflict)
+                }
+                Err(StorageError::Rejected(rejection)) => Some(ShardOutcome::Rejected {
+                    number: *number,
+                    rejection,
+                }),
+                Err(failure) => return Err(failure),
+            };
+            break;
+        }
+        if refusal.is_some() || !keep {
+            self.pending.roll_back(&savepoint);
+            if let Some(catalog) = catalog {
+                self.changed = catalog;
+            }
+        }
+        Ok(refusal.map_or(Ok(outcomes), Err))
+    }
+
+    /// Returns `false` if the action was planned from state that has changed since.
+    fn act(
+        &mut self,
+        extent: Extent,
+        state: &DatabaseState,
+        action: &Action,
+        (time, number): (Timestamp, u32),
+        outcomes: &mut Vec<(u32, ChangeOutcome)>,
+    ) -> Result<bool, StorageError> {
+        let maintained = |id: &ViewId| {
+            let mut views = state.makeup.views.iter();
+            views.find(|view| view.id == *id && !matches!(view.state, ViewState::Failed(_)))
+        };
+        match action {
+            Action::Change { change, previous } => {
+                let mut is_as_planned = true;
+                let compare =
+                    |_: &mut Pending<'_, S>, view: &ViewRecord, old: &[Vec<u8>], entries: &[ViewEntry]| {
+                        let planned = previous.iter().find(|(id, _)| *id == view.id);
+                        is_as_planned &=
+                            planned.map_or(old.is_empty() && entries.is_empty(), |(_, keys)| keys == old);
+                        Ok(())
+                    };
+                outcomes.push((number, self.change(state, change, time, number, compare)?));
+                return Ok(is_as_planned);
+            }
+            Action::Index {
+                collection,
+                view,
+                document,
+            } => {
+                let key = keys::document(state.entry, collection, &document.id);
+                extent.check(&key)?;
+                let revision = self.pending.get(&key, |value| {
+                    records::split_document(value).map(|(revision, _)| revision)
+                })?;
+                let Some(view) = maintained(view).filter(|_| revision == Some(document.revision)) else {
+                    return Ok(false);
+                };
+                views::replace(
+                    &mut self.pending,
+                    extent,
+                    view,
+                    &document.id,
+                    true,
+                    &document.entries,
+                    Some(time),
+                )?;
+            }
+            Action::Claim { view, key, id } => {
+                let Some(view) = maintained(view) else {
+                    return Ok(false);
+                };
+                views::claim(&mut self.pending, extent, view, key, id)?;
+            }
+            Action::Release { view, key } => views::release(&mut self.pending, extent, *view, key)?,
+            Action::Schema(operation) => drop(self.apply_operation(operation, time)?),
+        }
+        Ok(true)
+    }
+}
+
+fn has_expired(transaction: TransactionId, time: Timestamp) -> bool {
+    transaction.id.millis().saturating_add(DEDUP_WINDOW_MS) < time.millis()
+}
+
+fn intent_key(extent: Extent, transaction: TransactionId) -> Vec<u8> {
+    keys::dated(
+        extent.database.id,
+        extent.first_slot(),
+        Space::Intents,
+        transaction.id,
+    )
+}

@@ -1,0 +1,46 @@
+//! Transactions and reads across the shards of one database (docs/decisions/0012-shards.md). This module has no
+//! network I/O: a cluster node drives it.
+//!
+//! A transaction's home is the shard of its first document. The home's leader coordinates a two-phase commit:
+//!
+//! ```text
+//! other shards:  Prepare ──► intent and locks ──────────────────────────► Resolve
+//!                                    │ votes                                 ▲
+//! home shard:                        └──► Commit, or Abort: the first wins ──┘
+//! ```
+//!
+//! A read takes a [`ShardSnapshot`] of each shard, and seals all of them at the timestamp of their latest write.
+//!
+//! - `operation`: the log entries; `crate::machine` applies them
+//! - `plan`, `votes`: the coordinator's decisions
+//! - `locks`, `monitor`: what readers know about a replica's transactions
+//! - `snapshot`, `merge`: reads across shards
+//! - `replica`, `routed`: the links between a [`crate::Database`] and the node's router
+
+mod locks;
+mod merge;
+mod monitor;
+mod operation;
+mod plan;
+mod replica;
+mod routed;
+mod snapshot;
+mod votes;
+
+pub(crate) use locks::Intent;
+pub use locks::Locks;
+pub use merge::{Merged, merge, share};
+
+pub use monitor::{Monitor, Status};
+pub use operation::{
+    Action, Decision, Entry, EntryResult, Part, Prepared, ShardCommand, ShardOperation, ShardOutcome,
+    TransactionId, UniqueKeys,
+};
+pub use plan::{
+    DocumentKey, Plan, StoredKeys, first_slot, needs_coordination, operation_slot, unique_lookups,
+};
+pub use replica::ShardReplica;
+pub use routed::{RoutedSnapshot, ShardRouter};
+pub(crate) use routed::{get_all, storage_error};
+pub use snapshot::{Bounds, ShardRead, ShardResponse, ShardSnapshot};
+pub use votes::{Conclusion, Votes};

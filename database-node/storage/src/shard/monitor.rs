@@ -1,0 +1,157 @@
+//! Publishes a replica's progress and locks to its readers, and records its writes for open snapshots.
+
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+
+use pliantdb_core::Timestamp;
+use pliantdb_core::sync::Mutex;
+use tokio::sync::watch;
+
+use super::Locks;
+use crate::store::{Batch, Overlay};
+
+/// A snapshot that is not sealed within this many bytes of writes must be taken again.
+const MAX_RECORDED_BYTES: usize = 256 << 20;
+
+/// A replica's state as of its last applied batch.
+#[derive(Debug, Clone, Default)]
+pub struct Status {
+    /// The timestamp of the last entry.
+    pub applied: Timestamp,
+    pub locks: Arc<Locks>,
+    /// Whether the replica was removed or replaced.
+    pub is_closed: bool,
+}
+
+impl Status {
+    /// The replica has every write that commits at or before this timestamp. A transaction commits after its prepare, so
+    /// each intent holds it back.
+    #[must_use]
+    pub fn resolved(&self) -> Timestamp {
+        self.locks
+            .transactions()
+            .map(|(_, prepared_at)| prepared_at)
+            .fold(self.applied, Timestamp::min)
+    }
+}
+
+/// A write's commit timestamp, and its changes within a batch.
+type AppliedWrite = (Timestamp, Range<usize>);
+
+/// The batches that were applied since a snapshot was opened.
+#[derive(Debug, Default)]
+pub(super) struct Recording {
+    batches: Vec<Arc<(Batch, Vec<AppliedWrite>)>>,
+    bytes: usize,
+    /// Set if the views changed or too much was written.
+    is_unusable: bool,
+}
+
+impl Recording {
+    /// The changes of the writes that committed at or before `at`. Leaving out the others is safe: a write that is applied
+    /// after one with a later timestamp is a resolved intent, and no write in between could touch its keys.
+    pub(super) fn overlay(&self, at: Timestamp) -> Option<Overlay> {
+        let changes = self.batches.iter().flat_map(|recorded| {
+            let (batch, writes) = recorded.as_ref();
+            let writes = writes.iter().filter(move |(timestamp, _)| *timestamp <= at);
+            writes.flat_map(|(_, range)| range.clone().filter_map(|number| batch.change(number)))
+        });
+        (!self.is_unusable).then(|| Overlay::from_changes(changes))
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Monitor {
+    status: watch::Sender<Status>,
+    last_write: AtomicU64,
+    recordings: Mutex<Vec<Weak<Mutex<Recording>>>>,
+}
+
+impl Monitor {
+    pub(crate) fn new(applied: Timestamp, locks: Locks) -> Self {
+        Self {
+            status: watch::Sender::new(Status {
+                applied,
+                locks: Arc::new(locks),
+                is_closed: false,
+            }),
+            last_write: AtomicU64::new(applied.bits()),
+            recordings: Mutex::default(),
+        }
+    }
+
+    #[must_use]
+    pub fn status(&self) -> Status {
+        self.status.borrow().clone()
+    }
+
+    /// No write that is visible on this replica committed later than this. Entries that write no data do not raise it, so
+    /// reads of an idle database need no new entries.
+    #[must_use]
+    pub fn last_write(&self) -> Timestamp {
+        Timestamp::from_bits(self.last_write.load(Ordering::SeqCst))
+    }
+
+    /// Waits until `is_reached` holds. Returns `false` if the replica closes first.
+    pub async fn wait(&self, is_reached: impl Fn(&Status) -> bool) -> bool {
+        let mut status = self.status.subscribe();
+        let reached = status
+            .wait_for(|status| status.is_closed || is_reached(status))
+            .await;
+        reached.is_ok_and(|status| !status.is_closed)
+    }
+
+    /// Must be called before a write becomes visible.
+    pub(crate) fn announce(&self, write: Timestamp) {
+        self.last_write.fetch_max(write.bits(), Ordering::SeqCst);
+    }
+
+    /// Must be called after a batch has become visible, and before its status is published.
+    pub(crate) fn record(&self, batch: Batch, writes: Vec<AppliedWrite>, changes_views: bool) {
+        let mut recordings = self.recordings.lock();
+        if recordings.is_empty() {
+            return;
+        }
+        let (bytes, recorded) = (batch.size(), Arc::new((batch, writes)));
+        recordings.retain(|recording| {
+            let Some(recording) = recording.upgrade() else {
+                return false;
+            };
+            let mut recording = recording.lock();
+            recording.bytes += bytes;
+            recording.batches.push(Arc::clone(&recorded));
+            if changes_views || recording.bytes > MAX_RECORDED_BYTES {
+                *recording = Recording {
+                    is_unusable: true,
+                    ..Recording::default()
+                };
+            }
+            !recording.is_unusable
+        });
+    }
+
+    /// Returns the resolved timestamp.
+    pub(crate) fn publish(&self, applied: Timestamp, locks: Arc<Locks>) -> Timestamp {
+        let status = Status {
+            applied,
+            locks,
+            is_closed: false,
+        };
+        let resolved = status.resolved();
+        self.status.send_replace(status);
+        resolved
+    }
+
+    pub(crate) fn close(&self) {
+        self.status.send_modify(|status| status.is_closed = true);
+    }
+
+    /// Records every later batch, until the result is dropped.
+    pub(super) fn start_recording(&self) -> Arc<Mutex<Recording>> {
+        let (recording, mut recordings) = (Arc::default(), self.recordings.lock());
+        recordings.retain(|other| other.strong_count() > 0);
+        recordings.push(Arc::downgrade(&recording));
+        recording
+    }
+}

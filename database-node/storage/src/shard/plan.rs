@@ -1,0 +1,291 @@
+//! Splits an operation into the parts of a transaction.
+
+use std::collections::BTreeMap;
+
+use pliantdb_core::{
+    ChangeAction, CollectionName, DatabaseName, DocumentAction, DocumentChange, DocumentId, GroupId,
+    IndexedDocument, Operation, Precondition, Request, RequestId, Revision, Slot, ViewEntry, ViewId,
+    ViewPolicy, WriteAction,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{Action, Part, UniqueKeys};
+use crate::catalog::{DatabaseEntry, DatabaseMetadata, ViewRecord, ViewState};
+use crate::group::Shard;
+use crate::keys;
+
+pub type DocumentKey = (CollectionName, DocumentId);
+
+/// What a plan must know about a document in a collection with unique views.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredKeys {
+    pub revision: Option<Revision>,
+    pub keys: UniqueKeys,
+}
+
+/// The slot of a request's first document or key. `None` if it has none, or if that document has no id yet.
+#[must_use]
+pub fn first_slot(database: DatabaseEntry, request: &Request) -> Option<Slot> {
+    let id = match request {
+        Request::Get { ids, .. } => ids.first()?,
+        Request::Transact(changes) => match &changes.first()?.action {
+            ChangeAction::Insert { id, .. } => id.as_ref()?,
+            ChangeAction::Put { id, .. }
+            | ChangeAction::Delete { id, .. }
+            | ChangeAction::Check { id, .. } => id,
+        },
+        Request::GetKey { namespace, key } | Request::ChangeKey { namespace, key, .. } => {
+            return Some(keys::slot_of_key(database, namespace, key));
+        }
+        _ => return None,
+    };
+    Some(keys::slot_of(database, id))
+}
+
+/// Like [`first_slot`], for a prepared write.
+#[must_use]
+pub fn operation_slot(database: DatabaseEntry, operation: &Operation) -> Option<Slot> {
+    match operation {
+        Operation::ChangeKey { namespace, key, .. }
+        | Operation::Once {
+            write: WriteAction::ChangeKey { namespace, key, .. },
+            ..
+        } => Some(keys::slot_of_key(database, namespace, key)),
+        _ => Some(keys::slot_of(database, &changes(operation).first()?.id)),
+    }
+}
+
+fn changes(operation: &Operation) -> &[DocumentChange] {
+    match operation {
+        Operation::Transact { changes, .. }
+        | Operation::Once {
+            write: WriteAction::Transact(changes),
+            ..
+        } => changes,
+        _ => &[],
+    }
+}
+
+fn unique_views<'m>(
+    metadata: &'m DatabaseMetadata,
+    collection: &CollectionName,
+) -> impl Iterator<Item = &'m ViewRecord> {
+    metadata
+        .eager_views(collection)
+        .filter(|view| view.definition.policy == ViewPolicy::Unique)
+}
+
+fn building_unique_view(metadata: &DatabaseMetadata, id: ViewId) -> Option<&ViewRecord> {
+    let mut views = metadata.views.iter();
+    views.find(|view| {
+        view.id == id && view.state == ViewState::Building && view.definition.policy == ViewPolicy::Unique
+    })
+}
+
+fn changes_schema(operation: &Operation) -> bool {
+    matches!(
+        operation,
+        Operation::DefineSchema { .. }
+            | Operation::FailView { .. }
+            | Operation::BuildView { is_last: true, .. }
+    )
+}
+
+/// Whether an operation may involve other shards than `shard`. Any other is proposed as it is.
+#[must_use]
+pub fn needs_coordination(operation: &Operation, shard: &Shard, metadata: &DatabaseMetadata) -> bool {
+    let is_foreign =
+        |id: &DocumentId| !(shard.first_slot..shard.end_slot).contains(&keys::slot_of(shard.entry, id).get());
+    let involves_others = |change: &DocumentChange| {
+        is_foreign(&change.id) || unique_views(metadata, &change.collection).next().is_some()
+    };
+    changes_schema(operation)
+        || matches!(operation, Operation::BuildView { view, .. } if building_unique_view(metadata, *view).is_some())
+        || changes(operation).iter().any(involves_others)
+}
+
+/// The documents whose [`StoredKeys`] the plan needs. A stale read is safe, because applying a part checks it.
+#[must_use]
+pub fn unique_lookups(operation: &Operation, metadata: &DatabaseMetadata) -> Vec<DocumentKey> {
+    if let Operation::BuildView { view, documents, .. } = operation
+        && let Some(view) = building_unique_view(metadata, *view)
+    {
+        return documents
+            .iter()
+            .map(|document| (view.definition.collection.clone(), document.id.clone()))
+            .collect();
+    }
+    let may_release = |change: &&DocumentChange| {
+        change.precondition != Precondition::Absent
+            && change.action != DocumentAction::Check
+            && unique_views(metadata, &change.collection).next().is_some()
+    };
+    changes(operation)
+        .iter()
+        .filter(may_release)
+        .map(|change| (change.collection.clone(), change.id.clone()))
+        .collect()
+}
+
+/// A transaction, by shard.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Plan {
+    /// See [`super::TransactionId::home`].
+    pub home_slot: u16,
+    pub request: Option<RequestId>,
+    /// What the commit itself applies.
+    pub home: Part,
+    /// What must be prepared first. A schema change is prepared at home too.
+    pub participants: BTreeMap<GroupId, Part>,
+}
+
+impl Plan {
+    /// Plans an operation whose home is `shard`. `group_at` returns the group that owns a slot.
+    #[must_use]
+    pub fn new(
+        operation: &Operation,
+        shard: &Shard,
+        metadata: &DatabaseMetadata,
+        stored: BTreeMap<DocumentKey, StoredKeys>,
+        group_at: impl Fn(u16) -> GroupId,
+    ) -> Self {
+        let mut planner = Planner {
+            entry: shard.entry,
+            metadata,
+            stored,
+            actions: Vec::new(),
+        };
+        match operation {
+            _ if changes_schema(operation) => {
+                let slots: BTreeMap<_, _> = shard
+                    .entry
+                    .slots
+                    .slots()
+                    .map(|slot| (group_at(slot.get()), slot))
+                    .collect();
+                planner.actions.extend(
+                    slots
+                        .into_values()
+                        .map(|slot| (slot, 0, Action::Schema(operation.clone()))),
+                );
+            }
+            Operation::BuildView { view, documents, .. } => planner.index(*view, documents),
+            _ => (0..)
+                .zip(changes(operation))
+                .for_each(|(number, change)| planner.change(number, change)),
+        }
+        let empty = |database: &DatabaseName| Part {
+            database: database.clone(),
+            actions: Vec::new(),
+        };
+        let mut participants = BTreeMap::new();
+        for (slot, number, action) in planner.actions {
+            let part = participants
+                .entry(group_at(slot.get()))
+                .or_insert_with(|| empty(&shard.database));
+            part.actions.push((number, action));
+        }
+        let home = (!changes_schema(operation)).then(|| participants.remove(&group_at(shard.first_slot)));
+        Self {
+            home_slot: operation_slot(shard.entry, operation).map_or(shard.first_slot, Slot::get),
+            request: if let Operation::Once { id, .. } = operation {
+                Some(*id)
+            } else {
+                None
+            },
+            home: home.flatten().unwrap_or_else(|| empty(&shard.database)),
+            participants,
+        }
+    }
+}
+
+struct Planner<'m> {
+    entry: DatabaseEntry,
+    metadata: &'m DatabaseMetadata,
+    /// Updated as changes are planned, because each sees the effect of the earlier ones.
+    stored: BTreeMap<DocumentKey, StoredKeys>,
+    actions: Vec<(Slot, u32, Action)>,
+}
+
+impl Planner<'_> {
+    fn change(&mut self, number: u32, change: &DocumentChange) {
+        let (position, mut previous) = (self.actions.len(), Vec::new());
+        for view in unique_views(self.metadata, &change.collection) {
+            let entries = match &change.action {
+                DocumentAction::Check => continue,
+                DocumentAction::Delete => &[][..],
+                DocumentAction::Put { emitted, .. } | DocumentAction::Create { emitted, .. } => emitted
+                    .iter()
+                    .find(|emitted| emitted.view == view.id)
+                    .map_or(&[][..], |emitted| &emitted.entries),
+            };
+            let document = (change.collection.clone(), change.id.clone());
+            previous.push((view.id, self.replace_keys(number, document, view.id, entries)));
+        }
+        // Before its claims, so that a failed precondition is reported first.
+        let action = Action::Change {
+            change: change.clone(),
+            previous,
+        };
+        self.actions
+            .insert(position, (keys::slot_of(self.entry, &change.id), number, action));
+    }
+
+    fn index(&mut self, view: ViewId, documents: &[IndexedDocument]) {
+        let Some(record) = building_unique_view(self.metadata, view) else {
+            return;
+        };
+        for (number, document) in (0..).zip(documents) {
+            let key = (record.definition.collection.clone(), document.id.clone());
+            // The write that changed a document also indexed it.
+            if self.stored.get(&key).and_then(|stored| stored.revision) == Some(document.revision) {
+                let action = Action::Index {
+                    collection: key.0.clone(),
+                    view,
+                    document: document.clone(),
+                };
+                self.actions
+                    .push((keys::slot_of(self.entry, &document.id), number, action));
+                self.replace_keys(number, key, view, &document.entries);
+            }
+        }
+    }
+
+    /// Plans the releases and claims that give a document new keys, and returns its old ones.
+    fn replace_keys(
+        &mut self,
+        number: u32,
+        document: DocumentKey,
+        view: ViewId,
+        entries: &[ViewEntry],
+    ) -> Vec<Vec<u8>> {
+        let id = document.1.clone();
+        let new: Vec<Vec<u8>> = entries.iter().map(|entry| entry.key.clone()).collect();
+        let stored = &mut self.stored.entry(document).or_default().keys;
+        let known = stored.iter().position(|(other, _)| *other == view);
+        let old = known
+            .map(|position| stored.swap_remove(position).1)
+            .unwrap_or_default();
+        for key in old.iter().filter(|key| !new.contains(key)) {
+            self.actions.push((
+                keys::slot_of_owner(self.entry, view, key),
+                number,
+                Action::Release {
+                    view,
+                    key: key.clone(),
+                },
+            ));
+        }
+        for key in new.iter().filter(|key| !old.contains(key)) {
+            let claim = Action::Claim {
+                view,
+                key: key.clone(),
+                id: id.clone(),
+            };
+            self.actions
+                .push((keys::slot_of_owner(self.entry, view, key), number, claim));
+        }
+        stored.push((view, new));
+        old
+    }
+}

@@ -1,0 +1,131 @@
+//! What a node's router needs from a replica that has only part of its database.
+
+use std::sync::Arc;
+
+use pliantdb_core::{Error, Freshness, Order, Query, Rejection, ViewId, ViewPolicy};
+
+use super::{DocumentKey, Monitor, ShardSnapshot, StoredKeys};
+use crate::catalog::DatabaseMetadata;
+use crate::database::Database;
+use crate::error::StorageError;
+use crate::keys::{self, Space};
+use crate::machine::Scope;
+use crate::point_in_time::CapturedState;
+use crate::storage::StateStore;
+use crate::store::{Cursor, OrderedStore, Snapshot, StoreError};
+use crate::{reading, records};
+
+/// The shard behind a [`Database`]. Its methods fail with [`Error::Closed`] once the replica is removed.
+#[derive(Clone, Copy)]
+pub struct ShardReplica<'d>(&'d Database);
+
+impl Database {
+    /// `None` unless this is a replica of one of several shards.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn shard(&self) -> Option<ShardReplica<'_>> {
+        matches!(self.engine.scope, Scope::Shard { extent, .. } if !extent.is_whole())
+            .then_some(ShardReplica(self))
+    }
+}
+
+impl<'d> ShardReplica<'d> {
+    #[must_use]
+    pub fn monitor(self) -> &'d Arc<Monitor> {
+        &self.0.engine.monitor
+    }
+
+    pub fn metadata(self) -> Result<Arc<DatabaseMetadata>, Error> {
+        self.0.entry()?;
+        Ok(self.0.engine.state(self.0.name())?.makeup)
+    }
+
+    /// Whether this replica has indexed all of the shard's documents for a view.
+    pub fn is_view_built(self, view: ViewId) -> Result<bool, Error> {
+        Ok(self.0.engine.is_view_built(self.0.entry()?.id, view))
+    }
+
+    /// Reads the revisions and unique keys of documents. May block.
+    pub fn stored_keys(self, documents: &[DocumentKey]) -> Result<Vec<StoredKeys>, Error> {
+        let (entry, metadata) = (self.0.entry()?, self.metadata()?);
+        let snapshot = self.0.engine.store.snapshot();
+        let read = |(collection, id): &DocumentKey| {
+            let revision =
+                reading::get_at(&snapshot, entry, collection, id)?.map(|document| document.revision);
+            let mut stored = StoredKeys {
+                revision,
+                keys: Vec::new(),
+            };
+            for view in metadata
+                .eager_views(collection)
+                .filter(|view| view.definition.policy == ViewPolicy::Unique)
+            {
+                let mut key = keys::view(
+                    entry.id,
+                    keys::slot_of(entry, id),
+                    Space::Emitted,
+                    view.id,
+                    id.as_str().len(),
+                );
+                key.extend_from_slice(id.as_str().as_bytes());
+                stored.keys.extend(
+                    snapshot
+                        .get(&key, records::decode_emitted)?
+                        .transpose()?
+                        .map(|keys| (view.id, keys)),
+                );
+            }
+            Ok::<_, StoreError>(stored)
+        };
+        Ok(documents
+            .iter()
+            .map(read)
+            .collect::<Result<_, _>>()
+            .map_err(StorageError::from)?)
+    }
+
+    /// Whether a decision is older than `millis` since the Unix epoch. May block.
+    pub fn has_decisions_before(self, millis: u64) -> Result<bool, Error> {
+        let (extent, snapshot) = (
+            self.0.engine.extent(self.0.name())?,
+            self.0.engine.store.snapshot(),
+        );
+        for slot in extent.slots() {
+            let range = keys::dated_before(extent.database.id, slot, Space::Decisions, millis);
+            if snapshot
+                .scan(range, Order::Ascending)
+                .map_err(StorageError::from)?
+                .entry()
+                .is_some()
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Opens the shard's part of a snapshot across shards. It first updates the view of `query`, and fails with
+    /// [`Rejection::ViewBuilding`] if the query must wait. May block if there is a query.
+    pub fn open_snapshot(self, query: Option<&Query>) -> Result<ShardSnapshot<StateStore>, Error> {
+        let (engine, name, id) = (&self.0.engine, self.0.name(), self.0.entry()?.id);
+        match query.map(|query| engine.prepare_view(name, query)) {
+            // The snapshot computes what could not be stored.
+            None | Some(Ok(()) | Err(Error::DiskFull(_))) => {}
+            Some(Err(error)) => return Err(error),
+        }
+        let snapshot = ShardSnapshot::open(&engine.store, &engine.monitor, name, id, || CapturedState {
+            known: engine.schemas.versions(id),
+            synced: engine.progress.applied(),
+            now_ms: engine.log_clock.now_ms(),
+            scope: engine.scope,
+        })?;
+        match query.filter(|query| query.freshness != Freshness::Stale && snapshot.is_building(query)) {
+            Some(query) => Err(Rejection::ViewBuilding {
+                collection: query.collection.clone(),
+                view: query.view.clone(),
+            }
+            .into()),
+            None => Ok(snapshot),
+        }
+    }
+}
