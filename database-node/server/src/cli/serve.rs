@@ -20,7 +20,7 @@ pub(crate) struct ServeArgs {
     #[arg(long, env = "PLIANT_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
 
-    /// Keep the cluster at this apply version or below, so that a rollback stays possible; rebalancing needs 2
+    /// Keep the cluster at this apply version or below, so that a rollback stays possible; rebalancing needs 2, and shards need 3
     /// [default: no limit]
     #[arg(long, env = "PLIANT_MAX_APPLY_VERSION", value_name = "VERSION", value_parser = clap::value_parser!(u16).range(1..))]
     max_apply_version: Option<u16>,

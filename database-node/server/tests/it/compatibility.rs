@@ -225,7 +225,7 @@ fn cluster_restarts(fixture: &Fixture) {
     assert_rebalancing_state(fixture, &nodes[2]);
 }
 
-/// A cluster at apply version 1 upgrades to version 2 with default settings. A newer fixture keeps its settings.
+/// A cluster at apply version 1 upgrades with default rebalancing settings. A newer fixture keeps its settings.
 fn assert_rebalancing_state(fixture: &Fixture, node: &Node) {
     let get = |path: &str| {
         node.admin_get(&format!("/admin/v1/cluster{path}"), &[BEARER])

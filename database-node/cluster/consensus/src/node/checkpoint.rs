@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::group::config::GroupConfig;
 use crate::ids::EntryId;
-use crate::meta::Meta;
+use crate::meta::{Meta, SHARDING_VERSION};
 
 /// The meta group's state at a log position.
 ///
@@ -24,9 +24,11 @@ pub(crate) struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// The version of its log record. The previous release refuses version 2 instead of dropping the placement rules.
+    /// The version of its log record, which follows the apply version. An older build refuses the record instead of
+    /// dropping the placement rules (version 2), or taking one shard for a whole database (version 3).
     pub(crate) fn record_version(&self) -> u8 {
-        1 + u8::from(self.meta.supports_rebalancing())
+        let supports_sharding = self.meta.apply_version() >= SHARDING_VERSION;
+        1 + u8::from(self.meta.supports_rebalancing()) + u8::from(supports_sharding)
     }
 }
 

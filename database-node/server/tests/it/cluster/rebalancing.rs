@@ -262,7 +262,9 @@ fn a_held_back_cluster_refuses_rebalancing_until_it_is_released() {
     assert!(refusal.contains("PLIANT_MAX_APPLY_VERSION"), "{refusal}");
     a.stop();
     let a = cluster.start("a", &[]);
-    until(&a, |status| status["applyVersion"] == 2);
+    until(&a, |status| {
+        status["applyVersion"] == pliantdb_core::APPLY_VERSION
+    });
     assert_eq!(
         json(&a, &["rebalance", "configure", "--bandwidth", "1Mi"])["bandwidth"],
         1 << 20

@@ -163,3 +163,19 @@ fn newer_messages_are_sent_only_to_nodes_that_support_them() {
     cluster.advance(10);
     assert_eq!(cluster.got_newer_message, BTreeSet::from([(host + 2) % 3]));
 }
+
+#[test]
+fn stored_checkpoint_version_follows_the_apply_version() {
+    let mut cluster = Cluster::quiescent_at(2, 1, 1, false);
+    for version in [2, 3] {
+        upgrade(&mut cluster, 0, version.into());
+        let stored: Checkpoint = crate::log::read_checkpoint(cluster.hosts[0].log.as_ref())
+            .unwrap()
+            .unwrap();
+        assert_eq!(
+            stored.record_version(),
+            version,
+            "older builds must refuse this log"
+        );
+    }
+}
