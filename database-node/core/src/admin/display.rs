@@ -1,6 +1,8 @@
-//! Text for rebalancing progress, shared by `pliant-node` and `kubectl pliant`.
+//! Text for shards and rebalancing progress, shared by `pliant-node` and `kubectl pliant`.
 
 use std::fmt::Write;
+
+use super::shards::ShardStatus;
 
 /// The width of the longest bar, in characters.
 const BAR_WIDTH: u64 = 30;
@@ -30,6 +32,49 @@ pub fn seconds(seconds: u64) -> String {
         60..3600 => format!("{}m{:02}s", seconds / 60, seconds % 60),
         _ => format!("{}h{:02}m", seconds / 3600, seconds % 3600 / 60),
     }
+}
+
+/// Formats an inclusive range of slots, such as `4-7`.
+#[must_use]
+pub fn slots(first: u16, last: u16) -> String {
+    if first == last {
+        first.to_string()
+    } else {
+        format!("{first}-{last}")
+    }
+}
+
+/// Names a shard: `shop (slots 4-7)`, or `shop` if it is the whole database.
+#[must_use]
+pub fn shard(database: &str, slots: Option<&str>) -> String {
+    slots.map_or_else(
+        || database.to_owned(),
+        |slots| format!("{database} (slots {slots})"),
+    )
+}
+
+/// The headings of [`shard_row`].
+pub const SHARD_HEADINGS: [&str; 8] = [
+    "DATABASE", "SLOTS", "LEADER", "VOTERS", "LEARNERS", "SIZE", "WRITES/S", "STATE",
+];
+
+/// One row of the table of shards. A missing value is `-`.
+#[must_use]
+pub fn shard_row(shard: &ShardStatus) -> [String; 8] {
+    let cells = [
+        shard.database.to_string(),
+        slots(shard.first_slot, shard.last_slot),
+        shard.leader.clone().unwrap_or_default(),
+        shard.voters.join(","),
+        shard.learners.join(","),
+        shard.bytes.map(bytes).unwrap_or_default(),
+        shard
+            .writes_per_second
+            .map(|rate| format!("{rate:.1}"))
+            .unwrap_or_default(),
+        if shard.settled { "settled" } else { "moving" }.to_owned(),
+    ];
+    cells.map(|cell| if cell.is_empty() { "-".to_owned() } else { cell })
 }
 
 /// Formats the progress of a plan. The rate is omitted while it is zero.

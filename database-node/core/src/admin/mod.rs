@@ -14,12 +14,13 @@
 //! | `GET` | `…/lost-writes` (`?after=PLACE`) | | [`LostWrites`] |
 //! | `DELETE` | `…/lost-writes?until=PLACE` | | |
 //!
-//! [`rebalance`] and [`placement`] describe further routes.
+//! [`rebalance`], [`placement`] and [`shards`] describe further routes.
 
 #[doc(hidden)]
 pub mod display;
 pub mod placement;
 pub mod rebalance;
+pub mod shards;
 
 use std::collections::BTreeMap;
 
@@ -57,7 +58,7 @@ pub struct ClusterStatus {
     pub supervised: bool,
     /// The mode or leader change in progress.
     pub switch: Option<Switch>,
-    /// The number of consensus groups: one per database, plus the meta group.
+    /// The number of consensus groups: one per shard, plus the meta group.
     pub groups: usize,
     /// The number of groups that have their desired members and leader. A switch ends when all do.
     pub settled: usize,
@@ -137,7 +138,7 @@ pub struct NodeStatus {
     pub silent_seconds: Option<f64>,
     /// The number of groups that it leads.
     pub leads: usize,
-    /// The number of databases of which it should have a replica.
+    /// The number of shards of which it should have a replica.
     pub holds: usize,
     /// The largest lag of its replicas behind their leaders, in log entries.
     pub lag: Option<u64>,
@@ -174,24 +175,24 @@ pub struct Halted {
     pub reason: String,
 }
 
-/// The replication state of a database.
+/// The replication state of a database, summarized over its shards. [`shards`] describes each of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabaseStatus {
     /// The database's name.
     pub name: DatabaseName,
-    /// The current or designated leader.
+    /// The current or designated leader of the first shard.
     pub leader: String,
-    /// The nodes with voting replicas.
+    /// The nodes with a voting replica of any shard.
     pub voters: Vec<String>,
-    /// The nodes with non-voting replicas (learners).
+    /// The other nodes with a replica (learners).
     pub replicas: Vec<String>,
-    /// Whether the database has its desired members and leader.
+    /// Whether every shard has its desired members and leader.
     pub settled: bool,
-    /// The number of forced failovers, manual or automatic. Each may have lost unreplicated writes.
+    /// The number of forced failovers of all shards, manual or automatic. Each may have lost unreplicated writes.
     #[serde(default)]
     pub forced: u32,
-    /// Whether a forced failover is awaiting confirmation. The database serves no requests yet. If a node with a longer
-    /// log returns meanwhile, the database continues from that log.
+    /// Whether a forced failover is awaiting confirmation. That shard serves no requests yet. If a node with a longer
+    /// log returns meanwhile, the shard continues from that log.
     #[serde(default)]
     pub forcing: bool,
 }
@@ -310,7 +311,7 @@ pub struct ReplicationFactor {
 /// they are deleted. Some may have been rejected or never acknowledged.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct LostWrites {
-    /// One page of writes, grouped by database and in write order. Empty if there are no more.
+    /// One page of writes, grouped by shard and in write order. Empty if there are no more.
     pub writes: Vec<LostWrite>,
 }
 

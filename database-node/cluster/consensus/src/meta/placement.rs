@@ -77,6 +77,7 @@ impl Meta {
         shard.map_or(&DEFAULT_POLICY, |shard| self.policy(&shard.database))
     }
 
+    /// The first group of a database. [`Meta::shards_of`] returns all of them.
     #[must_use]
     pub fn database(&self, name: &DatabaseName) -> Option<(GroupId, &GroupRecord)> {
         let mut groups = self.groups.iter().map(|(group, record)| (*group, record));

@@ -1,11 +1,15 @@
 //! Databases with several shards: creating them, and finding the group that owns a slot.
 
+use std::collections::BTreeMap;
+
+use pliantdb_core::admin::display;
 use pliantdb_core::{DatabaseName, GroupId, Slot, SlotCount};
 use pliantdb_storage::group::Shard;
 use pliantdb_storage::{DatabaseEntry, DatabaseId};
 use serde::{Deserialize, Serialize};
 
 use super::{GroupRecord, Meta, MetaOutcome, MetaRejection, Mode};
+use crate::ids::NodeId;
 
 /// The apply version that introduces databases with several shards.
 pub const SHARDING_VERSION: u16 = 3;
@@ -135,6 +139,38 @@ impl Meta {
         groups.filter_map(|(group, record)| Some((*group, record, record.shard.as_ref()?)))
     }
 
+    /// The shards of one database.
+    pub fn shards_of(&self, name: &DatabaseName) -> impl Iterator<Item = (GroupId, &GroupRecord, &Shard)> {
+        self.shards().filter(move |(_, _, shard)| shard.database == *name)
+    }
+
+    /// The layout of a database, if it exists.
+    #[must_use]
+    pub fn layout(&self, name: &DatabaseName) -> Option<Layout> {
+        let (_, _, shard) = self.shards_of(name).next()?;
+        Some(Layout {
+            shards: u16::try_from(self.shards_of(name).count()).unwrap_or(u16::MAX),
+            slots: shard.entry.slots,
+        })
+    }
+
+    /// A group's slots as text, such as `4-7`; `None` unless its database has several shards.
+    #[must_use]
+    pub fn slot_range(&self, group: GroupId) -> Option<String> {
+        let shard = self.group(group)?.shard.as_ref()?;
+        (!shard.is_whole()).then(|| display::slots(shard.first_slot, shard.end_slot.saturating_sub(1)))
+    }
+
+    /// Names a group in messages: `shop`, or `shop (slots 4-7)`.
+    #[must_use]
+    pub fn shard_name(&self, group: GroupId) -> Option<String> {
+        let database = &self.group(group)?.shard.as_ref()?.database;
+        Some(display::shard(
+            database.as_str(),
+            self.slot_range(group).as_deref(),
+        ))
+    }
+
     /// The shard map of every database.
     #[must_use]
     pub fn shard_maps(&self) -> Vec<(DatabaseName, ShardMap)> {
@@ -193,10 +229,34 @@ impl Meta {
         )))
     }
 
+    /// Checks that the cluster can create a database with this layout now.
+    ///
+    /// # Errors
+    /// [`MetaRejection::Invalid`].
+    pub fn check_layout(&self, layout: Layout) -> Result<(), MetaRejection> {
+        if layout != Layout::default() {
+            self.require_sharding()?;
+        }
+        self.require_quorum_for(layout)
+    }
+
+    fn require_quorum_for(&self, layout: Layout) -> Result<(), MetaRejection> {
+        if layout.shards > 1 && (self.mode != Mode::Quorum || self.switch.is_some()) {
+            return Err(MetaRejection::Invalid(format!(
+                "shards is {}, but only quorum mode supports more than one; finish a switch to quorum mode first, or create \
+                 the database with one shard",
+                layout.shards
+            )));
+        }
+        Ok(())
+    }
+
     /// In one-leader mode, an ordinary failover loses writes per group, so it could tear a transaction across shards.
+    ///
+    /// Unsafe recovery ends in one-leader mode regardless. The leader can then still change, which loses no writes.
     pub(super) fn refuse_one_leader_with_shards(&self) -> Result<(), MetaRejection> {
         let names: Vec<&str> = self.sharded_databases().map(DatabaseName::as_str).collect();
-        if names.is_empty() {
+        if self.mode != Mode::Quorum || names.is_empty() {
             return Ok(());
         }
         Err(MetaRejection::Invalid(format!(
@@ -215,13 +275,7 @@ impl Meta {
         if self.database(name).is_some() {
             return Err(MetaRejection::DatabaseExists(name.clone()));
         }
-        if layout.shards > 1 && (self.mode != Mode::Quorum || self.switch.is_some()) {
-            return Err(MetaRejection::Invalid(format!(
-                "shards is {}, but only quorum mode supports more than one; finish a switch to quorum mode first, or create \
-                 the database with one shard",
-                layout.shards
-            )));
-        }
+        self.require_quorum_for(layout)?;
         let policy = self.policy(name);
         if self.is_planner_active() && policy.eligible.is_some() {
             self.check_policy(policy)?;
@@ -249,7 +303,29 @@ impl Meta {
             };
             self.add_group(GroupId::new(self.last_group), Some(shard));
         }
+        if layout.shards > 1 {
+            self.spread_leaders(name);
+        }
         Ok(MetaOutcome::Group(GroupId::new(first)))
+    }
+
+    /// Gives each shard of a new database to the voter that leads the fewest of its shards, then the fewest overall.
+    ///
+    /// The default choice goes by group id, which is uneven when the shards have different voters.
+    fn spread_leaders(&mut self, name: &DatabaseName) {
+        let mut led: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
+        for (_, record, _) in self.shards().filter(|(_, _, shard)| shard.database != *name) {
+            led.entry(record.leader).or_default().1 += 1;
+        }
+        let is_new =
+            |record: &&mut GroupRecord| record.shard.as_ref().is_some_and(|shard| shard.database == *name);
+        for record in self.groups.values_mut().filter(is_new) {
+            let voters = record.voters.iter().copied();
+            if let Some(leader) = voters.min_by_key(|node| led.get(node).copied().unwrap_or_default()) {
+                record.leader = leader;
+                led.entry(leader).or_default().0 += 1;
+            }
+        }
     }
 
     pub(super) fn delete_database(&mut self, name: &DatabaseName) -> Result<MetaOutcome, MetaRejection> {

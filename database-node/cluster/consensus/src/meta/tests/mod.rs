@@ -5,6 +5,7 @@ mod modes;
 mod placement;
 mod random_commands;
 mod recorded;
+mod shards;
 
 use pliantdb_core::access::{AccountsChange, UserChange};
 use pliantdb_core::{Rejection, RoleName, SlotCount};
@@ -48,6 +49,13 @@ fn database(name: &str) -> MetaCommand {
     MetaCommand::CreateDatabase {
         name: name.parse().unwrap(),
         slots: SlotCount::try_from(4).unwrap(),
+    }
+}
+
+fn sharded(name: &str, shards: u64) -> MetaCommand {
+    MetaCommand::CreateShardedDatabase {
+        name: name.parse().unwrap(),
+        layout: Layout::new(Some(shards), None).unwrap(),
     }
 }
 

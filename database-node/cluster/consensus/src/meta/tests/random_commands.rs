@@ -23,6 +23,7 @@ enum Action {
     ConfirmForce(u8),
     Arm,
     Delete(u8),
+    Sharded(u8),
 }
 
 fn action() -> impl Strategy<Value = Action> {
@@ -44,6 +45,7 @@ fn action() -> impl Strategy<Value = Action> {
         1 => any::<u8>().prop_map(Action::ConfirmForce),
         1 => Just(Action::Arm),
         1 => any::<u8>().prop_map(Action::Delete),
+        2 => (1_u8..5).prop_map(Action::Sharded),
     ]
 }
 
@@ -58,7 +60,16 @@ impl Action {
         let pick_group = |number| pick(meta.groups().keys().copied(), number);
         let pick_replica = |group, number| pick(meta.group(group)?.replicas.values().copied(), number);
         Some(match self {
-            Self::Join if meta.nodes().len() < 7 => join(meta.last_node + 1),
+            Self::Join if meta.nodes().len() < 7 => {
+                let mut command = join(meta.last_node + 1);
+                if let MetaCommand::AddNode { apply_version, .. } = &mut command {
+                    *apply_version = meta.apply_version();
+                }
+                command
+            }
+            Self::Sharded(shards) if meta.groups().len() < 8 => {
+                sharded(&format!("d{}", meta.last_group), (*shards).into())
+            }
             Self::Database if meta.groups().len() < 5 => database(&format!("d{}", meta.last_group)),
             Self::Drain(node, is_draining) => drain(pick_node(*node)?.get(), *is_draining),
             Self::Remove(node, is_lost) => remove(pick_node(*node)?.get(), *is_lost),
@@ -133,7 +144,7 @@ impl Action {
                 let name = meta.group(group)?.shard.as_ref()?.database.clone();
                 MetaCommand::DeleteDatabase { name }
             }
-            Self::Join | Self::Database | Self::SettleAll => return None,
+            Self::Join | Self::Database | Self::Sharded(_) | Self::SettleAll => return None,
         })
     }
 }
@@ -218,6 +229,18 @@ fn check_invariants(before: &Meta, meta: &Meta, assigned: &mut AssignedIds) {
         );
     }
     assert!(meta.apply_version() >= before.apply_version());
+    for (name, map) in meta.shard_maps() {
+        let slots = meta
+            .shards_of(&name)
+            .flat_map(|(_, _, shard)| shard.first_slot..shard.end_slot);
+        assert!(
+            slots.eq(0..map.entry.slots.get()),
+            "the shards of {name} must cover its slots"
+        );
+    }
+    if meta.mode() == Mode::Quorum && meta.target_mode() != Mode::Quorum {
+        assert_eq!(meta.sharded_databases().count(), 0, "{meta:?}");
+    }
 }
 
 /// Asserts that a full recomputation changes nothing, so the command updated every group that it affected.
@@ -227,8 +250,12 @@ fn assert_desired_is_current(meta: &Meta) {
     assert_eq!(&again, meta);
 }
 
-fn run(actions: &[Action]) {
+fn run(apply_version: u16, actions: &[Action]) {
     let mut cluster = Cluster::bootstrap();
+    cluster.apply(MetaCommand::SetApplyVersion {
+        node: node(1),
+        apply_version,
+    });
     let mut assigned = AssignedIds::new();
     check_invariants(&cluster.meta.clone(), &cluster.meta, &mut assigned);
     let mut restored = cluster.meta.clone();
@@ -238,7 +265,9 @@ fn run(actions: &[Action]) {
             let outcome = cluster.try_apply(&command);
             // A state restored from its encoding must behave identically.
             let bytes = postcard::to_stdvec(&restored).unwrap();
+            let rebalancing = restored.rebalancing().clone();
             restored = postcard::from_bytes(&bytes).unwrap();
+            restored.restore_rebalancing(rebalancing);
             assert_eq!(restored.apply(&command, cluster.index), outcome);
             assert_eq!(&restored, &cluster.meta);
             assert_desired_is_current(&cluster.meta);
@@ -259,7 +288,14 @@ fn run(actions: &[Action]) {
 proptest! {
     #[test]
     fn invariants_hold_for_any_command_sequence(actions in proptest::collection::vec(action(), 1..60)) {
-        run(&actions);
+        run(1, &actions);
+    }
+
+    #[test]
+    fn invariants_hold_with_sharded_databases(actions in proptest::collection::vec(action(), 1..60)) {
+        use Action::{Join, SettleAll, Sharded, Switch};
+        let quorum = [Join, Join, Switch(None), SettleAll, Sharded(3)];
+        run(SHARDING_VERSION, &[&quorum[..], &actions].concat());
     }
 }
 
@@ -267,5 +303,8 @@ proptest! {
 fn nodes_are_lost_during_a_switch() {
     use Action::{Join, Remove, Settle, Switch};
     let lost = |node| Remove(node, true);
-    run(&[Join, Join, Switch(None), lost(1), Settle(0), lost(0), lost(0)]);
+    run(
+        1,
+        &[Join, Join, Switch(None), lost(1), Settle(0), lost(0), lost(0)],
+    );
 }

@@ -1,0 +1,172 @@
+//! Databases with several shards.
+
+use pliantdb_core::DatabaseName;
+
+use super::*;
+
+fn orders() -> DatabaseName {
+    "orders".parse().unwrap()
+}
+
+fn upgrade(cluster: &mut Cluster, numbers: impl IntoIterator<Item = u32>) {
+    for number in numbers {
+        cluster.apply(MetaCommand::SetApplyVersion {
+            node: node(number),
+            apply_version: SHARDING_VERSION,
+        });
+    }
+}
+
+/// A settled cluster in quorum mode, with `shop` and a database `orders` that has `shards` shards.
+fn with_orders(count: u32, shards: u64) -> Cluster {
+    let mut cluster = Cluster::in_quorum(count);
+    upgrade(&mut cluster, 1..=count);
+    cluster.apply(sharded("orders", shards));
+    cluster.settle();
+    cluster
+}
+
+#[test]
+fn layout_has_defaults_and_errors_name_the_range() {
+    let layout = |shards, slots| match Layout::new(shards, slots) {
+        Ok(layout) => format!("{} of {}", layout.shards(), layout.slots().get()),
+        Err(error) => error.to_string(),
+    };
+    assert_eq!(Layout::new(None, None), Ok(Layout::default()));
+    for (shards, slots, expected) in [
+        (Some(16), None, "16 of 16"),
+        (Some(17), None, "17 of 64"),
+        (Some(64), Some(256), "64 of 256"),
+        (None, Some(1), "1 of 1"),
+        (Some(0), None, "shards is 0; choose 1 to 64"),
+        (Some(65), None, "shards is 65; choose 1 to 64"),
+        (Some(65_537), None, "shards is 65537; choose 1 to 64"),
+        (Some(4), Some(3), "slots is 3; choose 4 to 256"),
+        (None, Some(257), "slots is 257; choose 1 to 256"),
+    ] {
+        assert_eq!(layout(shards, slots), expected);
+    }
+}
+
+#[test]
+fn every_slot_belongs_to_exactly_one_shard() {
+    for count in [1, 2, 3, 7, 16, 17, 64] {
+        let meta = with_orders(3, count).meta;
+        let (name, maps) = (orders(), meta.shard_maps());
+        let (_, map) = maps.iter().find(|(found, _)| *found == name).unwrap();
+        assert_eq!(
+            (map.groups().count() as u64, map.is_sharded()),
+            (count, count > 1)
+        );
+        assert_eq!(meta.layout(&name), Layout::new(Some(count), None).ok());
+        let mut next = 0;
+        for (group, _, shard) in meta.shards_of(&name) {
+            assert!(shard.first_slot == next && shard.end_slot > next, "{shard:?}");
+            assert!((next..shard.end_slot).all(|slot| map.group_at(slot) == group));
+            next = shard.end_slot;
+        }
+        assert_eq!(next, map.entry.slots.get());
+    }
+}
+
+#[test]
+fn only_shards_of_a_sharded_database_are_named_by_their_slots() {
+    let meta = with_orders(3, 2).meta;
+    let names = meta.groups().keys().filter_map(|group| meta.shard_name(*group));
+    assert_eq!(
+        Vec::from_iter(names),
+        ["shop", "orders (slots 0-7)", "orders (slots 8-15)"]
+    );
+}
+
+#[test]
+fn delete_removes_all_groups() {
+    let mut cluster = with_orders(3, 4);
+    assert_eq!(
+        cluster.refused(sharded("orders", 2)),
+        MetaRejection::DatabaseExists(orders())
+    );
+    cluster.apply(MetaCommand::DeleteDatabase { name: orders() });
+    assert_eq!(
+        Vec::from_iter(cluster.meta.groups().keys().copied()),
+        [META, SHARD]
+    );
+    assert!((2..=5).all(|group| cluster.meta.is_deleted(GroupId::new(group))));
+    assert_eq!(
+        cluster.apply(sharded("orders", 2)),
+        MetaOutcome::Group(GroupId::new(6))
+    );
+}
+
+#[test]
+fn creation_waits_for_the_last_node_to_upgrade() {
+    let mut cluster = Cluster::in_quorum(3);
+    upgrade(&mut cluster, [1, 3]);
+    let refusal = cluster.refused(sharded("orders", 2)).to_string();
+    assert!(refusal.contains("an older one: node-2."), "{refusal}");
+    assert_eq!(cluster.meta.check_layout(Layout::default()), Ok(()));
+    upgrade(&mut cluster, [2]);
+    cluster.apply(sharded("orders", 2));
+}
+
+#[test]
+fn creation_needs_quorum_mode_without_a_switch() {
+    let mut cluster = Cluster::with_nodes(3);
+    upgrade(&mut cluster, 1..=3);
+    let assert_refused = |cluster: &mut Cluster| {
+        let refusal = cluster.refused(sharded("orders", 2)).to_string();
+        assert!(refusal.contains("only quorum mode"), "{refusal}");
+    };
+    assert_refused(&mut cluster);
+    cluster.switch(Mode::Quorum);
+    assert_refused(&mut cluster);
+    cluster.settle();
+    cluster.switch(one_leader(1));
+    assert_refused(&mut cluster);
+}
+
+#[test]
+fn switch_to_one_leader_is_refused_until_sharded_databases_are_deleted() {
+    let mut cluster = with_orders(3, 2);
+    let refusal = cluster.refused(MetaCommand::Switch { to: one_leader(1) });
+    assert!(refusal.to_string().contains("have several: orders."), "{refusal}");
+    cluster.apply(MetaCommand::DeleteDatabase { name: orders() });
+    cluster.switch(one_leader(1));
+}
+
+#[test]
+fn after_unsafe_recovery_the_leader_can_change_and_quorum_mode_can_return() {
+    let mut cluster = with_orders(3, 2);
+    let groups = cluster.meta.groups().iter();
+    let survivors = Vec::from_iter(groups.map(|(group, record)| (*group, record.replicas[&node(1)])));
+    cluster.apply(MetaCommand::Force(cluster.force(Some(1), &survivors)));
+    assert_eq!(cluster.meta.mode(), one_leader(1));
+    for mode in [one_leader(2), Mode::Quorum] {
+        cluster.settle();
+        cluster.switch(mode);
+        cluster.settle();
+        assert_eq!(cluster.meta.mode(), mode);
+    }
+}
+
+#[test]
+fn voters_and_leaders_spread_evenly() {
+    for count in [3, 5] {
+        for shards in [3, 4, 5, 8, 16] {
+            let (meta, name) = (with_orders(count, shards).meta, orders());
+            let assert_even = |has_role: fn(&GroupRecord, NodeId) -> bool| {
+                let on = |number| {
+                    let records = meta.shards_of(&name);
+                    records
+                        .filter(|(_, record, _)| has_role(record, node(number)))
+                        .count()
+                };
+                let counts = Vec::from_iter((1..=count).map(on));
+                let (min, max) = (counts.iter().min().unwrap(), counts.iter().max().unwrap());
+                assert!(max - min <= 1, "{shards} shards: {counts:?}");
+            };
+            assert_even(|record, node| record.voters.contains(&node));
+            assert_even(|record, node| record.leader == node);
+        }
+    }
+}
