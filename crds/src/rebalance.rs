@@ -247,12 +247,15 @@ impl RebalancePhase {
     }
 }
 
-/// One change to the replicas or the leader of a database.
+/// One change to the replicas or the leader of a shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Move {
     /// The database.
     pub database: String,
+    /// The shard's slots, such as 4-7. Absent if the database has one shard.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slots: Option<String>,
     /// MoveReplica, AddReplica, RemoveReplica or TransferLeader.
     pub kind: String,
     /// The node that gives up its replica or the leadership.

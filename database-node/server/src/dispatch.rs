@@ -1,11 +1,13 @@
 //! Authorizes and executes requests, for every protocol.
 
 mod collections;
+mod creation;
 mod writes;
 
 use std::sync::Arc;
 
 use futures::future::Either;
+use pliantdb_cluster::meta::Layout;
 use pliantdb_core::access::{Action, Need, Resource};
 use pliantdb_core::protocol::{
     BackupSummary, COLLECTIONS_API, DatabaseHandle, Reply, SchemaOffer, ServerRequest,
@@ -157,10 +159,7 @@ impl Dispatcher {
             ServerRequest::Accounts(command) => accounts::execute(&self.databases, caller, command).await,
             ServerRequest::Databases => self.databases.names().await.map(Reply::Databases),
             ServerRequest::CreateDatabase { name, schema } => {
-                // Check the schema first, to avoid creating a database that cannot be opened.
-                self.databases.check(schema.as_ref())?;
-                self.databases.create(&name).await?;
-                self.databases.open(name, schema).await.map(Reply::Database)
+                self.create(name, schema, Layout::default()).await
             }
             ServerRequest::OpenDatabase { name, schema } => {
                 self.databases.check(schema.as_ref())?;

@@ -3,6 +3,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
+use pliantdb_cluster::meta::Layout;
 use pliantdb_core::protocol::{DatabaseHandle, SchemaOffer};
 use pliantdb_core::{
     CollectionName, Connection, Consistency, DatabaseName, Error, Inbox, LatestPosition, Message, Position,
@@ -41,7 +42,7 @@ impl Local {
             let (name, schema) = (parsed_name?, SchemaOffer::of(&schema?));
             databases.check(schema.as_ref())?;
             if create {
-                databases.create(&name).await?;
+                databases.create(&name, Layout::default()).await?;
             }
             let handle = databases.open(name, schema).await?;
             Ok(LocalDatabase {

@@ -5,6 +5,7 @@ mod join;
 mod placement;
 mod poller;
 mod rebalance;
+mod shards;
 mod status;
 
 use std::time::Duration;
@@ -36,6 +37,8 @@ enum ClusterCommand {
         #[command(flatten)]
         admin: AdminArgs,
     },
+    /// Show which nodes hold each shard, with its size and load
+    Shards(shards::ShardsArgs),
     /// Create a single-use join token and print the command to run on the new node
     Join(join::JoinArgs),
     /// Move all replicas off a node; the first step of removing it
@@ -207,6 +210,7 @@ pub(crate) enum Policy {
 pub fn run(args: &ClusterArgs, out: Output) -> Result<(), Failure> {
     match &args.command {
         ClusterCommand::Status { admin } => status::show(&admin.connect()?.status()?, out),
+        ClusterCommand::Shards(args) => shards::run(args, out),
         ClusterCommand::Join(args) => join::run(args, out),
         ClusterCommand::Rebalance(command) => rebalance::run(command, out),
         ClusterCommand::Placement(command) => placement::run(command, out),
@@ -355,16 +359,30 @@ fn promote(args: &PromoteArgs, out: Output) -> Result<(), Failure> {
         is_complete,
     )?;
     if args.force {
-        report_unrecovered(&admin.status()?, out);
+        report_unrecovered(&admin, out)?;
     }
     print_done(out, "promoted", name)
 }
 
-/// Names the databases that were never forced and have not reached their new leader: no survivor may have them.
-fn report_unrecovered(status: &ClusterStatus, out: Output) {
-    let databases = status.databases.iter().filter(|_| status.mode == Mode::OneLeader);
-    let pending = databases.filter(|database| !database.settled && database.forced == 0);
-    let names: Vec<&str> = pending.map(|database| database.name.as_str()).collect();
+/// Names the databases with a shard that was never forced and has not reached its new leader: no survivor may have it.
+fn report_unrecovered(admin: &connection::AdminClient, out: Output) -> Result<(), Failure> {
+    let status = admin.status()?;
+    if status.mode != Mode::OneLeader {
+        return Ok(());
+    }
+    // Older nodes lack the route, and need none: apart from the meta group, they have one group per database.
+    let mut names: Vec<String> = if status.groups > status.databases.len() + 1 {
+        let shards = shards::fetch(admin, None)?.shards;
+        let pending = shards.iter().filter(|shard| !shard.settled && shard.forced == 0);
+        pending.map(|shard| shard.database.to_string()).collect()
+    } else {
+        let pending = status
+            .databases
+            .iter()
+            .filter(|database| !database.settled && database.forced == 0);
+        pending.map(|database| database.name.to_string()).collect()
+    };
+    names.dedup();
     if !names.is_empty() {
         out.note(&format!(
             "These databases are not recovered yet: {}. If they stay unavailable, start a node that holds them and \
@@ -372,6 +390,7 @@ fn report_unrecovered(status: &ClusterStatus, out: Output) {
             names.join(", ")
         ));
     }
+    Ok(())
 }
 
 /// Whether every group has reached its target membership.
@@ -442,7 +461,7 @@ fn print_lost_writes(admin: &connection::AdminClient, forget: bool, out: Output)
             let line = serde_json::to_string(write).map_err(anyhow::Error::from)?;
             out.result(&line, write)?;
         }
-        // A delete covers one incarnation of a database, which the first 48 characters of the position identify.
+        // A delete covers one incarnation of a shard, which the first 48 characters of the position identify.
         let same_incarnation =
             |one: &LostWrite, next: &LostWrite| one.place.get(..48) == next.place.get(..48);
         for last_write in writes

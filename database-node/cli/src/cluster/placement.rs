@@ -45,6 +45,14 @@ pub(crate) enum PlacementCommand {
         #[arg(long)]
         create: bool,
 
+        /// With --create: the number of shards, from 1 to 64; more than one needs quorum mode [default: 1]
+        #[arg(long, value_name = "COUNT", requires = "create")]
+        shards: Option<u16>,
+
+        /// With --create: the number of slots, from the number of shards to 256 [default: 16, or 64 for more than 16 shards]
+        #[arg(long, value_name = "COUNT", requires = "create")]
+        slots: Option<u16>,
+
         /// Only show how the rule would apply
         #[arg(long)]
         dry_run: bool,
@@ -68,6 +76,8 @@ pub(super) fn run(command: &PlacementCommand, out: Output) -> Result<(), Failure
             prefer,
             spread_by,
             create,
+            shards,
+            slots,
             dry_run,
             admin,
         } => {
@@ -77,9 +87,14 @@ pub(super) fn run(command: &PlacementCommand, out: Output) -> Result<(), Failure
                 prefer: prefer.clone(),
                 spread_by: spread_by.clone(),
             };
+            // Older nodes reject these parameters, so they are sent only if given.
+            let parameter =
+                |name, value: &Option<u16>| value.map(|value| format!("&{name}={value}")).unwrap_or_default();
             let path = format!(
-                "/databases/{}/placement?create={create}&dryRun={dry_run}",
-                path_segment(database)
+                "/databases/{}/placement?create={create}&dryRun={dry_run}{}{}",
+                path_segment(database),
+                parameter("shards", shards),
+                parameter("slots", slots),
             );
             admin.connect()?.send("PUT", &path, Some(json!(placement)))?
         }
@@ -98,9 +113,13 @@ fn show(explanation: &Explanation, out: Output) -> Result<(), Failure> {
     } else {
         "no; see pliant-node cluster rebalance show"
     };
+    let shards = explanation
+        .shards
+        .map(|shards| format!("shards       {shards}\n"));
     let text = format!(
-        "database     {}\nreplicas     {}\nfilter       {}\nprefer       {}\nspread by    {}\nsatisfied    {satisfied}\n",
+        "database     {}\n{}replicas     {}\nfilter       {}\nprefer       {}\nspread by    {}\nsatisfied    {satisfied}\n",
         explanation.database,
+        shards.unwrap_or_default(),
         explanation.replication_factor,
         placement.filter.as_deref().unwrap_or("none"),
         placement.prefer.as_deref().unwrap_or("none"),

@@ -252,7 +252,7 @@ fn move_row(change: &Move) -> Result<Row, Failure> {
         MoveKind::TransferLeader => "leader",
     };
     let cells = [
-        change.database.to_string(),
+        display::shard(change.database.as_str(), change.slots.as_deref()),
         kind.to_owned(),
         change.from.clone().unwrap_or_default(),
         change.to.clone().unwrap_or_default(),

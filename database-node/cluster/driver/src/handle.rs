@@ -1,5 +1,6 @@
 //! The request API of a running node.
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
@@ -7,8 +8,8 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
 use pliantdb_cluster::node::{
-    BootstrapError, FreeSpaceLevel, LogPosition, NodeRequest, NodeResponse, RebalanceProgress, SwitchHold,
-    Usage,
+    BootstrapError, FreeSpaceLevel, LogPosition, NodeRequest, NodeResponse, RebalanceProgress, ShardUsage,
+    SwitchHold, Usage,
 };
 use pliantdb_cluster::wire::{Envelope, Peer};
 use pliantdb_cluster::{Meta, Node, NodeId};
@@ -175,6 +176,15 @@ impl<L: OrderedStore> Handle<L> {
     pub fn rebalance_progress(&self) -> Result<Option<RebalanceProgress>, Stopped> {
         let clock = self.clock;
         self.inspect(move |node| node.rebalance_progress(clock.now()))
+    }
+
+    /// See [`Node::shard_usage`].
+    ///
+    /// # Errors
+    /// [`Stopped`].
+    pub fn shard_usage(&self) -> Result<Option<BTreeMap<GroupId, ShardUsage>>, Stopped> {
+        let clock = self.clock;
+        self.inspect(move |node| node.shard_usage(clock.now()))
     }
 
     /// For tests: see [`Node::hold_switches`].

@@ -1,14 +1,16 @@
 //! Metadata changes and other requests. Any node accepts them and routes them to the meta leader.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use pliantdb_cluster::meta::{Consent, MetaCommand, MetaOutcome, MetaRejection};
-use pliantdb_cluster::node::{NodeRequest, RebalanceProgress};
+use pliantdb_cluster::node::{NodeRequest, RebalanceProgress, ShardUsage};
 use pliantdb_cluster::{META, Meta, NodeId};
 use pliantdb_cluster_driver::{Handle, Stopped};
 use pliantdb_cluster_transport::{Network, RequestError};
+use pliantdb_core::GroupId;
 use pliantdb_storage::StateStore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -105,6 +107,13 @@ impl MetaClient {
         }
     }
 
+    pub(crate) async fn shard_usage(&self) -> Result<BTreeMap<GroupId, ShardUsage>, ChangeError> {
+        match self.request_leader(MemberRequest::ShardUsage).await? {
+            MemberResponse::ShardUsage(usage) => Ok(usage),
+            other => Err(ChangeError::Rejected(other.error_message())),
+        }
+    }
+
     /// Whether another node reports that its disk is too full for writes.
     pub(crate) async fn is_disk_full(&self, node: NodeId) -> bool {
         let deadline = Instant::now() + READ_TIMEOUT;
@@ -127,7 +136,7 @@ impl MetaClient {
     async fn request_leader(&self, request: MemberRequest) -> Result<MemberResponse, ChangeError> {
         let is_read = matches!(
             request,
-            MemberRequest::Overview | MemberRequest::RebalanceProgress
+            MemberRequest::Overview | MemberRequest::RebalanceProgress | MemberRequest::ShardUsage
         );
         let deadline = Instant::now() + if is_read { READ_TIMEOUT } else { REQUEST_TIMEOUT };
         let (mut hint, mut reason) = (None, "no meta leader is known".to_owned());
@@ -173,6 +182,7 @@ impl MetaClient {
                 | MemberResponse::Token(_)
                 | MemberResponse::DiskFull(_)
                 | MemberResponse::RebalanceProgress(_)
+                | MemberResponse::ShardUsage(_)
                 | MemberResponse::Authority { .. } => return Ok(response),
                 MemberResponse::Refused(rejection) => return Err(ChangeError::Refused(Box::new(rejection))),
                 MemberResponse::Rejected(reason) | MemberResponse::NotHere(reason) => {
@@ -212,9 +222,10 @@ impl MetaClient {
     ) -> Result<MemberResponse, RequestError> {
         let timeout = deadline.saturating_duration_since(Instant::now());
         let bytes = match request {
-            MemberRequest::Overview | MemberRequest::DiskFull | MemberRequest::RebalanceProgress => {
-                self.network.request_fast(node, encode(request), timeout).await?
-            }
+            MemberRequest::Overview
+            | MemberRequest::DiskFull
+            | MemberRequest::RebalanceProgress
+            | MemberRequest::ShardUsage => self.network.request_fast(node, encode(request), timeout).await?,
             // These wait for a majority.
             _ => self.network.request(node, encode(request), timeout).await?,
         };
@@ -311,6 +322,12 @@ async fn handle_request(
         return Ok(progress.map_or(MemberResponse::NotLeader(None), |progress| {
             MemberResponse::RebalanceProgress(Box::new(progress))
         }));
+    }
+    if request == MemberRequest::ShardUsage {
+        let handle = handle.clone();
+        let usage = tokio::task::spawn_blocking(move || handle.shard_usage()).await;
+        let usage = usage.unwrap_or(Err(Stopped::ByOwner))?;
+        return Ok(usage.map_or(MemberResponse::NotLeader(None), MemberResponse::ShardUsage));
     }
     match request.into_core_request() {
         Some(core_request) => {

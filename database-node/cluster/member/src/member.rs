@@ -8,13 +8,13 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use pliantdb_cluster::log::{LostWriteId, discard_lost, read_lost};
 use pliantdb_cluster::meta::{Consent, MetaCommand, MetaOutcome};
-use pliantdb_cluster::node::{NodeRequest, NodeResponse, RebalanceProgress};
+use pliantdb_cluster::node::{NodeRequest, NodeResponse, RebalanceProgress, ShardUsage};
 use pliantdb_cluster::wire::MESSAGE_LEVEL_ATTRIBUTE;
 use pliantdb_cluster::{Meta, NodeId};
 use pliantdb_cluster_driver::{Driver, Failure, Handle};
 use pliantdb_cluster_transport::{Credentials, JoinToken, Network, RequestError, TokenError};
-use pliantdb_core::Command;
 use pliantdb_core::sync::Mutex;
+use pliantdb_core::{Command, GroupId};
 use pliantdb_storage::node::{CopySource, NodeDirectory};
 use pliantdb_storage::store::{Batch, Durability, OrderedStore as _, StoreError};
 use pliantdb_storage::{StateStore, StorageError};
@@ -263,6 +263,14 @@ impl Member {
     /// [`ChangeError::Unavailable`] if no meta leader with apply version 2 responds.
     pub async fn rebalance_progress(&self) -> Result<RebalanceProgress, ChangeError> {
         self.client.rebalance_progress().await
+    }
+
+    /// The meta leader's observations about every shard.
+    ///
+    /// # Errors
+    /// [`ChangeError::Unavailable`] if no meta leader that knows the request responds.
+    pub async fn shard_usage(&self) -> Result<BTreeMap<GroupId, ShardUsage>, ChangeError> {
+        self.client.shard_usage().await
     }
 
     /// Sends a request to the [`crate::Services`] of another node and waits up to `deadline` for the response.

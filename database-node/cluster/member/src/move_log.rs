@@ -39,13 +39,14 @@ fn log_changes(before: &Meta, after: &Meta) {
             };
             let (change, database) = (running.change, shard.database.as_str());
             let (from, to) = (change.from.and_then(name), change.to.and_then(name));
+            let slots = after.slot_range(*group);
             if has_started {
-                tracing::info!(database, from, to, kind = ?change.kind, reason = ?change.reason, bytes = change.bytes, "Move started");
+                tracing::info!(database, slots, from, to, kind = ?change.kind, reason = ?change.reason, bytes = change.bytes, "Move started");
             } else {
                 let rolled_back = change
                     .copy_target()
                     .is_some_and(|to| !record.voters.contains(&to));
-                tracing::info!(database, from, to, rolled_back, "Move ended");
+                tracing::info!(database, slots, from, to, rolled_back, "Move ended");
             }
         }
     }

@@ -1,12 +1,14 @@
 //! Requests between members outside consensus, and their encoding.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use pliantdb_cluster::NodeId;
 use pliantdb_cluster::meta::{Consent, MetaCommand, MetaOutcome, MetaRejection};
-use pliantdb_cluster::node::{NodeRequest, NodeResponse, RebalanceProgress, Refusal};
+use pliantdb_cluster::node::{NodeRequest, NodeResponse, RebalanceProgress, Refusal, ShardUsage};
 use pliantdb_cluster::wire::ReplicaReport;
+use pliantdb_core::GroupId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroize;
@@ -41,6 +43,8 @@ pub(crate) enum MemberRequest {
     DiskFull,
     /// Report the progress of rebalancing. Requires apply version 2.
     RebalanceProgress,
+    /// Report the leader, size and load of every shard. An older node responds with [`MemberResponse::Busy`].
+    ShardUsage,
 }
 
 /// A string that is redacted in `Debug` output and zeroized on drop.
@@ -110,6 +114,7 @@ pub(crate) enum MemberResponse {
     Changed(MetaOutcome, u64),
     DiskFull(bool),
     RebalanceProgress(Box<RebalanceProgress>),
+    ShardUsage(BTreeMap<GroupId, ShardUsage>),
 }
 
 impl MemberResponse {
@@ -133,7 +138,8 @@ impl MemberRequest {
             | Self::CreateToken { .. }
             | Self::Authority
             | Self::DiskFull
-            | Self::RebalanceProgress => None,
+            | Self::RebalanceProgress
+            | Self::ShardUsage => None,
         }
     }
 }

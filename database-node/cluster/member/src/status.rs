@@ -37,6 +37,7 @@ pub struct Status {
     /// The command version that leaders may write.
     pub apply_version: u16,
     pub nodes: Vec<NodeStatus>,
+    /// One entry per shard, so a name can repeat.
     pub databases: Vec<DatabaseStatus>,
 }
 
@@ -64,6 +65,7 @@ pub struct NodeStatus {
     pub halted: Vec<(GroupId, String)>,
 }
 
+/// The replication state of one shard of a database.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct DatabaseStatus {
     pub name: DatabaseName,

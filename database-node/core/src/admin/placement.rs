@@ -9,6 +9,7 @@
 //!
 //! `PUT …/placement` takes `?create=true`, which creates a missing database on the nodes that the rule selects, and
 //! `?dryRun=true`, which changes nothing and reports a refusal in [`Explanation::refusal`] instead of as an error.
+//! `?shards=` and `?slots=` set the layout of the new database. They are refused if an existing database differs.
 
 use std::collections::BTreeMap;
 
@@ -40,6 +41,12 @@ pub struct Placement {
 pub struct Explanation {
     /// The database.
     pub database: DatabaseName,
+    /// The number of shards. `None` if the database does not exist, or the node predates shards.
+    #[serde(default)]
+    pub shards: Option<u16>,
+    /// The number of slots. `None` in the same cases as `shards`.
+    #[serde(default)]
+    pub slots: Option<u16>,
     /// The rule.
     pub placement: Placement,
     /// The replication factor in effect.
@@ -64,7 +71,7 @@ pub struct NodeExplanation {
     pub preferred: bool,
     /// The node's value of the `spreadBy` attribute.
     pub domain: Option<String>,
-    /// Whether the node has a voting replica now.
+    /// Whether the node has a voting replica of any shard now.
     pub has_replica: bool,
 }
 

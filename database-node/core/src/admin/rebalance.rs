@@ -174,12 +174,15 @@ pub struct PlannedNode {
     pub bytes_after: u64,
 }
 
-/// One change to the replicas or the leader of a database.
+/// One change to the replicas or the leader of a shard.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Move {
     /// The database.
     pub database: DatabaseName,
+    /// The shard's slots, such as `4-7`. `None` if the database has one shard, or was deleted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slots: Option<String>,
     /// What changes.
     pub kind: MoveKind,
     /// The node that gives up its replica or the leadership.
@@ -252,7 +255,7 @@ pub enum MoveState {
 pub struct Blocked {
     /// The database.
     pub database: DatabaseName,
-    /// The cause and the fix.
+    /// The cause and the fix. It names the slots if the database has several shards.
     pub message: String,
 }
 
@@ -268,6 +271,6 @@ pub struct NodeUsage {
     pub free_bytes: Option<u64>,
     /// The number of its voting replicas.
     pub replicas: usize,
-    /// The number of databases that it is assigned to lead.
+    /// The number of shards that it is assigned to lead.
     pub leaders: usize,
 }

@@ -25,7 +25,7 @@ impl Cluster {
         })
     }
 
-    /// Discards the lost writes of one database incarnation, up to a position.
+    /// Discards the lost writes of one incarnation of a shard, up to a position.
     pub(crate) async fn forget_lost_writes(&self, until: &str) -> Result<(), AdminError> {
         let until = parse_position("until", until)?;
         self.member()

@@ -6,6 +6,7 @@ mod leader_transfer;
 mod lost_writes;
 mod placement;
 mod rebalance;
+mod shards;
 mod status;
 
 use std::collections::BTreeMap;
@@ -30,6 +31,7 @@ use pliantdb_storage::memory::MemoryPlan;
 pub(crate) use changes::AdminError;
 pub use join_token::{JoinTokenError, VARIABLE as JOIN_TOKEN_VARIABLE};
 pub use placement::{PlacementNode, PlacementRule, Suitability};
+pub(crate) use shards::RequestedLayout;
 
 use crate::certificate::{self, Certificate};
 use crate::config::{BootstrapMode, Clustering, Host, NodeCertificate, Settings};

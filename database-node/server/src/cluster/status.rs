@@ -1,11 +1,11 @@
 //! Converts the cluster status to the admin API's types.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::SignedDuration;
 use pliantdb_cluster::wire::MESSAGE_LEVEL_ATTRIBUTE;
 use pliantdb_cluster::{Mode, NodeId, meta};
-use pliantdb_cluster_member::{ADDRESS, Status};
+use pliantdb_cluster_member::{ADDRESS, DatabaseStatus, Status};
 use pliantdb_core::admin;
 
 use super::{FINGERPRINT, HTTP, QUIC, SCHEMAS, VERSION};
@@ -102,20 +102,32 @@ pub(super) fn to_admin_status(status: Status, disk_full: bool) -> admin::Cluster
         apply_version: status.apply_version,
         disk_full,
         nodes: nodes.collect(),
-        databases: status
-            .databases
-            .into_iter()
-            .map(|database| admin::DatabaseStatus {
-                leader: names.of(database.leader),
-                voters: names.all(&database.voters),
-                replicas: names.all(&database.learners),
-                settled: database.is_settled,
-                forced: database.forced,
-                forcing: database.is_forcing,
-                name: database.name,
-            })
-            .collect(),
+        databases: summarize(&status.databases, &names),
     }
+}
+
+/// Merges the shards of each database, because consumers count databases and look them up by name.
+fn summarize(shards: &[DatabaseStatus], names: &Names) -> Vec<admin::DatabaseStatus> {
+    let mut by_name: BTreeMap<_, Vec<&DatabaseStatus>> = BTreeMap::new();
+    for shard in shards {
+        by_name.entry(&shard.name).or_default().push(shard);
+    }
+    // The databases stay in the order of their creation.
+    let summaries = shards.iter().filter_map(|first| {
+        let shards = by_name.remove(&first.name)?;
+        let voters: BTreeSet<NodeId> = shards.iter().flat_map(|shard| &shard.voters).copied().collect();
+        let learners: BTreeSet<NodeId> = shards.iter().flat_map(|shard| &shard.learners).copied().collect();
+        Some(admin::DatabaseStatus {
+            name: first.name.clone(),
+            leader: names.of(first.leader),
+            voters: names.all(&voters),
+            replicas: names.all(learners.difference(&voters)),
+            settled: shards.iter().all(|shard| shard.is_settled),
+            forced: shards.iter().map(|shard| shard.forced).sum(),
+            forcing: shards.iter().any(|shard| shard.is_forcing),
+        })
+    });
+    summaries.collect()
 }
 
 fn mode(mode: Mode, names: &Names) -> (admin::Mode, Option<String>) {

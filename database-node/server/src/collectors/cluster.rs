@@ -185,10 +185,10 @@ fn replicas(sample: &Sample, encoder: &mut DescriptorEncoder<'_>) -> Result<(), 
         .local
         .iter()
         .filter(|replica| is_leader(replica) && replica.group != META);
-    let help = "Databases that this node leads";
+    let help = "Shards that this node leads. A database has one shard by default";
     gauge("cluster_databases_led", help, leads.count())?;
     let held = sample.local.iter().filter(|replica| replica.group != META);
-    let help = "Databases of which this node has a replica";
+    let help = "Shards of which this node has a replica";
     gauge("cluster_replicas", help, held.count())?;
     let halted = sample.local.iter().filter(|replica| replica.halted.is_some());
     let help = "Halted replicas on this node";
@@ -230,8 +230,9 @@ fn replicas(sample: &Sample, encoder: &mut DescriptorEncoder<'_>) -> Result<(), 
                     node: record.name.clone(),
                     database: shard.database.to_string(),
                 };
-                lag.get_or_create(&labels)
-                    .set(replica_lag(sample, replica) as f64);
+                // The shards of a database share their labels.
+                let gauge = lag.get_or_create(&labels);
+                gauge.set(gauge.get().max(replica_lag(sample, replica) as f64));
             }
         }
     }
@@ -243,7 +244,8 @@ fn replicas(sample: &Sample, encoder: &mut DescriptorEncoder<'_>) -> Result<(), 
     seconds("cluster_node_last_contact", help)?;
     let help = "Deprecated: use pliantdb_cluster_node_last_contact_seconds";
     seconds("cluster_node_silent", help)?;
-    let help = "Log entries by which a node's replica of a database lags its leader. Reported by the meta leader only";
+    let help = "Log entries by which a node's replica of a database lags its leader; with several shards, the largest lag. \
+ Reported by the meta leader only";
     let descriptor =
         encoder.encode_descriptor("cluster_replica_lag_entries", help, None, lag.metric_type())?;
     lag.encode(descriptor)

@@ -50,10 +50,10 @@ impl Databases {
     ///
     /// # Errors
     /// [`pliantdb_core::Rejection::DatabaseExists`], and the errors of a write.
-    pub(crate) async fn create(&self, name: &DatabaseName) -> Result<(), Error> {
+    pub(crate) async fn create(&self, name: &DatabaseName, layout: Layout) -> Result<(), Error> {
         match self {
-            Self::Standalone(standalone) => standalone.create(name).await,
-            Self::Clustered(cluster) => cluster.create(name, Layout::default()).await,
+            Self::Standalone(standalone) => standalone.create(name, layout).await,
+            Self::Clustered(cluster) => cluster.create(name, layout).await,
         }
     }
 

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use pliantdb_cluster::meta::Layout;
 use pliantdb_core::access::AccountsChange;
 use pliantdb_core::protocol::{BackupSummary, DatabaseHandle};
-use pliantdb_core::{DatabaseName, Error, SlotCount, StorageConnection};
+use pliantdb_core::{DatabaseName, Error, StorageConnection};
 use pliantdb_storage::backup::{self, BackupError};
 use pliantdb_storage::{AsyncDatabase, AsyncStorage, Operation, Storage};
 
@@ -42,9 +43,16 @@ impl Standalone {
         }
     }
 
-    pub(super) async fn create(&self, name: &DatabaseName) -> Result<(), Error> {
+    pub(super) async fn create(&self, name: &DatabaseName, layout: Layout) -> Result<(), Error> {
+        if layout.shards() > 1 {
+            return Err(Error::invalid(format!(
+                "shards is {}, but a standalone server has one shard per database; omit shards, or use a cluster in quorum \
+                 mode",
+                layout.shards()
+            )));
+        }
         let name = name.clone();
-        let create = move |storage: &Storage| Ok(storage.create(&name, SlotCount::default()).map(drop)?);
+        let create = move |storage: &Storage| Ok(storage.create(&name, layout.slots()).map(drop)?);
         self.storage.run(create).await
     }
 

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::exchange::{Exchange, unexpected};
 use super::json::{self, Object};
-use super::{Problem, body, views};
+use super::{Problem, body, shards, views};
 
 /// `GET /v1`
 pub(super) async fn list(exchange: Exchange) -> Result<Response, Problem> {
@@ -32,9 +32,10 @@ pub(super) async fn create(exchange: Exchange, request: Request) -> Result<Respo
     let (text, _memory) = body::text(&exchange.app, request).await?;
     let mut fields = Object::from_body(&text)?;
     let schema = schema(&exchange, &mut fields)?;
+    let layout = shards::parse_layout(fields.raw("shards"), fields.raw("slots"))?.layout;
     fields.finish()?;
     let created = exchange
-        .execute(ServerRequest::CreateDatabase { name, schema })
+        .create_database(ServerRequest::CreateDatabase { name, schema }, layout)
         .await?;
     handle_response(StatusCode::CREATED, created)
 }
@@ -91,9 +92,14 @@ pub(super) async fn describe(exchange: Exchange) -> Result<Response, Problem> {
         .into_iter()
         .map(|(name, views)| json!({ "name": name, "views": views }))
         .collect();
+    let shards = match exchange.app.databases.cluster_node() {
+        Some(node) => node.find(&database).await?.groups().count(),
+        None => 1,
+    };
     let mut description = json!({
         "name": database.name,
         "number": database.number,
+        "shards": shards,
         "schema": schema.map(|schema| schema.name),
         "collections": collections,
     });

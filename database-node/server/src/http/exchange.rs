@@ -9,6 +9,7 @@ use axum::extract::rejection::PathRejection;
 use axum::extract::{FromRequestParts, Path};
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
+use pliantdb_cluster::meta::Layout;
 use pliantdb_core::protocol::{DatabaseHandle, Reply, ServerRequest};
 use pliantdb_core::{
     ApiName, CollectionName, Consistency, DatabaseName, Document, DocumentId, Error, KeyName, NamespaceName,
@@ -198,6 +199,25 @@ impl Exchange {
         match tokio::time::timeout(self.app.request_timeout, execution).await {
             Ok(outcome) => Ok(self.finish(outcome?)),
             Err(_) if is_read => Err(Problem::timed_out(self.app.request_timeout)),
+            Err(_) => Err(Problem::unknown_outcome()),
+        }
+    }
+
+    /// Like [`Exchange::execute`], for [`ServerRequest::CreateDatabase`] with a layout.
+    pub(super) async fn create_database(
+        &self,
+        command: ServerRequest,
+        layout: Layout,
+    ) -> Result<Reply, Problem> {
+        self.refuse_key()?;
+        let tracker = self.track(metrics::operation(&command));
+        let execution = tracker.observe(
+            self.app
+                .dispatcher()
+                .dispatch_create(&self.caller, command, layout),
+        );
+        match tokio::time::timeout(self.app.request_timeout, execution).await {
+            Ok(outcome) => Ok(self.finish(outcome?)),
             Err(_) => Err(Problem::unknown_outcome()),
         }
     }

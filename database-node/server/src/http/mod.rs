@@ -28,6 +28,7 @@ mod point;
 mod problem;
 mod rebalance;
 mod routes;
+mod shards;
 mod startup;
 #[cfg(feature = "test-hooks")]
 mod test_hooks;
@@ -87,7 +88,9 @@ pub(crate) fn admin(app: Arc<App>) -> Router {
     } else {
         metrics
     };
-    let cluster = cluster::router().merge(rebalance::router());
+    let cluster = cluster::router()
+        .merge(rebalance::router())
+        .merge(shards::router());
     #[cfg(feature = "test-hooks")]
     let cluster = cluster.merge(test_hooks::router());
     // Cluster changes require authentication, on loopback too.

@@ -1,5 +1,6 @@
 //! JSON Schemas (2020-12) of the request and response bodies.
 
+use pliantdb_cluster::meta::{MAX_SHARDED_SLOTS, MAX_SHARDS};
 use serde_json::{Value, json};
 
 /// Matches any character except control characters.
@@ -118,6 +119,14 @@ fn databases() -> Value {
         "type": "array",
         "items": offered,
     });
+    let shards = json!({
+        "description": "The number of shards, fixed at creation. More than one needs a cluster in quorum mode.",
+        "type": "integer", "minimum": 1, "maximum": MAX_SHARDS, "default": 1,
+    });
+    let slots = json!({
+        "description": "The number of slots, fixed at creation, and at least the number of shards. Defaults to 16, or to 64 for more than 16 shards.",
+        "type": "integer", "minimum": 1, "maximum": MAX_SHARDED_SLOTS,
+    });
     json!({
         "Databases": object(json!({ "databases": list(reference("Name")) }), json!({})),
         "DatabaseHandle": object(
@@ -131,6 +140,7 @@ fn databases() -> Value {
             json!({
                 "name": reference("Name"),
                 "number": { "type": "integer", "description": "Distinguishes the database from deleted ones of the same name." },
+                "shards": { "type": "integer", "minimum": 1 },
                 "schema": { "anyOf": [reference("Name"), { "type": "null" }] },
                 "collections": list(collection),
             }),
@@ -141,7 +151,7 @@ fn databases() -> Value {
                 },
             }),
         ),
-        "SchemaChoice": object(json!({}), json!({ "schema": schema, "views": views })),
+        "SchemaChoice": object(json!({}), json!({ "schema": schema, "views": views, "shards": shards, "slots": slots })),
         "SchemaChange": object(json!({ "schema": schema }), json!({ "views": views })),
     })
 }

@@ -15,6 +15,7 @@ use serde::Deserialize;
 
 use super::accounts::read;
 use super::cluster::{audited, cluster, query, require_admin};
+use super::shards::parse_layout;
 use super::{Problem, problem};
 use crate::access::Caller;
 use crate::app::App;
@@ -126,6 +127,8 @@ struct PlacementOptions {
     create: bool,
     #[serde(default)]
     dry_run: bool,
+    shards: Option<String>,
+    slots: Option<String>,
 }
 
 async fn set_placement(
@@ -136,23 +139,40 @@ async fn set_placement(
     request: Request,
 ) -> Result<Json<Explanation>, Problem> {
     require_admin(&caller)?;
-    let PlacementOptions { create, dry_run } =
-        query(options, "create", "create=true, dryRun=true, or no parameter")?;
+    let PlacementOptions {
+        create,
+        dry_run,
+        shards,
+        slots,
+    } = query(
+        options,
+        "create",
+        "create=true, dryRun=true, shards=COUNT, slots=COUNT, or no parameter",
+    )?;
+    let requested = parse_layout(shards.as_deref(), slots.as_deref())?;
     let (cluster, name) = (cluster(&app)?, database_name(&name)?);
     let placement = read(&app, request).await?;
     let exists = cluster.has_database(&name);
     if dry_run {
-        return Ok(Json(cluster.explain_placement(&name, Some(placement)).await?));
+        let mut explanation = cluster.explain_placement(&name, Some(placement)).await?;
+        if let Err(refusal) = cluster.check_layout(&name, requested) {
+            (explanation.refusal, explanation.satisfied) = (Some(refusal.to_string()), false);
+        }
+        return Ok(Json(explanation));
     }
     if !exists && !create {
         return Err(Error::UnknownDatabase(name).into());
     }
-    let result = cluster.set_placement(&name, placement).await;
+    // A refused layout must not leave a rule behind.
+    let result = match cluster.check_layout(&name, requested) {
+        Ok(()) => cluster.set_placement(&name, placement).await,
+        refused => refused,
+    };
     let failure = result.as_ref().err().map(Error::invalid);
     caller.record("set placement", Some(name.as_str()), None, failure.as_ref());
     result?;
     if !exists {
-        let result = app.databases.create(&name).await;
+        let result = app.databases.create(&name, requested.layout).await;
         caller.record(
             "create database",
             Some(name.as_str()),
@@ -160,7 +180,12 @@ async fn set_placement(
             result.as_ref().err(),
         );
         match result {
-            Ok(()) | Err(Error::Rejected(Rejection::DatabaseExists { .. })) => {}
+            Ok(()) => {}
+            // Another request created it, perhaps with another layout. Opening it makes this node catch up.
+            Err(Error::Rejected(Rejection::DatabaseExists { .. })) => {
+                app.databases.open(name.clone(), None).await?;
+                cluster.check_layout(&name, requested)?;
+            }
             Err(error) => return Err(error.into()),
         }
     }

@@ -229,7 +229,7 @@ const OPERATIONS: &[Operation] = &[
         path: "/v1/{db}",
         id: "createDatabase",
         tag: "databases",
-        summary: "Creates a database, optionally with a schema.",
+        summary: "Creates a database, optionally with a schema and several shards.",
         handler: || put(databases::create),
         parameters: &[],
         body: Some(("SchemaChoice", false)),

@@ -177,7 +177,7 @@ fn moves(listed: &[&Move], total: i64) -> String {
             (None, state) => state.into(),
         };
         [
-            planned.database.clone(),
+            display::shard(&planned.database, planned.slots.as_deref()),
             planned.kind.clone(),
             planned.from.clone().unwrap_or_default(),
             planned.to.clone().unwrap_or_default(),

@@ -72,7 +72,7 @@ use reports::Reporting;
 use shutdown::ShutdownState;
 use snapshots::Snapshots;
 use supervisor::Supervisor;
-pub use supervisor::{RebalanceProgress, SwitchHold};
+pub use supervisor::{RebalanceProgress, ShardUsage, SwitchHold};
 use throttle::Throttle;
 pub use usage::Usage;
 use usage::UsageReporter;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use pliantdb_cluster::meta::{NodeState, RebalanceCommand, Rule};
+use pliantdb_cluster::meta::{Layout, NodeState, RebalanceCommand, Rule};
 use pliantdb_cluster::{Meta, NodeId};
 use pliantdb_core::DatabaseName;
 use pliantdb_core::admin::placement::{Explanation, NodeExplanation, Placement, Topology};
@@ -158,10 +158,8 @@ impl Cluster {
     }
 
     fn rule_inputs(&self, meta: &Meta) -> RuleInputs {
-        let databases = meta
-            .groups()
-            .values()
-            .filter_map(|record| Some(&record.shard.as_ref()?.database));
+        let first_shards = meta.shards().filter(|(_, _, shard)| shard.first_slot == 0);
+        let databases = first_shards.map(|(_, _, shard)| &shard.database);
         let has_rule = |name: &&DatabaseName| {
             self.placement_rule.is_some() || meta.rebalancing().policies.contains_key(name)
         };
@@ -205,7 +203,7 @@ fn to_rule(placement: Placement) -> Rule {
 
 fn explain(meta: &Meta, database: &DatabaseName, evaluation: &Evaluation) -> Explanation {
     let policy = &evaluation.policy;
-    let group = meta.database(database);
+    let (shards, layout) = (Vec::from_iter(meta.shards_of(database)), meta.layout(database));
     let nodes = meta.nodes().iter().map(|(id, node)| {
         let draining = (node.state == NodeState::Draining).then(|| "the node is draining".to_owned());
         NodeExplanation {
@@ -213,7 +211,9 @@ fn explain(meta: &Meta, database: &DatabaseName, evaluation: &Evaluation) -> Exp
             excluded: evaluation.exclusions.get(id).cloned().or(draining),
             preferred: policy.preferred.contains(id),
             domain: meta.attribute(*id, policy.spread_by()).map(str::to_owned),
-            has_replica: group.is_some_and(|(_, record)| record.replicas.contains_key(id)),
+            has_replica: shards
+                .iter()
+                .any(|(_, record, _)| record.replicas.contains_key(id)),
         }
     });
     let nodes: Vec<NodeExplanation> = nodes.collect();
@@ -240,10 +240,15 @@ fn explain(meta: &Meta, database: &DatabaseName, evaluation: &Evaluation) -> Exp
             format!("database {database}: {refusal}")
         }
     });
-    let is_in_place = group.is_some_and(|(group, record)| meta.is_in_place(group, record));
+    let is_in_place = layout.is_some()
+        && shards
+            .iter()
+            .all(|(group, record, _)| meta.is_in_place(*group, record));
     let rule = policy.rule.clone();
     Explanation {
         database: database.clone(),
+        shards: layout.map(Layout::shards),
+        slots: layout.map(|layout| layout.slots().get()),
         placement: Placement {
             replication_factor: rule.replication_factor,
             filter: rule.filter,

@@ -7,6 +7,7 @@ use pliantdb_cluster::meta::{Move, Permit, Plan, PlanEnd, RunningMove};
 use pliantdb_cluster::node::RebalanceProgress;
 use pliantdb_cluster::{META, Meta, NodeId};
 use pliantdb_core::DatabaseName;
+use pliantdb_core::admin::display;
 use pliantdb_core::admin::rebalance::{self as admin, MoveReason, MoveState, Phase, PlannerState};
 
 /// The observations of a cluster that still writes apply version 1.
@@ -141,6 +142,7 @@ impl Source<'_> {
         };
         admin::Move {
             database: database.clone(),
+            slots: self.meta.slot_range(change.group),
             kind: change.kind,
             from: change.from.map(name),
             to: change.to.map(name),
@@ -179,7 +181,9 @@ impl Source<'_> {
             ),
             Some(PlanEnd::Failed) => {
                 let failed = moves.iter().filter(|change| change.state == MoveState::Failed);
-                let names: Vec<&str> = failed.map(|change| change.database.as_str()).collect();
+                let names =
+                    failed.map(|change| display::shard(change.database.as_str(), change.slots.as_deref()));
+                let names: Vec<String> = names.collect();
                 let message = format!(
                     "Moves of these databases failed and were rolled back: {}",
                     names.join(", ")
@@ -218,16 +222,18 @@ impl Source<'_> {
         let is_running = moves
             .iter()
             .any(|change| matches!(change.state, MoveState::Copying | MoveState::Finishing));
-        // A database's later moves wait for its first.
+        // A shard's later moves wait for its first.
         let pending = moves.iter().filter(|change| change.state == MoveState::Pending);
         let blocked: Vec<&admin::Move> = pending
             .clone()
             .filter(|change| change.message.is_some())
             .collect();
         let can_start = permit.is_some_and(|permit| permit.allows_start(now_ms))
-            && pending
-                .clone()
-                .any(|change| blocked.iter().all(|other| other.database != change.database));
+            && pending.clone().any(|change| {
+                blocked
+                    .iter()
+                    .all(|other| (&other.database, &other.slots) != (&change.database, &change.slots))
+            });
         let is_ahead = |permit: Permit| permit.allows_start(now_ms.max(permit.not_before_ms.unwrap_or(0)));
         let phase = match plan.started_ms {
             _ if plan.is_cancelled => Phase::Cancelled,

@@ -12,5 +12,6 @@ mod leader_transfer;
 mod nodes;
 mod readiness;
 mod rebalancing;
+mod shard_admin;
 mod shutdown;
 mod startup;

@@ -166,6 +166,7 @@ fn bounded(moves: &[Move]) -> Vec<pliant_crds::Move> {
 fn listed(planned: &Move) -> pliant_crds::Move {
     pliant_crds::Move {
         database: planned.database.to_string(),
+        slots: planned.slots.clone(),
         kind: format!("{:?}", planned.kind),
         from: planned.from.clone(),
         to: planned.to.clone(),

@@ -27,8 +27,8 @@ use crate::meta::{Consent, GroupRecord, META, Meta, MetaCommand, Mode};
 use crate::timing::{Instant, Now};
 use crate::wire::{Message, Peer, ReplicaReport, Report, ReportAck};
 use forced_failover::StoppedSince;
-pub use rebalancer::RebalanceProgress;
 use rebalancer::Rebalancer;
+pub use rebalancer::{RebalanceProgress, ShardUsage};
 pub use switch_hold::SwitchHold;
 
 /// A node that has not reported for this long is unreachable.

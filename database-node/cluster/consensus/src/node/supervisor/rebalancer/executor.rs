@@ -196,7 +196,7 @@ impl View<'_> {
     /// Why a planned move cannot start under a permit while `in_flight` bytes of other moves share the bandwidth.
     pub(super) fn start_obstacle(self, change: &Move, permit: &Permit, in_flight: u64) -> Option<String> {
         let record = self.meta.group(change.group)?;
-        let database = &record.shard.as_ref()?.database;
+        let database = self.meta.shard_name(change.group)?;
         let limits = &self.meta.rebalancing().limits;
         // A margin of 10 %, because a rollback at the close wastes the whole transfer.
         let needed_ms = (limits.duration([in_flight + change.bytes]).as_secs_f64() * 1_100.0) as u64;

@@ -5,11 +5,12 @@
 //! - `view`: what the leader knows at one point in time
 //! - `planning`: the planner's input and output
 //! - `executor`: when a move starts, is promoted and ends
-//! - `progress`: the status for users
+//! - `progress`, `shard_usage`: the status for users
 
 mod executor;
 mod planning;
 mod progress;
+mod shard_usage;
 mod view;
 
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ use pliantdb_core::admin::rebalance::Blocked;
 use pliantdb_storage::store::OrderedStore;
 
 pub use progress::RebalanceProgress;
+pub use shard_usage::ShardUsage;
 use view::View;
 
 use super::{Supervisor, UNREACHABLE_AFTER};

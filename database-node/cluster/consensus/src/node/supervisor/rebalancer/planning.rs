@@ -158,6 +158,10 @@ impl View<'_> {
             planner::Reason::Drain => "a replica must leave a draining node",
             _ => "a replica violates the placement rule",
         };
+        let (need, unit) = match self.meta.slot_range(group) {
+            Some(slots) => (format!("in slots {slots}, {need}"), "shard"),
+            None => (need.to_owned(), "database"),
+        };
         let message = match blocked.obstacle {
             planner::Obstacle::NoEligibleNode => {
                 format!(
@@ -165,7 +169,7 @@ impl View<'_> {
                 )
             }
             planner::Obstacle::NoSpace => format!(
-                "{need}, but no eligible node has {} free, which is twice the database's size; add a node or \
+                "{need}, but no eligible node has {} free, which is twice the {unit}'s size; add a node or \
                  enlarge a volume",
                 display::bytes(planner::space_needed(self.size(group).unwrap_or(0)))
             ),
@@ -248,10 +252,10 @@ impl View<'_> {
         }
         let is_unmeasured =
             |(group, _): &(GroupId, _)| self.size(*group).is_none() && self.leader(*group).is_some();
-        let (_, record) = self.shards().find(is_unmeasured)?;
+        let (group, _) = self.shards().find(is_unmeasured)?;
         Some(format!(
             "Measuring the size of database {}",
-            record.shard.as_ref()?.database
+            self.meta.shard_name(group)?
         ))
     }
 
@@ -313,7 +317,7 @@ impl View<'_> {
             .collect();
         if blocked.len() > MAX_NAMED {
             lines.push(format!(
-                "{} more databases are affected.",
+                "{} more databases or shards are affected.",
                 blocked.len() - MAX_NAMED
             ));
         }

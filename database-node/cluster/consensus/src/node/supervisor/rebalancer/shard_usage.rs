@@ -1,0 +1,46 @@
+//! The meta leader's observations about each shard.
+
+use std::collections::BTreeMap;
+
+use pliantdb_core::GroupId;
+use pliantdb_storage::store::OrderedStore;
+use serde::{Deserialize, Serialize};
+
+use super::view::View;
+use crate::ids::NodeId;
+use crate::node::Node;
+use crate::timing::Now;
+
+/// The leader, size and load of a shard. Size and load are measured only while the planner is active.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+pub struct ShardUsage {
+    /// The reachable node that reports leading the shard.
+    pub leader: Option<NodeId>,
+    /// The logical size.
+    pub bytes: Option<u64>,
+    /// The moving average of log entries per second.
+    pub writes_per_second: Option<f64>,
+}
+
+impl<L: OrderedStore> Node<L> {
+    /// The usage of every shard; `None` unless this node leads the meta group.
+    #[must_use]
+    pub fn shard_usage(&self, now: Now) -> Option<BTreeMap<GroupId, ShardUsage>> {
+        let (meta, supervisor) = (self.meta()?, self.supervisor.as_ref()?);
+        let view = View {
+            meta,
+            supervisor,
+            now,
+        };
+        let is_measured = meta.is_planner_active();
+        let usage = |group| {
+            let load = supervisor.rebalancer.load.get(&group);
+            ShardUsage {
+                leader: view.leader(group).map(|leader| leader.replica.node()),
+                bytes: view.size(group).filter(|_| is_measured),
+                writes_per_second: load.filter(|_| is_measured).map(|(_, average)| *average),
+            }
+        };
+        Some(view.shards().map(|(group, _)| (group, usage(group))).collect())
+    }
+}

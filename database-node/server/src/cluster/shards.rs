@@ -1,0 +1,89 @@
+//! Reports which nodes hold each shard, and checks requested layouts.
+
+use pliantdb_cluster::NodeId;
+use pliantdb_cluster::meta::Layout;
+use pliantdb_core::DatabaseName;
+use pliantdb_core::admin::shards::{ShardStatus, Shards};
+
+use super::changes::AdminResult;
+use super::{AdminError, Cluster};
+
+/// The layout that a request asks for.
+#[derive(Clone, Copy)]
+pub(crate) struct RequestedLayout {
+    /// With defaults for the omitted numbers.
+    pub(crate) layout: Layout,
+    pub(crate) has_shards: bool,
+    pub(crate) has_slots: bool,
+}
+
+impl Cluster {
+    /// Checks that an existing database has the numbers that the request names, or that a missing one can be created.
+    pub(crate) fn check_layout(&self, database: &DatabaseName, requested: RequestedLayout) -> AdminResult {
+        let (meta, layout) = (self.meta()?, requested.layout);
+        let Some(current) = meta.layout(database) else {
+            let checked = meta.check_layout(layout);
+            return checked.map_err(|refusal| AdminError::Refused(refusal.to_string()));
+        };
+        for (field, is_given, requested, current) in [
+            ("shards", requested.has_shards, layout.shards(), current.shards()),
+            (
+                "slots",
+                requested.has_slots,
+                layout.slots().get(),
+                current.slots().get(),
+            ),
+        ] {
+            if is_given && requested != current {
+                return Err(AdminError::Refused(format!(
+                    "{field} is {requested}, but the database {database} has {current}, which is fixed at creation; omit \
+                     {field}, or create another database"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// The shards of one database or of all. Without a meta leader, it reports only their members.
+    pub(crate) async fn shards(&self, database: Option<&DatabaseName>) -> AdminResult<Shards> {
+        let usage = self.member.shard_usage().await.ok();
+        let meta = self.meta()?;
+        let name = |node: &NodeId| {
+            let record = meta.nodes().get(node);
+            record.map_or_else(|| node.to_string(), |record| record.name.clone())
+        };
+        let selected = meta
+            .shards()
+            .filter(|(_, _, shard)| database.is_none_or(|name| shard.database == *name));
+        let shards = selected.map(|(group, record, shard)| {
+            let usage = usage
+                .as_ref()
+                .and_then(|usage| usage.get(&group))
+                .copied()
+                .unwrap_or_default();
+            let learners = record
+                .replicas
+                .keys()
+                .filter(|node| !record.voters.contains(node));
+            ShardStatus {
+                database: shard.database.clone(),
+                first_slot: shard.first_slot,
+                last_slot: shard.end_slot.saturating_sub(1),
+                leader: usage.leader.as_ref().map(name),
+                voters: record.voters.iter().map(name).collect(),
+                learners: learners.map(name).collect(),
+                settled: meta.is_in_place(group, record),
+                forced: record.incarnation.predecessor_count(),
+                bytes: usage.bytes,
+                writes_per_second: usage.writes_per_second,
+            }
+        });
+        let mut shards: Vec<ShardStatus> = shards.collect();
+        shards
+            .sort_by(|one, other| (&one.database, one.first_slot).cmp(&(&other.database, other.first_slot)));
+        Ok(Shards {
+            supervised: usage.is_some(),
+            shards,
+        })
+    }
+}
