@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
     shortname = "pld",
     category = "pliant",
     printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.cluster", description = "The PliantCluster"),
+    printcolumn(name = "Shards", type_ = "integer", json_path = ".status.shards", description = "The number of shards"),
     printcolumn(name = "Replicas", type_ = "integer", json_path = ".status.replicationFactor", description = "The replication factor"),
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status", description = "Whether the database exists and has this rule"),
     printcolumn(name = "Status", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].reason", description = "The reason of the Ready condition"),
@@ -30,7 +31,11 @@ use serde::{Deserialize, Serialize};
 #[x_kube(
     validation = Rule::new("self.cluster == oldSelf.cluster").message("cluster is immutable: create another PliantDatabase"),
     validation = Rule::new("has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)")
-        .message("name is immutable: create another PliantDatabase")
+        .message("name is immutable: create another PliantDatabase"),
+    validation = Rule::new("has(self.slots) == has(oldSelf.slots) && (!has(self.slots) || self.slots == oldSelf.slots)")
+        .message("slots is immutable: create another PliantDatabase"),
+    validation = Rule::new("!has(self.shards) || !has(self.slots) || self.shards <= self.slots")
+        .message("shards must not exceed slots, because every shard needs a slot")
 )]
 pub struct PliantDatabaseSpec {
     /// The PliantCluster, in the same namespace. Immutable.
@@ -41,6 +46,18 @@ pub struct PliantDatabaseSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63), regex(pattern = r"^[A-Za-z0-9][A-Za-z0-9._-]*$"))]
     pub name: Option<String>,
+
+    /// The number of shards. More than one requires Quorum mode. The count is fixed when the database is created, and an
+    /// existing database must match it. If omitted, a new database gets one shard, and an existing one may have any count.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 64))]
+    pub shards: Option<i32>,
+
+    /// The number of hash slots that the shards divide among them. Defaults to 16, or to 64 for more than 16 shards.
+    /// Immutable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 256))]
+    pub slots: Option<i32>,
 
     /// The number of replicas in Quorum mode: 3, 5 or 7. Defaults to the cluster's replication factor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -109,6 +126,10 @@ pub struct PliantDatabaseStatus {
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
 
+    /// The number of shards that the database has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shards: Option<i32>,
+
     /// The effective replication factor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication_factor: Option<i32>,
@@ -133,7 +154,7 @@ pub struct NodePlacement {
     /// The node's value of the spreadBy label.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub domain: Option<String>,
-    /// Whether the node has a voting replica.
+    /// Whether the node has a voting replica of any shard.
     #[serde(default)]
     pub has_replica: bool,
 }

@@ -21,4 +21,5 @@ mod tests;
 pub use client::{InvalidCredentials, NodeClient};
 pub use error::NodeError;
 pub use exchange::Address;
+pub use rebalance::Layout;
 pub use report::NodeReport;

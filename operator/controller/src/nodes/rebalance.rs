@@ -10,6 +10,13 @@ use super::client::{CHANGE_TIMEOUT, NO_BODY, NodeClient, READ_TIMEOUT, check_sta
 use super::error::{NodeError, Problem};
 use super::exchange::Address;
 
+/// The shards and slots of a new database. The node chooses the omitted numbers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Layout {
+    pub shards: Option<i32>,
+    pub slots: Option<i32>,
+}
+
 impl NodeClient {
     /// The rebalancing status; `None` if the node predates the route.
     ///
@@ -75,7 +82,8 @@ impl NodeClient {
             .await
     }
 
-    /// Sets the placement of a database, and creates the database if it is missing.
+    /// Sets the placement of a database, and creates the database with `layout` if it is missing. Nodes that predate
+    /// shards refuse any layout but the empty one.
     ///
     /// # Errors
     /// [`NodeError::Refused`] if the rule is invalid or, except in a dry run, cannot be met.
@@ -84,10 +92,17 @@ impl NodeClient {
         node: &Address,
         database: &DatabaseName,
         placement: &Placement,
+        layout: Layout,
         dry_run: bool,
     ) -> Result<Explanation, NodeError> {
         let dry_run = if dry_run { "&dryRun=true" } else { "" };
-        let path = format!("/databases/{database}/placement?create=true{dry_run}");
+        let parameter =
+            |name, value: Option<i32>| value.map(|value| format!("&{name}={value}")).unwrap_or_default();
+        let (shards, slots) = (
+            parameter("shards", layout.shards),
+            parameter("slots", layout.slots),
+        );
+        let path = format!("/databases/{database}/placement?create=true{shards}{slots}{dry_run}");
         read(&self.change(node, Method::PUT, &path, Some(placement)).await?)
     }
 

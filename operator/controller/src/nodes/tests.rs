@@ -2,6 +2,7 @@
 
 use std::net::Ipv4Addr;
 
+use pliantdb_core::admin::placement::Placement;
 use pliantdb_core::admin::{
     Bootstrap, ClusterStatus, DesiredMode, Failover, FailoverPolicy, Mode, Promotion, ReplicationFactor,
 };
@@ -12,7 +13,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
-use super::{Address, InvalidCredentials, NodeClient, NodeError, NodeReport, samples};
+use super::{Address, InvalidCredentials, Layout, NodeClient, NodeError, NodeReport, samples};
 
 const NAME: &str = "shop-0.shop-nodes.store.svc";
 const TOKEN: &str = "0123456789abcdef";
@@ -300,5 +301,27 @@ fn token_is_never_printed() {
     ] {
         let error = NodeClient::new(authorities, TOKEN).expect_err("no authority");
         assert!(matches!(error, InvalidCredentials::Authority(_)));
+    }
+}
+
+#[tokio::test]
+async fn set_placement_sends_only_the_given_layout() {
+    let authority = authority();
+    let mut node = node(&authority, vec![problem(400, "invalid-value"); 2]).await;
+    let (client, name) = (client(&authority), "orders".parse().expect("a name"));
+    let sharded = Layout {
+        shards: Some(4),
+        slots: Some(32),
+    };
+    for (layout, query) in [
+        (Layout::default(), "?create=true "),
+        (sharded, "?create=true&shards=4&slots=32 "),
+    ] {
+        let result = client
+            .set_placement(&node.address, &name, &Placement::default(), layout, false)
+            .await;
+        assert!(matches!(result, Err(NodeError::Refused(_))), "{result:?}");
+        let request = node.requests.recv().await.expect("a request");
+        assert!(request.contains(query), "{request}");
     }
 }

@@ -2,8 +2,10 @@
 //!
 //! - `reconcile`: creation, placement and deletion
 //! - `ownership`: which of several resources manages a database
+//! - `layout`: whether the database can have the spec's shards and slots
 //! - `status`: the conditions
 
+mod layout;
 mod ownership;
 mod reconcile;
 mod status;

@@ -7,13 +7,14 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::{ListParams, Patch, PatchParams};
 use kube::runtime::controller::Action;
 use kube::{Resource, ResourceExt};
-use pliant_crds::{DeletionPolicy, PliantCluster, PliantDatabase};
+use pliant_crds::{DeletionPolicy, Mode, PliantCluster, PliantDatabase, PliantDatabaseSpec};
 use pliantdb_core::DatabaseName;
+use pliantdb_core::admin::ClusterStatus;
 use pliantdb_core::admin::placement::Placement;
 use serde_json::json;
 
 use super::status::{Outcome, status};
-use super::{DatabaseContext, ownership};
+use super::{DatabaseContext, layout, ownership};
 use crate::cluster::context::Context;
 use crate::cluster::credentials::AdminCredentials;
 use crate::cluster::error::{Error, is_not_found};
@@ -30,6 +31,7 @@ const FINALIZER: &str = "pliantdb.dev/delete-database";
 struct Connection {
     client: NodeClient,
     node: Address,
+    status: Box<ClusterStatus>,
 }
 
 pub(super) async fn reconcile(
@@ -96,9 +98,9 @@ async fn apply(
         Err((reason, message)) => return Ok(Outcome::NotReady(reason, message)),
     };
     let (client, node) = (&connection.client, &connection.node);
-    let current = match check(&connection, &name, &rule).await {
-        Ok(Some(refused @ Outcome::Refused(_))) => return Ok(refused),
-        Ok(current) => current,
+    let current = match check(&connection, &database.spec, cluster.spec.mode, &name, &rule).await {
+        Ok(current @ (None | Some(Outcome::Applied(_)))) => current,
+        Ok(Some(refused)) => return Ok(refused),
         Err(error) => return Ok(failed(error)),
     };
     // Only an accepted resource may delete its database. The finalizer precedes the creation, so that deleting the
@@ -109,7 +111,7 @@ async fn apply(
     Ok(match current {
         Some(applied) => applied,
         None => client
-            .set_placement(node, &name, &rule, false)
+            .set_placement(node, &name, &rule, layout::requested(&database.spec), false)
             .await
             .map_or_else(failed, Outcome::Applied),
     })
@@ -145,20 +147,32 @@ fn desired(database: &PliantDatabase) -> Result<(DatabaseName, Placement), Strin
     Ok((name, rule))
 }
 
-/// Returns the outcome if the rule is already set or would be refused, and `None` if it can be set.
+/// Returns the outcome if the spec is already applied or cannot be applied now, and `None` if it can be.
 async fn check(
     connection: &Connection,
+    spec: &PliantDatabaseSpec,
+    desired_mode: Mode,
     name: &DatabaseName,
     rule: &Placement,
 ) -> Result<Option<Outcome>, NodeError> {
-    let Connection { client, node } = connection;
-    if let Some(current) = client.placement(node, name).await?
+    let Connection { client, node, status } = connection;
+    let current = client.placement(node, name).await?;
+    let obstacle = match &current {
+        Some(current) => layout::mismatch(spec, current),
+        None => layout::creation_obstacle(spec, desired_mode, status),
+    };
+    if obstacle.is_some() {
+        return Ok(obstacle);
+    }
+    if let Some(current) = current
         && current.placement == *rule
     {
         return Ok(Some(Outcome::Applied(current)));
     }
     // Unlike an error response, a dry run explains a refusal node by node.
-    let trial = client.set_placement(node, name, rule, true).await?;
+    let trial = client
+        .set_placement(node, name, rule, layout::requested(spec), true)
+        .await?;
     Ok(trial.refusal.is_some().then_some(Outcome::Refused(trial)))
 }
 
@@ -179,7 +193,7 @@ async fn delete(context: &Context, database: &PliantDatabase) -> Result<Option<S
         return Ok(None);
     }
     Ok(match connect(context, &cluster).await? {
-        Ok(Connection { client, node }) => {
+        Ok(Connection { client, node, .. }) => {
             let deleted = client.delete_database(&node, &name).await;
             deleted
                 .err()
@@ -236,7 +250,7 @@ async fn connect(
             && status.supervised
         {
             return Ok(if rebalance::is_supported(&status) {
-                Ok(Connection { client, node })
+                Ok(Connection { client, node, status })
             } else {
                 Err((
                     "UpgradeRequired",

@@ -7,6 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use pliant_crds::{NodePlacement, PliantDatabase, PliantDatabaseStatus};
 use pliantdb_core::admin::placement::Explanation;
 
+use super::layout;
 use crate::cluster::intervals;
 
 /// The result of a reconciliation.
@@ -16,6 +17,8 @@ pub(super) enum Outcome {
     Applied(Explanation),
     /// The nodes refused the rule and changed nothing.
     Refused(Explanation),
+    /// The database has other shards or slots than the spec, so the rule was not applied.
+    LayoutMismatch { shards: i32, message: String },
     /// The rule was not applied, for this reason and with this message.
     NotReady(&'static str, String),
 }
@@ -60,6 +63,9 @@ pub(super) fn status(database: &PliantDatabase, outcome: &Outcome, now: Timestam
             let refusal = explanation.refusal.as_deref().unwrap_or_default();
             (("False", "Refused", refusal), unknown, Some(explanation))
         }
+        Outcome::LayoutMismatch { message, .. } => {
+            (("False", "LayoutMismatch", message.as_str()), unknown, None)
+        }
         Outcome::NotReady(reason, message) => (("False", *reason, message.as_str()), unknown, None),
     };
     let condition = |type_: &str, (status, reason, message): (&str, &str, &str)| {
@@ -85,6 +91,12 @@ pub(super) fn status(database: &PliantDatabase, outcome: &Outcome, now: Timestam
     PliantDatabaseStatus {
         observed_generation: database.metadata.generation,
         conditions: vec![condition("Ready", ready), condition("Placed", placed)],
+        shards: match outcome {
+            Outcome::Applied(explanation) => Some(layout::shard_count(explanation)),
+            Outcome::Refused(explanation) => explanation.shards.map(i32::from),
+            Outcome::LayoutMismatch { shards, .. } => Some(*shards),
+            Outcome::NotReady(..) => None,
+        },
         replication_factor: explanation.map(|explanation| explanation.replication_factor.into()),
         nodes: nodes.collect(),
     }
@@ -115,6 +127,7 @@ mod tests {
         let applied = Outcome::Applied(explanation.clone());
         let moving = status(&database, &applied, Timestamp::UNIX_EPOCH);
         assert_eq!(reasons(&moving), ["True Applied", "False MovesPending"]);
+        assert_eq!(moving.shards, Some(1), "older nodes report no count");
         database.status = Some(moving.clone());
         assert_eq!(status(&database, &applied, Timestamp::MAX), moving);
 

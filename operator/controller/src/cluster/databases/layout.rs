@@ -1,0 +1,158 @@
+//! Whether a database has, or can be created with, the shards and slots of its spec. Pure.
+
+use pliant_crds::{Mode, PliantDatabaseSpec};
+use pliantdb_core::SlotCount;
+use pliantdb_core::admin::placement::Explanation;
+use pliantdb_core::admin::{self, ClusterStatus};
+
+use super::status::Outcome;
+use crate::nodes::Layout;
+
+/// The apply version that introduced shards.
+const APPLY_VERSION: u16 = 3;
+
+/// The layout to request. It is empty if the spec asks for the defaults, so that older nodes accept the request.
+pub(super) fn requested(spec: &PliantDatabaseSpec) -> Layout {
+    let (shards, slots) = (spec.shards, spec.slots);
+    if shards.is_none_or(|shards| shards == 1) && slots.is_none_or(|slots| slots == default_slots()) {
+        Layout::default()
+    } else {
+        Layout { shards, slots }
+    }
+}
+
+fn default_slots() -> i32 {
+    SlotCount::default().get().into()
+}
+
+/// The shard count of an existing database. Nodes that predate shards report none.
+pub(super) fn shard_count(existing: &Explanation) -> i32 {
+    existing.shards.map_or(1, i32::from)
+}
+
+/// The outcome if an existing database differs from the spec.
+pub(super) fn mismatch(spec: &PliantDatabaseSpec, existing: &Explanation) -> Option<Outcome> {
+    let (name, shards) = (&existing.database, shard_count(existing));
+    let slots = existing.slots.map_or_else(default_slots, i32::from);
+    let message = match (spec.shards, spec.slots) {
+        (Some(desired), _) if desired != shards => format!(
+            "spec.shards is {desired}, but the database {name} has {shards}, which is fixed at creation; set spec.shards to \
+             {shards}, or remove it"
+        ),
+        (_, Some(desired)) if desired != slots => format!(
+            "spec.slots is {desired}, but the database {name} has {slots}, which is fixed at creation; recreate this resource \
+             without spec.slots"
+        ),
+        _ => return None,
+    };
+    Some(Outcome::LayoutMismatch { shards, message })
+}
+
+/// The outcome if the database cannot be created now. `desired_mode` is the mode in the cluster's spec.
+pub(super) fn creation_obstacle(
+    spec: &PliantDatabaseSpec,
+    desired_mode: Mode,
+    status: &ClusterStatus,
+) -> Option<Outcome> {
+    let cluster = &spec.cluster;
+    if requested(spec) != Layout::default() && status.apply_version < APPLY_VERSION {
+        let message = format!(
+            "PliantCluster {cluster}: spec.shards and spec.slots need apply version {APPLY_VERSION}: upgrade all nodes, and \
+             remove PLIANT_MAX_APPLY_VERSION from spec.podTemplate.env if it is set"
+        );
+        return Some(Outcome::NotReady("UpgradeRequired", message));
+    }
+    let shards = spec.shards.filter(|shards| *shards > 1)?;
+    // Also while the cluster is still in quorum mode: the database would block the requested switch.
+    if desired_mode != Mode::Quorum {
+        let message = format!(
+            "spec.shards is {shards}, but only Quorum mode supports more than one; set spec.mode of the PliantCluster \
+             {cluster} to Quorum, or remove spec.shards"
+        );
+        return Some(Outcome::NotReady("QuorumRequired", message));
+    }
+    // A new cluster bootstraps in one-leader mode.
+    (status.mode != admin::Mode::Quorum || status.switch.is_some()).then(|| {
+        let message = format!(
+            "waiting for the PliantCluster {cluster} to reach Quorum mode; see its ModeReached condition"
+        );
+        Outcome::NotReady("WaitingForQuorum", message)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::cluster::intervals;
+    use crate::cluster::planner::samples;
+
+    fn spec(mut fields: Value) -> PliantDatabaseSpec {
+        fields["cluster"] = json!("shop");
+        serde_json::from_value(fields).expect("a spec")
+    }
+
+    fn reason(spec: &PliantDatabaseSpec, mode: Mode, status: &ClusterStatus) -> Option<&'static str> {
+        let outcome = creation_obstacle(spec, mode, status)?;
+        assert_eq!(outcome.requeue(), intervals::DATABASE_REQUEUE_PENDING);
+        match outcome {
+            Outcome::NotReady(reason, _) => Some(reason),
+            _ => Some("unexpected"),
+        }
+    }
+
+    #[test]
+    fn sharded_database_waits_until_a_new_cluster_reaches_quorum_mode() {
+        let sharded = spec(json!({"shards": 4}));
+        let mut status = samples::status("shop-0", &["shop-0", "shop-1", "shop-2"]);
+        status.apply_version = APPLY_VERSION;
+        assert_eq!(reason(&sharded, Mode::OneLeader, &status), Some("QuorumRequired"));
+        assert_eq!(
+            reason(&spec(json!({"slots": 32})), Mode::OneLeader, &status),
+            None
+        );
+        assert_eq!(reason(&sharded, Mode::Quorum, &status), Some("WaitingForQuorum"));
+        let switch = json!({"id": 1, "to": "OneLeader", "leader": "shop-0", "phase": "Aborting"});
+        (status.mode, status.switch) = (
+            admin::Mode::Quorum,
+            serde_json::from_value(switch).expect("a switch"),
+        );
+        assert_eq!(reason(&sharded, Mode::Quorum, &status), Some("WaitingForQuorum"));
+        status.switch = None;
+        assert_eq!(reason(&sharded, Mode::Quorum, &status), None);
+        assert_eq!(reason(&sharded, Mode::OneLeader, &status), Some("QuorumRequired"));
+    }
+
+    #[test]
+    fn older_nodes_get_only_the_default_layout() {
+        let mut status = samples::quorum(&["shop-0", "shop-1", "shop-2"]);
+        status.apply_version = 2;
+        for fields in [json!({"shards": 2}), json!({"slots": 32})] {
+            assert_eq!(
+                reason(&spec(fields), Mode::Quorum, &status),
+                Some("UpgradeRequired")
+            );
+        }
+        let default = spec(json!({"shards": 1, "slots": 16}));
+        assert_eq!(reason(&default, Mode::Quorum, &status), None);
+        assert_eq!(requested(&default), Layout::default());
+    }
+
+    #[test]
+    fn existing_database_must_match_the_given_fields() {
+        let existing = json!({"database": "orders", "placement": {}, "replicationFactor": 3, "satisfied": true, "nodes": []});
+        let mut existing: Explanation = serde_json::from_value(existing).expect("an explanation");
+        let reported = |fields, existing: &Explanation| match mismatch(&spec(fields), existing) {
+            Some(Outcome::LayoutMismatch { shards, .. }) => Some(shards),
+            _ => None,
+        };
+        assert_eq!(reported(json!({"shards": 1, "slots": 16}), &existing), None);
+        assert_eq!(reported(json!({"shards": 4}), &existing), Some(1));
+        (existing.shards, existing.slots) = (Some(4), Some(32));
+        assert_eq!(reported(json!({}), &existing), None);
+        assert_eq!(reported(json!({"shards": 4}), &existing), None);
+        assert_eq!(reported(json!({"shards": 1}), &existing), Some(4));
+        assert_eq!(reported(json!({"shards": 4, "slots": 16}), &existing), Some(4));
+    }
+}
