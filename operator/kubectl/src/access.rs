@@ -10,12 +10,12 @@ use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{ListParams, Patch, PatchParams};
 use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
-use kube::{Api, Client, Config, Resource};
+use kube::{Api, Client, Config, Resource, ResourceExt};
 use pliant_crds::PliantCluster;
 use serde_json::{Value, json};
 
 use crate::cli::GLOBAL_OPTIONS;
-use crate::failure::{Failure, error_chain};
+use crate::failure::{Failure, Kind, error_chain};
 use crate::objects;
 
 const FIELD_MANAGER: &str = "kubectl-pliant";
@@ -120,6 +120,18 @@ impl Access {
     pub(crate) async fn pods(&self, cluster: &str) -> Result<Vec<Pod>, Failure> {
         let labelled = ListParams::default().labels(&objects::selector(cluster));
         Ok(self.api::<Pod>().list(&labelled).await?.items)
+    }
+
+    /// The name of a ready pod of a cluster.
+    pub(crate) async fn ready_pod(&self, cluster: &str) -> Result<String, Failure> {
+        self.cluster(cluster).await?;
+        let pods = self.pods(cluster).await?;
+        let ready = pods.iter().find(|pod| objects::is_ready(pod));
+        ready.map(ResourceExt::name_any).ok_or_else(|| {
+            let message =
+                format!("no node of {cluster} is ready; for details, run: kubectl pliant status {cluster}");
+            Failure::new(Kind::Unreachable, message)
+        })
     }
 
     /// Applies the JSON merge patch that `change` computes from the current object to its spec. On a conflict, reads

@@ -10,7 +10,8 @@ use crate::access::AccessArgs;
 use crate::failure::{EXIT_CODES, Failure};
 use crate::output::{Format, Output};
 use crate::{
-    cancel, decision, logs, placement, promote, rebalance, report, restart, shell, status, switch, windows,
+    cancel, decision, logs, placement, promote, rebalance, report, restart, shards, shell, status, switch,
+    windows,
 };
 
 pub(crate) const GLOBAL_OPTIONS: &str = "Global options";
@@ -59,6 +60,8 @@ enum Command {
     /// Explain where the replicas of a database go
     #[command(subcommand)]
     Placement(placement::Command),
+    /// Show which nodes hold each shard, with its size and load
+    Shards(shards::ShardsArgs),
     /// Approve a pending operation, to start at once or in the next window
     Approve(decision::ApproveArgs),
     /// Postpone a pending operation
@@ -104,6 +107,7 @@ async fn run(command: Command, access: AccessArgs, out: Output) -> Result<(), Fa
         Command::Windows(args) => windows::run(&args, &access, out).await,
         Command::Rebalance(command) => rebalance::run(&command, &access, out).await,
         Command::Placement(command) => placement::run(&command, &access, out).await,
+        Command::Shards(args) => shards::run(&args, &access, out).await,
         Command::Approve(args) => decision::approve(&args, &access, out).await,
         Command::Defer(args) => decision::defer(&args, &access, out).await,
         Command::Cancel(args) => cancel::run(&args, &access, out).await,

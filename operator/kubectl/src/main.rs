@@ -4,7 +4,7 @@
 //! - `status`, `windows`: cluster status and maintenance windows
 //! - `promote`, `switch`: leader and mode changes; `wait`: waiting for them to finish
 //! - `decision`, `cancel`: approving, deferring and cancelling pending operations
-//! - `rebalance`, `placement`: replica placement and movement
+//! - `rebalance`, `placement`, `shards`: replica placement and movement
 //! - `restart`, `shell`, `logs`, `report`: node operations and diagnostics
 //! - `access`: the Kubernetes client; `objects`: the objects that the operator creates
 //! - `output`, `failure`, `times`: output, errors, and parsing and formatting of times
@@ -24,6 +24,7 @@ mod report;
 mod restart;
 #[cfg(test)]
 mod samples;
+mod shards;
 mod shell;
 mod status;
 mod switch;

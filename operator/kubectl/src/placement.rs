@@ -56,6 +56,7 @@ fn text(database: &PliantDatabase, status: &PliantDatabaseStatus) -> String {
                 database.spec.cluster
             )),
         ),
+        ("shards", status.shards.map(|shards| shards.to_string())),
         (
             "replicas",
             status.replication_factor.map(|factor| factor.to_string()),

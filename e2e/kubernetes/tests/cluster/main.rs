@@ -27,6 +27,7 @@ mod retention;
 mod rolling_updates;
 mod scaling;
 mod secrets;
+mod shards;
 mod snapshots;
 mod spec_changes;
 mod startup_failures;

@@ -87,7 +87,7 @@ fn scale_out_is_balanced_after_approval_and_scale_in_needs_none() {
     data.verify(&cluster);
 }
 
-fn apply(namespace: &Namespace, name: &str, spec: &Value) -> e2e::Output {
+pub fn apply(namespace: &Namespace, name: &str, spec: &Value) -> e2e::Output {
     namespace.apply(&json!({
         "apiVersion": "pliantdb.dev/v1alpha1", "kind": "PliantDatabase", "metadata": {"name": name}, "spec": spec,
     }))
@@ -95,7 +95,7 @@ fn apply(namespace: &Namespace, name: &str, spec: &Value) -> e2e::Output {
 
 /// Waits until a condition of a PliantDatabase has `reason`, and returns its message.
 #[track_caller]
-fn await_reason(namespace: &Namespace, name: &str, type_: &str, reason: &str) -> String {
+pub fn await_reason(namespace: &Namespace, name: &str, type_: &str, reason: &str) -> String {
     let condition = || {
         let database = namespace.get("pliantdatabase", name);
         let mut conditions = database["status"]["conditions"].as_array().into_iter().flatten();

@@ -10,4 +10,5 @@ mod rebalance;
 mod report;
 mod restart;
 mod run;
+mod shards;
 mod status;

@@ -1,0 +1,58 @@
+//! The `shards` command, with a fake `kubectl`.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
+use serde_json::{Value, json};
+
+use crate::api::Api;
+use crate::run::{Output, Program};
+
+fn run(script: &str, arguments: &[&str]) -> Output {
+    let api = Api::with(&json!({}), Value::Null);
+    api.put_node("shop-0", true, "");
+    let tools = tempfile::tempdir().unwrap();
+    let kubectl = tools.path().join("kubectl");
+    fs::write(&kubectl, format!("#!/bin/sh\n{script}\n")).unwrap();
+    fs::set_permissions(&kubectl, fs::Permissions::from_mode(0o755)).unwrap();
+    let mut program = Program::new(&api.address, &[&["shards", "shop"], arguments].concat());
+    program.command().env("PATH", tools.path());
+    program.start().wait()
+}
+
+#[test]
+fn shards_are_printed_as_a_table_or_as_json() {
+    let shard = json!({
+        "database": "orders", "firstSlot": 4, "lastSlot": 7, "leader": "shop-0", "voters": ["shop-0", "shop-1"],
+        "learners": [], "settled": true, "forced": 0, "bytes": 2048, "writesPerSecond": 1.5,
+    });
+    let script =
+        format!("case \"$*\" in *'cluster shards --output json --database=orders') echo '{shard}';; esac");
+    let table = run(&script, &["--database", "orders"]).stdout;
+    let row = Vec::from_iter(table.lines().last().unwrap().split_whitespace()).join(" ");
+    assert_eq!(row, "orders 4-7 shop-0 shop-0,shop-1 - 2.0 KiB 1.5 settled");
+    assert_eq!(
+        run(&script, &["--database", "orders", "-o", "json"]).json(),
+        [shard]
+    );
+}
+
+#[test]
+fn failures_of_the_node_and_of_kubectl_keep_their_cause() {
+    for (stderr, exit, code, message) in [
+        (
+            r#"{"message": "invalid name"}"#,
+            3,
+            3,
+            "kubectl pliant: invalid name",
+        ),
+        ("error: unrecognized subcommand", 3, 1, "upgrade the cluster"),
+        ("Error from server (Forbidden): pods/exec", 1, 5, "pods/exec"),
+    ] {
+        let output = run(&format!("echo '{stderr}' >&2; exit {exit}"), &[]);
+        assert!(
+            output.code == Some(code) && output.stderr.contains(message),
+            "{output:?}"
+        );
+    }
+}
