@@ -17,6 +17,8 @@ pub struct Client {
     /// How many requests were sent.
     sent: Arc<AtomicUsize>,
     authorization: Option<String>,
+    /// The number of shards of the databases that this client creates, if not the server's default.
+    pub(super) shards: Option<u16>,
 }
 
 /// A successful response.
@@ -49,6 +51,7 @@ impl Client {
             addresses: addresses.into(),
             sent: Arc::default(),
             authorization: None,
+            shards: None,
         }
     }
 
@@ -57,6 +60,15 @@ impl Client {
     pub fn with_authorization(self, authorization: String) -> Self {
         Self {
             authorization: Some(authorization),
+            ..self
+        }
+    }
+
+    /// Sets the number of shards of the databases that this client creates.
+    #[must_use]
+    pub fn with_shards(self, shards: u16) -> Self {
+        Self {
+            shards: Some(shards),
             ..self
         }
     }

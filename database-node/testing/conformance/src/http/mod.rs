@@ -23,7 +23,10 @@ impl StorageConnection for Client {
 
     fn create_database<S: Schema>(&self, name: &str) -> Result<Database, Error> {
         let name: DatabaseName = name.parse()?;
-        let body = offer::<S>()?.map_or_else(|| json!({}), |offer| describe(&offer));
+        let mut body = offer::<S>()?.map_or_else(|| json!({}), |offer| describe(&offer));
+        if let Some(shards) = self.shards {
+            body["shards"] = shards.into();
+        }
         let created = self.send("PUT", &format!("/v1/{name}"), &[], Some(&body.to_string()))?;
         self.opened(name, created)
     }

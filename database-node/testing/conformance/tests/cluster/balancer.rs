@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use pliantdb_client::{AsyncClient, AsyncRemoteDatabase, AsyncRemoteSnapshot, AsyncRemoteSubscription};
+use pliantdb_conformance::http::Client;
 use pliantdb_core::protocol::ServerRequest;
 use pliantdb_core::{
     Connection, DatabaseName, Error, Message, Request, Response, Schema, Step, StorageConnection,
@@ -15,18 +16,22 @@ use crate::nodes::pick_node;
 
 type Future<T> = Pin<Box<dyn std::future::Future<Output = Result<T, Error>> + Send>>;
 
-/// One client per node.
 #[derive(Clone)]
-pub struct Balancer(pub Arc<Vec<AsyncClient>>);
+pub struct Balancer {
+    /// One client per node.
+    pub clients: Arc<Vec<AsyncClient>>,
+    /// If set, it creates the databases. The Rust client cannot choose a number of shards.
+    pub creator: Option<Client>,
+}
 
 impl Balancer {
     fn pick(&self) -> AsyncClient {
-        self.0[pick_node()].clone()
+        self.clients[pick_node(self.clients.len())].clone()
     }
 
     /// Opens the same database through every client.
     fn on_all_nodes(&self, opened: AsyncRemoteDatabase) -> BalancedDatabase {
-        let clients = self.0.iter();
+        let clients = self.clients.iter();
         BalancedDatabase(clients.map(|client| opened.with_client(client)).collect())
     }
 }
@@ -35,6 +40,14 @@ impl StorageConnection for Balancer {
     type Database = BalancedDatabase;
 
     fn create_database<S: Schema>(&self, name: &str) -> Future<BalancedDatabase> {
+        if let Some(creator) = self.creator.clone() {
+            let (balancer, name) = (self.clone(), name.to_owned());
+            return Box::pin(async move {
+                let creating = move || creator.create_database::<()>(&name).map(|_| name);
+                let name = tokio::task::spawn_blocking(creating).await.unwrap()?;
+                balancer.database::<S>(&name).await
+            });
+        }
         let (balancer, created) = (self.clone(), self.pick().create_database::<S>(name));
         Box::pin(async move { created.await.map(|created| balancer.on_all_nodes(created)) })
     }
@@ -59,7 +72,7 @@ pub struct BalancedDatabase(Arc<[AsyncRemoteDatabase]>);
 
 impl BalancedDatabase {
     fn pick(&self) -> AsyncRemoteDatabase {
-        self.0[pick_node()].clone()
+        self.0[pick_node(self.0.len())].clone()
     }
 }
 

@@ -1,5 +1,5 @@
 //! The suite against three-node clusters in one-leader mode and in quorum mode, over QUIC, WebSocket and HTTP. Requests
-//! are spread over the nodes.
+//! are spread over the nodes. The `sharded` backends create databases with eight shards, also on five nodes.
 
 #![allow(
     clippy::indexing_slicing,
@@ -41,6 +41,7 @@ impl Pool {
 
 static ONE_LEADER: Pool = Pool::new();
 static QUORUM: Pool = Pool::new();
+static FIVE_NODES: Pool = Pool::new();
 /// The number of clusters in use.
 static IN_USE: AtomicUsize = AtomicUsize::new(0);
 
@@ -56,6 +57,7 @@ impl PooledCluster {
         let pool = match kind {
             Kind::OneLeader => &ONE_LEADER,
             Kind::Quorum => &QUORUM,
+            Kind::FiveNodes => &FIVE_NODES,
         };
         Self {
             nodes: Some(pool.take(kind)),
@@ -83,32 +85,44 @@ impl Drop for PooledCluster {
         }
         if IN_USE.fetch_sub(1, Ordering::SeqCst) == 1 {
             // The process may exit next, and the storage engine must be stopped before then.
-            for idle in [&ONE_LEADER, &QUORUM] {
+            for idle in [&ONE_LEADER, &QUORUM, &FIVE_NODES] {
                 idle.0.lock().unwrap().clear();
             }
         }
     }
 }
 
+/// An HTTP client whose new databases have `shards` shards.
+fn http_client(nodes: &Nodes, shards: u16) -> Client {
+    let client = Client::for_cluster(nodes.http());
+    if shards == 1 {
+        return client;
+    }
+    nodes.wait_for_sharding();
+    client.with_shards(shards)
+}
+
 /// Clients with persistent connections.
 struct Remote {
     clients: Balancer,
     addresses: fn(&Nodes) -> Vec<String>,
+    shards: u16,
     /// Declared last, so that it is dropped after its clients.
     lease: PooledCluster,
 }
 
 impl Remote {
-    fn to(kind: Kind, addresses: fn(&Nodes) -> Vec<String>) -> Self {
+    fn to(kind: Kind, addresses: fn(&Nodes) -> Vec<String>, shards: u16) -> Self {
         let lease = PooledCluster::take(kind);
         Self {
-            clients: Self::clients(lease.nodes(), addresses),
+            clients: Self::clients(lease.nodes(), addresses, shards),
             addresses,
+            shards,
             lease,
         }
     }
 
-    fn clients(nodes: &Nodes, addresses: fn(&Nodes) -> Vec<String>) -> Balancer {
+    fn clients(nodes: &Nodes, addresses: fn(&Nodes) -> Vec<String>, shards: u16) -> Balancer {
         let connect = |address: String| {
             // Pin each client to its node, which forwards requests as needed.
             let options = Options {
@@ -118,12 +132,15 @@ impl Remote {
             let connecting = AsyncClient::connect(&address, options);
             nodes.client_runtime().block_on(connecting).unwrap()
         };
-        Balancer(Arc::new(addresses(nodes).into_iter().map(connect).collect()))
+        Balancer {
+            clients: Arc::new(addresses(nodes).into_iter().map(connect).collect()),
+            creator: (shards > 1).then(|| http_client(nodes, shards)),
+        }
     }
 
     fn reopen(&mut self) {
         self.lease.restart();
-        self.clients = Self::clients(self.lease.nodes(), self.addresses);
+        self.clients = Self::clients(self.lease.nodes(), self.addresses, self.shards);
     }
 
     fn wait<T: Send + 'static>(
@@ -136,14 +153,14 @@ impl Remote {
 }
 
 macro_rules! remote_backend {
-    ($backend:ident, $kind:ident, $addresses:expr) => {
+    ($backend:ident, $kind:ident, $addresses:expr, $shards:expr) => {
         struct $backend(Remote);
 
         impl Backend for $backend {
             type Storage = Balancer;
 
             fn open() -> Self {
-                Self(Remote::to(Kind::$kind, $addresses))
+                Self(Remote::to(Kind::$kind, $addresses, $shards))
             }
 
             fn storage(&self) -> &Balancer {
@@ -169,8 +186,8 @@ macro_rules! remote_backend {
 }
 
 macro_rules! backends {
-    ($kind:ident) => {
-        remote_backend!(Quic, $kind, Nodes::quic);
+    ($kind:ident, $shards:expr) => {
+        remote_backend!(Quic, $kind, Nodes::quic, $shards);
 
         struct Http {
             client: Client,
@@ -185,7 +202,7 @@ macro_rules! backends {
 
             fn open() -> Self {
                 let lease = PooledCluster::take(Kind::$kind);
-                let client = Client::for_cluster(lease.nodes().http());
+                let client = http_client(lease.nodes(), $shards);
                 Self { client, lease }
             }
 
@@ -225,19 +242,57 @@ macro_rules! backends {
 mod one_leader {
     use super::*;
 
-    backends!(OneLeader);
+    backends!(OneLeader, 1);
 }
 
 mod quorum {
     use super::*;
 
-    backends!(Quorum);
+    backends!(Quorum, 1);
     // One mode is enough: the cluster layer does not depend on the protocol.
-    remote_backend!(WebSocket, Quorum, Nodes::websocket);
+    remote_backend!(WebSocket, Quorum, Nodes::websocket, 1);
 
     mod websocket {
         use super::WebSocket;
 
         pliantdb_conformance::conformance!(WebSocket);
+    }
+}
+
+mod sharded {
+    use pliantdb_conformance::schema::Shop;
+    use pliantdb_core::StorageConnection;
+
+    use super::*;
+
+    const SHARDS: u16 = 8;
+
+    backends!(Quorum, SHARDS);
+    remote_backend!(FiveNodes, FiveNodes, Nodes::quic, SHARDS);
+
+    mod five_nodes {
+        use super::FiveNodes;
+
+        pliantdb_conformance::conformance!(FiveNodes);
+    }
+
+    #[test]
+    fn created_databases_have_eight_shards_of_three_replicas() {
+        let backend = FiveNodes::open();
+        let nodes = backend.0.lease.nodes();
+        backend
+            .wait(backend.storage().create_database::<Shop>("quic"))
+            .unwrap();
+        http_client(nodes, SHARDS)
+            .create_database::<Shop>("http")
+            .unwrap();
+        let meta = nodes.meta();
+        for name in ["quic", "http"] {
+            let shards = meta
+                .shards()
+                .filter(|(_, _, shard)| shard.database.as_str() == name);
+            let replicas: Vec<_> = shards.map(|(_, group, _)| group.voters.len()).collect();
+            assert_eq!(replicas, [3; 8], "{name}");
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! A cluster of three in-process servers.
+//! A cluster of in-process servers.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use pliantdb_cluster::Mode;
 use pliantdb_cluster::meta::MetaCommand;
+use pliantdb_cluster::{Meta, Mode};
 use pliantdb_cluster_member::{DatabaseStatus, Member, Status};
 use pliantdb_conformance::ports::reserved_address;
 use pliantdb_core::StorageConnection;
@@ -19,16 +19,29 @@ use tokio::runtime::Runtime;
 
 use crate::serving::{builder, inputs, runtime};
 
+/// The usual number of nodes, and the replication factor.
 pub const NODES: usize = 3;
 
 /// How long a cluster may take to settle.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Whether writes are acknowledged by one node or by a majority.
+/// The mode and size of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     OneLeader,
     Quorum,
+    /// Quorum mode with more nodes than replicas, so that nodes lack some groups.
+    FiveNodes,
+}
+
+impl Kind {
+    fn nodes(self) -> usize {
+        if self == Self::FiveNodes { 5 } else { NODES }
+    }
+
+    fn is_quorum(self) -> bool {
+        self != Self::OneLeader
+    }
 }
 
 /// A running node.
@@ -39,7 +52,7 @@ struct Running {
     member: Arc<Member>,
 }
 
-/// Three nodes, with their data.
+/// The nodes, with their data.
 pub struct Nodes {
     directory: TempDir,
     runtime: Runtime,
@@ -57,11 +70,11 @@ impl Nodes {
             client_runtime: runtime(),
             running: Vec::new(),
         };
-        for number in 0..NODES {
+        for number in 0..kind.nodes() {
             let running = nodes.run(number, None);
             nodes.running.push(running);
         }
-        if kind == Kind::Quorum {
+        if kind.is_quorum() {
             let first = Arc::clone(&nodes.running[0].member);
             let change = first.change(MetaCommand::Switch { to: Mode::Quorum });
             nodes.runtime.block_on(change).unwrap();
@@ -117,6 +130,22 @@ impl Nodes {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         });
+    }
+
+    /// Waits until every node knows that the cluster's apply version allows shards.
+    pub fn wait_for_sharding(&self) {
+        let until = Instant::now() + SETTLE_TIMEOUT;
+        for running in &self.running {
+            while let Err(error) = running.member.meta().unwrap().require_sharding() {
+                assert!(Instant::now() < until, "{error}");
+                std::thread::sleep(Duration::from_millis(20));
+            }
+        }
+    }
+
+    /// The first node's copy of the meta state.
+    pub fn meta(&self) -> Arc<Meta> {
+        self.running[0].member.meta().unwrap()
     }
 
     /// Stops all nodes and restarts them at the same addresses.
@@ -192,18 +221,18 @@ impl Drop for Nodes {
 
 fn is_settled(status: &Status, kind: Kind) -> bool {
     let is_replicated = |database: &DatabaseStatus| {
-        database.is_settled && database.voters.len() + database.learners.len() == NODES
+        database.is_settled && database.voters.len() + database.learners.len() >= NODES
     };
-    (status.mode == Mode::Quorum) == (kind == Kind::Quorum)
+    (status.mode == Mode::Quorum) == kind.is_quorum()
         && status.switch.is_none()
-        && status.nodes.len() == NODES
+        && status.nodes.len() == kind.nodes()
         && !status.databases.is_empty()
         && status.databases.iter().all(is_replicated)
 }
 
-/// Picks a node in a pseudo-random order that tests cannot rely on.
-pub fn pick_node() -> usize {
+/// Picks one of `count` nodes in a pseudo-random order that tests cannot rely on.
+pub fn pick_node(count: usize) -> usize {
     static LAST: AtomicUsize = AtomicUsize::new(0);
     let step = LAST.fetch_add(1, Ordering::Relaxed);
-    (step.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 33) % NODES
+    (step.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 33) % count
 }
