@@ -2,6 +2,7 @@
 
 mod collections;
 mod creation;
+mod shard_map;
 mod writes;
 
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use futures::future::Either;
 use pliantdb_cluster::meta::Layout;
 use pliantdb_core::access::{Action, Need, Resource};
 use pliantdb_core::protocol::{
-    BackupSummary, COLLECTIONS_API, DatabaseHandle, Reply, SchemaOffer, ServerRequest,
+    BackupSummary, COLLECTIONS_API, DatabaseHandle, Reply, SHARDS_API, SchemaOffer, ServerRequest,
 };
 use pliantdb_core::{
     CollectionName, Consistency, DatabaseName, Document, DocumentId, Error, Inbox, Message, Position,
@@ -84,6 +85,10 @@ impl Dispatcher {
             } if api.as_str() == COLLECTIONS_API => {
                 return Box::pin(self.call_collections(caller, database, options.consistency)).await;
             }
+            ServerRequest::Request {
+                database,
+                request: Request::Call { api, .. },
+            } if api.as_str() == SHARDS_API => return Box::pin(self.call_shards(caller, database)).await,
             command => caller.check(command)?,
         }
         let change = AuditedAction::of(&command);

@@ -14,6 +14,7 @@ mod accounts;
 mod encoding;
 mod lane;
 mod secret;
+mod shards;
 
 use std::time::Duration;
 
@@ -28,6 +29,8 @@ pub use accounts::{AccountsReply, AccountsRequest, ApiKeyInfo, RoleInfo, UserInf
 pub use encoding::{Malformed, WireMessage, decode, encode};
 pub use lane::{LANE_MESSAGE, LENGTH, Lane, TooLong, framed, length_of, prefix};
 pub use secret::Secret;
+#[doc(hidden)]
+pub use shards::{SHARDS_API, ShardLeader, ShardLeaders};
 
 /// The protocol version of this build.
 pub const PROTOCOL_VERSION: u16 = 3;

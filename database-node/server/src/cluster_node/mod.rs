@@ -7,6 +7,7 @@
 //! - `pubsub`: delivers messages to subscribers on every node; `sessions`: shares logins between nodes
 //! - `maintenance`: background work on views and expiry; `backup`, `backup_source`: backups
 //! - `readiness`: tracks whether the local replicas have caught up since startup
+//! - `shard_leaders`: the shard map for clients
 
 mod backup;
 mod backup_source;
@@ -17,6 +18,7 @@ mod readiness;
 mod replicas;
 mod rpc_handler;
 mod sessions;
+mod shard_leaders;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
