@@ -1,5 +1,6 @@
 //! The async client: connection management for a server or a cluster.
 
+mod discovery;
 mod retry;
 mod subscriptions;
 
@@ -11,7 +12,7 @@ use std::time::Duration;
 use pliantdb_core::backoff::Backoff;
 use pliantdb_core::protocol::{Reply, SchemaOffer, Secret, ServerRequest};
 use pliantdb_core::sync::{Mutex, MutexGuard};
-use pliantdb_core::{Consistency, DatabaseName, Error, Request, Schema, Schematic, StorageConnection};
+use pliantdb_core::{Consistency, DatabaseName, Error, Schema, Schematic, StorageConnection};
 use tokio::sync::mpsc;
 use web_time::Instant;
 
@@ -22,7 +23,7 @@ use crate::link::FlushGuard;
 use crate::nodes::Nodes;
 use crate::options::Options;
 use crate::runtime;
-use crate::session::{Outcome, Session};
+use crate::session::Session;
 use subscriptions::Subscription;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), MAX_BACKOFF);
@@ -34,7 +35,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// last clone is dropped. It requires a Tokio runtime or a browser.
 ///
 /// The client discovers the nodes of a cluster. It sends writes to the database's leader and other requests to any
-/// node, and fails over to another node if that one is unreachable or temporarily unavailable.
+/// node, and fails over to another node if that one is unreachable or temporarily unavailable. In a database with several
+/// shards, it sends writes, and reads of one document or key, to the leader of their shard.
 #[derive(Clone)]
 pub struct AsyncClient(Arc<Shared>);
 
@@ -330,80 +332,6 @@ impl Shared {
         if session.take_disconnect() {
             lock(&self.nodes).mark_failed(session.address());
         }
-    }
-
-    /// Discovers the other nodes in the background.
-    fn discover_nodes(self: &Arc<Self>, session: &Arc<Session>) {
-        if self.options.finds_nodes {
-            self.refresh_topology(session, None);
-        }
-    }
-
-    /// For a write, returns the connection to the database's leader, if known. Otherwise looks up the leader in the
-    /// background. Requests need not wait for the lookup, because every node forwards them.
-    fn leader_session(self: &Arc<Self>, call: &ServerRequest) -> Option<Arc<Session>> {
-        let ServerRequest::Request { database, request } = call else {
-            return None;
-        };
-        let is_for_leader =
-            request.is_write() || matches!(request, Request::Call { .. } | Request::DeleteMatching(_));
-        if !is_for_leader || !self.options.finds_nodes {
-            return None;
-        }
-        let name = &database.name;
-        let (leader, needs_refresh) = {
-            let mut nodes = lock(&self.nodes);
-            let leader = nodes.leader(name).cloned();
-            (leader, nodes.start_leader_refresh(name))
-        };
-        if needs_refresh && let Some(session) = self.open_session() {
-            self.refresh_topology(&session, Some(name.clone()));
-        }
-        lock(&self.sessions).get(&leader?)
-    }
-
-    /// Fetches the node list and the database's leader in the background, and connects to the leader.
-    fn refresh_topology(self: &Arc<Self>, session: &Arc<Session>, database: Option<DatabaseName>) {
-        let (client, session) = (Arc::downgrade(self), Arc::clone(session));
-        let timeout = self.options.connect_timeout;
-        runtime::spawn(async move {
-            let call = ServerRequest::Nodes {
-                database: database.clone(),
-            };
-            let pending = session.request(
-                session.next_number(),
-                Some(timeout),
-                None,
-                Consistency::default(),
-                call,
-            );
-            let response = runtime::with_timeout(timeout, pending).await;
-            let Some(client) = client.upgrade() else { return };
-            let has_topology = match response {
-                Some(Ok(Outcome {
-                    result: Ok(Reply::Nodes(topology)),
-                    ..
-                })) => {
-                    let mut nodes = lock(&client.nodes);
-                    nodes.update(&topology, session.address().transport);
-                    if let Some(database) = &database {
-                        nodes.set_leader(database, topology.leader);
-                    }
-                    true
-                }
-                _ => false,
-            };
-            drop(session);
-            let Some(database) = database else { return };
-            let leader = lock(&client.nodes).leader(&database).cloned();
-            let is_connected = match leader {
-                Some(leader) if has_topology => client.session_to(&leader).await.is_ok(),
-                _ => false,
-            };
-            if !is_connected {
-                lock(&client.nodes).retry_leader_soon(&database);
-            }
-        });
     }
 
     async fn close(&self) {

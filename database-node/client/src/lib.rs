@@ -28,7 +28,7 @@
 //! - [`address`]: [`Address`], the URL of a server
 //! - [`options`]: [`Options`], including certificate verification
 //! - `link`: QUIC, WebSocket and browser WebSocket transports; `session`: one connection
-//! - `nodes`: known cluster nodes and node selection
+//! - `nodes`: known cluster nodes and node selection; `routing`: which leader a request is for
 //! - [`client`]: [`AsyncClient`], which manages connections and retries
 //! - [`database`]: [`AsyncRemoteDatabase`], its subscriptions and snapshots
 //! - [`blocking`]: [`Client`] and [`RemoteDatabase`], the blocking API (not available in browsers)
@@ -49,6 +49,7 @@ pub mod database;
 mod link;
 mod nodes;
 pub mod options;
+mod routing;
 mod runtime;
 mod session;
 

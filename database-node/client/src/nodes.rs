@@ -1,13 +1,14 @@
 //! Known cluster nodes, the order in which to try them, and the leader cache.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use pliantdb_core::DatabaseName;
-use pliantdb_core::protocol::{NodeAddress, Nodes as Topology};
+use pliantdb_core::protocol::{NodeAddress, Nodes as Topology, ShardLeaders};
 use web_time::Instant;
 
 use crate::address::{Address, InvalidAddress, Transport};
+use crate::routing::Access;
 
 /// How long a cached leader stays valid.
 const LEADER_TTL: Duration = Duration::from_secs(30);
@@ -37,7 +38,12 @@ struct Node {
 
 #[derive(Debug)]
 struct CachedLeader {
+    /// The leader of the first or only shard.
     leader: Option<String>,
+    /// Set if the database has several shards.
+    shards: Option<ShardLeaders>,
+    /// Whether the client has written to the database.
+    has_writes: bool,
     expires_at: Instant,
 }
 
@@ -137,22 +143,28 @@ impl Nodes {
         }
     }
 
-    /// Whether the cached leader has expired. If so, the caller must look it up: later calls return `false`.
-    pub(crate) fn start_leader_refresh(&mut self, database: &DatabaseName) -> bool {
+    /// Whether the cached leaders have expired, or this is the first write. If so, the caller must look them up: later
+    /// calls return `false`.
+    pub(crate) fn start_leader_refresh(&mut self, database: &DatabaseName, access: Access) -> bool {
         if !self.is_cluster {
             return false;
         }
-        let now = Instant::now();
+        let (now, is_write) = (Instant::now(), access == Access::Write);
         match self.leaders.get_mut(database) {
-            Some(cached) if now < cached.expires_at => false,
+            Some(cached) if now < cached.expires_at && (cached.has_writes || !is_write) => false,
             Some(cached) => {
+                cached.has_writes |= is_write;
                 cached.expires_at = now + LEADER_TTL;
                 true
             }
             None => {
-                let (leader, expires_at) = (None, now + LEADER_TTL);
-                self.leaders
-                    .insert(database.clone(), CachedLeader { leader, expires_at });
+                let cached = CachedLeader {
+                    leader: None,
+                    shards: None,
+                    has_writes: is_write,
+                    expires_at: now + LEADER_TTL,
+                };
+                self.leaders.insert(database.clone(), cached);
                 true
             }
         }
@@ -164,6 +176,12 @@ impl Nodes {
         }
     }
 
+    pub(crate) fn set_shards(&mut self, database: &DatabaseName, shards: Option<ShardLeaders>) {
+        if let Some(cached) = self.leaders.get_mut(database) {
+            cached.shards = shards;
+        }
+    }
+
     /// Schedules an early lookup because the leader is unknown or unreachable.
     pub(crate) fn retry_leader_soon(&mut self, database: &DatabaseName) {
         if let Some(cached) = self.leaders.get_mut(database) {
@@ -172,9 +190,43 @@ impl Nodes {
     }
 
     pub(crate) fn leader(&self, database: &DatabaseName) -> Option<&Address> {
-        let name = self.leaders.get(database)?.leader.as_ref()?;
-        let leader_node = self.known.iter().find(|node| node.name.as_ref() == Some(name));
-        leader_node.map(|node| &node.address)
+        self.address(self.leaders.get(database)?.leader.as_ref()?)
+    }
+
+    pub(crate) fn is_sharded(&self, database: &DatabaseName) -> bool {
+        self.shards(database).is_some()
+    }
+
+    pub(crate) fn shard_leader(&self, database: &DatabaseName, shard_key: &[u8]) -> Option<&Address> {
+        self.address(self.shards(database)?.shard_of(shard_key)?.leader.as_ref()?)
+    }
+
+    /// The distinct leaders that the client sends requests to. `None` stands for those that are unknown.
+    pub(crate) fn needed_leaders(&self, database: &DatabaseName) -> Vec<Option<Address>> {
+        let Some(cached) = self.leaders.get(database) else {
+            return Vec::new();
+        };
+        let of_shards = cached
+            .shards
+            .iter()
+            .flat_map(|map| &map.shards)
+            .map(|shard| &shard.leader);
+        let names: BTreeSet<_> = of_shards
+            .chain(cached.has_writes.then_some(&cached.leader))
+            .collect();
+        names
+            .into_iter()
+            .map(|name| self.address(name.as_ref()?).cloned())
+            .collect()
+    }
+
+    fn shards(&self, database: &DatabaseName) -> Option<&ShardLeaders> {
+        self.leaders.get(database)?.shards.as_ref()
+    }
+
+    fn address(&self, name: &str) -> Option<&Address> {
+        let node = self.known.iter().find(|node| node.name.as_deref() == Some(name));
+        node.map(|node| &node.address)
     }
 }
 
@@ -196,6 +248,9 @@ fn address_of(node: &NodeAddress, transport: Transport) -> Option<Address> {
 
 #[cfg(test)]
 mod tests {
+    use pliantdb_core::SlotCount;
+    use pliantdb_core::protocol::ShardLeader;
+
     use super::*;
 
     fn topology(leader: Option<&str>) -> Topology {
@@ -316,19 +371,57 @@ mod tests {
         let database: DatabaseName = "db".parse().unwrap();
         let mut nodes = Nodes::parse(&quic(1)).unwrap();
         assert!(
-            !nodes.start_leader_refresh(&database),
+            !nodes.start_leader_refresh(&database, Access::Write),
             "a standalone server has no leader"
         );
         let topology = topology(Some("node-2"));
         nodes.update(&topology, Transport::Quic);
-        assert!(nodes.start_leader_refresh(&database));
-        assert!(!nodes.start_leader_refresh(&database));
+        assert!(nodes.start_leader_refresh(&database, Access::Write));
+        assert!(!nodes.start_leader_refresh(&database, Access::Write));
         assert_eq!(nodes.leader(&database), None);
         nodes.set_leader(&database, topology.leader);
         assert_eq!(nodes.leader(&database), Some(&address(&quic(2))));
         nodes.mark_failed(&address(&quic(2)));
-        assert!(nodes.start_leader_refresh(&database));
+        assert!(nodes.start_leader_refresh(&database, Access::Write));
         nodes.set_leader(&database, Some("nobody".to_owned()));
         assert_eq!(nodes.leader(&database), None);
+    }
+
+    #[test]
+    fn needs_the_leader_of_a_single_shard_only_for_writes() {
+        let database: DatabaseName = "db".parse().unwrap();
+        let mut nodes = Nodes::parse(&quic(1)).unwrap();
+        nodes.update(&topology(None), Transport::Quic);
+        assert!(nodes.start_leader_refresh(&database, Access::PointRead));
+        assert!(!nodes.start_leader_refresh(&database, Access::PointRead));
+        nodes.set_leader(&database, Some("node-2".to_owned()));
+        nodes.set_shards(&database, None);
+        assert!(!nodes.is_sharded(&database));
+        assert_eq!(nodes.needed_leaders(&database), []);
+        assert!(nodes.start_leader_refresh(&database, Access::Write));
+        assert!(!nodes.start_leader_refresh(&database, Access::Write));
+        assert_eq!(nodes.needed_leaders(&database), [Some(address(&quic(2)))]);
+    }
+
+    #[test]
+    fn finds_the_leader_of_each_shard() {
+        let database: DatabaseName = "db".parse().unwrap();
+        let mut nodes = Nodes::parse(&quic(1)).unwrap();
+        nodes.update(&topology(None), Transport::Quic);
+        assert!(nodes.start_leader_refresh(&database, Access::PointRead));
+        let leaders = [Some("node-3"), Some("node-2"), Some("node-3"), None];
+        let shards = (0..).zip(leaders).map(|(first_slot, leader)| ShardLeader {
+            first_slot,
+            leader: leader.map(str::to_owned),
+        });
+        let (slots, shards) = (SlotCount::try_from(4).unwrap(), shards.collect());
+        nodes.set_shards(&database, Some(ShardLeaders { slots, shards }));
+        let (two, three) = (address(&quic(2)), address(&quic(3)));
+        let expected = [Some(&three), Some(&two), Some(&three), None];
+        for key in 0..=u8::MAX {
+            let slot = usize::from(slots.slot_of(&[key]).get());
+            assert_eq!(nodes.shard_leader(&database, &[key]), expected[slot]);
+        }
+        assert_eq!(nodes.needed_leaders(&database), [None, Some(two), Some(three)]);
     }
 }

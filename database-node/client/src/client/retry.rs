@@ -50,7 +50,10 @@ impl Shared {
         // Set once an attempt has had an unknown outcome.
         let mut unknown_outcome: Option<Error> = None;
         loop {
-            match self.session_for(&call, rejected_by.take()).await {
+            match self
+                .session_for(&call, consistency, &mut request_id, rejected_by.take())
+                .await
+            {
                 Ok(session) => {
                     if is_write && request_id.is_none() {
                         request_id = Some(session.request_id()?);
@@ -120,11 +123,13 @@ impl Shared {
     async fn session_for(
         self: &Arc<Self>,
         call: &ServerRequest,
+        consistency: Consistency,
+        request_id: &mut Option<RequestId>,
         rejected_by: Option<Address>,
     ) -> Result<Arc<Session>, Error> {
         let other = match rejected_by {
             Some(address) => lock(&self.nodes).next_after(&address),
-            None => match self.leader_session(call) {
+            None => match self.leader_session(call, consistency, request_id) {
                 Some(session) => return Ok(session),
                 None => None,
             },

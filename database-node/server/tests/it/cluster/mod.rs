@@ -13,5 +13,6 @@ mod nodes;
 mod readiness;
 mod rebalancing;
 mod shard_admin;
+mod shard_clients;
 mod shutdown;
 mod startup;
