@@ -4,7 +4,7 @@
 //!
 //! `e2e/bench nodes` passes the part to run and the binaries, and lists the environment variables.
 //!
-//! `e2e/bench rebalance` runs the part `rebalance`, and lists its variables.
+//! `e2e/bench rebalance` and `e2e/bench shards` run the parts of those names, and list their variables.
 
 mod clients;
 mod cluster;
@@ -17,6 +17,7 @@ mod peer;
 mod profile;
 mod rebalance;
 mod rounds;
+mod shards;
 mod switch;
 mod throughput;
 
@@ -28,7 +29,7 @@ use crate::data_directory;
 
 const USAGE: &str = "usage: benchmarks nodes quorum PLIANT-NODE GO-PROGRAMS POSTGRES-PROGRAMS, \
      benchmarks nodes documents PLIANT-NODE GO-PROGRAMS MONGOD, \
-     or benchmarks nodes one-leader|failover|switch|rebalance PLIANT-NODE";
+     or benchmarks nodes one-leader|failover|switch|rebalance|shards PLIANT-NODE";
 
 pub fn run(arguments: &[&str]) -> Result<(), Failure> {
     let (part, paths) = arguments.split_first().ok_or(USAGE)?;
@@ -43,6 +44,7 @@ pub fn run(arguments: &[&str]) -> Result<(), Failure> {
         ("failover", [node]) => failover::run(&runtime, node, directory),
         ("switch", [node]) => switch::run(&runtime, node, directory),
         ("rebalance", [node]) => rebalance::run(&runtime, node, directory),
+        ("shards", [node]) => shards::run(&runtime, node, directory),
         _ => Err(USAGE.into()),
     }?;
     for line in lines {

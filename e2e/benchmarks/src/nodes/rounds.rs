@@ -233,7 +233,7 @@ pub fn run_jobs(
         };
         for round in 0..settings.rounds {
             for contender in contenders.iter().filter(takes_part) {
-                wait_until_idle(&pids)?;
+                wait_until_idle(&pids, IDLE_TIMEOUT)?;
                 // Flush the previous contender's dirty pages, so that they do not slow down this one's syncs.
                 Command::new("sync").status()?;
                 let (run, profile) = contender
@@ -259,7 +259,7 @@ pub fn run_jobs(
 }
 
 /// Waits for the compactions, checkpoints and replication that the previous run left behind.
-fn wait_until_idle(pids: &BTreeSet<u32>) -> Result<(), Failure> {
+pub fn wait_until_idle(pids: &BTreeSet<u32>, timeout: Duration) -> Result<(), Failure> {
     let began = Instant::now();
     loop {
         let before = cpu(pids)?;
@@ -268,9 +268,9 @@ fn wait_until_idle(pids: &BTreeSet<u32>) -> Result<(), Failure> {
         if cores < IDLE_CORES {
             return Ok(());
         }
-        if began.elapsed() > IDLE_TIMEOUT {
+        if began.elapsed() > timeout {
             eprintln!(
-                "the servers still use {cores:.2} cores after {IDLE_TIMEOUT:?}; starting the next run anyway"
+                "the servers still use {cores:.2} cores after {timeout:?}; starting the next run anyway"
             );
             return Ok(());
         }
