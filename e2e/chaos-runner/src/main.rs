@@ -7,9 +7,10 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use chaos::clients::bank::Bank;
 use chaos::clients::recorder::Recorder;
 use chaos::clients::writer::Writer;
-use chaos::clients::{Shared, final_reads, followers, messages, probe};
+use chaos::clients::{Shared, final_reads, followers, messages, probe, shards};
 use chaos::cluster::{Cluster, ClusterConfig};
 use chaos::history::{IncarnationEvent, PROTOCOLS};
 use chaos::nemesis::{Interrupted, Nemesis, progress};
@@ -45,6 +46,9 @@ struct Arguments {
     /// Number of nodes.
     #[arg(long, default_value_t = 3)]
     nodes: usize,
+    /// Number of shards of the database. More than one needs quorum mode, and adds bank transfers to the workload.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=64))]
+    shards: u16,
     /// Number of reading and writing clients, spread over all protocols and nodes.
     #[arg(long, default_value_t = 6)]
     writers: u32,
@@ -144,6 +148,8 @@ fn plan_config(arguments: &Arguments, seed: u64) -> PlanConfig {
         let kinds = kinds.filter(|kind| arguments.nodes >= kind.min_nodes());
         // Quorum mode has no single leader to promote.
         let kinds = kinds.filter(|kind| arguments.mode == Mode::OneLeader || *kind != Kind::Promote);
+        // One-leader mode does not support shards.
+        let kinds = kinds.filter(|kind| arguments.shards == 1 || *kind != Kind::Switch);
         kinds.collect()
     };
     let other = arguments.other_binary.as_ref().filter(|_| !arguments.mixed);
@@ -171,6 +177,20 @@ fn run(arguments: &Arguments) -> Result<bool, Failure> {
     }
     if arguments.mode == Mode::Quorum && arguments.nodes < 3 {
         return Err("--mode quorum needs at least --nodes 3".into());
+    }
+    let switches = arguments
+        .faults
+        .iter()
+        .flatten()
+        .any(|kind| *kind == Kind::Switch);
+    if arguments.shards > 1
+        && (arguments.mode != Mode::Quorum || switches || arguments.other_binary.is_some())
+    {
+        let shards = arguments.shards;
+        return Err(format!(
+            "--shards {shards} needs --mode quorum, without the fault switch or a second binary"
+        )
+        .into());
     }
     let auto_failover = arguments.failover == Failover::Automatic;
     if auto_failover && (arguments.mode != Mode::OneLeader || arguments.nodes < 3) {
@@ -340,6 +360,11 @@ fn run_workload(
         if task.arguments.failover == Failover::Automatic {
             cluster.enable_auto_failover(FAILOVER_DELAY_SECONDS)?;
         }
+        let bank = match task.arguments.shards {
+            1 => None,
+            // Only runtime threads are in the clients' network namespace.
+            count => Some(tokio::spawn(start_bank(Arc::clone(shared), count, task.plan_config.seed)).await??),
+        };
         let mut nemesis = Nemesis {
             cluster,
             shared: Arc::clone(shared),
@@ -373,7 +398,7 @@ fn run_workload(
         progress("reading everything from every node");
         let mut interrupted = task.interrupted.clone();
         tokio::select! {
-            read = read_all(shared) => read?,
+            read = read_all(shared, bank) => read?,
             _ = interrupted.wait_for(|is| *is) => return Err(Interrupted.into()),
         }
         // Let the last published messages arrive.
@@ -386,8 +411,17 @@ fn run_workload(
     })
 }
 
+/// Gives the database `count` shards, and starts transfers across them.
+async fn start_bank(shared: Arc<Shared>, count: u16, seed: u64) -> Result<Bank, Failure> {
+    shards::recreate(&shared, count).await?;
+    Bank::start(shared, seed).await
+}
+
 /// Reads the final state from every node.
-async fn read_all(shared: &Arc<Shared>) -> Result<(), Failure> {
+async fn read_all(shared: &Arc<Shared>, bank: Option<Bank>) -> Result<(), Failure> {
+    if let Some(bank) = bank {
+        tokio::spawn(bank.finish()).await??;
+    }
     final_reads::objects(shared).await?;
     let reading = Arc::clone(shared);
     tokio::spawn(async move { final_reads::ledger(&reading).await }).await?

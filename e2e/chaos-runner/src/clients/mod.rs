@@ -5,10 +5,12 @@
 //! - [`recorder`]: records the history
 //! - [`keys`]: the current working set
 //! - [`writer`]: reads and writes
+//! - [`shards`]: gives the database several shards; [`bank`]: transfers between accounts, with a constant total
 //! - [`followers`], [`messages`]: change feed followers, and publish/subscribe
 //! - [`probe`]: health checks for nodes, subscribers and followers
 //! - [`final_reads`]: reads the final state from every node
 
+pub mod bank;
 pub mod command;
 pub mod final_reads;
 pub mod followers;
@@ -18,6 +20,7 @@ pub mod messages;
 pub mod probe;
 pub mod recorder;
 pub mod remote;
+pub mod shards;
 pub mod writer;
 
 use std::sync::Arc;
