@@ -62,7 +62,7 @@ impl Executor {
             Work::Collections => {
                 Output::Collections(database.run(|database| Ok(database.collections()?)).await?)
             }
-            Work::Snapshot | Work::Shard(_) => {
+            Work::Snapshot | Work::Shard(..) => {
                 return Err(Error::invalid("only a cluster node does this for other nodes"));
             }
         })

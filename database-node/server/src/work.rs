@@ -1,5 +1,6 @@
 //! What a database can be asked to do, on any kind of node. Nodes forward these types, so add variants only at the end.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use pliantdb_cluster::NodeId;
@@ -40,7 +41,9 @@ pub(crate) enum Work {
     /// Lists the collections that hold documents.
     Collections,
     Patch(Patch),
-    Shard(ShardWork),
+
+    /// Work for one shard, and the slots that the sender expects it to have.
+    Shard(Option<Range<u16>>, ShardWork),
 }
 
 impl Work {
@@ -50,7 +53,7 @@ impl Work {
             Self::Request(request) if !request.can_be_repeated() => Access::NonIdempotent,
             Self::Patch(_) => Access::Write(id),
             Self::Define(_) => Access::Idempotent,
-            Self::Shard(work) => work.access(),
+            Self::Shard(_, work) => work.access(),
             Self::Request(_) | Self::Schema | Self::Snapshot | Self::Collections => Access::Read,
         }
     }
@@ -58,7 +61,12 @@ impl Work {
     /// How long a long poll of the change feed waits; `None` for other work.
     pub(crate) fn long_poll(&mut self) -> Option<&mut Duration> {
         match self {
-            Self::Request(Request::Changes { wait, .. }) if !wait.is_zero() => Some(wait),
+            Self::Request(Request::Changes { wait, .. })
+            | Self::Shard(_, ShardWork::Read(Request::Changes { wait, .. }))
+                if !wait.is_zero() =>
+            {
+                Some(wait)
+            }
             _ => None,
         }
     }

@@ -174,12 +174,15 @@ impl AsyncDatabase {
         id: &DocumentId,
         max_bytes: usize,
     ) -> Result<Found, Error> {
-        let (entry, store) = (self.0.entry()?, self.0.engine.store.as_ref());
-        let cached = || reading::get_within_cached(store, entry, collection, id, max_bytes);
-        if self.0.router.is_none()
-            && let Some(found) = self.0.engine.read(cached)?
-        {
-            return Ok(found);
+        if self.0.router.is_none() {
+            let (entry, store) = (self.0.entry()?, self.0.engine.store.as_ref());
+            if let Some(found) = self
+                .0
+                .engine
+                .read(|| reading::get_within_cached(store, entry, collection, id, max_bytes))?
+            {
+                return Ok(found);
+            }
         }
         let (database, collection, id) = (self.0.clone(), collection.clone(), id.clone());
         blocking(move || Ok(database.get_within(&collection, &id, max_bytes)?)).await
@@ -201,10 +204,10 @@ impl AsyncDatabase {
 
     async fn dispatch(&self, request: Request, id: Option<RequestId>) -> Result<Response, Error> {
         let engine = &self.0.engine;
-        let entry = self.0.entry()?;
         if self.0.router.is_some() {
             return self.run(move |database| database.dispatch(request, id)).await;
         }
+        let entry = self.0.entry()?;
         match request {
             Request::Get { collection, ids } => {
                 if let [id] = ids.as_slice()

@@ -15,7 +15,7 @@ use crate::catalog::{DatabaseEntry, DatabaseId};
 use crate::engine::Engine;
 use crate::error::StorageError;
 use crate::reading::{self, Found};
-use crate::shard::{self, ShardRouter, storage_error};
+use crate::shard::{self, ShardReplica, ShardRouter, storage_error};
 use crate::storage::{Inner, Options, StateStore, Storage, generate_document_id};
 use crate::store::OrderedStore;
 use crate::views::delete_matching;
@@ -33,7 +33,7 @@ pub struct Database {
     name: DatabaseName,
     /// Distinguishes this database from earlier or later ones with the same name.
     id: DatabaseId,
-    /// If set, requests go to all shards of the database instead of this replica.
+    /// Serves the requests that this replica cannot, because it has only some slots or has been closed.
     pub(crate) router: Option<Arc<dyn ShardRouter>>,
 }
 
@@ -90,6 +90,22 @@ impl Database {
     /// As [`Database::open`].
     pub fn open_with<S: Schema>(path: impl AsRef<Path>, options: Options) -> Result<Self, Error> {
         Storage::open_with(path, options)?.database::<S>(DatabaseName::default_database().as_str())
+    }
+
+    /// Runs `local` if this replica can serve the whole database, and `routed` otherwise.
+    pub(crate) fn serve<T, E: PartialEq + From<StorageError>>(
+        &self,
+        local: impl FnOnce() -> Result<T, E>,
+        routed: impl FnOnce(&dyn ShardRouter) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let Some(router) = &self.router else {
+            return local();
+        };
+        match self.shard().is_some_and(ShardReplica::is_whole).then(local) {
+            Some(Err(error)) if error == StorageError::Closed.into() => routed(router.as_ref()),
+            Some(result) => result,
+            None => routed(router.as_ref()),
+        }
     }
 
     /// The database name.
@@ -176,16 +192,28 @@ impl Database {
     }
 
     pub(crate) fn dispatch(&self, request: Request, id: Option<RequestId>) -> Result<Response, Error> {
+        if self.router.is_none() {
+            return self.dispatch_locally(request, id);
+        }
+        match request {
+            Request::Call { api, body } => self.apis.call(self, &api, &body).map(Response::Called),
+            Request::DeleteMatching(query) => delete_matching(query, &|request, _| self.execute(request)),
+            Request::Publish(message) => self
+                .engine
+                .publish_despite_close(&self.name, &message)
+                .map(Response::Count),
+            request => self.serve(
+                || self.dispatch_locally(request.clone(), id),
+                |router| router.execute(request.clone(), id),
+            ),
+        }
+    }
+
+    fn dispatch_locally(&self, request: Request, id: Option<RequestId>) -> Result<Response, Error> {
         self.entry()?;
-        match (request, &self.router) {
-            (Request::Call { api, body }, _) => self.apis.call(self, &api, &body).map(Response::Called),
-            (request @ Request::Publish(_), _) | (request, None) => {
-                self.engine.execute(&self.name, request, id)
-            }
-            (Request::DeleteMatching(query), Some(router)) => {
-                delete_matching(query, &|request, _| router.execute(request, None))
-            }
-            (request, Some(router)) => router.execute(request, id),
+        match request {
+            Request::Call { api, body } => self.apis.call(self, &api, &body).map(Response::Called),
+            request => self.engine.execute(&self.name, request, id),
         }
     }
 
@@ -217,12 +245,12 @@ impl Database {
         collection: &CollectionName,
         id: &DocumentId,
     ) -> Result<Option<Document>, StorageError> {
-        let entry = self.entry()?;
         if self.router.is_some() {
             return Ok(self
                 .get_multiple_within(collection, std::slice::from_ref(id), usize::MAX)?
                 .and_then(|mut found| found.pop()));
         }
+        let entry = self.entry()?;
         self.engine
             .read(|| reading::get(self.engine.store.as_ref(), entry, collection, id))
     }
@@ -238,10 +266,10 @@ impl Database {
         id: &DocumentId,
         max_bytes: usize,
     ) -> Result<Found, StorageError> {
-        let entry = self.entry()?;
         if self.router.is_some() {
             return Ok(Found::within(self.get(collection, id)?, max_bytes));
         }
+        let entry = self.entry()?;
         self.engine
             .read(|| reading::get_within(self.engine.store.as_ref(), entry, collection, id, max_bytes))
     }
@@ -257,11 +285,11 @@ impl Database {
         ids: &[DocumentId],
         max_bytes: usize,
     ) -> Result<Option<Vec<Document>>, StorageError> {
-        let entry = self.entry()?;
         if self.router.is_some() {
             return shard::get_all(|request| self.execute(request), collection, ids, max_bytes)
                 .map_err(storage_error);
         }
+        let entry = self.entry()?;
         let snapshot = self
             .engine
             .read(|| Ok::<_, StorageError>(self.engine.store.snapshot()))?;
@@ -273,7 +301,6 @@ impl Database {
     /// # Errors
     /// As [`Database::get`].
     pub fn list(&self, collection: &CollectionName, listing: &Listing) -> Result<Page, StorageError> {
-        let entry = self.entry()?;
         if self.router.is_some() {
             let request = Request::List {
                 collection: collection.clone(),
@@ -284,6 +311,7 @@ impl Database {
                 _ => Err(storage_error(Error::unexpected_response())),
             };
         }
+        let entry = self.entry()?;
         let snapshot = self
             .engine
             .read(|| Ok::<_, StorageError>(self.engine.store.snapshot()))?;
@@ -295,16 +323,16 @@ impl Database {
     /// # Errors
     /// As [`Database::get`].
     pub fn collections(&self) -> Result<Vec<CollectionName>, StorageError> {
-        let entry = self.entry()?;
-        if let Some(router) = &self.router {
-            return router.collections().map_err(storage_error);
-        }
-        let snapshot = self
-            .engine
-            .read(|| Ok::<_, StorageError>(self.engine.store.snapshot()))?;
-        Ok(reading::collections(&snapshot, self.engine.scope.extent(entry))?
-            .into_iter()
-            .collect())
+        let local = || {
+            let entry = self.entry()?;
+            let snapshot = self
+                .engine
+                .read(|| Ok::<_, StorageError>(self.engine.store.snapshot()))?;
+            Ok(reading::collections(&snapshot, self.engine.scope.extent(entry))?
+                .into_iter()
+                .collect())
+        };
+        self.serve(local, |router| router.collections().map_err(storage_error))
     }
 
     /// Writes a document if `precondition` holds. Returns its revision and whether it was created.

@@ -437,6 +437,11 @@ impl<S: OrderedStore> Engine<S> {
         Ok(count + self.proposer.publish_elsewhere(message))
     }
 
+    /// Like [`Engine::publish`], for a handler that has outlived its replica.
+    pub(crate) fn publish_despite_close(&self, name: &DatabaseName, message: &Message) -> Result<u64, Error> {
+        Ok(self.broker.publish(self.entry(name)?.id, message) + self.proposer.publish_elsewhere(message))
+    }
+
     /// Delivers a message to this node's subscribers and returns their count.
     pub(crate) fn deliver(&self, name: &DatabaseName, message: &Message) -> Result<u64, Error> {
         self.check_open()?;

@@ -1,5 +1,7 @@
 //! Ranges of slots.
 
+use std::ops::Range;
+
 use pliantdb_core::{Rejection, Slot};
 
 use crate::catalog::DatabaseEntry;
@@ -35,8 +37,8 @@ impl Extent {
         self.slots().find(|slot| slot.get() == number)
     }
 
-    pub(crate) fn first_slot(self) -> Slot {
-        self.slots().next().unwrap_or(Slot::LOCAL)
+    pub(crate) fn range(self) -> Range<u16> {
+        self.first..self.end
     }
 
     /// The pseudo-slot for node-local data that is derived from these slots.
@@ -64,7 +66,7 @@ impl Extent {
 
     /// Whether they have a slot in common.
     pub(crate) fn overlaps(self, other: Self) -> bool {
-        self.database.id == other.database.id && self.first < other.end && other.first < self.end
+        self.database.id == other.database.id && self.first.max(other.first) < self.end.min(other.end)
     }
 
     /// Rejects a key whose slot is outside this range.

@@ -16,7 +16,7 @@
 //!   9 values      namespace 00 key                       the key-value store
 //!  10 expiries    milliseconds u64 | namespace 00 key    its expiry index
 //!  11 requests    request id (16 bytes)                  the outcome of a write, for deduplication
-//!  12 intents     transaction id (16 bytes)              a prepared part of a transaction; in its shard's first slot
+//!  12 intents     transaction id (16 bytes)              what a prepared transaction will change in this slot
 //!  13 decisions   transaction id (16 bytes)              whether a transaction committed; in its home slot
 //!  14 position    view u32                               a lazy view's position, unless the shard has slot 0; local
 //!
@@ -24,7 +24,8 @@
 //! 0 | 2 | name                      a database
 //! 0 | 3 | group u64 | kind u8       a consensus group's record: 1 its shard, 2 its database metadata,
 //!                                   3 its applied log position, 4 the marker of a snapshot installation,
-//!                                   5 the snapshot being received, 6 | number u32 a chunk of that snapshot
+//!                                   5 the snapshot being received, 6 | number u32 a chunk of that snapshot,
+//!                                   7 slots that another group has released to it
 //! 0 | 4 | database id | key id u16  a wrapped data key; visible only to the encrypting store
 //! 0 | 5 | database id               database metadata
 //! 0 | 6                             the highest database id ever assigned
@@ -121,6 +122,7 @@ pub(crate) enum GroupRecord {
     Installing = 4,
     Staged = 5,
     Chunk = 6,
+    Released = 7,
 }
 
 /// The prefix of all records of a group.

@@ -57,9 +57,6 @@ struct Shared {
 
 impl DatabaseSnapshot {
     fn take(database: &Database) -> Result<Self, Error> {
-        if let Some(router) = &database.router {
-            return router.snapshot().map(Source::Routed).map(Self);
-        }
         let (engine, name, id) = (&database.engine, database.name(), database.entry()?.id);
         // Leaves few view entries to compute in memory.
         engine.update_lazy_views(name, &engine.state(name)?);
@@ -93,13 +90,18 @@ impl TakeSnapshot for Database {
     type Snapshot = DatabaseSnapshot;
 
     fn snapshot(&self) -> Result<DatabaseSnapshot, Error> {
-        self.entry()?;
-        let engine = &self.engine;
-        let (mut watch, start) = (engine.progress.watch(self.name()), Instant::now());
-        while engine.has_views_to_build(self.name())?
-            && watch.wait(VIEW_BUILD_TIMEOUT.saturating_sub(start.elapsed()))
-        {}
-        DatabaseSnapshot::take(self)
+        let local = || {
+            self.entry()?;
+            let engine = &self.engine;
+            let (mut watch, start) = (engine.progress.watch(self.name()), Instant::now());
+            while engine.has_views_to_build(self.name())?
+                && watch.wait(VIEW_BUILD_TIMEOUT.saturating_sub(start.elapsed()))
+            {}
+            DatabaseSnapshot::take(self)
+        };
+        self.serve(local, |router| {
+            router.snapshot().map(Source::Routed).map(DatabaseSnapshot)
+        })
     }
 }
 
@@ -169,6 +171,9 @@ impl TakeSnapshot for AsyncDatabase {
     fn snapshot(&self) -> Future<AsyncDatabaseSnapshot> {
         let database = self.blocking().clone();
         Box::pin(async move {
+            if database.router.is_some() {
+                return blocking(move || database.snapshot().map(AsyncDatabaseSnapshot)).await;
+            }
             database.entry()?;
             let engine = &database.engine;
             let (mut watch, start) = (engine.progress.watch(database.name()), Instant::now());

@@ -246,6 +246,8 @@ fn show(status: &RebalanceStatus, out: Output) -> Result<(), Failure> {
 
 fn move_row(change: &Move) -> Result<Row, Failure> {
     let kind = match change.kind {
+        MoveKind::Split => "split",
+        MoveKind::Merge => "merge",
         MoveKind::MoveReplica => "replica",
         MoveKind::AddReplica => "add replica",
         MoveKind::RemoveReplica => "remove replica",

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use pliantdb_core::{Error, GroupId, Request, Response};
 use pliantdb_storage::StorageError;
 use pliantdb_storage::group::{
-    Chunk, GroupSnapshot, GroupState, Installation, Position, Shard, Staged, discard_staged, install,
-    is_installing, stage, staged,
+    Chunk, GroupSnapshot, GroupState, Handover, HandoverCommand, Installation, LogEntry, Position, Released,
+    Shard, Staged, discard_staged, hand_over, install, is_installing, released_to, stage, staged,
 };
 use pliantdb_storage::shard::{Entry, EntryResult};
 use pliantdb_storage::store::{OrderedStore, StoreError};
@@ -35,6 +35,12 @@ pub enum Task {
         group: GroupId,
         /// The entries, contiguous with those already applied.
         entries: Vec<Entry>,
+    },
+    /// Applies an entry that releases or adopts slots.
+    HandOver {
+        group: GroupId,
+        entry: LogEntry,
+        command: HandoverCommand,
     },
     /// Serves a read.
     Read {
@@ -97,6 +103,7 @@ impl Task {
         match self {
             Self::Create { group, .. }
             | Self::Apply { group, .. }
+            | Self::HandOver { group, .. }
             | Self::Read { group, .. }
             | Self::TakeSnapshot { group, .. }
             | Self::DropSnapshot { group, .. }
@@ -135,6 +142,14 @@ pub enum TaskResult {
         position: Position,
         /// The result of each command.
         results: Vec<(EntryId, EntryResult)>,
+    },
+    /// A handover took effect, so the group has other slots.
+    HandedOver {
+        group: GroupId,
+        position: Position,
+        shard: Shard,
+        /// The slots that the group released, and their recipient.
+        released: Option<(GroupId, Released)>,
     },
     /// A read was served.
     Read {
@@ -180,6 +195,7 @@ pub enum TaskResult {
         group: GroupId,
         /// The new log position of the state.
         position: Position,
+        shard: Shard,
     },
     /// A shard was removed.
     Destroyed { group: GroupId },
@@ -225,6 +241,10 @@ enum AfterSync<S> {
 pub struct RecoveredState {
     /// The applied position of each shard.
     pub positions: BTreeMap<GroupId, Position>,
+    /// The slots of each shard.
+    pub shards: BTreeMap<GroupId, Shard>,
+    /// The slots that wait for each group to adopt them.
+    pub released: BTreeMap<GroupId, Released>,
     /// Partially received snapshots.
     pub staged: BTreeMap<GroupId, Staged>,
     /// The shards that failed to open, with their errors.
@@ -289,6 +309,8 @@ impl<S: OrderedStore> Applier<S> {
     ) -> Result<(Self, RecoveredState), StorageError> {
         let mut recovered = RecoveredState {
             positions: BTreeMap::new(),
+            shards: BTreeMap::new(),
+            released: BTreeMap::new(),
             staged: BTreeMap::new(),
             failed: BTreeMap::new(),
         };
@@ -299,10 +321,20 @@ impl<S: OrderedStore> Applier<S> {
                 Ok(false) => GroupState::open(&store, group),
                 Err(error) => Err(error),
             };
-            match opened.and_then(|state| Ok((state, staged(store.as_ref(), group)?))) {
-                Ok((state, staged)) => {
+            match opened.and_then(|state| {
+                Ok((
+                    state,
+                    staged(store.as_ref(), group)?,
+                    released_to(store.as_ref(), group)?,
+                ))
+            }) {
+                Ok((state, staged, released)) => {
+                    recovered
+                        .released
+                        .extend(released.map(|released| (group, released)));
                     if let Some(state) = state {
                         recovered.positions.insert(group, state.position().clone());
+                        recovered.shards.insert(group, state.shard().clone());
                         observer.opened(&state);
                         states.insert(group, state);
                     }
@@ -359,11 +391,19 @@ impl<S: OrderedStore> Applier<S> {
                 shard,
                 position,
             } => {
-                let created = GroupState::create(&self.store, group, shard, position);
+                let created = GroupState::create_for_cluster(&self.store, group, shard, position);
                 let inserted = created.map(|state| self.insert_state(state));
                 inserted.err().map(|error| failed(group, error))
             }
             Task::Apply { group, entries } => Some(self.apply(group, &entries)),
+            Task::HandOver {
+                group,
+                entry,
+                command,
+            } => Some(
+                self.hand_over(group, entry, &command)
+                    .unwrap_or_else(|error| failed(group, error)),
+            ),
             Task::Read { group, read, request } => Some(self.read(group, read, &request)),
             Task::TakeSnapshot { group, snapshot } => self.take_snapshot(group, snapshot),
             Task::DropSnapshot { group, snapshot } => {
@@ -497,9 +537,13 @@ impl<S: OrderedStore> Applier<S> {
     }
 
     fn finish_install(&mut self, state: GroupState<S>) -> TaskResult {
-        let (group, position) = (state.group(), state.position().clone());
+        let (group, position, shard) = (state.group(), state.position().clone(), state.shard().clone());
         self.insert_state(state);
-        TaskResult::Installed { group, position }
+        TaskResult::Installed {
+            group,
+            position,
+            shard,
+        }
     }
 
     fn insert_state(&mut self, state: GroupState<S>) {
@@ -538,6 +582,45 @@ impl<S: OrderedStore> Applier<S> {
             }
             Err(error) => failed(group, error),
         }
+    }
+
+    fn hand_over(
+        &mut self,
+        group: GroupId,
+        entry: LogEntry,
+        command: &HandoverCommand,
+    ) -> Result<TaskResult, StorageError> {
+        if command.version > self.apply_version {
+            return Err(StorageError::UnknownApplyVersion {
+                found: command.version,
+                supported: self.apply_version,
+            });
+        }
+        if !self
+            .states
+            .get(&group)
+            .is_some_and(|state| state.accepts(&command.handover))
+        {
+            return Ok(self.apply(group, &[entry.into()]));
+        }
+        // Readers check afterwards that their state is still open, so none can mistake the slots that it has.
+        self.close(group);
+        hand_over(self.store.as_ref(), group, &entry, command)?;
+        let state = GroupState::open(&self.store, group)?.ok_or(StorageError::Closed)?;
+        let released = match command.handover {
+            Handover::Release { recipient, .. } => {
+                released_to(self.store.as_ref(), recipient)?.map(|released| (recipient, released))
+            }
+            Handover::Adopt(_) => None,
+        };
+        let (position, shard) = (state.position().clone(), state.shard().clone());
+        self.insert_state(state);
+        Ok(TaskResult::HandedOver {
+            group,
+            position,
+            shard,
+            released,
+        })
     }
 
     fn read(&self, group: GroupId, read: u64, request: &Request) -> TaskResult {

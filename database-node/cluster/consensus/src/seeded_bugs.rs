@@ -53,10 +53,16 @@ pub enum SeededBug {
     RetryWithoutId,
     /// The router forgets an ambiguous attempt, so its final failure claims that nothing was written.
     AmbiguityForgotten,
+    /// The shards of a database draw from the same timestamps.
+    SharedTimestamps,
+    /// A group that adopts slots may commit to them at timestamps that the donor has already passed.
+    AdoptWithOldClock,
+    /// A split or merge ends before its entries are durably applied.
+    TransferEndsUnflushed,
 }
 
 impl SeededBug {
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 27] = [
         Self::AcknowledgeBeforeSync,
         Self::LeaseWithoutDrift,
         Self::OneStepChange,
@@ -81,6 +87,9 @@ impl SeededBug {
         Self::PromoteEmptyTarget,
         Self::RetryWithoutId,
         Self::AmbiguityForgotten,
+        Self::SharedTimestamps,
+        Self::AdoptWithOldClock,
+        Self::TransferEndsUnflushed,
     ];
 }
 

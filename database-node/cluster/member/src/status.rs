@@ -114,7 +114,8 @@ pub(crate) fn status(meta: &Meta, own: Option<NodeId>, reports: Option<&[NodeRep
                 .collect(),
         }
     });
-    let databases = shards().filter_map(|(group, record)| {
+    let databases = meta.shards().filter_map(|(group, record, _)| {
+        let group = &group;
         let voters = record.voters.iter().copied();
         let learners = record.replicas.keys().copied();
         Some(DatabaseStatus {

@@ -9,7 +9,7 @@ use pliantdb_cluster::node::Usage;
 use pliantdb_cluster_driver::Handle;
 use pliantdb_core::GroupId;
 use pliantdb_storage::StateStore;
-use pliantdb_storage::group::SizeScan;
+use pliantdb_storage::group::{Shard, SizeScan};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
@@ -30,6 +30,8 @@ const RESCAN_FACTOR: u32 = 200;
 /// The size of one group.
 #[derive(Default)]
 struct Gauge {
+    /// The slots that are measured.
+    shard: Option<Shard>,
     size: Option<SizeEstimate>,
     scan: Option<SizeScan>,
     /// The group's counter of applied bytes, and its value when the last scan started.
@@ -75,11 +77,17 @@ type Gauges = BTreeMap<GroupId, Gauge>;
 fn schedule(gauges: &mut Gauges, meta: &Meta, led: &BTreeMap<GroupId, u64>) {
     gauges.retain(|group, _| led.contains_key(group));
     for (group, applied_bytes) in led {
-        let gauge = gauges.entry(*group).or_default();
+        let (gauge, shard) = (
+            gauges.entry(*group).or_default(),
+            meta.group(*group).and_then(|record| record.shard.as_ref()),
+        );
+        if gauge.shard.as_ref() != shard {
+            *gauge = Gauge::default();
+        }
         gauge.applied_bytes = *applied_bytes;
         if gauge.scan.is_none() && gauge.is_due() {
-            let shard = meta.group(*group).and_then(|record| record.shard.as_ref());
             *gauge = Gauge {
+                shard: shard.cloned(),
                 size: gauge.size,
                 scan: shard.and_then(|shard| SizeScan::new(shard).ok()),
                 applied_bytes: *applied_bytes,

@@ -48,6 +48,7 @@ mod model;
 mod placement;
 mod ranking;
 mod required;
+pub mod resharding;
 mod sequence;
 mod threshold;
 

@@ -214,6 +214,10 @@ pub enum MoveKind {
     RemoveReplica,
     /// Transfers leadership. Copies no data.
     TransferLeader,
+    /// Divides a shard into two halves on the same nodes. Copies no data.
+    Split,
+    /// Joins a shard to the previous one, which is on the same nodes. Copies no data.
+    Merge,
 }
 
 /// Why a move is made.
@@ -231,6 +235,14 @@ pub enum MoveReason {
     ByteBalance,
     /// The source node leads more than its share of the databases.
     LeaderBalance,
+    /// The shard is larger than the shard size.
+    ShardSize,
+    /// The shard receives too many writes for one leader.
+    ShardLoad,
+    /// The database has fewer shards than its minimum.
+    ShardCount,
+    /// Two adjacent shards are so small that they are merged.
+    SmallShards,
 }
 
 /// How far a move is.

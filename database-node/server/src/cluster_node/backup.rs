@@ -41,9 +41,11 @@ impl ClusterNode {
             // The shards of a database must be from one point in time, which a checkpoint is not.
             let is_local = || {
                 self.holds(*id)
-                    && group
-                        .database()
-                        .is_some_and(|local| local.blocking().shard().is_none())
+                    && group.database().is_some_and(|local| {
+                        local.blocking().shard().is_some_and(|shard| {
+                            shard.is_whole() && shard.monitor().status().locks.transactions().next().is_none()
+                        })
+                    })
             };
             if !is_local() {
                 continue;
@@ -129,8 +131,11 @@ impl Importer<'_> {
             if first_failure.is_some_and(|at: Instant| at.elapsed() >= RETRY_TIMEOUT) {
                 return Err(no_source(name, &reasons));
             }
-            if let Some(map) = catalog.map_of(group).filter(|map| map.is_sharded()) {
-                match self.transfer_shards(&map) {
+            if let Some(map) = catalog
+                .map_of(group)
+                .filter(|map| map.forced.is_some() || catalog.meta.transfer_of(group).is_some())
+            {
+                match self.transfer_shards(map) {
                     Ok(()) => return Ok(Imported::Complete),
                     Err(TransferError::Local(error)) => return Err(error),
                     Err(TransferError::Source(reason)) => drop(reasons.insert("a shard".to_owned(), reason)),
@@ -183,13 +188,13 @@ impl Importer<'_> {
         Ok(imported?)
     }
 
-    fn transfer_shards(&mut self, map: &Arc<ShardMap>) -> Result<(), TransferError> {
+    fn transfer_shards(&mut self, map: &ShardMap) -> Result<(), TransferError> {
         let cluster = self.cluster;
         let snapshot = block_on(
             cluster,
             cluster
                 .router
-                .snapshot_shards(map, Purpose::Scan, Consistency::default(), IDLE_TIMEOUT),
+                .snapshot_shards(map.first, Purpose::Scan, Consistency::default(), IDLE_TIMEOUT),
         )?;
         let (groups, mut held_at) = (snapshot.groups().collect::<Vec<_>>(), Instant::now());
         Ok(self.backup.import_shards(&groups, map.entry, |group, after| {

@@ -73,6 +73,9 @@ fn run(cluster: &Weak<ClusterNode>, retention: Duration) {
                 return;
             }
             let database = database.blocking();
+            if database.shard().is_some_and(|shard| shard.slots().is_empty()) {
+                continue;
+            }
             // Check leadership per database, because the previous ones may have taken a while.
             if (is_due || database.has_views_to_build().unwrap_or(false)) && cluster.leads(group.id) {
                 // If leadership changes midway, the new leader continues the work.

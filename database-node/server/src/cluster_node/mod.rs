@@ -19,6 +19,7 @@ mod replicas;
 mod rpc_handler;
 mod sessions;
 mod shard_leaders;
+mod snapshots;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -176,23 +177,21 @@ impl ClusterNode {
         options: RequestOptions,
     ) -> Result<Served, Error> {
         let map = self.find(database).await?;
-        let group = self.router.groups.get(map.first);
+
         if let Work::Request(Request::Publish(message)) = work {
-            let receivers = Box::pin(self.publish(group.id, message)).await;
+            let receivers = Box::pin(self.publish(map.first, message)).await;
             return Ok((Output::Response(Response::Count(receivers)), None));
         }
-        let served = if map.is_sharded() {
-            self.router.execute_sharded(&map, work, options).await
-        } else {
-            self.router.execute(&group, work, options).await
-        };
-        served.or_else(|failure| match failure {
-            routing::Failure::Rejected(error) => Err(error),
-            _ if self.catalog()?.shard(group.id).is_none() => {
-                Err(Error::UnknownDatabase(database.name.clone()))
-            }
-            failure => Err(failure.into()),
-        })
+        self.router
+            .execute(map.first, work, options)
+            .await
+            .or_else(|failure| match failure {
+                routing::Failure::Rejected(error) => Err(error),
+                _ if self.catalog()?.shard(map.first).is_none() => {
+                    Err(Error::UnknownDatabase(database.name.clone()))
+                }
+                failure => Err(failure.into()),
+            })
     }
 
     /// The nodes that clients can connect to, and the database's leader.

@@ -66,7 +66,8 @@ impl ReplicaContext {
 
     fn open(&self, state: &GroupState<StateStore>) -> Result<(), Error> {
         let (group, link) = (state.group(), self.link.clone());
-        let database = state.database(Arc::new(RoutedProposer { group, link }), Arc::clone(&self.apis))?;
+        let database =
+            state.shard_database(Arc::new(RoutedProposer { group, link }), Arc::clone(&self.apis))?;
         self.schemas.register_with(&database)?;
         self.groups.set_database(group, Some(database.clone().into()));
         if let Some(node) = self.link.get() {

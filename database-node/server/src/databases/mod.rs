@@ -11,7 +11,7 @@ use pliantdb_core::{
     CollectionName, Connection, Consistency, DatabaseName, Document, DocumentId, Error, Inbox, Position,
     Request, RequestId, Response, TakeSnapshot, TopicPattern,
 };
-use pliantdb_storage::{AsyncDatabase, AsyncDatabaseSnapshot, Found, SharedAccounts, StorageError};
+use pliantdb_storage::{AsyncDatabaseSnapshot, Found, SharedAccounts, StorageError};
 
 pub(crate) use standalone::Standalone;
 
@@ -19,7 +19,7 @@ use crate::cluster_node::ClusterNode;
 use crate::executor::{MAX_PAGE_BYTES, read_snapshot, too_large};
 
 use crate::patch::Patch;
-use crate::router::{self, ClusterSnapshot, Purpose, RemoteSnapshot};
+use crate::router::{self, ClusterSnapshot, RemoteSnapshot};
 use crate::work::{Output, RequestOptions, Served, Work};
 
 /// The served databases. Clones share state.
@@ -115,24 +115,6 @@ impl Databases {
         }
     }
 
-    /// The local database, once it satisfies `consistency`. `None` if another node has to serve the read.
-    async fn readable(
-        &self,
-        database: &DatabaseHandle,
-        consistency: Consistency,
-    ) -> Result<Option<AsyncDatabase>, Error> {
-        match self {
-            Self::Standalone(standalone) => standalone.find(database).map(Some),
-            Self::Clustered(cluster) => Ok(cluster
-                .router
-                .readable(
-                    &cluster.router.groups.get(cluster.find(database).await?.first),
-                    consistency,
-                )
-                .await?),
-        }
-    }
-
     /// Executes a request.
     ///
     /// # Errors
@@ -198,13 +180,10 @@ impl Databases {
             }
             Self::Clustered(cluster) => {
                 let map = cluster.find(database).await?;
-                let group = cluster
-                    .router
-                    .groups
-                    .get(map.group_of(map.entry.slots.slot_of(id.as_str().as_bytes())));
+
                 Ok(cluster
                     .router
-                    .look_up(&group, (collection, id), max_bytes, consistency)
+                    .look_up(&map, (collection, id), max_bytes, consistency)
                     .await?)
             }
         }
@@ -260,41 +239,13 @@ impl Databases {
         database: &DatabaseHandle,
         consistency: Consistency,
     ) -> Result<HeldSnapshot, Error> {
-        if let Self::Clustered(cluster) = self
-            && let map = cluster.find(database).await?
-            && map.is_sharded()
-        {
-            let taking = cluster.router.snapshot_shards(
-                &map,
-                Purpose::Anything,
-                consistency,
-                cluster.router.snapshot_lifetime,
-            );
-            return Ok(HeldSnapshot::Sharded(Arc::new(Box::pin(taking).await?)));
-        }
-        if let Some(local) = self.readable(database, consistency).await? {
-            return local.snapshot().await.map(HeldSnapshot::Local);
-        }
-        match (
-            self.execute(database, Work::Snapshot, RequestOptions::read(consistency))
-                .await?
-                .0,
-            self,
-        ) {
-            // The local replica became usable in the meantime.
-            (Output::Snapshot(node, number), Self::Clustered(cluster)) if node == cluster.router.node => {
-                cluster
-                    .router
-                    .snapshots
-                    .remove(number)
-                    .map(HeldSnapshot::Local)
-                    .ok_or(Error::Closed)
-            }
-            (Output::Snapshot(node, number), Self::Clustered(cluster)) => {
-                let remote = RemoteSnapshot::new(Arc::clone(&cluster.router), node, number).await?;
-                Ok(HeldSnapshot::Remote(Arc::new(remote)))
-            }
-            _ => Err(Error::unexpected_response()),
+        match self {
+            Self::Standalone(standalone) => standalone
+                .find(database)?
+                .snapshot()
+                .await
+                .map(HeldSnapshot::Local),
+            Self::Clustered(cluster) => Box::pin(cluster.snapshot(database, consistency)).await,
         }
     }
 

@@ -1,5 +1,6 @@
 //! Read barriers: waiting until the local replica is fresh enough for a read's consistency level.
 
+use std::convert::identity;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,7 +8,7 @@ use std::time::Duration;
 
 use pliantdb_cluster::Incarnation;
 use pliantdb_cluster::node::{Freshness, LogPosition, NodeRequest, NodeResponse, Refusal};
-use pliantdb_cluster::routing::{Access, Failure, MAX_BACKOFF, RETRY_TIMEOUT};
+use pliantdb_cluster::routing::{Failure, MAX_BACKOFF, RETRY_TIMEOUT, Route};
 use pliantdb_core::{Consistency, Error, Position};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
@@ -26,7 +27,8 @@ impl<'r> Replica<'r> {
             Consistency::Quorum => self.batched(Freshness::Quorum).await,
             Consistency::AtLeast(position) => Box::pin(self.at_least(position)).await,
             Consistency::Within(staleness) => Box::pin(self.within(staleness)).await,
-        }
+        }?;
+        self.wait_for_inherited_intents().await
     }
 
     /// Whether this replica holds the leader lease and has applied every acknowledged write.
@@ -50,12 +52,8 @@ impl<'r> Replica<'r> {
                  positions start with {first}."
             ))));
         }
-        if let Some(database) = self
-            .group
-            .database()
-            .filter(|database| database.blocking().shard().is_some())
-        {
-            return if self.has_reached(&database, position)? {
+        if self.has_timestamp_positions() || position.incarnation[0] == u32::MAX {
+            return if self.has_reached(position)? {
                 Ok(())
             } else {
                 self.linearizable().await
@@ -148,11 +146,9 @@ impl<'r> Replica<'r> {
 
     /// One attempt to get the leader's read index.
     async fn leader_index(self, freshness: Freshness) -> Result<LogPosition, Failure> {
-        let route = self
-            .router
-            .route(self.group, Access::LeaderRead)
-            .without_retries();
-        self.router.read_index(self.group, freshness, route).await
+        self.router
+            .read_index(self.group, freshness, Route::without_retries)
+            .await
     }
 
     /// Waits briefly for the replica to reach `target`, or not at all if it is known to lag. Otherwise fails with
@@ -194,11 +190,8 @@ impl<'r> Replica<'r> {
     pub(crate) async fn catch_up(self) -> Result<LogPosition, Failure> {
         let deadline = Instant::now() + RETRY_TIMEOUT;
         let fetch = || {
-            self.router.read_index(
-                self.group,
-                Freshness::Linearizable,
-                self.router.route(self.group, Access::LeaderRead),
-            )
+            self.router
+                .read_index(self.group, Freshness::Linearizable, identity)
         };
         // Not fetched again after a timeout, so that writes that arrive meanwhile do not move the target.
         let mut read_index = fetch().await?;

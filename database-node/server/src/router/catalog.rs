@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::{Meta, NodeId};
@@ -11,6 +12,7 @@ use pliantdb_core::sync::Mutex;
 use pliantdb_core::{DatabaseName, Error, GroupId};
 use pliantdb_storage::group::Shard;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 /// An index of the databases in one version of the meta state.
 pub(crate) struct Catalog {
@@ -27,9 +29,12 @@ impl Catalog {
             .into_iter()
             .map(|(name, map)| (name, Arc::new(map)));
         let databases: HashMap<_, _> = databases.collect();
-        let by_group = databases
-            .values()
-            .flat_map(|map| map.groups().map(|group| (group, Arc::clone(map))))
+        let shards = meta
+            .groups()
+            .iter()
+            .filter_map(|(group, record)| Some((*group, record.shard.as_ref()?)));
+        let by_group = shards
+            .filter_map(|(group, shard)| Some((group, Arc::clone(databases.get(&shard.database)?))))
             .collect();
         Self {
             databases,
@@ -49,8 +54,8 @@ impl Catalog {
     }
 
     /// The shards of a group's database.
-    pub(crate) fn map_of(&self, group: GroupId) -> Option<Arc<ShardMap>> {
-        self.by_group.get(&group).cloned()
+    pub(crate) fn map_of(&self, group: GroupId) -> Option<&Arc<ShardMap>> {
+        self.by_group.get(&group)
     }
 
     pub(crate) fn shard(&self, group: GroupId) -> Option<&Shard> {
@@ -75,6 +80,26 @@ impl CatalogCache {
             view,
             cached: Mutex::default(),
         }
+    }
+
+    /// Waits until `known` is out of date, for at most `time_limit`.
+    pub(super) async fn wait_for_change(&self, known: &Catalog, time_limit: Duration) {
+        let mut view = self.view.clone();
+        let changed = async {
+            // A stopped node has no more changes.
+            if view
+                .wait_for(|view| {
+                    view.meta
+                        .as_ref()
+                        .is_some_and(|meta| !Arc::ptr_eq(meta, &known.meta))
+                })
+                .await
+                .is_err()
+            {
+                std::future::pending::<()>().await;
+            }
+        };
+        let _ = timeout(time_limit, changed).await;
     }
 
     pub(super) fn current(&self) -> Result<Arc<Catalog>, Error> {

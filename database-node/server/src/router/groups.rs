@@ -7,12 +7,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use pliantdb_cluster::META;
 use pliantdb_cluster::node::LogPosition;
 use pliantdb_cluster::routing::{Failure, LeaderCache};
-use pliantdb_core::GroupId;
 use pliantdb_core::sync::{Mutex, MutexGuard, RwLock};
+use pliantdb_core::{GroupId, Timestamp};
 use pliantdb_storage::AsyncDatabase;
+use pliantdb_storage::shard::Monitor;
 use tokio::sync::oneshot;
 
 use super::batch::{Queue, QueuedWrite};
+use super::shards::target::check_read;
+use crate::work::Work;
 
 /// The reads that wait for the next read index.
 pub(super) type WaitingReads = Queue<oneshot::Sender<Result<(), Failure>>>;
@@ -22,6 +25,8 @@ pub(crate) struct Group {
     hints: Mutex<Hints>,
     /// `Some` while this node has a replica.
     database: RwLock<Option<AsyncDatabase>>,
+    /// The monitor of the latest local replica, even while a split or merge reopens it.
+    monitor: RwLock<Arc<Monitor>>,
     /// Whether the local replica lags so far that reads must not wait for it.
     pub(super) is_lagging: AtomicBool,
     pub(super) lease_reads: WaitingReads,
@@ -43,6 +48,7 @@ impl Group {
             id,
             hints: Mutex::default(),
             database: RwLock::default(),
+            monitor: RwLock::default(),
             is_lagging: AtomicBool::default(),
             lease_reads: Queue::new(),
             quorum_reads: Queue::new(),
@@ -57,6 +63,20 @@ impl Group {
     /// Every node has a replica of the meta group, although it is not a database.
     pub(crate) fn has_replica(&self) -> bool {
         self.id == META || self.database.read().is_some()
+    }
+
+    pub(super) fn last_write(&self) -> Timestamp {
+        self.monitor.read().last_write()
+    }
+
+    /// Whether the local replica has all slots that a read needs.
+    pub(super) fn serves(&self, work: &Work) -> bool {
+        self.database().is_some_and(|database| {
+            database
+                .blocking()
+                .shard()
+                .is_some_and(|shard| check_read(shard, work).is_ok())
+        })
     }
 
     pub(super) fn hints(&self) -> MutexGuard<'_, Hints> {
@@ -101,6 +121,9 @@ impl Groups {
     /// Sets or removes the database of a group's local replica.
     pub(crate) fn set_database(&self, id: GroupId, database: Option<AsyncDatabase>) {
         let group = self.get(id);
+        if let Some(shard) = database.as_ref().and_then(|database| database.blocking().shard()) {
+            *group.monitor.write() = Arc::clone(shard.monitor());
+        }
         let mut held = group.database.write();
         // Checked under the lock, because `close` sets the flag before it clears the databases.
         let before = std::mem::replace(

@@ -22,18 +22,20 @@ pub(crate) mod rpc;
 mod shards;
 mod snapshot_registry;
 
-use std::sync::Arc;
+use std::convert::identity;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use pliantdb_cluster::NodeId;
+use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::node::{Freshness, LogPosition};
 use pliantdb_cluster::routing::{Access, Attempt, Failure, LeaderCache, Route};
 use pliantdb_cluster_driver::Handle;
 use pliantdb_core::{
-    CollectionName, Consistency, DocumentId, Error, LatestPosition, Operation, Outcome, Position, Rejection,
-    Request, RequestId, Response,
+    CollectionName, Consistency, DocumentId, Error, GroupId, LatestPosition, Operation, Outcome, Position,
+    Rejection, Request, RequestId, Response,
 };
 use pliantdb_storage::shard::operation_slot;
 use pliantdb_storage::{AsyncDatabase, AsyncDatabaseSnapshot, Found, StateStore};
@@ -51,7 +53,7 @@ pub(crate) use peers::Peers;
 pub(crate) use remote_snapshot::RemoteSnapshot;
 use replica::Replica;
 pub(crate) use shards::{ClusterSnapshot, Purpose, ShardOutput, ShardWork};
-use shards::{Coordinating, OpenSnapshot};
+use shards::{Coordinating, OpenSnapshot, shard_of, target};
 pub(crate) use snapshot_registry::SnapshotRegistry;
 
 /// Every read across shards holds one per shard while it runs.
@@ -147,27 +149,22 @@ impl Router {
         }
     }
 
-    fn route(&self, group: &Group, access: Access) -> Route {
-        Route::new(self.node, group.id, access)
-    }
-
-    /// Makes the attempts that `route` calls for, until one succeeds or the route gives up.
-    async fn run<T, F: Future<Output = Result<T, Failure>>>(
+    /// Makes the attempts that `route` calls for, until one succeeds or the route gives up. `choose` picks the group for each
+    /// attempt, or ends the retries. `new_id` returns the id for a write that needs one.
+    async fn run_anywhere<T, F: Future<Output = Result<T, Failure>>>(
         &self,
-        group: &Group,
-        mut route: Route,
-        attempt: impl Fn(Attempt) -> F,
+        access: Access,
+        adjust: fn(Route) -> Route,
+        new_id: impl Fn() -> RequestId,
+        choose: impl Fn(&Catalog) -> Option<GroupId>,
+        attempt: impl Fn(Arc<Group>, Attempt, &Catalog) -> F,
     ) -> Result<T, Failure> {
-        let started = Instant::now();
+        let (started, mut catalog) = (Instant::now(), self.catalog()?);
+        let mut group = self.groups.get(choose(&catalog).ok_or_else(target::moved)?);
+        let mut route = adjust(Route::new(self.node, group.id, access));
         loop {
-            let new_id = || new_request_id(group);
-            let next = route.next(
-                &self.leaders(group),
-                &self.catalog()?.meta,
-                group.has_replica(),
-                new_id,
-            );
-            let failure = match attempt(next).await {
+            let next = route.next(&self.leaders(&group), &catalog.meta, group.has_replica(), &new_id);
+            let failure = match attempt(Arc::clone(&group), next, &catalog).await {
                 Ok(output) => {
                     route.succeeded(&mut group.hints().leaders);
                     return Ok(output);
@@ -176,12 +173,33 @@ impl Router {
             };
             let delay = route.failed(failure.clone(), &mut group.hints().leaders, started.elapsed())?;
             if !delay.is_zero() {
-                tokio::time::sleep(delay).await;
+                Box::pin(self.catalog.wait_for_change(&catalog, delay)).await;
             }
-            if self.catalog()?.meta.group(group.id).is_none() {
-                return Err(route.give_up(&failure));
-            }
+            catalog = self.catalog()?;
+            group = self
+                .groups
+                .get(choose(&catalog).ok_or_else(|| route.give_up(&failure))?);
+            route.retarget(group.id);
         }
+    }
+
+    /// Like [`Router::run_anywhere`], for a read from one group.
+    async fn run<T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        group: &Group,
+        access: Access,
+        adjust: fn(Route) -> Route,
+        attempt: impl Fn(Attempt) -> F,
+    ) -> Result<T, Failure> {
+        let choose = |catalog: &Catalog| catalog.meta.group(group.id).map(|_| group.id);
+        self.run_anywhere(
+            access,
+            adjust,
+            || new_request_id(group),
+            choose,
+            |_, next, _| attempt(next),
+        )
+        .await
     }
 
     /// A group's leader cache, updated from the local replica.
@@ -191,31 +209,55 @@ impl Router {
         hints.leaders
     }
 
-    /// Executes work on a replica that can serve it.
+    /// Executes work on a replica that can serve it. `first` is the database's first group.
     pub(crate) async fn execute(
         self: &Arc<Self>,
-        group: &Arc<Group>,
+        first: GroupId,
         work: Work,
         options: RequestOptions,
     ) -> Result<Served, Failure> {
-        let access = work.access(options.id);
-        let attempt = |attempt: Attempt| {
-            let options = RequestOptions {
-                id: attempt.id,
-                ..options
-            };
-            self.shard(group, attempt).execute(work.clone(), options)
+        let (access, generated) = (work.access(options.id), OnceLock::new());
+        let request_id = || {
+            options
+                .id
+                .unwrap_or_else(|| *generated.get_or_init(|| new_request_id(&self.groups.get(first))))
         };
-        match (self.run(group, self.route(group, access), attempt).await, work) {
+        let choose = |catalog: &Catalog| Some(target::group_for(catalog.map_of(first)?, &work, request_id));
+        let attempt = |group: Arc<Group>, attempt: Attempt, catalog: &Catalog| {
+            let (mut work, options) = (
+                work.clone(),
+                RequestOptions {
+                    id: attempt.id,
+                    ..options
+                },
+            );
+            let is_sharded = catalog.map_of(first).is_some_and(|map| map.is_sharded());
+            if is_sharded {
+                target::assign_ids(&mut work, request_id);
+            }
+            async move {
+                if is_sharded && target::reads_several(&work) {
+                    return self.read_shards(first, work, options.consistency).await;
+                }
+                self.shard(&group, attempt).execute(work, options).await
+            }
+        };
+        let group = || Some(self.groups.get(choose(self.catalog().ok()?.as_ref())?));
+        match (
+            self.run_anywhere(access, identity, request_id, choose, attempt)
+                .await,
+            &work,
+        ) {
             // The leader's response is too large to forward, so the lagging local replica has to serve the read.
-            (Err(Failure::Rejected(Error::AnswerTooLarge { .. })), work)
-                if access == Access::Read && group.has_replica() =>
+            (Err(Failure::Rejected(Error::AnswerTooLarge { .. })), _)
+                if access == Access::Read
+                    && let Some(group) = group().filter(|group| group.serves(&work)) =>
             {
-                Box::pin(self.replica(group).read_when_caught_up(work)).await
+                Box::pin(self.replica(&group).read_when_caught_up(work.clone())).await
             }
             // Patches from different nodes then conflict with each other, but stay atomic.
             (Err(Failure::Rejected(error)), Work::Patch(patch)) if error == outdated_node() => {
-                self.patch(group, patch, options.id).await
+                self.patch(first, patch.clone(), options.id).await
             }
             (result, _) => result,
         }
@@ -228,14 +270,22 @@ impl Router {
         group: &Arc<Group>,
         operation: Operation,
     ) -> Result<Result<Outcome, Rejection>, Failure> {
-        let home = self
-            .catalog()?
-            .map_of(group.id)
-            .and_then(|map| Some(map.group_of(operation_slot(map.entry, &operation)?)));
-        let group = &home.map_or_else(|| Arc::clone(group), |home| self.groups.get(home));
-        let attempt = |attempt| self.shard(group, attempt).propose(operation.clone());
-        self.run(group, self.route(group, Access::NonIdempotent), attempt)
-            .await
+        let choose = |catalog: &Catalog| {
+            let map = catalog.map_of(group.id)?;
+            Some(operation_slot(map.entry, &operation).map_or(group.id, |slot| map.group_of(slot)))
+        };
+        let attempt = |home: Arc<Group>, attempt, _: &Catalog| {
+            let operation = operation.clone();
+            async move { self.shard(&home, attempt).propose(operation).await }
+        };
+        self.run_anywhere(
+            Access::NonIdempotent,
+            identity,
+            || new_request_id(group),
+            choose,
+            attempt,
+        )
+        .await
     }
 
     /// Gets a log position from the leader that covers every acknowledged write.
@@ -243,9 +293,9 @@ impl Router {
         self: &Arc<Self>,
         group: &Arc<Group>,
         freshness: Freshness,
-        route: Route,
+        adjust: fn(Route) -> Route,
     ) -> Result<LogPosition, Failure> {
-        self.run(group, route, |attempt| {
+        self.run(group, Access::LeaderRead, adjust, |attempt| {
             self.shard(group, attempt).read_index(freshness)
         })
         .await
@@ -267,52 +317,63 @@ impl Router {
             self.replica(group).barrier(consistency).await?;
             Ok(group.database())
         };
-        self.run(group, self.route(group, Access::Read), attempt).await
+        match self.run(group, Access::Read, identity, attempt).await {
+            // The group has been merged into another.
+            Err(_) if self.catalog()?.meta.group(group.id).is_none() => Ok(None),
+            result => result,
+        }
     }
 
     /// Reads one document unless its body exceeds `max_bytes`.
     pub(crate) async fn look_up(
         self: &Arc<Self>,
-        group: &Arc<Group>,
+        map: &ShardMap,
         (collection, id): (CollectionName, DocumentId),
         max_bytes: usize,
         consistency: Consistency,
     ) -> Result<(Found, Option<Position>), Failure> {
-        if let Some(local) = self.readable(group, consistency).await? {
-            Replica::wait_for_locks(&local, Some((&collection, std::slice::from_ref(&id)))).await?;
-            let found = local.get_within(&collection, &id, max_bytes).await?;
-            return Ok((found, self.replica(group).position()));
+        let slot = target::slot_of(map.entry, &id);
+        let group = &self.groups.get(map.group_of(slot));
+        if let Some(local) = self.readable(group, consistency).await?
+            && shard_of(local.blocking())?.slots().contains(&slot.get())
+            && Replica::wait_for_locks(&local, Some((&collection, std::slice::from_ref(&id))))
+                .await
+                .is_ok()
+        {
+            match local.get_within(&collection, &id, max_bytes).await {
+                Err(Error::Closed) if !self.executor.is_stopping() => {}
+                found => return Ok((found?, self.replica(group).position())),
+            }
         }
         let work = Work::Request(Request::Get {
             collection,
             ids: vec![id],
         });
         let (output, position) =
-            Box::pin(self.execute(group, work, RequestOptions::read(consistency))).await?;
+            Box::pin(self.execute(map.first, work, RequestOptions::read(consistency))).await?;
         Ok((Found::within(output.into_documents()?.pop(), max_bytes), position))
     }
 
     /// Runs a patch's compare-and-swap loop on this node. Its reads and writes are routed like any other.
     fn patch<'r>(
         self: &'r Arc<Self>,
-        group: &'r Arc<Group>,
+        group: GroupId,
         patch: Patch,
         id: Option<RequestId>,
     ) -> BoxFuture<'r, Result<Served, Failure>> {
         let patching = async move {
-            let name = self
-                .catalog()?
-                .shard(group.id)
-                .ok_or(Failure::NotLeader(None))?
-                .database
-                .clone();
+            let catalog = self.catalog()?;
+            let (shard, map) = catalog
+                .shard(group)
+                .zip(catalog.map_of(group))
+                .ok_or(Failure::NotLeader(None))?;
             let (document, latest) = (
                 &(patch.collection.clone(), patch.id.clone()),
                 &LatestPosition::default(),
             );
             let read = |max_bytes| async move {
                 Ok(self
-                    .look_up(group, document.clone(), max_bytes, Consistency::default())
+                    .look_up(map, document.clone(), max_bytes, Consistency::default())
                     .await?
                     .0)
             };
@@ -321,11 +382,15 @@ impl Router {
                     id,
                     ..RequestOptions::default()
                 };
-                let (output, position) = self.execute(group, Work::Request(request), options).await?;
+                let (output, position) = self.execute(map.first, Work::Request(request), options).await?;
                 latest.note(position);
                 output.into_response()
             };
-            let response: Response = self.executor.patcher.apply(&name, patch, read, write).await?;
+            let response: Response = self
+                .executor
+                .patcher
+                .apply(&shard.database, patch, read, write)
+                .await?;
             Ok((Output::Response(response), latest.get()))
         };
         patching.boxed()

@@ -34,7 +34,7 @@ impl Peer<'_> {
             (*wait, class) = (MAX_FORWARDED_WAIT.min(*wait), Class::LongPoll);
         }
         let is_write = matches!(&work, Work::Request(request) if request.is_write())
-            || matches!(work, Work::Shard(ShardWork::Propose(_)));
+            || matches!(work, Work::Shard(_, ShardWork::Propose(_)));
         let has_fallback = matches!(work, Work::Collections | Work::Patch(_));
         let request = rpc::encode(&rpc::Forward {
             group: self.group.id,

@@ -11,7 +11,7 @@ use pliantdb_storage::shard::needs_coordination;
 use pliantdb_storage::{AsyncDatabase, StorageError, into_response};
 
 use super::remote_snapshot::CONFIRM_TIMEOUT;
-use super::{Group, Router};
+use super::{Group, Router, shard_of, target};
 use crate::work::{Output, RequestOptions, Served, Work};
 
 #[derive(Clone, Copy)]
@@ -31,16 +31,19 @@ impl Replica<'_> {
                 .write(&database, request, options.id)
                 .await
                 .map(Output::Response),
-            Work::Shard(work) => Box::pin(self.execute_shard_work(&database, work, options.consistency))
-                .await
-                .map(Output::Shard),
+            Work::Shard(slots, work) => {
+                Box::pin(self.execute_shard_work(&database, slots, work, options.consistency))
+                    .await
+                    .map(Output::Shard)
+            }
             work if access == Access::Read => {
+                target::check_read(shard_of(database.blocking())?, &work)?;
                 self.barrier(options.consistency).await?;
                 match &work {
                     Work::Request(Request::Get { collection, ids }) => {
                         Self::wait_for_locks(&database, Some((collection, ids))).await?;
                     }
-                    Work::Request(Request::ViewStatus { .. }) | Work::Schema => {
+                    Work::Schema => {
                         Self::wait_for_locks(&database, None).await?;
                     }
                     _ => {}
@@ -50,11 +53,12 @@ impl Replica<'_> {
             work => {
                 Box::pin(self.confirm_leadership(options.consistency)).await?;
                 match work {
-                    Work::Patch(patch) => return self.router.patch(self.group, patch, options.id).await,
-                    work if database.blocking().shard().is_some() => {
+                    Work::Patch(patch) => return self.router.patch(self.group.id, patch, options.id).await,
+                    work @ Work::Define(_) => Box::pin(self.run(&database, work)).await,
+                    work => {
+                        self.wait_for_inherited_intents().await?;
                         Box::pin(self.run(&self.whole_database(&database)?, work)).await
                     }
-                    work => Box::pin(self.run(&database, work)).await,
                 }
             }
         };
@@ -101,18 +105,23 @@ impl Replica<'_> {
 
     /// Commits an operation, together with the other shards that it involves. Only the leader can.
     pub(crate) async fn propose(self, operation: Operation) -> Result<Result<Outcome, Rejection>, Failure> {
-        let database = self.group.database();
-        let Some(shard) = database.as_ref().and_then(|database| database.blocking().shard()) else {
-            return self.append(operation).await;
+        let database = self.database()?;
+        let shard = shard_of(database.blocking())?;
+        let is_coordinated = if shard.is_whole() {
+            // The build may have covered only the slots from before a merge.
+            matches!(operation, Operation::BuildView { is_last: true, .. }) && self.has_timestamp_positions()
+        } else {
+            let metadata = shard.metadata().map_err(|_| target::moved())?;
+            needs_coordination(&operation, shard.entry(), &shard.slots(), &metadata)
         };
-        let (catalog, metadata) = (self.router.catalog()?, shard.metadata()?);
-        let range = catalog.shard(self.group.id).ok_or(Failure::NotLeader(None))?;
-        let result = if needs_coordination(&operation, range, &metadata) {
+        let result = if is_coordinated {
             self.coordinate(operation).await?
         } else {
             self.append(operation).await?
         };
-        Self::wait_for_clock(shard.monitor()).await;
+        if !shard.is_whole() {
+            Self::wait_for_clock(shard.monitor()).await;
+        }
         Ok(result)
     }
 
@@ -125,11 +134,10 @@ impl Replica<'_> {
             })
             .await?
         {
-            // The operation was prepared for another range of slots, or before a unique view existed.
             NodeResponse::Written {
-                result: Err(wrong @ Rejection::WrongShard { .. }),
+                result: Err(Rejection::WrongShard { .. }),
                 ..
-            } => Err(Failure::Retryable(wrong.to_string())),
+            } => Err(target::moved()),
             NodeResponse::Written { at, result } => {
                 self.group.record_position(Some(at));
                 Ok(result)
@@ -171,10 +179,15 @@ impl Replica<'_> {
     /// Executes a linearizable read, however long the replica needs to catch up within the retry timeout.
     pub(super) async fn read_when_caught_up(self, work: Work) -> Result<Served, Failure> {
         self.catch_up().await?;
-        Ok((self.run(&self.database()?, work).await?, self.position()))
+        let database = self.database()?;
+        target::check_read(shard_of(database.blocking())?, &work)?;
+        if let Work::Request(Request::Get { collection, ids }) = &work {
+            Self::wait_for_locks(&database, Some((collection, ids))).await?;
+        }
+        Ok((self.run(&database, work).await?, self.position()))
     }
 
-    async fn run(self, database: &AsyncDatabase, work: Work) -> Result<Output, Failure> {
+    pub(super) async fn run(self, database: &AsyncDatabase, work: Work) -> Result<Output, Failure> {
         let router = self.router;
         if let Work::Snapshot = work {
             let lifetime = CONFIRM_TIMEOUT.min(router.snapshot_lifetime);
@@ -196,8 +209,8 @@ impl Replica<'_> {
     /// A position that covers every response of this replica. It includes the commit index, because a read sees
     /// everything that is applied, which may be more than it waited for.
     pub(crate) fn position(self) -> Option<Position> {
-        if let Some(position) = self.shard_position() {
-            return Some(position);
+        if self.has_timestamp_positions() {
+            return self.shard_position();
         }
         let group = self.group.id;
         let at = self.group.record_position(self.router.handle.committed(group))?;

@@ -226,7 +226,7 @@ fn check(
                 space if space == Space::Partials as u8 => records::decode_partial(value).map(drop),
                 space if space == Space::Requests as u8 => records::decode_outcome(value).map(drop),
                 space
-                    if [Space::Entries, Space::Stale, Space::Expiries]
+                    if [Space::Entries, Space::Stale, Space::Expiries, Space::Decisions]
                         .iter()
                         .any(|known| space == *known as u8) =>
                 {

@@ -18,7 +18,7 @@ use crate::storage::StateStore;
 use crate::store::OrderedStore;
 
 impl GroupState<StateStore> {
-    /// Returns the shard's database. Reads see what this replica has applied, in its own slots only.
+    /// Returns the shard's database. The shard must cover all of its slots. Reads see what this replica has applied.
     /// Writes go to `proposer` and become visible here once applied. `apis` handles its custom APIs.
     ///
     /// The database closes when this state is dropped, which must happen before the replica is removed or replaced by a
@@ -27,8 +27,28 @@ impl GroupState<StateStore> {
     /// its original `proposer`.
     ///
     /// # Errors
-    /// [`StorageError::InvalidApi`] if an API cannot be registered.
+    /// [`StorageError::InvalidShard`] if the shard covers only part of the database, and [`StorageError::InvalidApi`]
+    /// if an API cannot be registered.
     pub fn database(&self, proposer: Arc<dyn Proposer>, apis: Arc<Apis>) -> Result<Database, StorageError> {
+        let shard = self.shard();
+        if !shard.is_whole() {
+            return Err(StorageError::InvalidShard(format!(
+                "the shard has only the slots {:?} of the database {:?}, which has {} slots, so it cannot serve the whole database",
+                shard.slots(),
+                shard.database,
+                shard.entry.slots.get()
+            )));
+        }
+        self.shard_database(proposer, apis)
+    }
+
+    /// Like [`GroupState::database`], for any shard. The result serves only the shard's own slots.
+    #[doc(hidden)]
+    pub fn shard_database(
+        &self,
+        proposer: Arc<dyn Proposer>,
+        apis: Arc<Apis>,
+    ) -> Result<Database, StorageError> {
         apis.check()?;
         let shard = self.shard();
 

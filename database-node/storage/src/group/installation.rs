@@ -64,6 +64,12 @@ impl Installation {
             for record in [GroupRecord::Shard, GroupRecord::Metadata, GroupRecord::Position] {
                 batch.delete(keys::group_record(group, record));
             }
+            // The snapshot is from after the adoption.
+            if let Some(released) = records::released(&snapshot, group)?
+                && released.extent()?.overlaps(extent)
+            {
+                batch.delete(keys::group_record(group, GroupRecord::Released));
+            }
             batch.put(
                 keys::group_record(group, GroupRecord::Installing),
                 records::encode_installing(&installing)?,

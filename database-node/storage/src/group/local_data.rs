@@ -66,6 +66,10 @@ impl<S: OrderedStore> LocalWriter for LocalData<S> {
 
 /// Deletes a shard's node-local data that is stored outside its slots.
 pub(super) fn delete_local_data(batch: &mut Batch, extent: Extent) {
+    // A group without slots has none, and its local slot may be another group's.
+    if extent.slot_count() == 0 {
+        return;
+    }
     batch.delete_range(keys::slot_range(extent.database.id, extent.local_slot()));
     if extent.local_slot() == Slot::LOCAL {
         batch.delete_range(keys::lazy_views(extent.database.id));

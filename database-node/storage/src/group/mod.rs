@@ -12,6 +12,7 @@
 //! - `requests`: shard reads, and the conversion of writes into operations
 //! - `database`: the full database interface on top of a replica
 //! - `local_data`: node-local data derived from a replica
+//! - `handover`: passing slots to another group
 //! - `records`: a group's metadata
 //! - `snapshot`, `chunk`: sending a snapshot
 //! - `staging`, `installation`: receiving a snapshot
@@ -19,6 +20,7 @@
 
 mod chunk;
 mod database;
+mod handover;
 mod installation;
 mod local_data;
 mod reader;
@@ -28,6 +30,8 @@ mod size;
 mod snapshot;
 mod staging;
 mod state;
+
+use std::ops::Range;
 
 use pliantdb_core::{Command, DatabaseName, GroupId, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -40,6 +44,8 @@ use crate::store::{Batch, Snapshot, StoreError};
 pub use chunk::Chunk;
 #[cfg(test)]
 pub(crate) use chunk::decode as decode_chunk;
+#[doc(hidden)]
+pub use handover::{Handover, HandoverCommand, Released, hand_over, released_to};
 #[cfg(feature = "mistakes")]
 pub use installation::install_unmarked;
 pub use installation::{Installation, install, is_installing};
@@ -66,6 +72,12 @@ pub struct Shard {
 }
 
 impl Shard {
+    /// The slots. A group that is about to receive its first slots, or has given up its last, has none.
+    #[must_use]
+    pub fn slots(&self) -> Range<u16> {
+        self.first_slot..self.end_slot
+    }
+
     /// Whether the shard has all slots of its database.
     #[must_use]
     pub fn is_whole(&self) -> bool {
@@ -75,7 +87,7 @@ impl Shard {
     /// Returns the validated slot range.
     ///
     /// # Errors
-    /// [`StorageError::InvalidShard`] if the range is empty or out of bounds, or the database id is 0.
+    /// [`StorageError::InvalidShard`] if the range is out of bounds, or the database id is 0.
     fn extent(&self) -> Result<Extent, StorageError> {
         let Self {
             database,
@@ -89,10 +101,10 @@ impl Shard {
                 "a shard of the database {database:?} has the reserved database id 0"
             )));
         }
-        if first_slot >= end_slot || *end_slot > count {
+        if first_slot > end_slot || *end_slot > count {
             return Err(StorageError::InvalidShard(format!(
                 "a shard of the database {database:?} has the invalid slot range {first_slot}..{end_slot}; \
-                 it must be a non-empty part of 0..{count}"
+                 it must be a part of 0..{count}"
             )));
         }
         Ok(Extent::new(*entry, *first_slot, *end_slot))

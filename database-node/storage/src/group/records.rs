@@ -97,6 +97,11 @@ pub(super) fn shards(snapshot: &impl Snapshot, group: GroupId) -> Result<Vec<Sha
     Ok(shards)
 }
 
+/// The slots that wait for a group to adopt them.
+pub(super) fn released(snapshot: &impl Snapshot, group: GroupId) -> Result<Option<Shard>, StoreError> {
+    Ok(super::handover::read(snapshot, group)?.map(|(released, _)| released.shard))
+}
+
 /// Rejects slots that another group in the store owns, because the groups would overwrite each other.
 pub(super) fn check_slots_free(
     snapshot: &impl Snapshot,
@@ -104,7 +109,10 @@ pub(super) fn check_slots_free(
     extent: Extent,
 ) -> Result<(), StorageError> {
     for other in groups(snapshot)?.into_iter().filter(|other| *other != group) {
-        for shard in shards(snapshot, other)? {
+        for shard in shards(snapshot, other)?
+            .into_iter()
+            .chain(released(snapshot, other)?)
+        {
             if extent.overlaps(shard.extent()?) {
                 return Err(StorageError::SlotsTaken { group, by: other });
             }

@@ -77,6 +77,24 @@ impl<S: OrderedStore> GroupState<S> {
         shard: Shard,
         position: Position,
     ) -> Result<Self, StorageError> {
+        if shard.slots().is_empty() {
+            return Err(StorageError::InvalidShard(format!(
+                "a shard of the database {:?} has the empty slot range {:?}",
+                shard.database,
+                shard.slots()
+            )));
+        }
+        Self::create_for_cluster(store, group, shard, position)
+    }
+
+    /// Like [`GroupState::create`], but the shard may have no slots yet.
+    #[doc(hidden)]
+    pub fn create_for_cluster(
+        store: &Arc<S>,
+        group: GroupId,
+        shard: Shard,
+        position: Position,
+    ) -> Result<Self, StorageError> {
         let extent = shard.extent()?;
         let snapshot = store.snapshot();
         if !records::shards(&snapshot, group)?.is_empty() {
@@ -213,7 +231,7 @@ impl<S: OrderedStore> GroupState<S> {
         max_version: u16,
         entries: &[LogEntry],
     ) -> Result<Vec<Option<CommandResult>>, StorageError> {
-        let results = self.apply_all(max_version, entries.iter().map(|entry| (entry, None)))?;
+        let results = self.apply_all(max_version, false, entries.iter().map(|entry| (entry, None)))?;
         let results = results.into_iter().map(|result| match result {
             Some(EntryResult::Command(result)) => Some(result),
             _ => None,
@@ -233,6 +251,7 @@ impl<S: OrderedStore> GroupState<S> {
     ) -> Result<Vec<Option<EntryResult>>, StorageError> {
         self.apply_all(
             max_version,
+            true,
             entries
                 .iter()
                 .map(|entry| (&entry.log, entry.shard_command.as_deref())),
@@ -242,6 +261,7 @@ impl<S: OrderedStore> GroupState<S> {
     fn apply_all<'e>(
         &mut self,
         max_version: u16,
+        has_router: bool,
         entries: impl ExactSizeIterator<Item = (&'e LogEntry, Option<&'e ShardCommand>)>,
     ) -> Result<Vec<Option<EntryResult>>, StorageError> {
         if entries.len() == 0 {
@@ -257,7 +277,7 @@ impl<S: OrderedStore> GroupState<S> {
         // This method is the catalog's only writer (see below).
         let catalog = self.catalog.read();
         let mut applier = Applier::new(store, scope, max_version, &catalog, &accounts, applied);
-        applier.locks = self.monitor.status().locks;
+        (applier.locks, applier.has_router) = (self.monitor.status().locks, has_router);
         let mut position = self.position.clone();
         let mut writes = Vec::new();
         let mut results = Vec::with_capacity(entries.len());
@@ -353,6 +373,9 @@ impl<S: OrderedStore> GroupState<S> {
     /// error.
     pub fn destroy(store: &Arc<S>, group: GroupId) -> Result<BatchNumber, StorageError> {
         let mut batch = Batch::default();
+        if let Some(released) = records::released(&store.snapshot(), group)? {
+            batch.delete_range(released.extent()?.keys());
+        }
         for shard in records::shards(&store.snapshot(), group)? {
             batch.delete_range(shard.extent()?.keys());
             delete_local_data(&mut batch, shard.extent()?);

@@ -233,6 +233,8 @@ pub(crate) struct Applier<'a, S> {
     pub(crate) applied: Applied,
     /// The locks of a shard's prepared transactions.
     pub(crate) locks: Arc<Locks>,
+    /// Whether a router retries the commands that are skipped.
+    pub(crate) has_router: bool,
 }
 
 impl<'a, S: OrderedStore> Applier<'a, S> {
@@ -255,6 +257,7 @@ impl<'a, S: OrderedStore> Applier<'a, S> {
             changed_accounts: None,
             applied,
             locks: Arc::default(),
+            has_router: false,
         }
     }
 

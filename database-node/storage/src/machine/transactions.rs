@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use pliantdb_core::{
-    ChangeOutcome, Command, Outcome, Rejection, RequestId, Revision, Timestamp, ViewEntry, ViewId,
+    ChangeOutcome, Command, Operation, Outcome, Rejection, RequestId, Revision, Timestamp, ViewEntry, ViewId,
 };
 
 use super::{Applier, DEDUP_WINDOW_MS, Pending, views};
@@ -14,9 +14,9 @@ use crate::keys::{self, Space};
 use crate::records::{self, corrupt};
 use crate::shard::{
     Action, Decision, EntryResult, Intent, Part, Prepared, ShardCommand, ShardOperation, ShardOutcome,
-    TransactionId,
+    TransactionId, needs_coordination,
 };
-use crate::store::OrderedStore;
+use crate::store::{OrderedStore, StoreError};
 
 /// The outcomes of a part's changes, or the reason why it was not applied.
 type PartResult = Result<Vec<(u32, ChangeOutcome)>, ShardOutcome>;
@@ -30,7 +30,7 @@ impl<S: OrderedStore> Applier<'_, S> {
         shard_command: Option<&ShardCommand>,
     ) -> Result<(Option<EntryResult>, Option<Timestamp>), StorageError> {
         Ok(match (command, shard_command) {
-            (Some(command), _) if self.locks.blocks_operation(&command.operation) => {
+            (Some(command), _) if self.must_skip(extent, &command.operation) => {
                 self.begin(command.version, command.timestamp)?;
                 (Some(EntryResult::Locked), None)
             }
@@ -45,6 +45,17 @@ impl<S: OrderedStore> Applier<'_, S> {
             }
             (None, None) => (None, None),
         })
+    }
+
+    /// Whether an operation meets a lock, or was proposed before a split made it involve other shards.
+    fn must_skip(&self, extent: Extent, operation: &Operation) -> bool {
+        let involves_others = || {
+            let state = operation.database().and_then(|name| self.database(name).ok());
+            state.is_some_and(|state| {
+                needs_coordination(operation, extent.database, &extent.range(), &state.makeup)
+            })
+        };
+        self.locks.blocks_operation(operation) || (self.has_router && !extent.is_whole() && involves_others())
     }
 
     fn apply_shard_command(
@@ -107,20 +118,22 @@ impl<S: OrderedStore> Applier<'_, S> {
             Ok(outcomes) => outcomes,
             Err(refusal) => return Ok(refusal),
         };
-        if !self.locks.contains(transaction) {
-            let intent = Intent {
-                transaction,
-                prepared_at: time,
-                part,
-            };
-            self.pending.put(
-                intent_key(extent, transaction),
-                records::encode("intent", &intent)?,
-            );
-            Arc::make_mut(&mut self.locks).insert(transaction, time, part);
+        for (slot, part) in part.by_slot(extent.database) {
+            if !self.locks.slots(transaction).any(|locked| locked == slot) {
+                let intent = Intent {
+                    transaction,
+                    prepared_at: time,
+                    part,
+                };
+                self.pending.put(
+                    intent_key(extent, transaction, slot)?,
+                    records::encode("intent", &intent)?,
+                );
+                Arc::make_mut(&mut self.locks).insert(slot, &intent);
+            }
         }
         // The other intents were checked against the current schema.
-        if part.is_exclusive() && self.locks.transactions().count() > 1 {
+        if part.is_exclusive() && self.locks.transactions().any(|(other, _)| other != transaction) {
             return Ok(ShardOutcome::Draining);
         }
         Ok(ShardOutcome::Prepared(Prepared { at: time, outcomes }))
@@ -214,27 +227,27 @@ impl<S: OrderedStore> Applier<'_, S> {
         transaction: TransactionId,
         decision: Decision,
     ) -> Result<Option<Timestamp>, StorageError> {
-        let key = intent_key(extent, transaction);
-        let Some(intent) = self
-            .pending
-            .get(&key, |value| records::decode::<Intent>("intent", value))?
-        else {
-            return Ok(None);
-        };
-        self.pending.delete(key);
-        Arc::make_mut(&mut self.locks).remove(transaction);
-        match decision {
+        let mut written_at = None;
+        for slot in self.locks.slots(transaction).collect::<Vec<_>>() {
+            let key = intent_key(extent, transaction, slot)?;
+            let intent = self
+                .pending
+                .get(&key, |value| records::decode::<Intent>("intent", value))?;
+            let intent = intent.ok_or_else(|| corrupt("intent", "it is missing"))?;
+            self.pending.delete(key);
+            Arc::make_mut(&mut self.locks).remove(transaction, slot);
             // An intent that is later than the commit comes from a delayed copy of a prepare that was already resolved.
-            Decision::Committed(at) if intent.prepared_at < at => {
-                match self.try_part(extent, &intent.part, at, true)? {
-                    Ok(_) => Ok(Some(at)),
-                    Err(refusal) => {
-                        Err(corrupt("intent", format_args!("it no longer applies: {refusal:?}")).into())
-                    }
-                }
+            if let Decision::Committed(at) = decision
+                && intent.prepared_at < at
+            {
+                self.try_part(extent, &intent.part, at, true)?
+                    .map_err(|refusal| {
+                        corrupt("intent", format_args!("it no longer applies: {refusal:?}"))
+                    })?;
+                written_at = Some(at);
             }
-            _ => Ok(None),
         }
+        Ok(written_at)
     }
 
     /// Applies a part as of `time`, and keeps its changes if it succeeds and `keep` is set.
@@ -332,7 +345,8 @@ impl<S: OrderedStore> Applier<'_, S> {
                 views::claim(&mut self.pending, extent, view, key, id)?;
             }
             Action::Release { view, key } => views::release(&mut self.pending, extent, *view, key)?,
-            Action::Schema(operation) => drop(self.apply_operation(operation, time)?),
+            Action::Schema { slots, .. } if *slots != extent.range() => return Ok(false),
+            Action::Schema { operation, .. } => drop(self.apply_operation(operation, time)?),
         }
         Ok(true)
     }
@@ -342,11 +356,14 @@ fn has_expired(transaction: TransactionId, time: Timestamp) -> bool {
     transaction.id.millis().saturating_add(DEDUP_WINDOW_MS) < time.millis()
 }
 
-fn intent_key(extent: Extent, transaction: TransactionId) -> Vec<u8> {
-    keys::dated(
+fn intent_key(extent: Extent, transaction: TransactionId, slot: u16) -> Result<Vec<u8>, StoreError> {
+    let slot = extent
+        .slot(slot)
+        .ok_or_else(|| corrupt("intent", "it is outside the shard"))?;
+    Ok(keys::dated(
         extent.database.id,
-        extent.first_slot(),
+        slot,
         Space::Intents,
         transaction.id,
-    )
+    ))
 }

@@ -90,10 +90,12 @@ impl StateCopy {
         Ok(Self { store, path })
     }
 
-    /// The position of the copy's replica of a group, if it has a complete one.
+    /// The position of the copy's replica of a group, if it has a complete one with all slots.
     pub(crate) fn position(&self, group: GroupId) -> Result<Option<Position>, StorageError> {
         let head = group::head_at(&self.store.snapshot(), group)?;
-        Ok(head.map(|(_, _, position)| position))
+        Ok(head
+            .filter(|(shard, ..)| shard.is_whole())
+            .map(|(_, _, position)| position))
     }
 
     /// Replaces a database in the copy with snapshots of its shards. They become one replica of the first group. After an error

@@ -15,12 +15,12 @@ use crate::keys::{self, Space};
 use crate::records;
 use crate::store::{Cursor, KeyRange, Snapshot, StoreError};
 
-/// The stored record of a prepared part.
+/// The stored record of a prepared part, for one slot. It follows that slot through splits and merges.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Intent<P = Part> {
+pub(crate) struct Intent {
     pub(crate) transaction: TransactionId,
     pub(crate) prepared_at: Timestamp,
-    pub(crate) part: P,
+    pub(crate) part: Part,
 }
 
 #[derive(Debug)]
@@ -32,44 +32,60 @@ struct Lock {
 }
 
 #[derive(Debug, Clone, Default)]
-pub struct Locks(BTreeMap<TransactionId, Arc<Lock>>);
+pub struct Locks(BTreeMap<(TransactionId, u16), Arc<Lock>>);
 
 impl Locks {
     pub(crate) fn load(snapshot: &impl Snapshot, extent: Extent) -> Result<Self, StoreError> {
-        let prefix = keys::space(extent.database.id, extent.first_slot(), Space::Intents, 0);
-        let mut cursor = snapshot.scan(KeyRange::prefixed(&prefix), Order::Ascending)?;
         let mut locks = Self::default();
-        while let Some((_, value)) = cursor.entry() {
-            let intent: Intent = records::decode("intent", value)?;
-            locks.insert(intent.transaction, intent.prepared_at, &intent.part);
-            cursor.advance()?;
+        for slot in extent.slots() {
+            let prefix = keys::space(extent.database.id, slot, Space::Intents, 0);
+            let mut cursor = snapshot.scan(KeyRange::prefixed(&prefix), Order::Ascending)?;
+            while let Some((_, value)) = cursor.entry() {
+                locks.insert(slot.get(), &records::decode("intent", value)?);
+                cursor.advance()?;
+            }
         }
         Ok(locks)
     }
 
-    pub(crate) fn insert(&mut self, transaction: TransactionId, prepared_at: Timestamp, part: &Part) {
-        let lock = Lock {
+    pub(crate) fn insert(
+        &mut self,
+        slot: u16,
+        Intent {
+            transaction,
             prepared_at,
+            part,
+        }: &Intent,
+    ) {
+        let lock = Lock {
+            prepared_at: *prepared_at,
             is_exclusive: part.is_exclusive(),
             keys: part_keys(part).collect(),
         };
-        self.0.insert(transaction, Arc::new(lock));
+        self.0.insert((*transaction, slot), Arc::new(lock));
     }
 
-    pub(crate) fn remove(&mut self, transaction: TransactionId) {
-        self.0.remove(&transaction);
+    pub(crate) fn remove(&mut self, transaction: TransactionId, slot: u16) {
+        self.0.remove(&(transaction, slot));
+    }
+
+    /// The slots in which a transaction has an intent.
+    pub(crate) fn slots(&self, transaction: TransactionId) -> impl Iterator<Item = u16> + '_ {
+        self.0
+            .range((transaction, 0)..=(transaction, u16::MAX))
+            .map(|((_, slot), _)| *slot)
     }
 
     #[must_use]
     pub fn contains(&self, transaction: TransactionId) -> bool {
-        self.0.contains_key(&transaction)
+        self.slots(transaction).next().is_some()
     }
 
-    /// The prepared transactions, and when each was prepared.
+    /// The transaction of each intent, and when it was prepared.
     pub fn transactions(&self) -> impl Iterator<Item = (TransactionId, Timestamp)> + '_ {
         self.0
             .iter()
-            .map(|(transaction, lock)| (*transaction, lock.prepared_at))
+            .map(|((transaction, _), lock)| (*transaction, lock.prepared_at))
     }
 
     /// The transactions that lock the schema or one of these documents. Any of them may already have committed.
@@ -83,7 +99,7 @@ impl Locks {
                 })
         };
         let held = self.0.iter().filter(|(_, lock)| is_held(lock));
-        held.map(|(transaction, _)| *transaction).collect()
+        held.map(|((transaction, _), _)| *transaction).collect()
     }
 
     /// Whether another transaction keeps this one from applying or locking a part.
@@ -107,7 +123,7 @@ impl Locks {
         let others = || {
             self.0
                 .iter()
-                .filter(|(transaction, _)| Some(**transaction) != own)
+                .filter(|((transaction, _), _)| Some(*transaction) != own)
                 .map(|(_, lock)| lock)
         };
         others().next().is_some()
@@ -146,6 +162,6 @@ fn part_keys(part: &Part) -> impl Iterator<Item = u64> {
             collection, document, ..
         } => Some(document_key(collection, &document.id)),
         Action::Claim { view, key, .. } | Action::Release { view, key } => Some(owner_key(*view, key)),
-        Action::Schema(_) => None,
+        Action::Schema { .. } => None,
     })
 }

@@ -1,12 +1,17 @@
 //! The log entries of transactions across shards, from apply version 3. The order of variants and fields is the encoding.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
+
 use pliantdb_core::{
     ChangeOutcome, CollectionName, DatabaseName, DocumentAction, DocumentChange, DocumentId, IndexedDocument,
     Operation, Outcome, Rejection, RequestId, Timestamp, ViewId,
 };
 use serde::{Deserialize, Serialize};
 
+use crate::catalog::DatabaseEntry;
 use crate::group::LogEntry;
+use crate::keys;
 use crate::machine::CommandResult;
 
 /// Identifies one attempt at a transaction.
@@ -52,7 +57,31 @@ pub enum Action {
     /// Frees a unique key.
     Release { view: ViewId, key: Vec<u8> },
     /// Changes the schema or a view's state. It locks the whole shard, so that all shards agree on their views.
-    Schema(Operation),
+    Schema {
+        operation: Operation,
+        /// The shard's slots as planned. If they have changed, the transaction may have missed a shard.
+        slots: Range<u16>,
+    },
+}
+
+impl Action {
+    /// The slot whose data it changes. Actions in different slots are independent.
+    pub(crate) fn slot(&self, database: DatabaseEntry) -> u16 {
+        match self {
+            Self::Change {
+                change: DocumentChange { id, .. },
+                ..
+            }
+            | Self::Index {
+                document: IndexedDocument { id, .. },
+                ..
+            } => keys::slot_of(database, id).get(),
+            Self::Claim { view, key, .. } | Self::Release { view, key } => {
+                keys::slot_of_owner(database, *view, key).get()
+            }
+            Self::Schema { slots, .. } => slots.start,
+        }
+    }
 }
 
 impl Part {
@@ -60,7 +89,20 @@ impl Part {
     pub fn is_exclusive(&self) -> bool {
         self.actions
             .iter()
-            .any(|(_, action)| matches!(action, Action::Schema(_)))
+            .any(|(_, action)| matches!(action, Action::Schema { .. }))
+    }
+
+    /// Divides it by slot.
+    pub(crate) fn by_slot(&self, database: DatabaseEntry) -> BTreeMap<u16, Self> {
+        let mut parts = BTreeMap::new();
+        for (number, action) in &self.actions {
+            let part = parts.entry(action.slot(database)).or_insert_with(|| Self {
+                database: self.database.clone(),
+                actions: Vec::new(),
+            });
+            part.actions.push((*number, action.clone()));
+        }
+        parts
     }
 
     fn frees(&self) -> bool {
@@ -69,7 +111,7 @@ impl Part {
                 matches!(change.action, DocumentAction::Delete | DocumentAction::Check)
             }
             Action::Release { .. } => true,
-            Action::Index { .. } | Action::Claim { .. } | Action::Schema(_) => false,
+            Action::Index { .. } | Action::Claim { .. } | Action::Schema { .. } => false,
         })
     }
 }

@@ -1,6 +1,7 @@
 //! Splits an operation into the parts of a transaction.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use pliantdb_core::{
     ChangeAction, CollectionName, DatabaseName, DocumentAction, DocumentChange, DocumentId, GroupId,
@@ -91,11 +92,15 @@ fn changes_schema(operation: &Operation) -> bool {
     )
 }
 
-/// Whether an operation may involve other shards than `shard`. Any other is proposed as it is.
+/// Whether an operation may involve other shards than the one with `slots`. Any other is proposed as it is.
 #[must_use]
-pub fn needs_coordination(operation: &Operation, shard: &Shard, metadata: &DatabaseMetadata) -> bool {
-    let is_foreign =
-        |id: &DocumentId| !(shard.first_slot..shard.end_slot).contains(&keys::slot_of(shard.entry, id).get());
+pub fn needs_coordination(
+    operation: &Operation,
+    database: DatabaseEntry,
+    slots: &Range<u16>,
+    metadata: &DatabaseMetadata,
+) -> bool {
+    let is_foreign = |id: &DocumentId| !slots.contains(&keys::slot_of(database, id).get());
     let involves_others = |change: &DocumentChange| {
         is_foreign(&change.id) || unique_views(metadata, &change.collection).next().is_some()
     };
@@ -140,34 +145,35 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Plans an operation whose home is `shard`. `group_at` returns the group that owns a slot.
+    /// Plans an operation whose home is `shard`. `shards` has the slots of each of the database's groups.
     #[must_use]
     pub fn new(
         operation: &Operation,
         shard: &Shard,
         metadata: &DatabaseMetadata,
         stored: BTreeMap<DocumentKey, StoredKeys>,
-        group_at: impl Fn(u16) -> GroupId,
+        shards: &[(Range<u16>, GroupId)],
     ) -> Self {
+        let group_at = |slot| {
+            shards
+                .iter()
+                .find(|(slots, _)| slots.contains(&slot))
+                .map_or(GroupId::META, |(_, group)| *group)
+        };
         let mut planner = Planner {
-            entry: shard.entry,
             metadata,
             stored,
             actions: Vec::new(),
         };
         match operation {
             _ if changes_schema(operation) => {
-                let slots: BTreeMap<_, _> = shard
-                    .entry
-                    .slots
-                    .slots()
-                    .map(|slot| (group_at(slot.get()), slot))
-                    .collect();
-                planner.actions.extend(
-                    slots
-                        .into_values()
-                        .map(|slot| (slot, 0, Action::Schema(operation.clone()))),
-                );
+                let action = |slots: &Range<u16>| Action::Schema {
+                    operation: operation.clone(),
+                    slots: slots.clone(),
+                };
+                planner
+                    .actions
+                    .extend(shards.iter().map(|(slots, _)| (0, action(slots))));
             }
             Operation::BuildView { view, documents, .. } => planner.index(*view, documents),
             _ => (0..)
@@ -179,9 +185,9 @@ impl Plan {
             actions: Vec::new(),
         };
         let mut participants = BTreeMap::new();
-        for (slot, number, action) in planner.actions {
+        for (number, action) in planner.actions {
             let part = participants
-                .entry(group_at(slot.get()))
+                .entry(group_at(action.slot(shard.entry)))
                 .or_insert_with(|| empty(&shard.database));
             part.actions.push((number, action));
         }
@@ -200,11 +206,10 @@ impl Plan {
 }
 
 struct Planner<'m> {
-    entry: DatabaseEntry,
     metadata: &'m DatabaseMetadata,
     /// Updated as changes are planned, because each sees the effect of the earlier ones.
     stored: BTreeMap<DocumentKey, StoredKeys>,
-    actions: Vec<(Slot, u32, Action)>,
+    actions: Vec<(u32, Action)>,
 }
 
 impl Planner<'_> {
@@ -227,8 +232,7 @@ impl Planner<'_> {
             change: change.clone(),
             previous,
         };
-        self.actions
-            .insert(position, (keys::slot_of(self.entry, &change.id), number, action));
+        self.actions.insert(position, (number, action));
     }
 
     fn index(&mut self, view: ViewId, documents: &[IndexedDocument]) {
@@ -244,8 +248,7 @@ impl Planner<'_> {
                     view,
                     document: document.clone(),
                 };
-                self.actions
-                    .push((keys::slot_of(self.entry, &document.id), number, action));
+                self.actions.push((number, action));
                 self.replace_keys(number, key, view, &document.entries);
             }
         }
@@ -268,7 +271,6 @@ impl Planner<'_> {
             .unwrap_or_default();
         for key in old.iter().filter(|key| !new.contains(key)) {
             self.actions.push((
-                keys::slot_of_owner(self.entry, view, key),
                 number,
                 Action::Release {
                     view,
@@ -282,8 +284,7 @@ impl Planner<'_> {
                 key: key.clone(),
                 id: id.clone(),
             };
-            self.actions
-                .push((keys::slot_of_owner(self.entry, view, key), number, claim));
+            self.actions.push((number, claim));
         }
         stored.push((view, new));
         old

@@ -1,13 +1,15 @@
-//! What a node's router needs from a replica that has only part of its database.
+//! What a node's router needs from a replica for transactions and reads across shards.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use pliantdb_core::{Error, Freshness, Order, Query, Rejection, ViewId, ViewPolicy};
 
 use super::{DocumentKey, Monitor, ShardSnapshot, StoredKeys};
-use crate::catalog::DatabaseMetadata;
+use crate::catalog::{DatabaseEntry, DatabaseMetadata};
 use crate::database::Database;
 use crate::error::StorageError;
+use crate::extent::Extent;
 use crate::keys::{self, Space};
 use crate::machine::Scope;
 use crate::point_in_time::CapturedState;
@@ -17,19 +19,36 @@ use crate::{reading, records};
 
 /// The shard behind a [`Database`]. Its methods fail with [`Error::Closed`] once the replica is removed.
 #[derive(Clone, Copy)]
-pub struct ShardReplica<'d>(&'d Database);
+pub struct ShardReplica<'d>(&'d Database, Extent);
 
 impl Database {
-    /// `None` unless this is a replica of one of several shards.
+    /// `None` unless this is a group's replica.
     #[doc(hidden)]
     #[must_use]
     pub fn shard(&self) -> Option<ShardReplica<'_>> {
-        matches!(self.engine.scope, Scope::Shard { extent, .. } if !extent.is_whole())
-            .then_some(ShardReplica(self))
+        match self.engine.scope {
+            Scope::Shard { extent, .. } => Some(ShardReplica(self, extent)),
+            Scope::Storage => None,
+        }
     }
 }
 
 impl<'d> ShardReplica<'d> {
+    #[must_use]
+    pub fn slots(self) -> Range<u16> {
+        self.1.range()
+    }
+
+    #[must_use]
+    pub fn is_whole(self) -> bool {
+        self.1.is_whole()
+    }
+
+    #[must_use]
+    pub fn entry(self) -> DatabaseEntry {
+        self.1.database
+    }
+
     #[must_use]
     pub fn monitor(self) -> &'d Arc<Monitor> {
         &self.0.engine.monitor
@@ -86,10 +105,7 @@ impl<'d> ShardReplica<'d> {
 
     /// Whether a decision is older than `millis` since the Unix epoch. May block.
     pub fn has_decisions_before(self, millis: u64) -> Result<bool, Error> {
-        let (extent, snapshot) = (
-            self.0.engine.extent(self.0.name())?,
-            self.0.engine.store.snapshot(),
-        );
+        let (extent, snapshot) = (self.1, self.0.engine.store.snapshot());
         for slot in extent.slots() {
             let range = keys::dated_before(extent.database.id, slot, Space::Decisions, millis);
             if snapshot

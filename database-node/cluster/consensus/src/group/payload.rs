@@ -1,5 +1,6 @@
 //! The contents of log entries.
 
+use pliantdb_storage::group::HandoverCommand;
 use serde::{Deserialize, Serialize};
 
 use super::config::MembershipChange;
@@ -23,6 +24,8 @@ pub enum Payload {
     Meta(MetaCommand),
     /// An encoded [`pliantdb_storage::shard::ShardCommand`], from apply version 3.
     ShardCommand(#[serde(with = "serde_bytes")] Vec<u8>),
+    /// Releases or adopts slots, from apply version 3.
+    Handover(HandoverCommand),
 }
 
 /// A log entry that cannot be decoded.
@@ -51,6 +54,12 @@ impl Payload {
     pub fn encode(&self) -> Vec<u8> {
         // Cannot fail: the output is in memory, and no type has a map of unknown length.
         postcard::to_stdvec(&(VERSION, self)).unwrap_or_default()
+    }
+
+    /// Decodes a payload only if it is a handover, without the cost of decoding any other.
+    pub(crate) fn decode_handover(bytes: &[u8]) -> Option<HandoverCommand> {
+        const VARIANT: u8 = 5;
+        postcard::from_bytes(bytes.strip_prefix(&[VERSION, VARIANT])?).ok()
     }
 
     /// Decodes a payload. Returns `None` for the empty entry that starts a leader's term.

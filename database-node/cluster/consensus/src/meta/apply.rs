@@ -84,6 +84,7 @@ impl Meta {
             MetaCommand::Rebalance(command) => {
                 self.apply_rebalance(command, index).map(|()| MetaOutcome::Done)
             }
+            MetaCommand::Reshard(command) => self.apply_reshard(command, index).map(|()| MetaOutcome::Done),
             MetaCommand::ArmFailover { as_of } => {
                 if self.unarmed_since == Some(*as_of) && self.switch.is_none() {
                     self.unarmed_since = None;
@@ -92,6 +93,7 @@ impl Meta {
             }
         }?;
         self.prune_rebalancing(plan_inputs);
+        self.prune_resharding();
         match command.single_affected_group(&outcome) {
             Some(group) => self.recompute_desired_for(&[group]),
             None => self.recompute_desired(),
@@ -228,6 +230,16 @@ impl Meta {
 
     /// Adds a group, with its desired replicas as the initial members.
     pub(super) fn add_group(&mut self, group: GroupId, shard: Option<Shard>) {
+        self.add_group_on(group, shard, None);
+    }
+
+    /// Like [`Meta::add_group`], optionally with given voters and leader.
+    pub(super) fn add_group_on(
+        &mut self,
+        group: GroupId,
+        shard: Option<Shard>,
+        placement: Option<(BTreeSet<NodeId>, NodeId)>,
+    ) {
         let record = GroupRecord {
             shard,
             incarnation: Incarnation::FIRST.under_meta(self.meta_incarnation()),
@@ -244,7 +256,10 @@ impl Meta {
             generations: BTreeMap::new(),
         };
         self.groups.insert(group, record);
-        self.recompute_desired_for(&[group]);
+        match placement {
+            Some((voters, leader)) => self.set_voters(group, voters, leader),
+            None => self.recompute_desired_for(&[group]),
+        }
         if let Some(record) = self.groups.get_mut(&group) {
             record.initial_members = Members::new(record.voter_replicas(), record.learner_replicas());
         }
@@ -266,7 +281,6 @@ impl Meta {
                     return Err(MetaRejection::Invalid(format!("node {leader} is draining")));
                 }
                 self.refuse_one_leader_with_filters()?;
-                self.refuse_one_leader_with_shards()?;
             }
         }
         // The switch needs a new id even if nothing has to move.
@@ -319,6 +333,12 @@ impl Meta {
             return;
         }
         if !switch.is_aborting {
+            // In one-leader mode, an ordinary failover loses writes per group, so it could tear a transaction across shards.
+            let is_merging =
+                self.sharded_databases().next().is_some() || !self.resharding.transfers.is_empty();
+            if self.mode == Mode::Quorum && is_merging {
+                return;
+            }
             self.mode = switch.to;
         }
         self.switch = None;
@@ -407,6 +427,7 @@ impl Meta {
             }
         }
         self.abandon_moves();
+        self.reopen_transfers();
         if let Some(leader) = force.leader {
             // The new leader must be active, even if it was draining.
             self.node(leader)?.state = NodeState::Active;

@@ -6,7 +6,7 @@ use pliantdb_core::access::AccountsChange;
 use pliantdb_core::{DatabaseName, GroupId, Rejection, SlotCount};
 use serde::{Deserialize, Serialize};
 
-use super::{Failover, Layout, Mode, RebalanceCommand};
+use super::{Failover, Layout, Mode, RebalanceCommand, ReshardCommand};
 use crate::ids::{EntryId, Epoch, NodeId, ReplicaId};
 
 /// A change to the meta group's state. Add new variants at the end: their order is the encoding.
@@ -97,6 +97,8 @@ pub enum MetaCommand {
     Rebalance(RebalanceCommand),
     /// Creates a database with a given layout. Proposing it before apply version 3 would halt older nodes.
     CreateShardedDatabase { name: DatabaseName, layout: Layout },
+    /// Splits or merges shards, from apply version 3.
+    Reshard(ReshardCommand),
 }
 
 /// The parameters of a forced failover.

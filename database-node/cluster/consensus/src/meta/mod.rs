@@ -10,6 +10,7 @@ mod command;
 mod desired_state;
 mod placement;
 mod rebalancing;
+mod resharding;
 mod shards;
 #[cfg(test)]
 mod tests;
@@ -29,6 +30,10 @@ pub use rebalancing::{
     RebalanceCommand, Rebalancing, RunningMove, Step,
 };
 
+pub use resharding::{
+    DEFAULT_SHARD_SIZE, MIN_SHARD_SIZE, ReshardCommand, Resharding, StepShard, Transfer, TransferPhase,
+    split_point,
+};
 pub use shards::{InvalidLayout, Layout, MAX_SHARDED_SLOTS, MAX_SHARDS, SHARDING_VERSION, ShardMap};
 
 use crate::group::config::Members;
@@ -58,6 +63,9 @@ pub struct Meta {
     /// Encoded by the checkpoint, after the fields of apply version 1.
     #[serde(skip)]
     rebalancing: Rebalancing,
+    /// Likewise, from apply version 3.
+    #[serde(skip)]
+    resharding: Resharding,
 }
 
 /// The replication mode, which determines when a write is acknowledged.
@@ -210,6 +218,7 @@ impl Meta {
             apply_version,
             accounts: Accounts::default(),
             rebalancing: Rebalancing::default(),
+            resharding: Resharding::default(),
         };
         meta.add_group(META, None);
         meta

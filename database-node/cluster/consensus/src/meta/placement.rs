@@ -126,7 +126,8 @@ impl Meta {
     /// Restarts, node removal and mode switches wait for this.
     #[must_use]
     pub fn is_in_place(&self, group: GroupId, record: &GroupRecord) -> bool {
-        if !record.is_settled() || self.rebalancing.moves.contains_key(&group) {
+        if !record.is_settled() || self.rebalancing.moves.contains_key(&group) || self.is_transferring(group)
+        {
             return false;
         }
         if group == META || !self.is_planner_active() {

@@ -1,6 +1,7 @@
 //! Databases with several shards: creating them, and finding the group that owns a slot.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use pliantdb_core::admin::display;
 use pliantdb_core::{DatabaseName, GroupId, Slot, SlotCount};
@@ -102,8 +103,8 @@ pub struct ShardMap {
     pub entry: DatabaseEntry,
     /// The group that owns slot 0. It also runs custom APIs, and addresses the database's messages.
     pub first: GroupId,
-    /// The number of forced failovers, summed over the shards.
-    pub forced: u32,
+    /// The number of forced failovers, summed over the shards. `None` if the database has never had several.
+    pub forced: Option<u32>,
     /// The first slot and the group of each other shard, in slot order.
     others: Vec<(u16, GroupId)>,
 }
@@ -117,6 +118,16 @@ impl ShardMap {
     /// The groups, in slot order.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> + '_ {
         std::iter::once(self.first).chain(self.others.iter().map(|(_, group)| *group))
+    }
+
+    /// The slots of each group, in order.
+    #[must_use]
+    pub fn ranges(&self) -> Vec<(Range<u16>, GroupId)> {
+        let starts = || self.others.iter().map(|(first_slot, _)| *first_slot);
+        let ranges = std::iter::once(0)
+            .chain(starts())
+            .zip(starts().chain([self.entry.slots.get()]));
+        ranges.map(|(start, end)| start..end).zip(self.groups()).collect()
     }
 
     /// The group that owns a slot.
@@ -133,10 +144,16 @@ impl ShardMap {
 }
 
 impl Meta {
-    /// The shards of all databases.
+    /// The shards of all databases. Groups without slots are left out.
     pub fn shards(&self) -> impl Iterator<Item = (GroupId, &GroupRecord, &Shard)> {
         let groups = self.groups.iter();
-        groups.filter_map(|(group, record)| Some((*group, record, record.shard.as_ref()?)))
+        groups.filter_map(|(group, record)| {
+            Some((
+                *group,
+                record,
+                record.shard.as_ref().filter(|shard| !shard.slots().is_empty())?,
+            ))
+        })
     }
 
     /// The shards of one database.
@@ -158,7 +175,8 @@ impl Meta {
     #[must_use]
     pub fn slot_range(&self, group: GroupId) -> Option<String> {
         let shard = self.group(group)?.shard.as_ref()?;
-        (!shard.is_whole()).then(|| display::slots(shard.first_slot, shard.end_slot.saturating_sub(1)))
+        (!shard.is_whole() && !shard.slots().is_empty())
+            .then(|| display::slots(shard.first_slot, shard.end_slot.saturating_sub(1)))
     }
 
     /// Names a group in messages: `shop`, or `shop (slots 4-7)`.
@@ -179,11 +197,19 @@ impl Meta {
         let databases = shards.chunk_by(|(one, _), (other, _)| one.entry.id == other.entry.id);
         let maps = databases.filter_map(|shards| {
             let ((shard, first), others) = shards.split_first()?;
-            let forced = shards
-                .iter()
-                .filter_map(|(_, group)| self.group(*group))
-                .map(|record| record.incarnation.predecessor_count())
-                .sum();
+            let records = self.groups.values().filter(|record| {
+                record
+                    .shard
+                    .as_ref()
+                    .is_some_and(|other| other.entry == shard.entry)
+            });
+            let deleted = self.resharding.sharded.get(&shard.database);
+            let forced = deleted.map(|deleted| {
+                deleted
+                    + records
+                        .map(|record| record.incarnation.predecessor_count())
+                        .sum::<u32>()
+            });
             let others = others
                 .iter()
                 .map(|(shard, group)| (shard.first_slot, *group))
@@ -251,21 +277,6 @@ impl Meta {
         Ok(())
     }
 
-    /// In one-leader mode, an ordinary failover loses writes per group, so it could tear a transaction across shards.
-    ///
-    /// Unsafe recovery ends in one-leader mode regardless. The leader can then still change, which loses no writes.
-    pub(super) fn refuse_one_leader_with_shards(&self) -> Result<(), MetaRejection> {
-        let names: Vec<&str> = self.sharded_databases().map(DatabaseName::as_str).collect();
-        if self.mode != Mode::Quorum || names.is_empty() {
-            return Ok(());
-        }
-        Err(MetaRejection::Invalid(format!(
-            "one-leader mode needs one shard per database, but these databases have several: {}. Shards cannot be merged; \
-             export each database, and import it into one with a single shard",
-            names.join(", ")
-        )))
-    }
-
     /// Returns the group of the first shard.
     pub(crate) fn create_database(
         &mut self,
@@ -305,6 +316,8 @@ impl Meta {
         }
         if layout.shards > 1 {
             self.spread_leaders(name);
+            self.set_minimum(name, layout.shards);
+            self.resharding.sharded.insert(name.clone(), 0);
         }
         Ok(MetaOutcome::Group(GroupId::new(first)))
     }
@@ -331,6 +344,7 @@ impl Meta {
     pub(super) fn delete_database(&mut self, name: &DatabaseName) -> Result<MetaOutcome, MetaRejection> {
         self.database(name)
             .ok_or_else(|| MetaRejection::UnknownDatabase(name.clone()))?;
+        self.forget_sharding(name);
         self.groups
             .retain(|_, record| record.shard.as_ref().is_none_or(|shard| shard.database != *name));
         self.rebalancing.policies.remove(name);

@@ -123,6 +123,10 @@ impl ApplyState {
         })
     }
 
+    pub(super) fn durable(&self, id: GroupId) -> u64 {
+        self.groups.get(&id).map_or(0, |progress| progress.durable)
+    }
+
     pub(super) fn dispatched(&self, id: GroupId) -> u64 {
         self.groups.get(&id).map_or(0, |progress| progress.dispatched)
     }
@@ -193,7 +197,7 @@ impl<L: OrderedStore> Node<L> {
         for Committed { at, payload, config } in committed {
             let (mut command, mut shard_command) = (None, None);
             match &payload {
-                None => {}
+                None | Some(Payload::Handover(_)) => {}
                 Some(Payload::Command(bytes) | Payload::ShardCommand(bytes)) => {
                     dispatched_bytes += bytes.len() as u64;
                     let decoded = match payload {
@@ -224,11 +228,29 @@ impl<L: OrderedStore> Node<L> {
                 command,
                 config: config.as_ref().map(encode_config),
             };
-            entries.push(Entry { log, shard_command });
+            if let Some(Payload::Handover(command)) = payload {
+                self.dispatch_entries(id, std::mem::take(&mut entries));
+                self.dispatch(
+                    id,
+                    Task::HandOver {
+                        group: id,
+                        entry: log,
+                        command,
+                    },
+                );
+            } else {
+                entries.push(Entry { log, shard_command });
+            }
         }
         self.apply
             .record_dispatched(id, self.apply.dispatched(id), dispatched_bytes);
-        self.run(Task::Apply { group: id, entries });
+        self.dispatch_entries(id, entries);
+    }
+
+    fn dispatch_entries(&mut self, id: GroupId, entries: Vec<Entry>) {
+        if !entries.is_empty() {
+            self.dispatch(id, Task::Apply { group: id, entries });
+        }
     }
 
     /// The halt reason for an undecodable command. It checks the version first, because a newer command may use unknown
@@ -293,7 +315,9 @@ impl<L: OrderedStore> Node<L> {
                     }
                     match command {
                         MetaCommand::Force(_) if outcome.is_ok() => self.clear_proposals(),
-                        MetaCommand::DeleteDatabase { .. } => self.prune_deleted_groups(),
+                        MetaCommand::DeleteDatabase { .. } | MetaCommand::Reshard(_) => {
+                            self.prune_deleted_groups();
+                        }
                         _ => {}
                     }
                     Some(outcome)
@@ -320,6 +344,11 @@ impl<L: OrderedStore> Node<L> {
             }
         }
         self.dirty.insert(META);
+        let transfers = self
+            .meta
+            .iter()
+            .flat_map(|checkpoint| checkpoint.meta.resharding().transfers.values());
+        self.dirty.extend(transfers.map(|transfer| transfer.donor));
         // An older release then refuses to start, instead of serving the databases of an outdated checkpoint.
         if let Some(checkpoint) = self
             .meta
@@ -383,14 +412,7 @@ impl<L: OrderedStore> Node<L> {
             && !leadership.has_clock()
         {
             let clock = Clock::for_incarnation(timestamp, incarnation_number);
-            let shard = self
-                .meta
-                .as_ref()
-                .and_then(|checkpoint| checkpoint.meta.group(id)?.shard.as_ref());
-            leadership.set_clock(match shard {
-                Some(shard) => clock.for_slots(shard.first_slot..shard.end_slot, shard.entry.slots),
-                None => clock,
-            });
+            leadership.set_clock(self.handovers.restrict(id, clock));
         }
     }
 
@@ -404,7 +426,7 @@ impl<L: OrderedStore> Node<L> {
         }
     }
 
-    fn flush(&mut self) {
+    pub(super) fn flush(&mut self) {
         if !self.apply.is_flushing {
             self.apply.is_flushing = true;
             self.apply.unflushed = 0;
@@ -458,7 +480,8 @@ impl<L: OrderedStore> Node<L> {
         let usual_length = limits.tail_entries + limits.flush_entries.min(TRUNCATE_ENTRIES);
         let is_long = group.log().len() >= usual_length;
         let must_shrink = self.free_space_level < FreeSpaceLevel::Sufficient && id != META;
-        if group.is_installing() || !(is_long || must_shrink) {
+        let must_compact = self.must_compact_adoption(id);
+        if group.is_installing() || !(is_long || must_shrink || must_compact) {
             return;
         }
         let up_to = match id {
@@ -468,6 +491,7 @@ impl<L: OrderedStore> Node<L> {
         let up_to = up_to.min(group.applied());
         let by_length = up_to.saturating_sub(limits.tail_entries);
         let up_to = match (is_long, must_shrink) {
+            _ if must_compact => up_to,
             (false, _) => up_to.min(group.min_matched()),
             (true, true) => by_length.max(up_to.min(group.min_matched())),
             (true, false) => by_length,
@@ -484,7 +508,11 @@ impl<L: OrderedStore> Node<L> {
                 .free_bytes
                 .is_some_and(|free| log_bytes < free / 2);
         let may_retain = has_space || group.log().len() < MAX_LOG_GROWTH * usual_length;
-        let retained = self.needed_by_transfers(id).filter(|_| may_retain);
+        let retained = self
+            .is_log_needed_for_handover(id)
+            .then_some(0)
+            .or_else(|| self.needed_by_transfers(id))
+            .filter(|_| may_retain);
         let up_to = up_to.min(retained.unwrap_or(u64::MAX));
         if up_to <= group.log().truncated().index {
             return;

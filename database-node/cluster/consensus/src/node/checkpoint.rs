@@ -14,7 +14,7 @@ use crate::meta::{Meta, SHARDING_VERSION};
 /// The meta group's state at a log position.
 ///
 /// Under apply version 1 it is encoded as its three fields, so that the previous release can read it. From version 2,
-/// the state of rebalancing follows.
+/// the state of rebalancing follows, and from version 3 that of resharding.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
     pub(crate) at: EntryId,
@@ -35,12 +35,15 @@ impl Checkpoint {
 impl Serialize for Checkpoint {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let is_extended = self.meta.supports_rebalancing();
-        let mut fields = serializer.serialize_tuple(3 + usize::from(is_extended))?;
+        let mut fields = serializer.serialize_tuple(2 + usize::from(self.record_version()))?;
         fields.serialize_element(&self.at)?;
         fields.serialize_element(&self.config)?;
         fields.serialize_element(&self.meta)?;
         if is_extended {
             fields.serialize_element(self.meta.rebalancing())?;
+        }
+        if self.meta.apply_version() >= SHARDING_VERSION {
+            fields.serialize_element(self.meta.resharding())?;
         }
         fields.end()
     }
@@ -48,7 +51,7 @@ impl Serialize for Checkpoint {
 
 impl<'de> Deserialize<'de> for Checkpoint {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_tuple(4, CheckpointVisitor)
+        deserializer.deserialize_tuple(5, CheckpointVisitor)
     }
 }
 
@@ -68,6 +71,9 @@ impl<'de> Visitor<'de> for CheckpointVisitor {
         let mut meta: Meta = fields.next_element()?.ok_or_else(|| missing("meta"))?;
         if meta.supports_rebalancing() {
             meta.restore_rebalancing(fields.next_element()?.ok_or_else(|| missing("rebalancing"))?);
+        }
+        if meta.apply_version() >= SHARDING_VERSION {
+            meta.restore_resharding(fields.next_element()?.ok_or_else(|| missing("resharding"))?);
         }
         let meta = Arc::new(meta);
         Ok(Checkpoint { at, config, meta })

@@ -196,7 +196,7 @@ impl<L: OrderedStore> Node<L> {
 
     /// The version of the commands that this node writes. A stale meta state can only yield a lower version, which is
     /// safe because the cluster's apply version never falls.
-    fn write_version(&self) -> u16 {
+    pub(super) fn write_version(&self) -> u16 {
         let own = self.settings.apply_version;
         self.meta().map_or(own, |meta| meta.apply_version().min(own))
     }
@@ -549,6 +549,7 @@ impl<L: OrderedStore> Node<L> {
                 | MetaCommand::SetApplyVersion { .. }
                 | MetaCommand::ArmFailover { .. }
         ) || matches!(&command, MetaCommand::Rebalance(command) if command.is_internal())
+            || matches!(&command, MetaCommand::Reshard(command) if command.is_internal())
         {
             let reason = "this command is internal to the cluster and cannot be requested".to_owned();
             return self.refuse(token, Refusal::Invalid(reason));
@@ -557,7 +558,7 @@ impl<L: OrderedStore> Node<L> {
             MetaCommand::Rebalance(_) => self
                 .meta()
                 .and_then(|meta| Some(meta.require_rebalancing().err()?.to_string())),
-            MetaCommand::CreateShardedDatabase { .. } => self
+            MetaCommand::CreateShardedDatabase { .. } | MetaCommand::Reshard(_) => self
                 .meta()
                 .and_then(|meta| Some(meta.require_sharding().err()?.to_string())),
             MetaCommand::SetDraining {

@@ -9,6 +9,7 @@
 //! - `apply`: applies committed entries and compacts logs
 //! - `clients`: client requests; `lease_state`: reads that bypass the node
 //! - `snapshots`: snapshot transfers; `throttle`: their rate limit
+//! - `handover`: passes slots between groups, for splits and merges
 //! - `checkpoint`: the stored form of the meta state
 //! - `usage`: sizes and free space, for the planner
 //! - `reports`: status reports to the supervisor; `supervisor`: the meta leader's reconcile loop
@@ -22,6 +23,7 @@ mod bootstrap;
 mod checkpoint;
 mod clients;
 mod clocks;
+mod handover;
 mod io;
 mod join;
 mod lease_state;
@@ -59,6 +61,7 @@ pub use bootstrap::BootstrapNode;
 pub(crate) use checkpoint::Checkpoint;
 use clients::Clients;
 use clocks::{Clocks, Sample};
+use handover::Handovers;
 pub use io::{
     Event, FreeSpaceLevel, Freshness, Input, Limits, LogPosition, NodeRequest, NodeResponse, Output, Refusal,
     Settings, SwitchPhase,
@@ -113,6 +116,7 @@ pub struct Node<L: OrderedStore> {
     unreconciled: Unreconciled,
     apply: ApplyState,
     clients: Clients,
+    handovers: Handovers,
     snapshots: Snapshots,
     throttle: Throttle,
     usage: UsageReporter,
@@ -170,6 +174,7 @@ impl<L: OrderedStore> Node<L> {
             unreconciled: Unreconciled::All,
             apply: ApplyState::default(),
             clients: Clients::default(),
+            handovers: Handovers::recover(&recovered, now.monotonic),
             snapshots: Snapshots::default(),
             throttle: Throttle::default(),
             usage: UsageReporter::default(),
@@ -346,10 +351,11 @@ impl<L: OrderedStore> Node<L> {
         self.tick_clients(now);
         self.tick_joining(now);
         self.tick_shutdown(now);
+        self.tick_handovers(now);
         // A move takes about ten rounds of reports and membership requests, so they run on every tick during one.
-        let is_moving = self
-            .meta()
-            .is_some_and(|meta| !meta.rebalancing().moves.is_empty());
+        let is_moving = self.meta().is_some_and(|meta| {
+            !meta.rebalancing().moves.is_empty() || !meta.resharding().transfers.is_empty()
+        });
         let is_due = is_moving
             || self
                 .ticks
@@ -395,6 +401,10 @@ impl<L: OrderedStore> Node<L> {
                     self.handle_fetch(now, node, fetch, bytes as usize);
                 }
                 (Message::Usage(report), Peer::Node(node)) => self.handle_usage_report(node, report),
+                (Message::Slots(mut reports), Peer::Node(node)) => {
+                    reports.retain(|report| report.replica.node() == node);
+                    self.handle_slot_reports(now, reports);
+                }
                 (Message::Chunk(chunk), Peer::Node(node)) => self.handle_chunk(now, node, chunk),
                 (Message::Report(report), Peer::Node(node)) => self.handle_report(now, node, report),
                 (Message::ReportAck(ack), Peer::Node(node)) => self.handle_report_ack(node, ack),
@@ -447,6 +457,9 @@ impl<L: OrderedStore> Node<L> {
             return;
         }
         self.wake_for(&message);
+        if self.lacks_adopted_slots(&message) {
+            return;
+        }
         let node = message.from.node();
         self.record_clock_sample(node, Sample::from_message(&message, now.monotonic));
         let Some(message) = self.take_snapshot_offer(now, message) else {
@@ -540,7 +553,22 @@ impl<L: OrderedStore> Node<L> {
             } => self.handle_chunk_read(group, snapshot, number, chunk, to),
             TaskResult::Staged { group, staged } => self.handle_chunk_staged(now, group, staged),
             TaskResult::Installing { group, is_written } => self.continue_install(group, is_written),
-            TaskResult::Installed { group, position } => self.handle_installed(group, &position),
+            TaskResult::Installed {
+                group,
+                position,
+                shard,
+            } => {
+                if self.groups.contains_key(&group) {
+                    self.handovers.set_shard(group, shard, 0, now.monotonic);
+                }
+                self.handle_installed(group, &position);
+            }
+            TaskResult::HandedOver {
+                group,
+                position,
+                shard,
+                released,
+            } => self.handle_handed_over(now, group, &position, shard, released),
             TaskResult::Destroyed { group } => self.handle_destroyed(group),
             TaskResult::Flushed { durable } => self.handle_flushed(&durable),
             TaskResult::Failed { group, error } => self.task_failed(group, &error),
@@ -557,6 +585,7 @@ impl<L: OrderedStore> Node<L> {
                 None => break,
             }
         }
+        self.dispatch_held();
         self.complete_transfer_requests(now);
         self.emit_batch();
         self.emit_messages();
@@ -592,6 +621,7 @@ impl<L: OrderedStore> Node<L> {
         if id == META {
             self.ack_reports(now);
         }
+        self.propose_handover(now, id);
         self.maybe_take_snapshot(id);
         self.advance_reads(now, id);
         self.compact_log(id);
@@ -677,12 +707,12 @@ impl<L: OrderedStore> Node<L> {
             Peer::Joiner(_) => None,
         };
         let level = record.map_or(1, NodeRecord::message_level);
-        // Apply version 2 came with the messages of level 3.
-        if self.meta().is_some_and(Meta::supports_rebalancing) {
-            level.max(3)
-        } else {
-            level
-        }
+        // Each apply version came with the messages of a level.
+        level.max(match self.meta().map_or(1, Meta::apply_version) {
+            0 | 1 => 1,
+            2 => 3,
+            _ => 5,
+        })
     }
 
     fn run(&mut self, task: Task) {

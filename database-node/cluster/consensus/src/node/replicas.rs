@@ -71,11 +71,13 @@ impl<L: OrderedStore> Node<L> {
             .positions
             .keys()
             .chain(self.recovered.staged.keys())
-            .chain(self.recovered.failed.keys());
+            .chain(self.recovered.failed.keys())
+            .chain(self.recovered.released.keys());
         let orphans: BTreeSet<GroupId> = known.filter(|id| !records.contains_key(id)).copied().collect();
         for id in orphans {
             self.apply.inactive.destroying.insert(id);
             self.recovered.staged.remove(&id);
+            self.handovers.remove(id);
             self.run(Task::Destroy { group: id });
         }
         for (id, record) in records {
@@ -384,7 +386,7 @@ impl<L: OrderedStore> Node<L> {
     /// Creates an initial member's replica. All initial members start from the same empty state.
     fn create_initial_replica(&mut self, now: Now, id: GroupId, replica: ReplicaId, record: &GroupRecord) {
         let config = initial_config(record.initial_members.clone(), record.incarnation);
-        let Some(shard) = record.shard.clone() else {
+        let Some(shard) = self.meta().and_then(|meta| meta.initial_shard(id)) else {
             return;
         };
         self.create_state(id, shard, &config);
@@ -411,6 +413,7 @@ impl<L: OrderedStore> Node<L> {
             config: encode_config(config),
             ..Position::default()
         };
+        self.handovers.set_shard(id, shard.clone(), 0, self.last_tick);
         self.run(Task::Create {
             group: id,
             shard,
@@ -424,7 +427,7 @@ impl<L: OrderedStore> Node<L> {
             return;
         };
         let (Some(shard), true) = (
-            record.shard.clone(),
+            self.meta().and_then(|meta| meta.initial_shard(id)),
             log.truncated == INITIAL_ENTRY && record.initial_members.contains(log.replica),
         ) else {
             return;
@@ -479,6 +482,7 @@ impl<L: OrderedStore> Node<L> {
         }
         self.forget_snapshots(id);
         self.apply.removed(id);
+        self.handovers.remove(id);
         self.quiescence.removed(id);
         if id != META {
             self.apply.inactive.destroying.insert(id);

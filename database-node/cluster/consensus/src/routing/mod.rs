@@ -142,6 +142,13 @@ impl Route {
         self
     }
 
+    /// Continues in the group that now owns the request's slot. The request id and any ambiguity carry over.
+    pub fn retarget(&mut self, group: GroupId) {
+        if self.group != group {
+            (self.group, self.redirect, self.guesses) = (group, None, 0);
+        }
+    }
+
     /// Chooses the next attempt. `has_replica` says whether the routing node has a usable replica of the group.
     pub fn next(
         &mut self,

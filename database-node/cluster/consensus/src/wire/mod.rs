@@ -21,7 +21,7 @@ pub const WIRE_VERSION: u8 = 1;
 
 /// The message level that this release supports. It increases when message types are added, here or to the
 /// requests between servers.
-pub const MESSAGE_LEVEL: u16 = 4;
+pub const MESSAGE_LEVEL: u16 = 5;
 
 /// The node attribute that announces a node's [`MESSAGE_LEVEL`]. The driver sets it at startup, and updates the meta
 /// state when it changes. A node without it has level 1.
@@ -109,6 +109,20 @@ pub enum Message {
     },
     /// A node's measurements, for the meta leader.
     Usage(UsageReport),
+    /// Reports the progress of splits and merges to the meta leader.
+    Slots(Vec<SlotReport>),
+}
+
+/// Whether a replica has the slots of a transfer that its group takes part in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlotReport {
+    pub transfer: u64,
+    pub group: GroupId,
+    pub replica: ReplicaId,
+    pub incarnation: Incarnation,
+    pub has_slots: bool,
+    /// Whether that would still be so after a crash.
+    pub is_durable: bool,
 }
 
 impl Message {
@@ -129,6 +143,7 @@ impl Message {
             | Self::Wake { .. } => 1,
             Self::ShuttingDown | Self::AwaitsPromotion { .. } => 2,
             Self::FetchUpTo { .. } | Self::Usage(_) => 3,
+            Self::Slots(_) => 5,
         }
     }
 }

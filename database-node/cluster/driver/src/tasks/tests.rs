@@ -143,7 +143,7 @@ fn describe(done: &TaskResult) -> String {
         TaskResult::Applied { group, position, .. } => format!("applied {group} at {}", position.index),
         TaskResult::Staged { group, .. } => format!("staged {group}"),
         TaskResult::Installing { group, .. } => format!("installing {group}"),
-        TaskResult::Installed { group, position } => format!("installed {group} at {}", position.index),
+        TaskResult::Installed { group, position, .. } => format!("installed {group} at {}", position.index),
         TaskResult::Destroyed { group } => format!("destroyed {group}"),
         TaskResult::Flushed { durable } => format!("flushed {:?}", durable.values()),
         other => format!("{other:?}"),

@@ -255,6 +255,10 @@ fn has_ended(change: &admin::Move) -> bool {
 
 fn reason(moves: &[admin::Move]) -> String {
     let goals = [
+        (MoveReason::ShardSize, "limit the size of shards"),
+        (MoveReason::ShardLoad, "spread writes"),
+        (MoveReason::ShardCount, "reach the minimum number of shards"),
+        (MoveReason::SmallShards, "merge small shards"),
         (MoveReason::Placement, "meet placement rules"),
         (MoveReason::ByteBalance, "even out data"),
         (MoveReason::LeaderBalance, "even out leaders"),

@@ -12,10 +12,11 @@ use pliantdb_core::sync::Mutex;
 use pliantdb_core::{Consistency, Error, GroupId, Operation, Outcome, Rejection, RequestId};
 use pliantdb_storage::shard::{
     Conclusion, DocumentKey, Part, Plan, ShardOperation, ShardOutcome, StoredKeys, TransactionId, Votes,
-    unique_lookups,
+    operation_slot, unique_lookups,
 };
 use tokio::time::{Instant, sleep};
 
+use super::target::{moved, slot_of};
 use super::work::{shard_of, unexpected};
 use super::{ShardOutput, ShardWork};
 use crate::router::{Replica, Router};
@@ -72,32 +73,36 @@ impl Replica<'_> {
     }
 
     async fn plan(self, operation: &Operation) -> Result<Plan, Failure> {
-        let (map, catalog) = (self.shard_map()?, self.router.catalog()?);
-        let shard = catalog.shard(self.group.id).ok_or(Failure::NotLeader(None))?;
-        let metadata = shard_of(self.database()?.blocking())?.metadata()?;
+        let (catalog, database) = (self.router.catalog()?, self.database()?);
+        let (shard, map) = catalog
+            .shard(self.group.id)
+            .zip(catalog.map_of(self.group.id))
+            .ok_or_else(moved)?;
+        let replica = shard_of(database.blocking())?;
+        let is_home =
+            operation_slot(shard.entry, operation).is_none_or(|slot| shard.slots().contains(&slot.get()));
+        let metadata = replica
+            .metadata()
+            .ok()
+            .filter(|_| is_home && replica.slots() == shard.slots())
+            .ok_or_else(moved)?;
         if let Operation::BuildView {
             view, is_last: true, ..
         } = operation
-        {
-            let calls = map.groups().map(|group| {
-                self.router
-                    .call_shard(group, ShardWork::IsViewBuilt(*view), Consistency::default())
-            });
-            if !try_join_all(calls)
+            && !self
+                .router
+                .call_all(map, ShardWork::IsViewBuilt(*view), Consistency::default())
                 .await?
                 .iter()
                 .all(|built| matches!(built, ShardOutput::IsViewBuilt(true)))
-            {
-                return Err(Error::Unavailable("another shard is still building the view".to_owned()).into());
-            }
+        {
+            return Err(Error::Unavailable("another shard is still building the view".to_owned()).into());
         }
         let stored = self
             .router
-            .stored_keys(&map, unique_lookups(operation, &metadata))
+            .stored_keys(map, unique_lookups(operation, &metadata))
             .await?;
-        Ok(Plan::new(operation, shard, &metadata, stored, |slot| {
-            map.group_at(slot)
-        }))
+        Ok(Plan::new(operation, shard, &metadata, stored, &map.ranges()))
     }
 
     /// Returns `None` after a conflict.
@@ -190,14 +195,14 @@ impl Router {
         let mut by_group = BTreeMap::<_, Vec<_>>::new();
         for document in documents {
             by_group
-                .entry(map.group_of(map.entry.slots.slot_of(document.1.as_str().as_bytes())))
+                .entry(map.group_of(slot_of(map.entry, &document.1)))
                 .or_default()
                 .push(document);
         }
         let reads = by_group.into_iter().map(|(group, documents)| async move {
             match self
                 .call_shard(
-                    group,
+                    (None, group),
                     ShardWork::StoredKeys(documents.clone()),
                     Consistency::default(),
                 )

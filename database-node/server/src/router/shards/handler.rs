@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 
-use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::routing::Failure;
-use pliantdb_core::{CollectionName, Consistency, Error, Request, RequestId, Response};
+use pliantdb_core::{CollectionName, Consistency, Error, GroupId, Request, RequestId, Response};
 use pliantdb_storage::AsyncDatabase;
 use pliantdb_storage::shard::{RoutedSnapshot, ShardRouter};
 use tokio::runtime::Handle;
@@ -16,7 +15,8 @@ use crate::work::{Output, RequestOptions, Work};
 
 struct BlockingRouter {
     router: Arc<Router>,
-    map: Arc<ShardMap>,
+    /// The database's first group.
+    first: GroupId,
     runtime: Handle,
 }
 
@@ -24,7 +24,7 @@ impl Replica<'_> {
     pub(in crate::router) fn whole_database(self, shard: &AsyncDatabase) -> Result<AsyncDatabase, Failure> {
         let router = BlockingRouter {
             router: Arc::clone(self.router),
-            map: self.shard_map()?,
+            first: self.shard_map()?.first,
             runtime: Handle::current(),
         };
         Ok(shard.blocking().with_router(Arc::new(router)).into())
@@ -43,16 +43,16 @@ fn wait<T: Send + 'static>(
 
 impl BlockingRouter {
     fn run(&self, work: Work, id: Option<RequestId>) -> Result<Output, Error> {
-        let (router, map, options) = (
+        let (router, first, options) = (
             Arc::clone(&self.router),
-            Arc::clone(&self.map),
+            self.first,
             RequestOptions {
                 id,
                 ..RequestOptions::default()
             },
         );
         wait(&self.runtime, async move {
-            Ok(router.execute_sharded(&map, work, options).await?.0)
+            Ok(router.execute(first, work, options).await?.0)
         })
     }
 }
@@ -70,15 +70,11 @@ impl ShardRouter for BlockingRouter {
     }
 
     fn snapshot(&self) -> Result<RoutedSnapshot, Error> {
-        let (router, map, runtime) = (
-            Arc::clone(&self.router),
-            Arc::clone(&self.map),
-            self.runtime.clone(),
-        );
+        let (router, first, runtime) = (Arc::clone(&self.router), self.first, self.runtime.clone());
         let taking = async move {
             router
                 .snapshot_shards(
-                    &map,
+                    first,
                     Purpose::Anything,
                     Consistency::default(),
                     router.snapshot_lifetime,

@@ -21,7 +21,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) fn position(map: &ShardMap, at: Timestamp) -> Position {
     Position {
         group: GroupId::new(map.entry.id.get().into()),
-        incarnation: [u32::MAX, 0, 0, map.forced],
+        incarnation: [u32::MAX, 0, 0, map.forced.unwrap_or(0)],
         term: 0,
         index: at.bits(),
     }
@@ -46,21 +46,43 @@ impl Replica<'_> {
         self.router
             .catalog()?
             .map_of(self.group.id)
+            .cloned()
             .ok_or(Failure::NotLeader(None))
     }
 
-    /// `None` unless this is a replica of one of several shards.
+    /// Whether the database has, or has had, several shards. Its positions then never go back to log indexes.
+    pub(in crate::router) fn has_timestamp_positions(self) -> bool {
+        let is_partial = self
+            .group
+            .database()
+            .is_some_and(|database| database.blocking().shard().is_some_and(|shard| !shard.is_whole()));
+        is_partial || self.shard_map().is_ok_and(|map| map.forced.is_some())
+    }
+
+    /// A position that covers every response of this replica.
     pub(in crate::router) fn shard_position(self) -> Option<Position> {
-        let last_write = self.group.database()?.blocking().shard()?.monitor().last_write();
-        Some(position(self.shard_map().ok()?.as_ref(), last_write))
+        Some(position(self.shard_map().ok()?.as_ref(), self.group.last_write()))
+    }
+
+    /// After a merge, a replica with all slots may still have intents. No new ones can commit, and its reads do not check locks.
+    pub(in crate::router) async fn wait_for_inherited_intents(self) -> Result<(), Failure> {
+        let database = self.group.database();
+        let Some(shard) = database
+            .as_ref()
+            .and_then(|database| database.blocking().shard())
+            .filter(|shard| shard.is_whole())
+        else {
+            return Ok(());
+        };
+        let is_resolved = |status: &Status| status.locks.transactions().next().is_none();
+        if is_resolved(&shard.monitor().status()) {
+            return Ok(());
+        }
+        Box::pin(wait_for_status(shard.monitor(), is_resolved)).await
     }
 
     /// Whether the replica has every entry up to a position's timestamp. If not, the read must be linearizable.
-    pub(in crate::router) fn has_reached(
-        self,
-        database: &AsyncDatabase,
-        wanted: Position,
-    ) -> Result<bool, Failure> {
+    pub(in crate::router) fn has_reached(self, wanted: Position) -> Result<bool, Failure> {
         let (catalog, current) = (
             self.router.catalog()?,
             position(self.shard_map()?.as_ref(), Timestamp::ZERO),
@@ -81,9 +103,10 @@ impl Replica<'_> {
                 },
             )
         });
+        let database = self.group.database();
         let applied = database
-            .blocking()
-            .shard()
+            .as_ref()
+            .and_then(|database| database.blocking().shard())
             .map(|shard| shard.monitor().status().applied.bits());
         Ok(is_current && wanted.incarnation == current.incarnation && applied >= Some(wanted.index))
     }

@@ -4,22 +4,23 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{select_all, try_join_all};
+use futures::future::{BoxFuture, select_all, try_join_all};
 use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::routing::{Failure, MAX_BACKOFF, RETRY_TIMEOUT};
 use pliantdb_core::backoff::Backoff;
 use pliantdb_core::{
-    Consistency, Document, FeedCursor, FeedStart, GroupId, Position, Request, Response, Timestamp,
+    Consistency, Document, Error, FeedCursor, FeedStart, GroupId, Position, Request, Response, Timestamp,
 };
 use pliantdb_storage::shard::{Merged, ShardRead, ShardResponse, first_slot, merge, share};
 use tokio::time::{Instant, sleep};
 
 use super::ordering::position;
+use super::target::{moved, slot_of};
 use super::work::unexpected;
-use super::{ClusterSnapshot, Purpose};
+use super::{ClusterSnapshot, Purpose, ShardOutput, ShardWork};
 use crate::executor::{MAX_PAGE_BYTES, bounded, too_large};
 use crate::router::Router;
-use crate::work::{Output, RequestOptions, Served, Work};
+use crate::work::{Output, Served, Work};
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
 
@@ -27,9 +28,7 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
 fn groups_for(map: &ShardMap, request: &Request) -> Vec<GroupId> {
     match (request, first_slot(map.entry, request)) {
         (Request::Get { ids, .. }, _) => {
-            let groups = ids
-                .iter()
-                .map(|id| map.group_of(map.entry.slots.slot_of(id.as_str().as_bytes())));
+            let groups = ids.iter().map(|id| map.group_of(slot_of(map.entry, id)));
             groups.collect::<BTreeSet<_>>().into_iter().collect()
         }
         (_, Some(slot)) => vec![map.group_of(slot)],
@@ -75,17 +74,27 @@ impl ClusterSnapshot {
 }
 
 impl Router {
-    /// Opens a snapshot and passes it to `read`. Starts again if a part cannot be sealed or its node fails.
+    fn shard_map(&self, first: GroupId) -> Result<Arc<ShardMap>, Failure> {
+        self.catalog()?.map_of(first).cloned().ok_or_else(moved)
+    }
+
+    /// Opens a snapshot of the shards that `request` needs, or of all, and passes it to `read`. Starts again if the shard map
+    /// changes, if a part cannot be sealed, or if its node fails.
     async fn with_snapshot<T, F: Future<Output = Result<T, Failure>>>(
         self: &Arc<Self>,
-        map: &Arc<ShardMap>,
-        (groups, purpose): (Vec<GroupId>, Purpose),
+        first: GroupId,
+        (request, purpose): (Option<&Request>, &Purpose),
         consistency: Consistency,
         read: impl Fn(ClusterSnapshot) -> F,
     ) -> Result<(T, Option<Position>), Failure> {
         let (mut deadline, mut backoff) = (None, Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF));
         loop {
-            let snapshot = ClusterSnapshot::open(self, map, groups.clone(), &purpose, consistency).await?;
+            let map = self.shard_map(first)?;
+            let groups = request.map_or_else(|| map.groups().collect(), |request| groups_for(&map, request));
+            let snapshot = match ClusterSnapshot::open(self, &map, &groups, purpose, consistency).await {
+                Err(Failure::Retryable(_)) if self.shard_map(first)? != map => continue,
+                opened => opened?,
+            };
             // Opening may have waited for a view build.
             let deadline = *deadline.get_or_insert_with(|| Instant::now() + RETRY_TIMEOUT);
             let at = snapshot.bounds.last_write;
@@ -93,7 +102,7 @@ impl Router {
                 Err(Failure::Retryable(_) | Failure::NotLeader(_)) if Instant::now() < deadline => {
                     sleep(backoff.next_delay()).await;
                 }
-                result => return Ok((result?, Some(position(map, at)))),
+                result => return Ok((result?, Some(position(&map, at)))),
             }
         }
     }
@@ -101,7 +110,7 @@ impl Router {
     /// Takes a snapshot of the whole database, whose parts are held for `lifetime`.
     pub(crate) async fn snapshot_shards(
         self: &Arc<Self>,
-        map: &Arc<ShardMap>,
+        first: GroupId,
         purpose: Purpose,
         consistency: Consistency,
         lifetime: Duration,
@@ -109,20 +118,42 @@ impl Router {
         let hold =
             |snapshot: ClusterSnapshot| async move { snapshot.hold(lifetime).await.map(|()| snapshot) };
         Ok(self
-            .with_snapshot(map, (map.groups().collect(), purpose), consistency, hold)
+            .with_snapshot(first, (None, &purpose), consistency, hold)
             .await?
             .0)
     }
 
-    pub(super) async fn collections(
+    /// Executes a read of several shards. `first` is the database's first group.
+    pub(in crate::router) fn read_shards(
         self: &Arc<Self>,
-        map: &Arc<ShardMap>,
+        first: GroupId,
+        work: Work,
+        consistency: Consistency,
+    ) -> BoxFuture<'_, Result<Served, Failure>> {
+        Box::pin(async move {
+            let (response, position) = match work {
+                Work::Request(request @ Request::ViewStatus { .. }) => {
+                    (self.view_status(first, &request, consistency).await?, None)
+                }
+                Work::Request(request) => self.read_merged(first, request, consistency).await?,
+                Work::Collections => return self.collections(first, consistency).await,
+                // The database was split after the caller chose a snapshot of one shard.
+                _ => return Err(Error::Busy.into()),
+            };
+            Ok((Output::Response(response), position))
+        })
+    }
+
+    async fn collections(
+        self: &Arc<Self>,
+        first: GroupId,
         consistency: Consistency,
     ) -> Result<Served, Failure> {
         let read = |snapshot: ClusterSnapshot| async move {
             let mut names = BTreeSet::new();
             for response in try_join_all(
-                map.groups()
+                snapshot
+                    .groups()
                     .map(|group| snapshot.read_part(group, ShardRead::Collections)),
             )
             .await?
@@ -134,20 +165,17 @@ impl Router {
             }
             Ok(Output::Collections(names.into_iter().collect()))
         };
-        self.with_snapshot(map, (map.groups().collect(), Purpose::Scan), consistency, read)
+        self.with_snapshot(first, (None, &Purpose::Scan), consistency, read)
             .await
     }
 
-    pub(super) async fn read_shards(
+    async fn read_merged(
         self: &Arc<Self>,
-        map: &Arc<ShardMap>,
+        first: GroupId,
         mut request: Request,
         consistency: Consistency,
     ) -> Result<(Response, Option<Position>), Failure> {
         let (purpose, wait) = match &request {
-            Request::ViewStatus { .. } => {
-                return Ok((self.view_status(map, &request, consistency).await?, None));
-            }
             Request::Get { collection, ids } => (
                 Purpose::Documents(collection.clone(), ids.clone()),
                 Duration::ZERO,
@@ -158,13 +186,15 @@ impl Router {
             Request::Changes { wait, .. } => (Purpose::Scan, *wait),
             _ => (Purpose::Scan, Duration::ZERO),
         };
-        let (started, parts) = (Instant::now(), (groups_for(map, &request), purpose));
+        let started = Instant::now();
         loop {
             let read = |snapshot: ClusterSnapshot| {
                 let request = request.clone();
                 async move { snapshot.read(request).await }
             };
-            let served = self.with_snapshot(map, parts.clone(), consistency, read).await?;
+            let served = self
+                .with_snapshot(first, (Some(&request), &purpose), consistency, read)
+                .await?;
             let (Response::Changes(page), Request::Changes { from, .. }) = (&served.0, &mut request) else {
                 return Ok(served);
             };
@@ -173,7 +203,8 @@ impl Router {
                 return Ok(served);
             }
             *from = FeedStart::After(page.next);
-            self.wait_for_change(map, page.next, remaining, consistency).await;
+            self.wait_for_change(self.shard_map(first)?.as_ref(), page.next, remaining, consistency)
+                .await;
         }
     }
 
@@ -185,15 +216,15 @@ impl Router {
         wait: Duration,
         consistency: Consistency,
     ) {
-        let poll = Work::Request(Request::Changes {
+        let poll = ShardWork::Read(Request::Changes {
             from: FeedStart::After(cursor),
             limit: 1,
             wait,
         });
-        let groups: Vec<_> = map.groups().map(|group| self.groups.get(group)).collect();
-        let polls = groups
-            .iter()
-            .map(|group| Box::pin(self.execute(group, poll.clone(), RequestOptions::read(consistency))));
+        let polls = map
+            .ranges()
+            .into_iter()
+            .map(|(slots, group)| Box::pin(self.call_shard((Some(slots), group), poll.clone(), consistency)));
         // The next read reports a lasting failure.
         if select_all(polls).await.0.is_err() {
             sleep(MAX_BACKOFF.min(wait)).await;
@@ -203,23 +234,22 @@ impl Router {
     /// The progress of a build is not part of a snapshot.
     async fn view_status(
         self: &Arc<Self>,
-        map: &ShardMap,
+        first: GroupId,
         request: &Request,
         consistency: Consistency,
     ) -> Result<Response, Failure> {
-        let statuses = map.groups().map(|group| async move {
-            let (output, _) = self
-                .execute(
-                    &self.groups.get(group),
-                    Work::Request(request.clone()),
-                    RequestOptions::read(consistency),
-                )
-                .await?;
-            Ok::<_, Failure>(ShardResponse::Response(output.into_response()?))
-        });
+        let map = self.shard_map(first)?;
+        let statuses = self
+            .call_all(&map, ShardWork::Read(request.clone()), consistency)
+            .await?
+            .into_iter()
+            .map(|output| match output {
+                ShardOutput::Read(response) => Ok(ShardResponse::Response(response)),
+                _ => Err(unexpected()),
+            });
         match merge(
             request,
-            try_join_all(statuses).await?,
+            statuses.collect::<Result<_, _>>()?,
             map.entry.id,
             Timestamp::ZERO,
         )? {

@@ -1,10 +1,12 @@
 //! Finishes transactions whose coordinator failed, and removes decisions that no shard needs any more.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{join_all, try_join_all};
+use futures::future::join_all;
 use pliantdb_cluster::routing::Failure;
+use pliantdb_core::backoff::Backoff;
 use pliantdb_core::{Consistency, DEDUPLICATION_WINDOW, Timestamp};
 use pliantdb_storage::shard::{Monitor, ShardOperation, ShardOutcome, TransactionId};
 use tokio::time::{Instant, sleep};
@@ -15,6 +17,7 @@ use crate::router::{Group, Replica, Router};
 
 /// An intent that is still there after this long is looked into.
 const INTENT_TIMEOUT: Duration = Duration::from_millis(250);
+const INHERITED_INTENT_TIMEOUT: Duration = Duration::from_millis(5);
 const PURGE_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Router {
@@ -26,19 +29,23 @@ impl Router {
                 .leader(group.id)
                 .is_some_and(|(leader, _)| leader == self.node)
         };
+        // The coordinator does not know where a split or merge has taken its intents, so a new replica starts sooner.
+        let mut backoff = Backoff::new(INHERITED_INTENT_TIMEOUT, INTENT_TIMEOUT);
         loop {
             let has_intents = monitor.wait(|status| status.locks.transactions().next().is_some());
             if let Ok(false) = tokio::time::timeout_at(next_purge, has_intents).await {
                 return;
             }
             let earlier = monitor.status().locks;
-            sleep(INTENT_TIMEOUT).await;
+            sleep(backoff.next_delay()).await;
             if is_leader() {
                 let locks = monitor.status().locks;
-                let old = earlier
+                let old: BTreeSet<_> = earlier
                     .transactions()
-                    .filter(|(transaction, _)| locks.contains(*transaction));
-                for failure in join_all(old.map(|(transaction, _)| replica.recover(transaction)))
+                    .map(|(transaction, _)| transaction)
+                    .filter(|transaction| locks.contains(*transaction))
+                    .collect();
+                for failure in join_all(old.into_iter().map(|transaction| replica.recover(transaction)))
                     .await
                     .into_iter()
                     .filter_map(Result::err)
@@ -49,6 +56,7 @@ impl Router {
             if Instant::now() >= next_purge {
                 next_purge = Instant::now() + PURGE_INTERVAL;
                 if is_leader()
+                    && replica.has_timestamp_positions()
                     && let Err(failure) = replica.purge_decisions().await
                 {
                     tracing::debug!(group = %group.id, %failure, "Failed to remove old transaction decisions; retrying later");
@@ -63,7 +71,11 @@ impl Replica<'_> {
         let home = self.shard_map()?.group_at(transaction.home);
         if let ShardOutput::Applied(_, ShardOutcome::Decided(decision)) = self
             .router
-            .call_shard(home, ShardWork::Decide(transaction), Consistency::default())
+            .call_shard(
+                (None, home),
+                ShardWork::Decide(transaction),
+                Consistency::default(),
+            )
             .await?
         {
             self.append_shard_operation(ShardOperation::Resolve {
@@ -92,11 +104,10 @@ impl Replica<'_> {
             return Err(unexpected());
         };
         let (map, mut before) = (self.shard_map()?, now.millis().saturating_sub(window));
-        for oldest in try_join_all(map.groups().map(|group| {
-            self.router
-                .call_shard(group, ShardWork::OldestIntent, Consistency::Quorum)
-        }))
-        .await?
+        for oldest in self
+            .router
+            .call_all(&map, ShardWork::OldestIntent, Consistency::Quorum)
+            .await?
         {
             let ShardOutput::OldestIntent(oldest) = oldest else {
                 return Err(unexpected());

@@ -174,13 +174,17 @@ impl ClusterSnapshot {
     pub(super) async fn open(
         router: &Arc<Router>,
         map: &Arc<ShardMap>,
-        groups: Vec<GroupId>,
+        groups: &[GroupId],
         purpose: &Purpose,
         consistency: Consistency,
     ) -> Result<Self, Failure> {
-        let open = |group| async move {
+        let open = |(slots, group)| async move {
             let ShardOutput::Opened { node, number, bounds } = router
-                .call_shard(group, ShardWork::Open(purpose.clone()), consistency)
+                .call_shard(
+                    (Some(slots), group),
+                    ShardWork::Open(purpose.clone()),
+                    consistency,
+                )
                 .await?
             else {
                 return Err(unexpected());
@@ -197,10 +201,15 @@ impl ClusterSnapshot {
             };
             Ok(((group, part), bounds))
         };
-        let (parts, bounds): (_, Vec<_>) = try_join_all(groups.into_iter().map(open))
-            .await?
-            .into_iter()
-            .unzip();
+        let (parts, bounds): (_, Vec<_>) = try_join_all(
+            map.ranges()
+                .into_iter()
+                .filter(|(_, group)| groups.contains(group))
+                .map(open),
+        )
+        .await?
+        .into_iter()
+        .unzip();
         let bounds = bounds.into_iter().fold(Bounds::default(), Bounds::max);
         Ok(Self {
             router: Arc::clone(router),

@@ -1,11 +1,15 @@
 //! What one shard does for a transaction or read across shards. Nodes forward these types, so add variants only at the end.
 
+use std::convert::identity;
+use std::ops::Range;
 use std::sync::Arc;
 
+use futures::future::try_join_all;
 use pliantdb_cluster::NodeId;
+use pliantdb_cluster::meta::ShardMap;
 use pliantdb_cluster::node::{LogPosition, NodeRequest, NodeResponse};
-use pliantdb_cluster::routing::{Access, Failure};
-use pliantdb_core::{Consistency, Error, GroupId, ViewId};
+use pliantdb_cluster::routing::{Access, Attempt, Failure};
+use pliantdb_core::{Consistency, Error, GroupId, Request, Response, ViewId};
 use pliantdb_storage::shard::{
     Bounds, DocumentKey, ShardOperation, ShardOutcome, ShardReplica, StoredKeys, TransactionId,
 };
@@ -13,8 +17,9 @@ use pliantdb_storage::{AsyncDatabase, Database};
 use serde::{Deserialize, Serialize};
 
 use super::Purpose;
+use super::target::moved;
 use crate::router::remote_snapshot::CONFIRM_TIMEOUT;
-use crate::router::{Replica, Router};
+use crate::router::{Catalog, Group, Replica, Router, new_request_id};
 use crate::work::{Output, RequestOptions, Work};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -29,6 +34,8 @@ pub(crate) enum ShardWork {
     OldestIntent,
     /// Opens the shard's part of a snapshot, and holds it for the sender.
     Open(Purpose),
+    /// Reads from the shard as it is now.
+    Read(Request),
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -45,6 +52,7 @@ pub(crate) enum ShardOutput {
         number: u64,
         bounds: Bounds,
     },
+    Read(Response),
 }
 
 impl ShardWork {
@@ -54,7 +62,7 @@ impl ShardWork {
             Self::Propose(_) | Self::Decide(_) | Self::IsViewBuilt(_) | Self::StoredKeys(_) => {
                 Access::LeaderRead
             }
-            Self::OldestIntent | Self::Open(_) => Access::Read,
+            Self::OldestIntent | Self::Open(_) | Self::Read(_) => Access::Read,
         }
     }
 }
@@ -63,22 +71,39 @@ pub(super) fn unexpected() -> Failure {
     Error::unexpected_response().into()
 }
 
-pub(super) fn shard_of(database: &Database) -> Result<ShardReplica<'_>, Error> {
+pub(in crate::router) fn shard_of(database: &Database) -> Result<ShardReplica<'_>, Error> {
     database.shard().ok_or(Error::Closed)
 }
 
 impl Router {
+    /// Calls one shard. With `slots`, it fails as soon as the shard map gives the group any others.
     pub(super) async fn call_shard(
         self: &Arc<Self>,
-        group: GroupId,
+        (slots, id): (Option<Range<u16>>, GroupId),
         work: ShardWork,
         consistency: Consistency,
     ) -> Result<ShardOutput, Failure> {
+        let choose = |catalog: &Catalog| {
+            catalog
+                .shard(id)
+                .filter(|shard| slots.as_ref().is_none_or(|slots| *slots == shard.slots()))
+                .map(|_| id)
+        };
+        let attempt = |group: Arc<Group>, attempt: Attempt, _: &Catalog| {
+            let work = Work::Shard(slots.clone(), work.clone());
+            async move {
+                self.shard(&group, attempt)
+                    .execute(work, RequestOptions::read(consistency))
+                    .await
+            }
+        };
         match self
-            .execute(
-                &self.groups.get(group),
-                Work::Shard(work),
-                RequestOptions::read(consistency),
+            .run_anywhere(
+                work.access(),
+                identity,
+                || new_request_id(&self.groups.get(id)),
+                choose,
+                attempt,
             )
             .await?
         {
@@ -87,13 +112,32 @@ impl Router {
         }
     }
 
+    /// Calls every shard of a map, which must still be current.
+    pub(super) async fn call_all(
+        self: &Arc<Self>,
+        map: &ShardMap,
+        work: ShardWork,
+        consistency: Consistency,
+    ) -> Result<Vec<ShardOutput>, Failure> {
+        try_join_all(
+            map.ranges()
+                .into_iter()
+                .map(|(slots, group)| self.call_shard((Some(slots), group), work.clone(), consistency)),
+        )
+        .await
+    }
+
     pub(super) async fn propose_to(
         self: &Arc<Self>,
         group: GroupId,
         operation: ShardOperation,
     ) -> Result<(LogPosition, ShardOutcome), Failure> {
         match self
-            .call_shard(group, ShardWork::Propose(operation), Consistency::default())
+            .call_shard(
+                (None, group),
+                ShardWork::Propose(operation),
+                Consistency::default(),
+            )
             .await?
         {
             ShardOutput::Applied(at, outcome) => Ok((at, outcome)),
@@ -106,6 +150,7 @@ impl Replica<'_> {
     pub(in crate::router) async fn execute_shard_work(
         self,
         database: &AsyncDatabase,
+        slots: Option<Range<u16>>,
         work: ShardWork,
         consistency: Consistency,
     ) -> Result<ShardOutput, Failure> {
@@ -116,6 +161,10 @@ impl Replica<'_> {
             _ => self.confirm_leadership(consistency).await?,
         }
         let shard = shard_of(database.blocking())?;
+        // A replica that was closed meanwhile no longer shows the shard's state.
+        if slots.is_some_and(|slots| slots != shard.slots()) || shard.monitor().status().is_closed {
+            return Err(moved());
+        }
         let operation = match work {
             ShardWork::Propose(operation) => operation,
             ShardWork::Decide(transaction) if self.router.coordinating.contains(transaction) => {
@@ -130,6 +179,14 @@ impl Replica<'_> {
                 ));
             }
             ShardWork::IsViewBuilt(view) => return Ok(ShardOutput::IsViewBuilt(shard.is_view_built(view)?)),
+            ShardWork::Read(request) => {
+                Self::wait_for_locks(database, None).await?;
+                return Ok(ShardOutput::Read(
+                    self.run(database, Work::Request(request))
+                        .await?
+                        .into_response()?,
+                ));
+            }
             ShardWork::OldestIntent => {
                 let locks = shard.monitor().status().locks;
                 return Ok(ShardOutput::OldestIntent(

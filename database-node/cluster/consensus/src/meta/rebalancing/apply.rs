@@ -93,7 +93,15 @@ impl Meta {
                 now_ms,
                 moves,
                 nodes,
-            } => self.propose(*as_of, *now_ms, moves, nodes)?,
+            } => {
+                let database =
+                    |change: &Move| Some(self.groups.get(&change.group)?.shard.as_ref()?.database.clone());
+                let steps = moves
+                    .iter()
+                    .filter_map(|change| Some((*change, database(change)?)))
+                    .collect();
+                self.propose(*as_of, *now_ms, steps, nodes)?;
+            }
             RebalanceCommand::Start {
                 change,
                 step,
@@ -178,11 +186,11 @@ impl Meta {
         Ok(())
     }
 
-    fn propose(
+    pub(in crate::meta) fn propose(
         &mut self,
         as_of: Epoch,
         now_ms: u64,
-        moves: &[Move],
+        moves: Vec<(Move, DatabaseName)>,
         nodes: &BTreeMap<NodeId, PlannedNode>,
     ) -> Applied {
         if as_of != self.epoch || !self.is_planner_active() {
@@ -192,13 +200,11 @@ impl Meta {
             });
         }
         self.end_plan(PlanEnd::Superseded);
-        let steps = moves.iter().filter_map(|change| {
-            Some(Step {
-                change: *change,
-                database: self.groups.get(&change.group)?.shard.as_ref()?.database.clone(),
-                state: MoveState::Pending,
-                failures: 0,
-            })
+        let steps = moves.into_iter().map(|(change, database)| Step {
+            change,
+            database,
+            state: MoveState::Pending,
+            failures: 0,
         });
         let steps: Vec<Step> = steps.collect();
         if !steps.is_empty() {
@@ -238,7 +244,9 @@ impl Meta {
             .groups
             .get(&change.group)
             .ok_or(MetaRejection::UnknownGroup(change.group))?;
-        let is_busy = self.rebalancing.moves.contains_key(&change.group) || record.unconfirmed().is_some();
+        let is_busy = self.rebalancing.moves.contains_key(&change.group)
+            || record.unconfirmed().is_some()
+            || self.is_transferring(change.group);
         if record.epoch != as_of
             || is_busy
             || !self.is_planner_active()
@@ -256,6 +264,9 @@ impl Meta {
                     |permit: Permit| permit.allows_start(now_ms) || has(SeededBug::MoveOutsidePermit);
                 if !self.permit().is_some_and(is_allowed) {
                     return invalid(format!("plan {plan} has no open permit"));
+                }
+                if matches!(change.kind, MoveKind::Split | MoveKind::Merge) {
+                    return self.start_transfer_step(&change, (plan, index), now_ms, id);
                 }
                 let plan = self.current_plan(plan)?;
                 let step = plan
@@ -283,6 +294,31 @@ impl Meta {
         self.rebalancing.moves.insert(change.group, running);
         if change.copy_target().is_none() {
             self.promote(change.group);
+        }
+        Ok(())
+    }
+
+    fn start_transfer_step(
+        &mut self,
+        change: &Move,
+        (plan, index): (u64, usize),
+        now_ms: u64,
+        id: u64,
+    ) -> Applied {
+        self.current_plan(plan)?
+            .steps
+            .get(index)
+            .filter(|step| step.state == MoveState::Pending)
+            .ok_or(MetaRejection::NothingToDo)?;
+        let has_started = self.start_planned_transfer(change, (plan, index), id);
+        let plan = self.current_plan(plan)?;
+        plan.started_ms.get_or_insert(now_ms);
+        if let Some(step) = plan.steps.get_mut(index) {
+            step.state = if has_started {
+                MoveState::Finishing
+            } else {
+                MoveState::Skipped
+            };
         }
         Ok(())
     }
@@ -445,16 +481,25 @@ impl Meta {
         self.rebalancing
             .topology
             .retain(|node, _| self.nodes.contains_key(node));
+        let mut expected = self.planned_groups();
         let Some(plan) = &mut self.rebalancing.plan else {
             return;
         };
-        for step in &mut plan.steps {
-            if step.state == MoveState::Pending && !self.groups.contains_key(&step.change.group) {
+        // A split comes before the steps of the group that it creates.
+        for (index, step) in plan.steps.iter_mut().enumerate() {
+            let group = step.change.group;
+            if step.state == MoveState::Pending
+                && !self.groups.contains_key(&group)
+                && !expected.contains(&group)
+            {
                 step.state = MoveState::Skipped;
+                if let Some(child) = self.resharding.recipient(plan.id, index) {
+                    expected.remove(&child);
+                }
             }
         }
         let any = |state: MoveState| plan.steps.iter().any(|step| step.state == state);
-        if !any(MoveState::Pending) && !any(MoveState::Copying) {
+        if !any(MoveState::Pending) && !any(MoveState::Copying) && !any(MoveState::Finishing) {
             let end = if any(MoveState::Failed) {
                 PlanEnd::Failed
             } else {

@@ -158,7 +158,13 @@ impl Move {
     pub fn needs_permit(&self) -> bool {
         match self.reason {
             MoveReason::Repair | MoveReason::Drain | MoveReason::ReplicationFactor => false,
-            MoveReason::Placement | MoveReason::ByteBalance | MoveReason::LeaderBalance => true,
+            MoveReason::Placement
+            | MoveReason::ByteBalance
+            | MoveReason::LeaderBalance
+            | MoveReason::ShardSize
+            | MoveReason::ShardLoad
+            | MoveReason::ShardCount
+            | MoveReason::SmallShards => true,
         }
     }
 }

@@ -342,6 +342,7 @@ impl<L: OrderedStore> Node<L> {
     /// Installs the fetched snapshot that Raft has accepted.
     pub(super) fn install(&mut self, id: GroupId) {
         if id != META {
+            self.handovers.discard_held(id);
             return self.run(Task::Install { group: id });
         }
         let bytes = self.snapshots.fetching.remove(&id).map(|fetching| fetching.bytes);

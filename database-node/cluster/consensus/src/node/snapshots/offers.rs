@@ -111,7 +111,7 @@ impl<L: OrderedStore> Node<L> {
     }
 
     /// Withdraws a group's offer and releases its snapshot.
-    pub(super) fn withdraw(&mut self, id: GroupId) {
+    pub(in crate::node) fn withdraw(&mut self, id: GroupId) {
         if let Some(group) = self.groups.get_mut(&id) {
             group.withdraw_snapshot();
         }

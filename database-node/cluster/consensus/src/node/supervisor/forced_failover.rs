@@ -11,7 +11,9 @@ use super::super::{Node, Refusal};
 use super::{Proposal, Supervisor, UNREACHABLE_AFTER};
 use crate::group::{Group, Role};
 use crate::ids::{EntryId, Epoch, NodeId, ReplicaId};
-use crate::meta::{Consent, Failover, Force, Forced, GroupRecord, META, Meta, MetaCommand, Mode};
+use crate::meta::{
+    Consent, Failover, Force, Forced, GroupRecord, META, Meta, MetaCommand, Mode, TransferPhase,
+};
 use crate::seeded_bugs::{SeededBug, has};
 use crate::timing::{Instant, Now};
 
@@ -129,7 +131,15 @@ impl Supervisor {
         let reported = self.replicas.get(&(group, forced.replica.node()));
         let reported = reported.filter(|report| report.replica == forced.replica);
         let is_usable = reported.is_some_and(|report| report.halted.is_none());
-        let is_exceeded = match survivor.and_then(|report| report.fork) {
+        // See `align_survivors`.
+        let donor = meta
+            .transfer_of(group)
+            .filter(|transfer| transfer.recipient == group && transfer.phase != TransferPhase::Preparing)
+            .and_then(|transfer| meta.group(transfer.donor)?.forced);
+        let is_aligned = donor.is_some_and(|donor| {
+            donor.epoch == forced.epoch && donor.replica.node() == forced.replica.node()
+        });
+        let is_exceeded = match survivor.and_then(|report| report.fork).filter(|_| !is_aligned) {
             Some(fork) => longest.is_some_and(|(last, _)| last > fork),
             None => false,
         };
@@ -397,9 +407,10 @@ fn plan_failover(
         **id != META && !can_elect && record.unconfirmed().is_none()
     });
     let survivors = stuck.clone();
-    let survivors: BTreeMap<_, _> = survivors
+    let mut survivors: BTreeMap<_, _> = survivors
         .filter_map(|(id, record)| Some((*id, supervisor.longest_log(*id, record, now)?)))
         .collect();
+    supervisor.align_survivors(meta, &mut survivors);
     if survivors.is_empty() {
         return Err(match stuck.count() {
             0 => {

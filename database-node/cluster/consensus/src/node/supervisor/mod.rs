@@ -4,12 +4,14 @@
 //! - `forced_failover`: recovers groups that cannot elect a leader
 //! - `promotion`: promotes another node before the leader of one-leader mode stops
 //! - `rebalancer`: plans and executes moves
+//! - `transfers`: drives splits and merges
 //! - `switch_hold`: a test hook that stops a mode switch at a phase
 
 mod forced_failover;
 mod promotion;
 mod rebalancer;
 mod switch_hold;
+mod transfers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,13 +25,14 @@ use super::{Node, Refusal};
 use crate::group::config::Members;
 use crate::group::{DesiredMembership, Group, Role};
 use crate::ids::{EntryId, Epoch, Incarnation, NodeId, ReplicaId};
-use crate::meta::{Consent, GroupRecord, META, Meta, MetaCommand, Mode};
+use crate::meta::{Consent, GroupRecord, META, Meta, MetaCommand, Mode, TransferPhase};
 use crate::timing::{Instant, Now};
 use crate::wire::{Message, Peer, ReplicaReport, Report, ReportAck};
 use forced_failover::StoppedSince;
 use rebalancer::Rebalancer;
 pub use rebalancer::{RebalanceProgress, ShardUsage};
 pub use switch_hold::SwitchHold;
+use transfers::Transfers;
 
 /// A node that has not reported for this long is unreachable.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
@@ -56,6 +59,7 @@ pub(super) struct Supervisor {
     /// Recent proposals, to suppress duplicates.
     proposed: BTreeMap<Proposal, Instant>,
     rebalancer: Rebalancer,
+    transfers: Transfers,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -88,6 +92,8 @@ enum Proposal {
     Replace(GroupId, ReplicaId),
     Version(NodeId),
     Promote,
+    Transfer(u64, TransferPhase),
+    Merge(GroupId),
 }
 
 /// A proposal that had no effect is repeated after this long.
@@ -107,6 +113,7 @@ impl Supervisor {
             stopped_since: BTreeMap::new(),
             proposed: BTreeMap::new(),
             rebalancer: Rebalancer::default(),
+            transfers: Transfers::default(),
         }
     }
 
@@ -274,13 +281,15 @@ impl<L: OrderedStore> Node<L> {
             supervisor.replicas.retain(|(group, _), _| exists(*group));
             supervisor.stopped_since.retain(|group, _| exists(*group));
             supervisor.proposed.retain(|proposal, _| match proposal {
-                Proposal::Settled(group, _) | Proposal::Confirm(group) | Proposal::Replace(group, _) => {
-                    exists(*group)
-                }
+                Proposal::Settled(group, _)
+                | Proposal::Confirm(group)
+                | Proposal::Merge(group)
+                | Proposal::Replace(group, _) => exists(*group),
                 Proposal::Arm
                 | Proposal::Failover
                 | Proposal::UnsafeRecovery
                 | Proposal::Version(_)
+                | Proposal::Transfer(..)
                 | Proposal::Promote => true,
             });
         }
@@ -435,6 +444,7 @@ impl<L: OrderedStore> Node<L> {
         self.fail_over(now, &meta);
         self.propose_requested_force(now, &meta);
         self.confirm_forced(now, &meta);
+        self.advance_transfers(now, &meta);
         self.rebalance(now, &meta);
     }
 
@@ -457,6 +467,12 @@ impl<L: OrderedStore> Node<L> {
             };
             // A forced replica stays the sole voter until it is confirmed.
             if record.unconfirmed().is_some() {
+                continue;
+            }
+            if meta
+                .transfer_of(*id)
+                .is_some_and(|transfer| transfer.phase == TransferPhase::HandingOver)
+            {
                 continue;
             }
             let Some(desired_leader) = record.replicas.get(&record.leader).copied() else {

@@ -160,6 +160,19 @@ impl View<'_> {
         }
         // A group's moves run in order, so only its first pending one can start.
         let mut seen: BTreeSet<_> = rebalancing.moves.keys().copied().collect();
+        // Required moves need not wait for a transfer that is settling, because it may be waiting for them.
+        let is_resharding = |change: &Move, step: Option<(u64, usize)>| match step {
+            None => self.meta.is_transferring(change.group),
+            Some((plan, index)) => {
+                let recipient = self
+                    .meta
+                    .step_shard(plan, index)
+                    .and_then(|shard| shard.recipient)
+                    .filter(|recipient| self.meta.group(*recipient).is_some());
+                self.meta.transfer_of(change.group).is_some()
+                    || recipient.is_some_and(|recipient| !self.meta.is_idle(recipient))
+            }
+        };
         let remaining = |running: &RunningMove| {
             self.remeasured(running.change)
                 .bytes
@@ -180,7 +193,7 @@ impl View<'_> {
             };
             let is_ready =
                 permit.is_none_or(|permit| self.start_obstacle(&change, &permit, in_flight).is_none());
-            if is_ready && change.to.is_none_or(|to| self.is_reachable(to)) {
+            if is_ready && !is_resharding(&change, step) && change.to.is_none_or(|to| self.is_reachable(to)) {
                 in_flight += change.bytes;
                 commands.push(RebalanceCommand::Start {
                     change,

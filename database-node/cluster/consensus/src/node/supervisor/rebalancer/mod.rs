@@ -3,13 +3,14 @@
 //! Plans and moves live in the meta group. The state here is only observation, which a new leader rebuilds.
 //!
 //! - `view`: what the leader knows at one point in time
-//! - `planning`: the planner's input and output
+//! - `planning`, `resharding`: the planner's input and output
 //! - `executor`: when a move starts, is promoted and ends
 //! - `progress`, `shard_usage`: the status for users
 
 mod executor;
 mod planning;
 mod progress;
+mod resharding;
 mod shard_usage;
 mod view;
 
@@ -26,7 +27,9 @@ use view::View;
 
 use super::{Supervisor, UNREACHABLE_AFTER};
 use crate::ids::NodeId;
-use crate::meta::{Meta, MetaCommand, Move, RebalanceCommand};
+use crate::meta::{
+    Meta, MetaCommand, Move, RebalanceCommand, ReshardCommand, SHARDING_VERSION, TransferPhase,
+};
 use crate::node::Node;
 use crate::timing::{Instant, Now};
 use crate::wire::UsageReport;
@@ -38,12 +41,17 @@ const STABLE_FOR: Duration = Duration::from_secs(5);
 /// The time constant of the write load's moving average. It is long, so that a burst moves no leaders.
 const LOAD_AVERAGE: Duration = Duration::from_secs(300);
 
+/// How long after a split or merge a reported size may still be that of the old slots.
+const STALE_SIZE: Duration = Duration::from_secs(2);
+
 #[derive(Default)]
 pub(super) struct Rebalancer {
     usage: BTreeMap<NodeId, UsageReport>,
     sizes: BTreeMap<GroupId, u64>,
     /// Each group's last log index, and its average writes per second.
     load: BTreeMap<GroupId, (u64, f64)>,
+    /// When each group was last seen with newly transferred slots.
+    resized: BTreeMap<GroupId, Instant>,
     /// The last sign of progress of each running move, and when it was seen.
     activity: BTreeMap<GroupId, (executor::Activity, Instant)>,
     /// The log index of the last proposal. Nothing more is decided until it is applied.
@@ -87,9 +95,38 @@ impl Rebalancer {
         if !this.activity.is_empty() {
             this.last_move = Some(now.monotonic);
         }
+        this.observe_transfers(meta, now.monotonic);
         if this.reachable.0 != reachable {
             this.reachable = (reachable, now.monotonic);
         }
+    }
+
+    /// Forgets the sizes of groups whose slots have changed, and divides their load.
+    fn observe_transfers(&mut self, meta: &Meta, now: Instant) {
+        for transfer in meta
+            .resharding()
+            .transfers
+            .values()
+            .filter(|transfer| transfer.phase == TransferPhase::Settling)
+        {
+            let load = |group| self.load.get(&group).map_or(0.0, |(_, load)| *load);
+            let slots = |group| {
+                meta.group(group)
+                    .and_then(|record| record.shard.as_ref())
+                    .map_or(0.0, |shard| shard.slots().len() as f64)
+            };
+            let per_slot = (load(transfer.donor) + load(transfer.recipient))
+                / (slots(transfer.donor) + slots(transfer.recipient));
+            for group in transfer.groups() {
+                self.load
+                    .entry(group)
+                    .and_modify(|(_, load)| *load = per_slot * slots(group));
+                self.sizes.remove(&group);
+                self.resized.insert(group, now);
+            }
+        }
+        self.resized
+            .retain(|group, at| now.since(*at) < STALE_SIZE && meta.group(*group).is_some());
     }
 
     fn sample_load(supervisor: &mut Supervisor, meta: &Meta, elapsed: Duration) {
@@ -120,7 +157,7 @@ impl Rebalancer {
     }
 
     /// Runs the planner, and returns a new plan if one is due.
-    fn plan(supervisor: &mut Supervisor, meta: &Meta, now: Now) -> Option<RebalanceCommand> {
+    fn plan(supervisor: &mut Supervisor, meta: &Meta, now: Now) -> Option<MetaCommand> {
         let (required, blocked) = View {
             meta,
             supervisor,
@@ -140,20 +177,27 @@ impl Rebalancer {
         let (moves, blocked, nodes) = view.balancing_moves();
         let this = &mut supervisor.rebalancer;
         (this.blocked_placement, this.is_balanced) = (blocked, moves.is_empty());
-        (!moves.is_empty() || meta.rebalancing().plan.is_some()).then(|| RebalanceCommand::Propose {
-            as_of: meta.epoch(),
-            now_ms: now.wall_ms,
-            moves,
-            nodes,
+        (!moves.is_empty() || meta.rebalancing().plan.is_some()).then(|| {
+            let (as_of, now_ms) = (meta.epoch(), now.wall_ms);
+            if meta.apply_version() >= SHARDING_VERSION {
+                return MetaCommand::Reshard(ReshardCommand::Propose {
+                    as_of,
+                    now_ms,
+                    moves,
+                    nodes,
+                });
+            }
+            let moves = moves.into_iter().map(|(change, _)| change).collect();
+            MetaCommand::Rebalance(RebalanceCommand::Propose {
+                as_of,
+                now_ms,
+                moves,
+                nodes,
+            })
         })
     }
 
-    fn next_commands(
-        supervisor: &mut Supervisor,
-        meta: &Meta,
-        now: Now,
-        applied: u64,
-    ) -> Vec<RebalanceCommand> {
+    fn next_commands(supervisor: &mut Supervisor, meta: &Meta, now: Now, applied: u64) -> Vec<MetaCommand> {
         Self::observe(supervisor, meta, now);
         // A new leader has no report from every node yet, and would consider those nodes unreachable.
         let is_informed = supervisor.rebalancer.reachable.0.len() == meta.nodes().len()
@@ -168,7 +212,7 @@ impl Rebalancer {
         }
         .advance_moves();
         if !commands.is_empty() {
-            return commands;
+            return commands.into_iter().map(MetaCommand::Rebalance).collect();
         }
         let (at, index) = supervisor.rebalancer.planned.unwrap_or((supervisor.since, 0));
         let elapsed = now.monotonic.since(at);
@@ -185,16 +229,21 @@ impl Rebalancer {
             now,
         }
         .start_moves()
+        .into_iter()
+        .map(MetaCommand::Rebalance)
+        .collect()
     }
 }
 
 impl<L: OrderedStore> Node<L> {
     pub(in crate::node) fn handle_usage_report(&mut self, from: NodeId, mut report: UsageReport) {
         if let Some(supervisor) = &mut self.supervisor {
-            supervisor
-                .rebalancer
-                .sizes
-                .extend(std::mem::take(&mut report.sizes));
+            let Rebalancer { sizes, resized, .. } = &mut supervisor.rebalancer;
+            sizes.extend(
+                std::mem::take(&mut report.sizes)
+                    .into_iter()
+                    .filter(|(group, _)| !resized.contains_key(group)),
+            );
             supervisor.rebalancer.usage.insert(from, report);
         }
     }
@@ -205,7 +254,7 @@ impl<L: OrderedStore> Node<L> {
             return;
         };
         for command in Rebalancer::next_commands(supervisor, meta, now, applied) {
-            let at = self.propose_change(MetaCommand::Rebalance(command));
+            let at = self.propose_change(command);
             if let (Some(at), Some(supervisor)) = (at, &mut self.supervisor) {
                 supervisor.rebalancer.proposed = at.index;
             }

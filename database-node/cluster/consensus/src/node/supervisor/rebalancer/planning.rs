@@ -9,6 +9,7 @@ use pliantdb_core::admin::rebalance::{Blocked, MoveKind, MoveReason, MoveState};
 use pliantdb_planner as planner;
 
 use super::STABLE_FOR;
+use super::resharding::{Resharded, Steps};
 use super::view::View;
 use crate::ids::NodeId;
 use crate::meta::{GroupRecord, Move, NodeState, PlanEnd, PlannedNode, Policy};
@@ -23,10 +24,10 @@ const COMPACTION_DELAY: Duration = Duration::from_secs(600);
 const MAX_NAMED: usize = 10;
 
 /// The planner's input, with the ids behind its indexes.
-struct Model {
-    cluster: planner::Cluster,
-    nodes: Vec<NodeId>,
-    groups: Vec<GroupId>,
+pub(super) struct Model {
+    pub(super) cluster: planner::Cluster,
+    pub(super) nodes: Vec<NodeId>,
+    pub(super) groups: Vec<GroupId>,
 }
 
 impl Model {
@@ -141,7 +142,7 @@ impl View<'_> {
                     .map_or(0, |(_, load)| *load as u64),
                 voters,
                 leader,
-                is_pinned: running.is_some() || !can_move(group, record),
+                is_pinned: running.is_some() || self.meta.is_transferring(group) || !can_move(group, record),
             });
         }
         Model {
@@ -195,13 +196,28 @@ impl View<'_> {
         self.translate(&model, &planner::required_moves(&model.cluster))
     }
 
-    pub(super) fn balancing_moves(self) -> (Vec<Move>, Vec<Blocked>, BTreeMap<NodeId, PlannedNode>) {
-        let model = self.model(|_, record| record.is_settled() && !self.has_failed_voter(record));
-        let (moves, blocked) = self.translate(&model, &planner::balancing_moves(&model.cluster));
+    pub(super) fn balancing_moves(self) -> (Steps, Vec<Blocked>, BTreeMap<NodeId, PlannedNode>) {
+        let mut model = self.model(|_, record| record.is_settled() && !self.has_failed_voter(record));
+        let Resharded {
+            mut steps,
+            shards,
+            blocked: oversized,
+            is_merging,
+        } = self.reshard(&mut model);
+        let (balancing, mut blocked) = self.translate(&model, &planner::balancing_moves(&model.cluster));
+        blocked.extend(oversized);
+        if !is_merging {
+            steps.extend(
+                balancing
+                    .into_iter()
+                    .filter_map(|change| Some((change, shards.get(&change.group)?.clone()))),
+            );
+        }
         let nodes = self.bytes_by_node().into_iter().map(|(node, bytes_before)| {
             let total = |end: fn(&Move) -> Option<NodeId>| -> u64 {
-                moves
+                steps
                     .iter()
+                    .map(|(change, _)| change)
                     .filter(|change| end(change) == Some(node))
                     .map(|change| change.bytes)
                     .sum()
@@ -215,7 +231,7 @@ impl View<'_> {
             (node, planned)
         });
         let nodes = nodes.collect();
-        (moves, blocked, nodes)
+        (steps, blocked, nodes)
     }
 
     fn has_failed_voter(self, record: &GroupRecord) -> bool {
@@ -239,6 +255,9 @@ impl View<'_> {
         let rebalancer = &self.supervisor.rebalancer;
         if !self.meta.rebalancing().moves.is_empty() || !rebalancer.required.is_empty() {
             return Some("Waiting for running moves to finish".to_owned());
+        }
+        if !self.meta.resharding().transfers.is_empty() {
+            return Some("Waiting for running splits and merges to finish".to_owned());
         }
         let mut nodes = self.meta.nodes().keys().copied();
         if let Some(node) = nodes.find(|node| !self.is_reachable(*node) && !self.has_failed(*node)) {
@@ -281,8 +300,19 @@ impl View<'_> {
         };
         let planned_bytes: u64 = plan.nodes.values().map(|node| node.bytes_before).sum();
         let drift = planned_bytes.abs_diff(self.bytes_by_node().values().sum());
+        let done = plan.steps.iter().filter(|step| step.state == MoveState::Done);
+        let added = done
+            .map(|step| {
+                isize::from(step.change.kind == MoveKind::Split)
+                    - isize::from(step.change.kind == MoveKind::Merge)
+            })
+            .sum();
         let has_drifted = drift > (planned_bytes / 4).max(MIN_DRIFT_BYTES)
-            || plan.groups.abs_diff(self.meta.groups().len()) > (plan.groups / 4).max(2);
+            || plan
+                .groups
+                .saturating_add_signed(added)
+                .abs_diff(self.meta.groups().len())
+                > (plan.groups / 4).max(2);
         let mut pending = plan.steps.iter().filter(|step| step.state == MoveState::Pending);
         let is_stuck = pending.any(|step| {
             let record = self.meta.group(step.change.group);

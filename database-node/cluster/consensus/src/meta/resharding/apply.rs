@@ -1,0 +1,378 @@
+//! Applies the commands of splits and merges.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use pliantdb_core::admin::rebalance::{MoveKind, MoveState};
+use pliantdb_core::{DatabaseName, GroupId};
+use pliantdb_storage::group::Shard;
+
+use super::{MIN_SHARD_SIZE, ReshardCommand, StepShard, Transfer, TransferPhase, split_point};
+use crate::meta::{MAX_SHARDED_SLOTS, MAX_SHARDS, Meta, MetaRejection, Mode, Move, PlanEnd};
+
+type Applied<T = ()> = Result<T, MetaRejection>;
+
+fn invalid<T>(message: String) -> Applied<T> {
+    Err(MetaRejection::Invalid(message))
+}
+
+impl Meta {
+    pub(in crate::meta) fn apply_reshard(&mut self, command: &ReshardCommand, index: u64) -> Applied {
+        self.require_sharding()?;
+        match command {
+            ReshardCommand::SetShardSize(bytes) if *bytes < MIN_SHARD_SIZE => {
+                return invalid(format!("shardSize is {bytes} bytes; choose at least 64Ki"));
+            }
+            ReshardCommand::SetShardSize(bytes) => {
+                if self.shard_size() != *bytes {
+                    self.end_plan(PlanEnd::Superseded);
+                }
+                self.resharding.shard_size = Some(*bytes);
+            }
+            ReshardCommand::SetMinimum { database, shards } => {
+                let most = self.max_shards(database)?;
+                if !(1..=most).contains(shards) {
+                    return invalid(format!(
+                        "shards is {shards}; choose 1 to {most} for database {database}"
+                    ));
+                }
+                if self.minimum_shards(database) != *shards {
+                    self.end_plan(PlanEnd::Superseded);
+                }
+                self.set_minimum(database, *shards);
+            }
+            ReshardCommand::Split { database, at } => self.split_by_hand(database, *at, index)?,
+            ReshardCommand::Propose {
+                as_of,
+                now_ms,
+                moves,
+                nodes,
+            } => {
+                let steps = moves
+                    .iter()
+                    .map(|(change, shard)| (*change, shard.database.clone()))
+                    .collect();
+                self.propose(*as_of, *now_ms, steps, nodes)?;
+                let shards: Vec<StepShard> = moves.iter().map(|(_, shard)| shard.clone()).collect();
+                self.last_group = shards
+                    .iter()
+                    .filter_map(|shard| shard.recipient)
+                    .map(GroupId::get)
+                    .fold(self.last_group, u64::max);
+                self.resharding
+                    .plans
+                    .extend(self.rebalancing.plan.as_ref().map(|plan| (plan.id, shards)));
+            }
+            ReshardCommand::Merge { group } => {
+                let recipient = self.previous_shard(*group).filter(|recipient| {
+                    self.target_mode() != Mode::Quorum && self.can_merge(*group, *recipient)
+                });
+                self.start_merge(*group, recipient.ok_or(MetaRejection::NothingToDo)?, None, index);
+            }
+            ReshardCommand::Advance { id, from, as_of } => {
+                let transfer = self
+                    .resharding
+                    .transfers
+                    .get(id)
+                    .filter(|transfer| transfer.phase == *from && self.epoch_of(transfer) == *as_of);
+                let transfer = transfer.cloned().ok_or(MetaRejection::NothingToDo)?;
+                self.advance(*id, transfer);
+            }
+            ReshardCommand::Cancel { id } => {
+                self.resharding
+                    .transfers
+                    .get(id)
+                    .filter(|transfer| transfer.phase == TransferPhase::Preparing)
+                    .ok_or(MetaRejection::NothingToDo)?;
+                self.end_transfer(*id, MoveState::Failed);
+            }
+        }
+        Ok(())
+    }
+
+    /// The most shards that a database can have.
+    ///
+    /// # Errors
+    /// [`MetaRejection::UnknownDatabase`].
+    pub fn max_shards(&self, database: &DatabaseName) -> Applied<u16> {
+        let layout = self
+            .layout(database)
+            .ok_or_else(|| MetaRejection::UnknownDatabase(database.clone()))?;
+        let slots = layout.slots().get();
+        Ok(if slots > MAX_SHARDED_SLOTS {
+            1
+        } else {
+            slots.min(MAX_SHARDS)
+        })
+    }
+
+    pub(in crate::meta) fn set_minimum(&mut self, database: &DatabaseName, shards: u16) {
+        self.resharding.minimums.insert(database.clone(), shards);
+    }
+
+    /// The number of a database's groups, including those that a split is preparing.
+    fn group_count(&self, database: &DatabaseName) -> u16 {
+        let shards = self.groups.values().filter_map(|record| record.shard.as_ref());
+        u16::try_from(shards.filter(|shard| shard.database == *database).count()).unwrap_or(u16::MAX)
+    }
+
+    fn split_by_hand(&mut self, database: &DatabaseName, at: u16, id: u64) -> Applied {
+        let most = self.max_shards(database)?;
+        if !self.is_planner_active() {
+            return invalid(
+                "only quorum mode supports several shards; finish a switch to quorum mode first".to_owned(),
+            );
+        }
+        if self.group_count(database) >= most {
+            return invalid(format!(
+                "database {database} has reached its limit of {most} shards; import it into a database with more slots"
+            ));
+        }
+        let Some((group, ..)) = self
+            .shards_of(database)
+            .find(|(_, _, shard)| shard.first_slot < at && at < shard.end_slot)
+        else {
+            return invalid(format!(
+                "the slot to split at is {at}; choose a slot of database {database} that is not the first of its shard"
+            ));
+        };
+        if !self.is_idle(group) {
+            return invalid(format!(
+                "the shard of database {database} with slot {at} is being moved, split or merged; retry when that has finished"
+            ));
+        }
+        self.end_plan(PlanEnd::Superseded);
+        self.last_group += 1;
+        self.start_split(group, at, GroupId::new(self.last_group), None, id);
+        self.set_minimum(
+            database,
+            self.minimum_shards(database).max(self.group_count(database)),
+        );
+        Ok(())
+    }
+
+    #[must_use]
+    pub fn can_merge(&self, group: GroupId, recipient: GroupId) -> bool {
+        self.previous_shard(group) == Some(recipient)
+            && self.is_idle(group)
+            && self.is_idle(recipient)
+            && self.are_colocated([group, recipient])
+    }
+
+    /// Starts a plan's split or merge. Returns `false` if the shards are not as planned.
+    pub(in crate::meta) fn start_planned_transfer(
+        &mut self,
+        change: &Move,
+        step: (u64, usize),
+        id: u64,
+    ) -> bool {
+        let Some((planned, shard)) = self
+            .step_shard(step.0, step.1)
+            .zip(self.group(change.group).and_then(|record| record.shard.as_ref()))
+        else {
+            return false;
+        };
+        let slots = shard.slots();
+        let is_as_planned = planned.slots.clone().unwrap_or(0..shard.entry.slots.get()) == slots;
+        match (change.kind, planned.recipient.filter(|_| is_as_planned)) {
+            (MoveKind::Split, Some(child))
+                if slots.len() > 1 && self.is_idle(change.group) && !self.groups.contains_key(&child) =>
+            {
+                self.start_split(change.group, split_point(&slots), child, Some(step), id);
+            }
+            (MoveKind::Merge, Some(recipient)) if self.can_merge(change.group, recipient) => {
+                self.start_merge(change.group, recipient, Some(step), id);
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    fn start_split(
+        &mut self,
+        donor: GroupId,
+        at: u16,
+        recipient: GroupId,
+        step: Option<(u64, usize)>,
+        id: u64,
+    ) {
+        let Some((record, shard)) = self
+            .group(donor)
+            .and_then(|record| Some((record, record.shard.as_ref()?)))
+        else {
+            return;
+        };
+        let (slots, empty) = (
+            at..shard.end_slot,
+            Shard {
+                first_slot: at,
+                end_slot: at,
+                ..shard.clone()
+            },
+        );
+        let placement = (record.voters.clone(), record.leader);
+        self.add_group_on(recipient, Some(empty), Some(placement));
+        self.resharding.transfers.insert(
+            id,
+            Transfer {
+                donor,
+                recipient,
+                slots,
+                phase: TransferPhase::Preparing,
+                step,
+            },
+        );
+    }
+
+    fn start_merge(&mut self, donor: GroupId, recipient: GroupId, step: Option<(u64, usize)>, id: u64) {
+        if let Some(slots) = self
+            .group(donor)
+            .and_then(|record| record.shard.as_ref())
+            .map(Shard::slots)
+        {
+            self.resharding.transfers.insert(
+                id,
+                Transfer {
+                    donor,
+                    recipient,
+                    slots,
+                    phase: TransferPhase::Preparing,
+                    step,
+                },
+            );
+        }
+    }
+
+    fn advance(&mut self, id: u64, mut transfer: Transfer) {
+        transfer.phase = match transfer.phase {
+            TransferPhase::Preparing => TransferPhase::HandingOver,
+            TransferPhase::HandingOver => {
+                let Range { start, end } = transfer.slots;
+                self.set_end_slot(transfer.donor, start);
+                self.set_end_slot(transfer.recipient, end);
+                TransferPhase::Settling
+            }
+            TransferPhase::Settling => return self.end_transfer(id, MoveState::Done),
+        };
+        self.resharding.transfers.insert(id, transfer);
+    }
+
+    fn set_end_slot(&mut self, group: GroupId, end_slot: u16) {
+        if let Some(shard) = self
+            .groups
+            .get_mut(&group)
+            .and_then(|record| record.shard.as_mut())
+        {
+            self.resharding
+                .initial_slots
+                .entry(group)
+                .or_insert(shard.slots());
+            self.resharding.sharded.entry(shard.database.clone()).or_default();
+            shard.end_slot = end_slot;
+        }
+    }
+
+    /// Deletes the transfer's group that has no slots, if there is one.
+    fn end_transfer(&mut self, id: u64, state: MoveState) {
+        let Some(transfer) = self.resharding.transfers.remove(&id) else {
+            return;
+        };
+        for group in transfer.groups() {
+            if let Some(record) = self.groups.get(&group)
+                && let Some(shard) = record.shard.as_ref().filter(|shard| shard.slots().is_empty())
+            {
+                // Positions contain the database's sum, which must never fall.
+                if let Some(forced) = self
+                    .resharding
+                    .sharded
+                    .get_mut(&shard.database)
+                    .filter(|_| state == MoveState::Done)
+                {
+                    *forced += record.incarnation.predecessor_count();
+                }
+                self.groups.remove(&group);
+            }
+        }
+        let Some((plan, index)) = transfer.step else {
+            return;
+        };
+        let rebalancing = &mut self.rebalancing;
+        let mut plans = rebalancing
+            .plan
+            .iter_mut()
+            .chain(rebalancing.history.iter_mut().map(|(plan, _)| plan));
+        if let Some(step) = plans
+            .find(|other| other.id == plan)
+            .and_then(|plan| plan.steps.get_mut(index))
+        {
+            step.state = state;
+        }
+    }
+
+    /// A forced group may have lost its part of a handover, and must repeat it before new replicas join.
+    pub(in crate::meta) fn reopen_transfers(&mut self) {
+        for transfer in self
+            .resharding
+            .transfers
+            .values_mut()
+            .filter(|transfer| transfer.phase == TransferPhase::Settling)
+        {
+            transfer.phase = TransferPhase::HandingOver;
+        }
+    }
+
+    /// The groups that the current plan's remaining splits will create.
+    pub(in crate::meta) fn planned_groups(&self) -> BTreeSet<GroupId> {
+        let steps = self.rebalancing.plan.iter().flat_map(|plan| {
+            plan.steps
+                .iter()
+                .enumerate()
+                .map(move |(index, step)| (plan.id, index, step))
+        });
+        let splits = steps
+            .filter(|(_, _, step)| step.state == MoveState::Pending && step.change.kind == MoveKind::Split);
+        splits
+            .filter_map(|(plan, index, _)| self.step_shard(plan, index)?.recipient)
+            .collect()
+    }
+
+    /// Runs after every command: drops the records of deleted groups and forgotten plans.
+    pub(in crate::meta) fn prune_resharding(&mut self) {
+        let Self {
+            groups,
+            rebalancing,
+            resharding,
+            ..
+        } = self;
+        resharding
+            .initial_slots
+            .retain(|group, _| groups.contains_key(group));
+        let plans = || {
+            rebalancing
+                .plan
+                .iter()
+                .chain(rebalancing.history.iter().map(|(plan, _)| plan))
+        };
+        resharding
+            .plans
+            .retain(|id, _| plans().any(|plan| plan.id == *id));
+    }
+
+    pub(in crate::meta) fn forget_sharding(&mut self, database: &DatabaseName) {
+        let transfers = self.resharding.transfers.iter();
+        let of_database = |transfer: &Transfer| {
+            self.group(transfer.donor)
+                .and_then(|record| record.shard.as_ref())
+                .is_some_and(|shard| shard.database == *database)
+        };
+        for id in transfers
+            .filter(|(_, transfer)| of_database(transfer))
+            .map(|(id, _)| *id)
+            .collect::<Vec<_>>()
+        {
+            self.end_transfer(id, MoveState::Skipped);
+        }
+        self.resharding.minimums.remove(database);
+        self.resharding.sharded.remove(database);
+    }
+}

@@ -1,0 +1,202 @@
+//! Drives splits and merges through their phases, and starts the merges that one-leader mode needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use pliantdb_core::GroupId;
+use pliantdb_storage::store::OrderedStore;
+
+use super::{Proposal, Supervisor};
+use crate::group::Group;
+use crate::ids::{EntryId, NodeId, ReplicaId};
+use crate::meta::{META, Meta, MetaCommand, Mode, ReshardCommand, Transfer, TransferPhase};
+use crate::node::Node;
+use crate::timing::{Instant, Now};
+use crate::wire::SlotReport;
+
+/// A transfer whose replicas have not all caught up after this long is cancelled.
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The most entries by which a replica may lag when the handover starts.
+const MAX_LAG: u64 = 4_096;
+
+/// What the meta leader has observed of each transfer.
+#[derive(Default)]
+pub(super) struct Transfers {
+    first_seen: BTreeMap<u64, Instant>,
+    reports: BTreeMap<(u64, GroupId, NodeId), SlotReport>,
+}
+
+impl Supervisor {
+    /// The report of each replica that a group should have, if there is one.
+    fn slot_reports<'s>(
+        &'s self,
+        meta: &'s Meta,
+        id: u64,
+        group: GroupId,
+    ) -> impl Iterator<Item = Option<&'s SlotReport>> {
+        meta.group(group).into_iter().flat_map(move |record| {
+            record.replicas.values().map(move |replica| {
+                let report = self.transfers.reports.get(&(id, group, replica.node()));
+                report.filter(|report| report.replica == *replica && report.incarnation == record.incarnation)
+            })
+        })
+    }
+
+    /// Whether every replica is up and current, so that the handover is quick and all of them can follow it through the log.
+    fn is_prepared(&self, meta: &Meta, id: u64, transfer: &Transfer, now: Instant) -> bool {
+        let has_caught_up = |group: GroupId| {
+            let Some((record, leader)) = meta
+                .group(group)
+                .and_then(|record| Some((record, self.leader(group, record)?)))
+            else {
+                return false;
+            };
+            let is_current = |replica: &ReplicaId| {
+                let report = self
+                    .replica(group, *replica, record.incarnation)
+                    .filter(|_| self.is_reachable(replica.node(), now));
+                report.is_some_and(|report| report.applied > 1 && report.applied + MAX_LAG >= leader.applied)
+            };
+            record.replicas.values().all(is_current)
+                && self.slot_reports(meta, id, group).all(|report| report.is_some())
+        };
+        // A node that is chosen for unsafe recovery must know of the transfer.
+        let is_known = self
+            .nodes
+            .iter()
+            .all(|(node, report)| report.meta_applied >= id || !self.is_reachable(*node, now));
+        is_known && meta.are_colocated(transfer.groups()) && transfer.groups().into_iter().all(has_caught_up)
+    }
+
+    fn next_transfer_command(
+        &mut self,
+        meta: &Meta,
+        id: u64,
+        transfer: &Transfer,
+        now: Instant,
+    ) -> Option<ReshardCommand> {
+        let first_seen = *self.transfers.first_seen.entry(id).or_insert(now);
+        let is_final = |group, has_slots| {
+            self.slot_reports(meta, id, group)
+                .all(|report| report.is_some_and(|report| report.has_slots == has_slots && report.is_durable))
+        };
+        let is_due = match transfer.phase {
+            TransferPhase::Preparing if now.since(first_seen) >= PREPARE_TIMEOUT => {
+                return Some(ReshardCommand::Cancel { id });
+            }
+            TransferPhase::Preparing => self.is_prepared(meta, id, transfer, now),
+            TransferPhase::HandingOver => {
+                let is_confirmed = |group| {
+                    meta.group(group)
+                        .is_some_and(|record| record.unconfirmed().is_none())
+                };
+                transfer.groups().into_iter().all(is_confirmed)
+                    && self
+                        .slot_reports(meta, id, transfer.recipient)
+                        .flatten()
+                        .any(|report| report.has_slots)
+            }
+            TransferPhase::Settling => is_final(transfer.donor, false) && is_final(transfer.recipient, true),
+        };
+        is_due.then(|| ReshardCommand::Advance {
+            id,
+            from: transfer.phase,
+            as_of: meta.epoch_of(transfer),
+        })
+    }
+
+    /// Makes the recipient of a transfer survive on the node where its donor does, unless its own survivor has adopted the
+    /// slots. They exist only on nodes that have applied the release.
+    pub(super) fn align_survivors(
+        &self,
+        meta: &Meta,
+        survivors: &mut BTreeMap<GroupId, (ReplicaId, EntryId)>,
+    ) {
+        for (id, transfer) in meta
+            .resharding()
+            .transfers
+            .iter()
+            .filter(|(_, transfer)| transfer.phase != TransferPhase::Preparing)
+        {
+            let aligned = || {
+                let ((donor, _), (chosen, _)) = (
+                    survivors.get(&transfer.donor)?,
+                    survivors.get(&transfer.recipient)?,
+                );
+                let mut reports = self.slot_reports(meta, *id, transfer.recipient).flatten();
+                let record = meta
+                    .group(transfer.recipient)
+                    .filter(|_| !reports.any(|report| report.replica == *chosen && report.has_slots))?;
+                let report = self.replica(
+                    transfer.recipient,
+                    record.replica_on(donor.node())?,
+                    record.incarnation,
+                )?;
+                (report.halted.is_none() && !report.is_installing && report.last.index > 0)
+                    .then_some((report.replica, report.last))
+            };
+            survivors.extend(aligned().map(|survivor| (transfer.recipient, survivor)));
+        }
+    }
+}
+
+impl<L: OrderedStore> Node<L> {
+    pub(in crate::node) fn handle_slot_reports(&mut self, now: Now, reports: Vec<SlotReport>) {
+        let (Some(meta), Some(supervisor)) = (self.shared_meta(), &mut self.supervisor) else {
+            return;
+        };
+        let keyed = reports
+            .into_iter()
+            .map(|report| ((report.transfer, report.group, report.replica.node()), report));
+        supervisor.transfers.reports.extend(keyed);
+        let is_recovering = meta.group(META).map(|record| record.incarnation) != self.incarnation(META);
+        if self.groups.get(&META).is_some_and(Group::is_established_leader) && !is_recovering {
+            self.advance_transfers(now, &meta);
+        }
+    }
+
+    pub(super) fn advance_transfers(&mut self, now: Now, meta: &Meta) {
+        let Some(supervisor) = &mut self.supervisor else {
+            return;
+        };
+        let transfers = &meta.resharding().transfers;
+        supervisor
+            .transfers
+            .first_seen
+            .retain(|id, _| transfers.contains_key(id));
+        supervisor
+            .transfers
+            .reports
+            .retain(|(id, ..), _| transfers.contains_key(id));
+        let mut commands = Vec::new();
+        for (id, transfer) in transfers {
+            let command = supervisor.next_transfer_command(meta, *id, transfer, now.monotonic);
+            commands.extend(
+                command.filter(|_| {
+                    supervisor.may_propose(Proposal::Transfer(*id, transfer.phase), now.monotonic)
+                }),
+            );
+        }
+        if meta.target_mode() != Mode::Quorum {
+            let mut paired = BTreeSet::new();
+            for (group, ..) in meta.shards().filter(|(_, _, shard)| shard.first_slot > 0) {
+                let is_free = |recipient: &GroupId| {
+                    !paired.contains(&group)
+                        && !paired.contains(recipient)
+                        && meta.can_merge(group, *recipient)
+                };
+                if let Some(recipient) = meta.previous_shard(group).filter(is_free) {
+                    paired.extend([group, recipient]);
+                    commands.extend(
+                        supervisor
+                            .may_propose(Proposal::Merge(group), now.monotonic)
+                            .then_some(ReshardCommand::Merge { group }),
+                    );
+                }
+            }
+        }
+        for command in commands {
+            self.propose_change(MetaCommand::Reshard(command));
+        }
+    }
+}
