@@ -12,6 +12,7 @@ mod leader_transfer;
 mod nodes;
 mod readiness;
 mod rebalancing;
+mod resharding;
 mod shard_admin;
 mod shard_clients;
 mod shutdown;

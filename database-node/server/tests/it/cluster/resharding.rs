@@ -1,0 +1,524 @@
+//! An application keeps working, and finds its data whole, while its database is split and merged.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use pliantdb_cluster::meta::{MetaCommand, ReshardCommand};
+use pliantdb_core::{
+    Api, Collection, Connection, Consistency, DocumentId, Emit, Error, FeedStart, Map, Reduce, Rejection,
+    Schema, StorageConnection, TakeSnapshot, Transaction, View,
+};
+use pliantdb_server::config::{Inputs, Settings};
+use pliantdb_server::{Embedded, LocalDatabase, Server};
+use pliantdb_storage::backup::{BackupTarget, restore};
+use pliantdb_storage::check::check;
+use pliantdb_storage::{Database, Storage};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
+
+use super::nodes::{ADMIN, is_settled};
+use crate::node::{agent, command, http_request};
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+const ACCOUNTS: u64 = 40;
+const TOTAL: i64 = ACCOUNTS as i64 * 100;
+
+#[derive(Schema)]
+#[schema(name = "bank", collections = [Account])]
+struct Bank;
+
+#[derive(Debug, Clone, Serialize, Deserialize, Collection)]
+#[collection(name = "accounts", views = [LazyBalance, EagerBalance, ByOwner])]
+struct Account {
+    owner: String,
+    balance: i64,
+}
+
+macro_rules! balance_view {
+    ($view:ident) => {
+        impl Map for $view {
+            fn map(_: &DocumentId, account: &Account, emit: &mut Emit<Self>) {
+                emit.entry(account.balance, account.balance);
+            }
+        }
+
+        impl Reduce for $view {
+            fn reduce(balances: &[i64]) -> i64 {
+                balances.iter().sum()
+            }
+        }
+    };
+}
+
+#[derive(View)]
+#[view(collection = Account, name = "lazy", key = i64, value = i64, reduce)]
+struct LazyBalance;
+balance_view!(LazyBalance);
+
+#[derive(View)]
+#[view(collection = Account, name = "eager", key = i64, value = i64, reduce, policy = eager)]
+struct EagerBalance;
+balance_view!(EagerBalance);
+
+#[derive(View)]
+#[view(collection = Account, name = "by-owner", key = String, value = (), policy = unique)]
+struct ByOwner;
+
+impl Map for ByOwner {
+    fn map(_: &DocumentId, account: &Account, emit: &mut Emit<Self>) {
+        emit.entry(account.owner.clone(), ());
+    }
+}
+
+/// Sums the balances several times, so that it often outlives the replica that it started on.
+#[derive(Debug, Serialize, Deserialize, Api)]
+#[api(name = "audit", response = Vec<i64>, error = String)]
+struct Audit {}
+
+fn audit(database: &Database, _: Audit) -> Result<Vec<i64>, String> {
+    let total = |_| {
+        database
+            .collection::<Account>()
+            .list()
+            .all()
+            .map(|all| all.iter().map(|account| account.contents.balance).sum())
+    };
+    (0..5)
+        .map(total)
+        .collect::<Result<_, _>>()
+        .map_err(|error| error.to_string())
+}
+
+fn id(number: u64) -> DocumentId {
+    format!("account-{}", number % ACCOUNTS).parse().unwrap()
+}
+
+struct Cluster {
+    nodes: Vec<Embedded>,
+    root: TempDir,
+}
+
+impl Cluster {
+    /// Three nodes in quorum mode, with a database `bank` of one shard.
+    async fn start() -> Self {
+        let mut cluster = Self {
+            nodes: Vec::new(),
+            root: tempfile::tempdir().unwrap(),
+        };
+        for _ in 0..3 {
+            cluster.add_node().await;
+        }
+        cluster.until(is_settled).await;
+        cluster.switch(r#"{"mode": "Quorum"}"#).await;
+        let bank = cluster.nodes[0]
+            .databases()
+            .create_database::<Bank>("bank")
+            .await
+            .unwrap();
+        for number in 0..ACCOUNTS {
+            let account = Account {
+                owner: format!("owner-{number}"),
+                balance: 100,
+            };
+            bank.collection::<Account>()
+                .insert_as(&id(number), account)
+                .await
+                .unwrap();
+        }
+        cluster.wait_for_shards(1).await;
+        cluster
+    }
+
+    async fn add_node(&mut self) {
+        let (name, any_port) = (format!("node-{}", self.nodes.len()), || {
+            Some("127.0.0.1:0".to_owned())
+        });
+        let mut inputs = Inputs {
+            data: Some(self.root.path().join(&name)),
+            quic_listen: any_port(),
+            admin_listen: any_port(),
+            nodes_listen: any_port(),
+            node_name: Some(name),
+            backup_places: Some(vec![self.root.path().join("backups").display().to_string()]),
+            ..Inputs::default()
+        };
+        if !self.nodes.is_empty() {
+            let (join_token, file) = (
+                self.admin("POST", "/join-tokens", "{}").await,
+                self.root.path().join("token"),
+            );
+            std::fs::write(&file, join_token["token"].as_str().unwrap()).unwrap();
+            inputs.join = Some(vec![join_token["seeds"][0].as_str().unwrap().to_owned()]);
+            inputs.join_token_file = Some(file);
+        }
+        let builder = Server::builder(Settings::load(inputs, None).unwrap())
+            .schema::<Bank>()
+            .api(audit);
+        self.nodes
+            .push(builder.memory_limit(128 << 20).embed().await.unwrap());
+    }
+
+    /// Retries an admin request until it succeeds.
+    async fn admin(&self, method: &'static str, path: &str, body: &'static str) -> Value {
+        let (address, began) = (self.nodes[0].admin_address().unwrap(), Instant::now());
+        loop {
+            let path = format!("{ADMIN}{path}");
+            let response = tokio::task::spawn_blocking(move || {
+                http_request(&agent(), address, method, &path, &[], body).unwrap()
+            })
+            .await
+            .unwrap();
+            if (200..300).contains(&response.status) {
+                return serde_json::from_str(&response.body).unwrap_or_default();
+            }
+            assert!(began.elapsed() < TIMEOUT, "{}", response.body);
+            sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    async fn until(&self, condition: impl Fn(&Value) -> bool) {
+        let began = Instant::now();
+        while !condition(&self.admin("GET", "", "").await) {
+            assert!(
+                began.elapsed() < TIMEOUT,
+                "{:#?}\n{:#}",
+                self.meta().resharding(),
+                self.admin("GET", "/rebalance", "").await
+            );
+            sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    fn meta(&self) -> Arc<pliantdb_cluster::Meta> {
+        self.nodes[0].member().unwrap().meta().unwrap()
+    }
+
+    async fn switch(&self, mode: &'static str) {
+        self.admin("PUT", "/mode", mode).await;
+        self.until(|status| is_settled(status) && mode.contains(status["mode"].as_str().unwrap()))
+            .await;
+    }
+
+    async fn reshard(&self, command: ReshardCommand, shards: usize) {
+        self.nodes[0]
+            .member()
+            .unwrap()
+            .change(MetaCommand::Reshard(command))
+            .await
+            .unwrap();
+        self.wait_for_shards(shards).await;
+    }
+
+    async fn split(&self, at: u16, shards: usize) {
+        self.reshard(
+            ReshardCommand::Split {
+                database: "bank".parse().unwrap(),
+                at,
+            },
+            shards,
+        )
+        .await;
+    }
+
+    async fn set_minimum(&self, shards: u16) {
+        self.reshard(
+            ReshardCommand::SetMinimum {
+                database: "bank".parse().unwrap(),
+                shards,
+            },
+            shards.into(),
+        )
+        .await;
+    }
+
+    async fn wait_for_shards(&self, shards: usize) {
+        self.until(|status| {
+            let meta = self.meta();
+            status["settled"] == status["groups"]
+                && meta.resharding().transfers.is_empty()
+                && meta.shards_of(&"bank".parse().unwrap()).count() == shards
+        })
+        .await;
+    }
+
+    async fn bank(&self, node: usize) -> LocalDatabase {
+        self.nodes[node]
+            .databases()
+            .database::<Bank>("bank")
+            .await
+            .unwrap()
+    }
+
+    /// Backs up, restores, and returns the total of the restored accounts.
+    async fn backed_up_total(&self, name: &str) -> i64 {
+        let (node, backups, restored) = (
+            &self.nodes[1],
+            self.root.path().join("backups"),
+            self.root.path().join(name),
+        );
+        let server = format!(
+            "pliant://{}?fingerprint={}",
+            node.quic_address(),
+            node.fingerprint()
+        );
+        let total = move || {
+            let output = command()
+                .args(["backup", "--server", &server, "--to"])
+                .arg(&backups)
+                .output()
+                .unwrap();
+            assert!(
+                output.status.success(),
+                "{}",
+                String::from_utf8_lossy(&output.stderr)
+            );
+            restore(
+                &BackupTarget::open(backups.to_str().unwrap(), []).unwrap(),
+                None,
+                &restored,
+            )
+            .unwrap();
+            let report = check(&restored, None).unwrap();
+            assert!(report.is_sound(), "{report:?}");
+            let bank = Storage::open(&restored)
+                .unwrap()
+                .database::<Bank>("bank")
+                .unwrap();
+            let total = audit(&bank, Audit {}).unwrap()[0];
+            assert_eq!(
+                [
+                    bank.view::<LazyBalance>().reduce(),
+                    bank.view::<EagerBalance>().reduce()
+                ],
+                [Ok(total), Ok(total)]
+            );
+            total
+        };
+        tokio::task::spawn_blocking(total).await.unwrap()
+    }
+}
+
+/// Clients on every node. Any error other than a failed precondition fails the test.
+struct Load {
+    is_stopped: Arc<AtomicBool>,
+    transfers: Arc<AtomicU64>,
+    tasks: Vec<JoinHandle<()>>,
+    feed: JoinHandle<u64>,
+}
+
+/// Moves money, and swaps the owners, so that every transfer releases and claims unique keys.
+async fn transfer(bank: &LocalDatabase, round: u64) -> bool {
+    let ids = [id(round * 7), id(round * 7 + 1 + round % (ACCOUNTS - 1))];
+    let [mut from, mut to]: [_; 2] = bank
+        .collection::<Account>()
+        .get_multiple(&ids)
+        .await
+        .unwrap()
+        .try_into()
+        .unwrap();
+    (from.contents.balance, to.contents.balance) = (from.contents.balance - 3, to.contents.balance + 3);
+    let mut parked = from.clone();
+    parked.contents.owner = format!("parked-{}", from.id);
+    std::mem::swap(&mut from.contents.owner, &mut to.contents.owner);
+    let transaction = Transaction::new()
+        .update(&parked)
+        .update(&to)
+        .overwrite(&from.id, &from.contents);
+    match transaction.apply(bank).await {
+        Err(Error::Rejected(Rejection::PreconditionFailed { .. })) => false,
+        result => result.map(|_| true).unwrap(),
+    }
+}
+
+async fn assert_totals(bank: &LocalDatabase) {
+    let accounts = bank.collection::<Account>().list().all().await.unwrap();
+    assert_eq!(
+        accounts
+            .iter()
+            .map(|account| account.contents.balance)
+            .sum::<i64>(),
+        TOTAL
+    );
+    assert_eq!(bank.view::<EagerBalance>().reduce().await.unwrap(), TOTAL);
+    let owners = bank.view::<ByOwner>().query().await.unwrap();
+    assert_eq!(
+        owners.iter().map(|row| &row.key).collect::<BTreeSet<_>>().len() as u64,
+        ACCOUNTS
+    );
+    let snapshot = bank.snapshot().await.unwrap();
+    assert_eq!(snapshot.view::<LazyBalance>().reduce().await.unwrap(), TOTAL);
+    assert_eq!(bank.call(&Audit {}).await.unwrap().unwrap(), [TOTAL; 5]);
+}
+
+impl Load {
+    async fn start(cluster: &Cluster) -> Self {
+        let (is_stopped, transfers) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let first = cluster.bank(0).await;
+        let mut cursor = first
+            .changes(FeedStart::Now, 1, Duration::ZERO)
+            .await
+            .unwrap()
+            .next;
+        let mut tasks = Vec::new();
+        for node in 0..3 {
+            let (bank, other) = (cluster.bank(node).await, cluster.bank((node + 1) % 3).await);
+            let (is_stopped, transfers) = (Arc::clone(&is_stopped), Arc::clone(&transfers));
+            tasks.push(tokio::spawn(async move {
+                let (key, mut count) = (format!("counter-{node}"), 0_u64);
+                while !is_stopped.load(Ordering::SeqCst) {
+                    count += 1;
+                    transfers.fetch_add(
+                        transfer(&bank, count * 3 + node as u64).await.into(),
+                        Ordering::SeqCst,
+                    );
+                    // Each increment counts once, and another node shows it to a read at its position.
+                    bank.key_value("counts").increment(&key, 1).await.unwrap();
+                    let other = other.with_consistency(Consistency::AtLeast(bank.position().unwrap()));
+                    assert_eq!(
+                        other.key_value("counts").get::<u64>(&key).await.unwrap(),
+                        Some(count)
+                    );
+                    if count % 4 == 0 {
+                        assert_totals(&bank).await;
+                    }
+                }
+            }));
+        }
+        let feed = tokio::spawn(async move {
+            let (mut count, mut last) = (0, None);
+            loop {
+                let page = first
+                    .changes(FeedStart::After(cursor), 7, Duration::from_secs(1))
+                    .await
+                    .unwrap();
+                cursor = page.next;
+                for transaction in page.transactions {
+                    assert!(last.replace(transaction.timestamp) < Some(transaction.timestamp));
+                    match transaction.changes.as_slice() {
+                        [first, _, third] if first.id == third.id => count += 1,
+                        [_] => return count,
+                        changes => panic!("not a whole transfer: {changes:?}"),
+                    }
+                }
+            }
+        });
+        Self {
+            is_stopped,
+            transfers,
+            tasks,
+            feed,
+        }
+    }
+
+    /// Waits for more transfers, so that each layout gets some.
+    async fn progress(&self) {
+        let (target, began) = (self.transfers.load(Ordering::SeqCst) + 12, Instant::now());
+        while self.transfers.load(Ordering::SeqCst) < target {
+            assert!(
+                began.elapsed() < TIMEOUT && !self.tasks.iter().any(JoinHandle::is_finished),
+                "the clients have stopped"
+            );
+            sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    async fn finish(self, bank: &LocalDatabase) {
+        self.progress().await;
+        self.is_stopped.store(true, Ordering::SeqCst);
+        for task in self.tasks {
+            task.await.unwrap();
+        }
+        // A single change ends the feed's reader.
+        bank.collection::<Account>().modify(&id(0), |_| {}).await.unwrap();
+        assert_eq!(self.feed.await.unwrap(), self.transfers.load(Ordering::SeqCst));
+        assert_totals(bank).await;
+        assert_eq!(bank.view::<LazyBalance>().reduce().await.unwrap(), TOTAL);
+        for number in 0..ACCOUNTS {
+            let duplicate = Account {
+                owner: format!("owner-{number}"),
+                balance: 0,
+            };
+            let inserted = bank.collection::<Account>().insert(duplicate).await;
+            assert!(
+                matches!(inserted, Err(Error::Rejected(Rejection::NotUnique { .. }))),
+                "{inserted:?}"
+            );
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_splits_and_the_switch_to_one_leader_lose_nothing() {
+    let cluster = Cluster::start().await;
+    let bank = cluster.bank(2).await;
+    let names: Vec<String> = (0..32).map(|number| format!("key-{number:02}")).collect();
+    for name in &names {
+        bank.key_value("kept")
+            .set_for(name, &1, Duration::from_secs(3600))
+            .await
+            .unwrap();
+        bank.key_value("expiring")
+            .set_for(name, &1, Duration::from_secs(4))
+            .await
+            .unwrap();
+    }
+    let load = Load::start(&cluster).await;
+    for (at, shards) in [(8, 2), (4, 3)] {
+        cluster.split(at, shards).await;
+        load.progress().await;
+    }
+    assert_eq!(cluster.backed_up_total("sharded").await, TOTAL);
+
+    cluster
+        .switch(r#"{"mode": "OneLeader", "leader": "node-1"}"#)
+        .await;
+    assert_eq!(cluster.meta().sharded_databases().count(), 0);
+    load.finish(&bank).await;
+    assert_eq!(cluster.backed_up_total("merged").await, TOTAL);
+
+    let kept = bank.key_value("kept").list().all::<u64>().await.unwrap();
+    assert_eq!(
+        kept.iter().map(|(key, _)| key.as_str()).collect::<Vec<_>>(),
+        names
+    );
+    let began = Instant::now();
+    while !bank
+        .key_value("expiring")
+        .list()
+        .all::<u64>()
+        .await
+        .unwrap()
+        .is_empty()
+    {
+        assert!(began.elapsed() < TIMEOUT);
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn planner_splits_spreads_and_merges_under_load() {
+    let mut cluster = Cluster::start().await;
+    for _ in 0..2 {
+        cluster.add_node().await;
+    }
+    let load = Load::start(&cluster).await;
+    cluster.set_minimum(8).await;
+    cluster
+        .until(|_| {
+            let (meta, mut held) = (cluster.meta(), BTreeMap::<_, usize>::new());
+            for node in meta.shards().flat_map(|(_, record, _)| &record.voters) {
+                *held.entry(*node).or_default() += 1;
+            }
+            held.len() == 5 && meta.rebalancing().plan.is_none()
+        })
+        .await;
+    load.progress().await;
+    assert_eq!(cluster.backed_up_total("spread").await, TOTAL);
+    cluster.set_minimum(2).await;
+    load.finish(&cluster.bank(4).await).await;
+}
