@@ -301,9 +301,11 @@ impl Meta {
         &self.accounts
     }
 
-    /// Whether the group existed and was deleted.
+    /// Whether the group existed and was deleted. A plan reserves ids for groups that do not exist yet.
     pub(crate) fn is_deleted(&self, group: GroupId) -> bool {
-        group.get() <= self.last_group && !self.groups.contains_key(&group)
+        group.get() <= self.last_group
+            && !self.groups.contains_key(&group)
+            && !self.planned_groups().contains(&group)
     }
 
     /// The current durability guarantee. It is `Majority` only while every group provides it and no switch is in
