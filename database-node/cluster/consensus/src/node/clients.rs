@@ -13,7 +13,7 @@ use crate::applier::Task;
 use crate::group::payload::Payload;
 use crate::group::{Group, Halt};
 use crate::ids::EntryId;
-use crate::meta::{META, MetaCommand, MetaOutcome, MetaRejection, Mode};
+use crate::meta::{META, Meta, MetaCommand, MetaOutcome, MetaRejection, Mode, TransferPhase};
 use crate::seeded_bugs::{SeededBug, has};
 use crate::timing::{Instant, Now};
 
@@ -309,6 +309,9 @@ impl<L: OrderedStore> Node<L> {
         match meta.failover() {
             _ if !self.is_meta_current() => false,
             crate::meta::Failover::Manual => true,
+            // Only the leader of one-leader mode gets a lease, and only it is replaced automatically. Any other sole
+            // voter stays one until the handover ends, which needs its entries.
+            _ if self.is_frozen_outside_one_leader(meta, id) => true,
             crate::meta::Failover::Automatic { delay } => {
                 let lease = self.settings.timing.granted_lease(delay);
                 self.reporting
@@ -316,6 +319,13 @@ impl<L: OrderedStore> Node<L> {
                     .is_some_and(|since| now.monotonic < since.after(lease))
             }
         }
+    }
+
+    /// Whether a handover freezes a group's membership, and this node is not the leader of one-leader mode.
+    fn is_frozen_outside_one_leader(&self, meta: &Meta, id: GroupId) -> bool {
+        let is_leader = |mode| matches!(mode, Mode::OneLeader { leader } if Some(leader) == self.id());
+        let phase = meta.transfer_of(id).map(|transfer| transfer.phase);
+        phase == Some(TransferPhase::HandingOver) && !is_leader(meta.mode()) && !is_leader(meta.target_mode())
     }
 
     fn handle_read(
