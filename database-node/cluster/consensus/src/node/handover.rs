@@ -263,6 +263,10 @@ impl<L: OrderedStore> Node<L> {
             return;
         };
         self.handovers.set_shard(id, shard, position.index, now.monotonic);
+        // Raft sends nothing to a replica that waits for the snapshot that is withdrawn below.
+        for replica in group.waiting_for_snapshot() {
+            group.snapshot_failed(replica);
+        }
         if let Some(clock) = group.leadership_mut().and_then(|leadership| leadership.clock()) {
             *clock = self.handovers.restrict(id, clock.clone());
         }
