@@ -4,17 +4,19 @@
 //! The recipient's log then adopts them. Every replica of the donor releases the same data, so every replica of the recipient
 //! adopts the same.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
-use pliantdb_core::{GroupId, Timestamp};
+use pliantdb_core::{GroupId, Timestamp, ViewId};
 use serde::{Deserialize, Serialize};
 
 use super::local_data::delete_local_data;
 use super::records::{self, Head};
 use super::{GroupState, LogEntry, Position, Shard};
-use crate::catalog::DatabaseMetadata;
+use crate::catalog::{DatabaseMetadata, ViewState};
 use crate::error::StorageError;
-use crate::keys::{self, GroupRecord};
+use crate::keys::{self, GroupRecord, Space};
+use crate::shard::Locks;
 use crate::store::{Batch, Durability, OrderedStore, Snapshot, StoreError};
 
 /// Slots that have been released and not yet adopted.
@@ -60,15 +62,51 @@ impl<S: OrderedStore> GroupState<S> {
     #[doc(hidden)]
     pub fn accepts(&self, handover: &Handover) -> bool {
         let own = self.shard().slots();
-        let fits = match handover {
+        match handover {
             Handover::Release { slots, .. } => {
-                !slots.is_empty() && own.start <= slots.start && own.end == slots.end
+                let fits = !slots.is_empty() && own.start <= slots.start && own.end == slots.end;
+                // A schema change that is prepared applies to the slots that the shard has now.
+                fits && self.monitor.status().locks.holders(None).is_empty()
             }
             Handover::Adopt(released) => own.end == released.shard.first_slot,
-        };
-        // A schema change that is prepared applies to the slots that the shard has now.
-        fits && self.monitor.status().locks.holders(None).is_empty()
+        }
     }
+}
+
+/// Resolves the recipient's prepared schema change, whose decision may be in the released slots and so out of reach.
+///
+/// The donor had no such intent when it released them. So it has applied the change, or the change can never commit. Either
+/// way the donor's views are the right ones.
+fn adopt_views(
+    snapshot: &impl Snapshot,
+    head: &Head,
+    adopted: &DatabaseMetadata,
+    batch: &mut Batch,
+) -> Result<(), StorageError> {
+    let extent = head.shard.extent()?;
+    let database = extent.database.id;
+    let schema_changes = Locks::load(snapshot, extent)?.holders(None);
+    let removed = &stored_views(&head.metadata) - &stored_views(adopted);
+    for slot in extent.slots() {
+        for transaction in &schema_changes {
+            batch.delete(keys::dated(database, slot, Space::Intents, transaction.id));
+        }
+        for view in &removed {
+            for range in keys::view_ranges(database, slot, *view) {
+                batch.delete_range(range);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The view versions that may have entries.
+fn stored_views(metadata: &DatabaseMetadata) -> BTreeSet<ViewId> {
+    let versions = metadata.views.iter().flat_map(|view| {
+        let has_failed = matches!(view.state, ViewState::Failed(_));
+        [(!has_failed).then_some(view.id), view.previous]
+    });
+    versions.flatten().collect()
 }
 
 /// Applies a handover that the replica [accepts](GroupState::accepts). The replica must be closed before, and opened again
@@ -120,7 +158,7 @@ pub fn hand_over(
                     ))
                 })?;
             batch.delete(keys::group_record(group, GroupRecord::Released));
-            // All shards of a database have the same views.
+            adopt_views(&snapshot, &head, &metadata, &mut batch)?;
             head.metadata = DatabaseMetadata {
                 changes_from: metadata.changes_from.max(head.metadata.changes_from),
                 ..metadata
