@@ -496,6 +496,12 @@ impl<S: OrderedStore> Applier<S> {
         self.states.get(&group).map(|state| state.handle_read(request))
     }
 
+    /// The local replica of a shard, if it is open.
+    #[must_use]
+    pub fn state(&self, group: GroupId) -> Option<&GroupState<S>> {
+        self.states.get(&group)
+    }
+
     /// A point-in-time snapshot of a shard; `None` if the shard does not exist.
     #[must_use]
     pub fn snapshot(&self, group: GroupId) -> Option<GroupSnapshot<S>> {

@@ -59,10 +59,18 @@ pub enum SeededBug {
     AdoptWithOldClock,
     /// A split or merge ends before its entries are durably applied.
     TransferEndsUnflushed,
+    /// An ordinary write changes a document that a prepared transaction has locked.
+    WriteIgnoresLocks,
+    /// A transaction commits although recovery has aborted it.
+    CommitIgnoresAbort,
+    /// The intent of a delayed copy of a prepare is applied again.
+    LatePrepareApplied,
+    /// A snapshot is sealed before the shard's intents are resolved.
+    SnapshotIgnoresIntents,
 }
 
 impl SeededBug {
-    pub const ALL: [Self; 27] = [
+    pub const ALL: [Self; 31] = [
         Self::AcknowledgeBeforeSync,
         Self::LeaseWithoutDrift,
         Self::OneStepChange,
@@ -90,12 +98,33 @@ impl SeededBug {
         Self::SharedTimestamps,
         Self::AdoptWithOldClock,
         Self::TransferEndsUnflushed,
+        Self::WriteIgnoresLocks,
+        Self::CommitIgnoresAbort,
+        Self::LatePrepareApplied,
+        Self::SnapshotIgnoresIntents,
     ];
+
+    /// Whether the bug affects only databases with several shards.
+    #[must_use]
+    pub const fn needs_shards(self) -> bool {
+        matches!(
+            self,
+            Self::SharedTimestamps
+                | Self::AdoptWithOldClock
+                | Self::TransferEndsUnflushed
+                | Self::WriteIgnoresLocks
+                | Self::CommitIgnoresAbort
+                | Self::LatePrepareApplied
+                | Self::SnapshotIgnoresIntents
+        )
+    }
 }
 
 #[cfg(feature = "mistakes")]
 mod injection {
     use std::cell::Cell;
+
+    use pliantdb_storage::shard::seeded_bugs as storage;
 
     use super::SeededBug;
 
@@ -106,6 +135,13 @@ mod injection {
     /// Enables a seeded bug on the current thread; `None` disables it.
     pub fn inject(bug: Option<SeededBug>) {
         ACTIVE.set(bug);
+        storage::inject(match bug {
+            Some(SeededBug::WriteIgnoresLocks) => Some(storage::SeededBug::WriteIgnoresLocks),
+            Some(SeededBug::CommitIgnoresAbort) => Some(storage::SeededBug::CommitIgnoresAbort),
+            Some(SeededBug::LatePrepareApplied) => Some(storage::SeededBug::LatePrepareApplied),
+            Some(SeededBug::SnapshotIgnoresIntents) => Some(storage::SeededBug::SnapshotIgnoresIntents),
+            _ => None,
+        });
     }
 
     pub(crate) fn has(bug: SeededBug) -> bool {

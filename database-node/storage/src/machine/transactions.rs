@@ -12,6 +12,7 @@ use crate::error::StorageError;
 use crate::extent::Extent;
 use crate::keys::{self, Space};
 use crate::records::{self, corrupt};
+use crate::shard::seeded_bugs::{SeededBug, has};
 use crate::shard::{
     Action, Decision, EntryResult, Intent, Part, Prepared, ShardCommand, ShardOperation, ShardOutcome,
     TransactionId, needs_coordination,
@@ -55,7 +56,8 @@ impl<S: OrderedStore> Applier<'_, S> {
                 needs_coordination(operation, extent.database, &extent.range(), &state.makeup)
             })
         };
-        self.locks.blocks_operation(operation) || (self.has_router && !extent.is_whole() && involves_others())
+        (self.locks.blocks_operation(operation) && !has(SeededBug::WriteIgnoresLocks))
+            || (self.has_router && !extent.is_whole() && involves_others())
     }
 
     fn apply_shard_command(
@@ -168,8 +170,8 @@ impl<S: OrderedStore> Applier<'_, S> {
         {
             return Ok(ShardOutcome::Duplicate(outcome));
         }
-        if self.pending.get(&decision_key, |_| Ok(()))?.is_some() || self.locks.blocks_part(transaction, part)
-        {
+        let is_decided = self.pending.get(&decision_key, |_| Ok(()))?.is_some();
+        if (is_decided && !has(SeededBug::CommitIgnoresAbort)) || self.locks.blocks_part(transaction, part) {
             return Ok(ShardOutcome::Conflict);
         }
         let mut outcomes = match (self.try_part(extent, part, time, prepared.is_some())?, prepared) {
@@ -238,7 +240,7 @@ impl<S: OrderedStore> Applier<'_, S> {
             Arc::make_mut(&mut self.locks).remove(transaction, slot);
             // An intent that is later than the commit comes from a delayed copy of a prepare that was already resolved.
             if let Decision::Committed(at) = decision
-                && intent.prepared_at < at
+                && (intent.prepared_at < at || has(SeededBug::LatePrepareApplied))
             {
                 self.try_part(extent, &intent.part, at, true)?
                     .map_err(|refusal| {

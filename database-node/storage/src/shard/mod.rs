@@ -24,6 +24,7 @@ mod operation;
 mod plan;
 mod replica;
 mod routed;
+pub mod seeded_bugs;
 mod snapshot;
 mod votes;
 

@@ -9,6 +9,7 @@ use pliantdb_core::sync::Mutex;
 use tokio::sync::watch;
 
 use super::Locks;
+use super::seeded_bugs::{SeededBug, has};
 use crate::store::{Batch, Overlay};
 
 /// A snapshot that is not sealed within this many bytes of writes must be taken again.
@@ -31,6 +32,7 @@ impl Status {
     pub fn resolved(&self) -> Timestamp {
         self.locks
             .transactions()
+            .filter(|_| !has(SeededBug::SnapshotIgnoresIntents))
             .map(|(_, prepared_at)| prepared_at)
             .fold(self.applied, Timestamp::min)
     }

@@ -20,6 +20,7 @@ use crate::world::{MS, SECOND, SimEvent, Time, World};
 pub use requests::{Contents, contents};
 use requests::{PAIRS, PreparedRequest, REGISTERS, prepare_request};
 pub(crate) use requests::{collection, document, put};
+pub(crate) use router::transit_time;
 use router::{ClientRequest, Router};
 use workload::Delivery;
 

@@ -4,6 +4,7 @@ mod admin;
 mod clocks;
 mod moves;
 mod rebalancing;
+mod resharding;
 mod shutdown;
 mod targeted;
 
@@ -47,7 +48,9 @@ pub enum FaultAction {
     },
     /// Crash a host and restart it at once.
     PowerCycle(usize),
-    /// Also cut these `(from, to)` links.
+    /// Crash a host for long enough to force a failover.
+TakeDown(usize),
+/// Also cut these `(from, to)` links.
     Cut(Vec<(usize, usize)>),
     /// Restore the rate of a host's monotonic clock.
     Clock(usize),
@@ -55,6 +58,8 @@ pub enum FaultAction {
     WallClock(usize),
     /// Take the admin's next rebalancing action.
     Rebalance,
+    /// Take the admin's next action on the bank's shards.
+    Reshard,
     /// Lift the limit on the apply version.
     RaiseVersion,
     /// Switch the mode.
@@ -133,6 +138,9 @@ impl Faults {
         self.started = true;
         if self.scenario.is_rebalancing {
             world.schedule(0, action_event(FaultAction::Rebalance));
+        }
+        if self.scenario.is_sharding {
+            world.schedule(0, action_event(FaultAction::Reshard));
         }
         if self.scenario.version == Version::Raised {
             self.schedule_action(world, SECOND..60 * SECOND, FaultAction::RaiseVersion);
@@ -444,12 +452,18 @@ impl Faults {
         match action {
             FaultAction::Start(host) => world.start(host),
             FaultAction::Stop { host, generation } => self.stop_process(world, host, generation),
-            FaultAction::PowerCycle(_) | FaultAction::Cut(_) | FaultAction::Switch | FaultAction::Force
+            FaultAction::PowerCycle(_)
+            | FaultAction::Cut(_)
+            | FaultAction::Switch
+            | FaultAction::TakeDown(_) | FaultAction::Reshard
+            | FaultAction::Force
                 if self.stopped => {}
             FaultAction::Switch => self.switch_randomly(world),
             FaultAction::Force => self.force(world),
             FaultAction::Rebalance => self.manage_rebalancing(world),
-            FaultAction::RaiseVersion => self.raise_version(world),
+            FaultAction::Reshard => self.manage_shards(world),
+            FaultAction::TakeDown(host) => self.take_down(world, host, 8 * SECOND..15 * SECOND),
+FaultAction::RaiseVersion => self.raise_version(world),
             FaultAction::WallClock(host) => {
                 if let Some(machine) = world.hosts.get_mut(host) {
                     machine.clock.wall_error_ms = 0;

@@ -4,6 +4,7 @@
 //! - module [`scenario`]: the parameters derived from a seed
 //! - module [`world`]: hosts with their disks and clocks, the network, and virtual time
 //! - module [`clients`]: the read and write workload, and the routers that it passes through
+//! - module [`bank`]: the workload of the sharding scenario
 //! - module [`faults`]: fault injection and concurrent admin operations
 //! - module [`probes`]: clients pinned to one host during a fault
 //! - module [`steps`]: protocol steps after which a fault can be injected
@@ -12,6 +13,7 @@
 //! - module [`invariants`]: the checked properties, one per file
 //! - module [`run`]: runs one seed and reports the result
 
+pub mod bank;
 pub mod clients;
 pub mod faults;
 pub mod forced_failover;

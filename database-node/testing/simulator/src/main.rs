@@ -8,6 +8,7 @@ use clap::Parser;
 use pliantdb_cluster::seeded_bugs::SeededBug;
 use pliantdb_core::sync::Mutex;
 use pliantdb_core::units::parse_duration;
+use pliantdb_simulator::run::ShardingEvent;
 use pliantdb_simulator::steps::Step;
 use pliantdb_simulator::world::MoveEvent;
 use pliantdb_simulator::{RunReport, Scenario, run};
@@ -28,6 +29,9 @@ struct Arguments {
     /// Number of seeds to run in parallel.
     #[arg(long, default_value_t = 2)]
     threads: usize,
+    /// Run the sharding scenario: transactions and snapshots across shards, during splits and merges.
+    #[arg(long)]
+    sharding: bool,
     /// Print every event to standard error.
     #[arg(long = "verbose", alias = "loud")]
     verbose: bool,
@@ -63,6 +67,7 @@ struct Totals {
     drifts: u64,
     faults_after_step: BTreeMap<Step, u64>,
     moves: BTreeMap<MoveEvent, u64>,
+    sharding: BTreeMap<ShardingEvent, u64>,
     stops: (u64, u64),
     leader_outages: u64,
     min_faults: Option<u64>,
@@ -131,7 +136,12 @@ fn work(arguments: &Arguments, began: Instant, next: &AtomicU64, totals: &Mutex<
         if is_over || stop.load(Ordering::Relaxed) {
             return;
         }
-        let report = run(&Scenario::from_seed(seed), None, arguments.verbose);
+        let scenario = if arguments.sharding {
+            Scenario::sharding(seed)
+        } else {
+            Scenario::from_seed(seed)
+        };
+        let report = run(&scenario, None, arguments.verbose);
         let mut totals = totals.lock();
         totals.seeds += 1;
         totals.virtual_nanos += report.virtual_nanos;
@@ -152,6 +162,9 @@ fn work(arguments: &Arguments, began: Instant, next: &AtomicU64, totals: &Mutex<
         for (step, count) in &report.faults_after_step {
             *totals.faults_after_step.entry(*step).or_default() += count;
         }
+        for (event, count) in &report.sharding {
+            *totals.sharding.entry(*event).or_default() += count;
+        }
         for (event, count) in &report.moves {
             *totals.moves.entry(*event).or_default() += count;
         }
@@ -171,7 +184,7 @@ fn work(arguments: &Arguments, began: Instant, next: &AtomicU64, totals: &Mutex<
 fn print_violations(report: &RunReport) {
     println!("seed {} failed:", report.seed);
     for violation in &report.violations {
-        let details: String = violation.details.chars().take(8_000).collect();
+        let details: String = violation.details.chars().take(16_000).collect();
         println!("  violated: {}\n  {details}", violation.invariant);
     }
 }
@@ -202,6 +215,7 @@ fn print_summary(totals: &Totals, elapsed: Duration) {
             "leaders_that_stayed_away": totals.leader_outages,
             "struck_after": totals.faults_after_step.iter().map(|(step, count)| (format!("{step:?}"), count)).collect::<BTreeMap<_, _>>(),
             "moves": totals.moves.iter().map(|(event, count)| (format!("{event:?}"), count)).collect::<BTreeMap<_, _>>(),
+            "sharding": totals.sharding.iter().map(|(event, count)| (format!("{event:?}"), count)).collect::<BTreeMap<_, _>>(),
             "digest": format!("{:016x}", totals.digest),
             "seconds": elapsed.as_secs(),
             "times_real_time": (hours * 3600.0 / elapsed.as_secs_f64()).round(),

@@ -6,11 +6,13 @@ use pliantdb_cluster::node::Event;
 use pliantdb_cluster::seeded_bugs::{SeededBug, inject};
 use pliantdb_cluster::{Meta, Mode};
 
+use crate::bank::ledger::WriteResult;
+use crate::bank::{Bank, shard_map};
 use crate::clients::{self, Clients, Database};
 use crate::faults::{Faults, Participant};
 use crate::history::ForcedFailover;
 use crate::invariants::liveness::{self, Stuck};
-use crate::invariants::{Evidence, Violation, check, clocks, guarantee, panics};
+use crate::invariants::{Evidence, Violation, check, clocks, guarantee, panics, sharding};
 use crate::scenario::{Clocks, Scenario, Version};
 use crate::states::{inspect, states};
 use crate::steps::Step;
@@ -59,6 +61,21 @@ pub struct RunReport {
     pub stops: (u64, u64),
     /// How often the leader of a one-leader cluster was kept down to test automatic failover.
     pub leader_outages: u64,
+    /// What happened in the sharding scenario.
+    pub sharding: BTreeMap<ShardingEvent, u64>,
+}
+
+/// What a run of the sharding scenario counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ShardingEvent {
+    Split,
+    Merge,
+    /// A transaction of the bank was acknowledged.
+    Commit,
+    Snapshot,
+    RecoveredIntent,
+    /// A forced failover lost entries of the bank, so its data was not checked.
+    LossyRun,
 }
 
 /// Runs a seed, optionally with a seeded bug enabled.
@@ -92,7 +109,7 @@ pub struct Detection {
 pub fn detect_bug(bug: SeededBug, first: u64, seeds: u64) -> Option<Detection> {
     let mut nanos = 0;
     for number in 0..seeds {
-        let report = run(&Scenario::from_seed(first + number), Some(bug), false);
+        let report = run(&Scenario::for_bug(bug, first + number), Some(bug), false);
         nanos += report.virtual_nanos;
         if let Some(violation) = report.violations.into_iter().next() {
             return Some(Detection {
@@ -140,6 +157,10 @@ struct Run {
     scenario: Scenario,
     world: World,
     clients: Clients,
+    bank: Bank,
+    sharding: BTreeMap<ShardingEvent, u64>,
+    /// The number of the bank's shards at the last check.
+    shards: Option<usize>,
     faults: Faults,
     events_processed: usize,
     snapshots: u64,
@@ -169,6 +190,9 @@ impl Run {
             clients: Clients::new(0, Vec::new(), 1, scenario.duration),
             faults: Faults::new(scenario.clone(), bug),
             events_processed: 0,
+            bank: Bank::new(),
+            sharding: BTreeMap::new(),
+            shards: None,
             snapshots: 0,
             switches: 0,
             quiescences: QuiescenceCounter::default(),
@@ -189,7 +213,7 @@ impl Run {
         };
         let databases: Vec<&Database> = self.clients.databases().collect();
         let (contents, replicas) = inspect(&self.world, &databases);
-        let violations = check(&Evidence {
+        let mut violations = check(&Evidence {
             history: &self.clients.history,
             clocks: self.scenario.clocks,
             hosts: &self.world.hosts,
@@ -207,6 +231,9 @@ impl Run {
             contents: &contents,
             replicas: &replicas,
         });
+        if self.scenario.is_sharding {
+            violations.extend(self.check_bank());
+        }
         let operations = &self.clients.history.operations;
         RunReport {
             seed: self.scenario.seed,
@@ -233,7 +260,40 @@ impl Run {
             apply_version: self.meta().map_or(0, |meta| meta.apply_version()),
             stops: self.faults.stops,
             leader_outages: self.leader_outages,
+            sharding: self.sharding,
         }
+    }
+
+    fn check_bank(&mut self) -> Vec<Violation> {
+        let ledger = self.bank.take_ledger();
+        let commits = ledger
+            .writes
+            .values()
+            .filter(|write| matches!(write.result, WriteResult::Committed { .. }));
+        self.sharding.extend([
+            (ShardingEvent::Commit, commits.count() as u64),
+            (ShardingEvent::Snapshot, ledger.snapshots.len() as u64),
+            (ShardingEvent::RecoveredIntent, ledger.recovered),
+            (
+                ShardingEvent::LossyRun,
+                sharding::has_lost_entries(&self.world).into(),
+            ),
+        ]);
+        sharding::check(&self.world, &ledger)
+    }
+
+    fn count_shards(&mut self) {
+        let Some(map) = self.world.known_meta().as_ref().and_then(shard_map) else {
+            return;
+        };
+        let now = map.groups().count();
+        let before = self.shards.replace(now).unwrap_or(now);
+        let event = if now > before {
+            ShardingEvent::Split
+        } else {
+            ShardingEvent::Merge
+        };
+        *self.sharding.entry(event).or_default() += now.abs_diff(before) as u64;
     }
 
     /// Runs until `until` or until the predicate holds, and returns whether it holds.
@@ -249,6 +309,9 @@ impl Run {
                     self.trusted_drift = clocks::find_trusted_drift(&self.world);
                 }
                 self.quiescences.update(&self.world);
+                if self.scenario.is_sharding {
+                    self.count_shards();
+                }
                 last_check = self.world.now();
                 if is_done(self) {
                     return true;
@@ -270,12 +333,14 @@ impl Run {
                         .force_requests
                         .handle_response(token, self.world.now(), &response);
                     self.faults.handle_response(&mut self.world, token, &response);
+                    self.bank.handle_response(&mut self.world, token, &response);
                     self.clients
                         .handle_response(&mut self.world, token, *response, from);
                 }
                 SimEvent::Route { route, timer_id } => {
                     self.clients.step_route(&mut self.world, route, timer_id);
                 }
+                SimEvent::Task(task) => self.bank.poll(&mut self.world, task),
                 SimEvent::Probe { probe } => self.clients.step_probe(&mut self.world, probe),
                 SimEvent::Step(stepped) => {
                     self.faults
@@ -387,7 +452,50 @@ impl Run {
             let name = record.shard.as_ref()?.database.clone();
             Some(Database { name, group: *group })
         });
-        Ok(databases.collect())
+        let databases = databases.collect();
+        if self.scenario.is_sharding {
+            self.open_bank(until)?;
+        }
+        Ok(databases)
+    }
+
+    fn open_bank(&mut self, until: Time) -> Result<(), Stuck> {
+        self.faults.create_bank(&mut self.world);
+        self.bank.open(&mut self.world);
+        if self.run_until(until, |run| run.bank.is_open()) {
+            Ok(())
+        } else {
+            Err(Stuck::in_bootstrap(
+                "the bank's schema was not defined",
+                &self.world,
+            ))
+        }
+    }
+
+    /// Waits for the bank's clients and intents, and then reads and writes all of its slots.
+    fn audit_bank(&mut self) -> Result<(), Stuck> {
+        let until = self.world.now() + liveness::DEADLINE;
+        let is_resolved = |run: &Self| run.bank.is_idle() && !sharding::has_intents(&run.world);
+        // The coordinator of a write that its client gave up on may still be retrying.
+        self.run_until(self.world.now() + 20 * SECOND, |_| false);
+        if !self.run_until(until, is_resolved) {
+            return Err(Stuck::in_recovery("an intent was not resolved", &self.world));
+        }
+        self.bank.audit(&mut self.world);
+        let until = self.world.now() + liveness::DEADLINE;
+        let is_done = |run: &Self| {
+            run.bank.is_audited()
+                && is_resolved(run)
+                && liveness::is_cluster_settled(&run.world, &run.clients, &run.faults)
+        };
+        if self.run_until(until, is_done) {
+            Ok(())
+        } else {
+            Err(Stuck::in_recovery(
+                "the bank was unavailable after all faults had ended",
+                &self.world,
+            ))
+        }
     }
 
     /// Runs the workload while injecting faults.
@@ -404,6 +512,9 @@ impl Run {
         }
         self.clients.begin(&mut self.world);
         self.faults.begin(&mut self.world);
+        if self.scenario.is_sharding {
+            self.bank.begin(&mut self.world);
+        }
         let until = self.world.now() + duration.as_nanos() as Time;
         self.run_until(until, |_| false);
         // If most operations timed out, continue until enough have started.
@@ -466,6 +577,7 @@ impl Run {
     fn heal(&mut self) -> Result<(), Stuck> {
         self.clients.is_running = false;
         self.clients.probes.stop();
+        self.bank.stop();
         self.faults.heal(&mut self.world);
         let until = self.world.now() + liveness::DEADLINE;
         let is_settled = |run: &Self| liveness::is_cluster_settled(&run.world, &run.clients, &run.faults);
@@ -492,6 +604,9 @@ impl Run {
                     &self.world,
                 ));
             }
+        }
+        if self.scenario.is_sharding {
+            self.audit_bank()?;
         }
         // Lagging replicas must catch up.
         let until = self.world.now() + liveness::DEADLINE;

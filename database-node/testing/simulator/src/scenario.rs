@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use pliantdb_cluster::seeded_bugs::SeededBug;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -57,6 +58,8 @@ pub struct Scenario {
     pub version: Version,
     /// Whether the admin keeps triggering rebalancing plans and managing their permits, at a low bandwidth.
     pub is_rebalancing: bool,
+    /// Whether the cluster also has the bank, whose database the admin keeps splitting and merging.
+    pub is_sharding: bool,
 }
 
 impl Scenario {
@@ -89,6 +92,7 @@ impl Scenario {
                 _ => Version::Newest,
             },
             is_rebalancing: false,
+            is_sharding: false,
         };
         // A move needs a node that has no replica.
         if nodes > 3 && scenario.version != Version::HeldBack && rng.random_bool(0.65) {
@@ -97,5 +101,36 @@ impl Scenario {
             scenario.databases += 1;
         }
         scenario
+    }
+
+    /// Derives the sharding scenario from a seed. Clock drift and old apply versions are left to [`Scenario::from_seed`].
+    #[must_use]
+    pub fn sharding(seed: u64) -> Self {
+        let mut rng = StdRng::seed_from_u64(seed ^ 0x7368_6172);
+        let nodes = [3, 3, 4, 5, 5][rng.random_range(0..5)];
+        Self {
+            nodes,
+            databases: 1,
+            begins_as_quorum: true,
+            has_automatic_failover: rng.random_bool(0.2),
+            // A forced failover needs a meta leader, so with fewer nodes it happens only to groups with one voter.
+            has_manual_failover: rng.random_bool(if nodes == 5 { 0.7 } else { 0.4 }),
+            fault_interval: Duration::from_millis(rng.random_range(3_000..12_000)),
+            clocks: Clocks::Bounded,
+            version: Version::Newest,
+            is_rebalancing: nodes > 3 && rng.random_bool(0.3),
+            is_sharding: true,
+            ..Self::from_seed(seed)
+        }
+    }
+
+    /// The scenario that can detect a seeded bug.
+    #[must_use]
+    pub fn for_bug(bug: SeededBug, seed: u64) -> Self {
+        if bug.needs_shards() {
+            Self::sharding(seed)
+        } else {
+            Self::from_seed(seed)
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use pliantdb_cluster::Meta;
 use pliantdb_cluster::group::config::GroupConfig;
-use pliantdb_cluster::meta::NodeState;
+use pliantdb_cluster::meta::{NodeState, TransferPhase};
 use pliantdb_core::GroupId;
 
 /// A protocol step that the simulator observes.
@@ -59,6 +59,22 @@ pub enum Step {
     MoveFinished,
     /// A move has been rolled back.
     MoveRolledBack,
+    /// A node applied the start of a split or merge.
+    TransferStarted,
+    /// A node learned that a transfer's handover may begin.
+    TransferHandingOver,
+    /// A replica of the donor has released the slots.
+    SlotsReleased,
+    /// A replica of the recipient has adopted them.
+    SlotsAdopted,
+    /// A node applied the new shard map.
+    TransferSettling,
+    /// A node applied the end of a transfer.
+    TransferEnded,
+    /// A coordinator has all votes, and has not proposed the commit yet.
+    TransactionPrepared,
+    /// A transaction has committed at home, and its intents are not resolved yet.
+    TransactionCommitted,
 }
 
 impl Step {
@@ -89,6 +105,18 @@ impl Step {
         Self::MoveJoint,
         Self::MoveFinished,
         Self::MoveRolledBack,
+    ];
+
+    /// The steps of the sharding scenario. They are not in [`Step::ALL`].
+    pub const SHARDING: [Self; 8] = [
+        Self::TransferStarted,
+        Self::TransferHandingOver,
+        Self::SlotsReleased,
+        Self::SlotsAdopted,
+        Self::TransferSettling,
+        Self::TransferEnded,
+        Self::TransactionPrepared,
+        Self::TransactionCommitted,
     ];
 
     pub const MOVE_PHASES: [Self; 7] = [
@@ -157,6 +185,19 @@ pub fn between(before: &Meta, after: &Meta) -> Vec<(Step, Option<GroupId>)> {
             steps.push((Step::Settled, Some(*group)));
         }
     }
+    let (old, new) = (&before.resharding().transfers, &after.resharding().transfers);
+    for (id, transfer) in new {
+        if old.get(id).is_none_or(|known| known.phase != transfer.phase) {
+            let step = match transfer.phase {
+                TransferPhase::Preparing => Step::TransferStarted,
+                TransferPhase::HandingOver => Step::TransferHandingOver,
+                TransferPhase::Settling => Step::TransferSettling,
+            };
+            steps.push((step, Some(transfer.donor)));
+        }
+    }
+    let ended = old.iter().filter(|(id, _)| !new.contains_key(id));
+    steps.extend(ended.map(|(_, transfer)| (Step::TransferEnded, Some(transfer.recipient))));
     steps
 }
 

@@ -303,7 +303,7 @@ impl<L: OrderedStore> Node<L> {
         self.handovers
             .shards
             .get(&id)
-            .is_none_or(|local| local.changed_at <= self.apply.durable(id))
+            .is_none_or(|local| local.changed_at <= self.apply.durable(id) || has(SeededBug::TransferEndsUnflushed))
     }
 
     fn report_slots(&mut self, now: Now) {
@@ -323,7 +323,7 @@ impl<L: OrderedStore> Node<L> {
                 replica: group.replica(),
                 incarnation: group.incarnation(),
                 has_slots: self.handovers.has_slots(id, &transfer.slots),
-                is_durable: self.are_slots_durable(id) || has(SeededBug::TransferEndsUnflushed),
+                is_durable: self.are_slots_durable(id),
             })
         });
         let reports: Vec<SlotReport> = reports.collect();

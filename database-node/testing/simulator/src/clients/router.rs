@@ -323,7 +323,7 @@ impl ActiveRoute {
 }
 
 /// The delay of a request or response, or `None` if it is lost. They travel on streams, which never duplicate them.
-fn transit_time(world: &mut World, from: usize, to: usize) -> Option<Time> {
+pub(crate) fn transit_time(world: &mut World, from: usize, to: usize) -> Option<Time> {
     if from == to {
         return Some(0);
     }

@@ -22,11 +22,23 @@ impl Faults {
         if self.stopped || !self.started {
             return;
         }
+        // Only the bank's database has a workload and invariants for these steps.
+        if Step::SHARDING.contains(&step) && !self.scenario.is_sharding {
+            return;
+        }
         if step == Step::SnapshotMarked {
             // This step is only observed when the disk has already failed in it.
             return self.count(step);
         }
-        if !world.rng.random_bool(fault_probability(step)) {
+        if step == Step::TransferEnded {
+            self.split_again(world);
+        }
+        // The sharding scenario has many groups, and would otherwise spend its time in the faults of other steps.
+        let is_damped = self.scenario.is_sharding && !Step::SHARDING.contains(&step);
+        if !world
+            .rng
+            .random_bool(fault_probability(step) * if is_damped { 0.2 } else { 1.0 })
+        {
             return;
         }
         self.count(step);
@@ -34,6 +46,9 @@ impl Faults {
         match (step, group, to) {
             (_, Some(group), _) if Step::MOVE_PHASES.contains(&step) => {
                 self.inject_into_move(world, clients, step, group);
+            }
+            (_, Some(group), _) if Step::SHARDING.contains(&step) => {
+                self.inject_into_sharding(world, host, group);
             }
             (Step::HandedOver, Some(group), Some(to)) if world.rng.random_bool(0.7) => {
                 self.drop_incoming(world, clients, group, host, to);
@@ -184,6 +199,10 @@ fn fault_probability(step: Step) -> f64 {
         Step::SwitchAborted | Step::NodeDrained => 0.03,
         Step::Forced | Step::ForceConfirmed | Step::NodeAdded | Step::NodeRemoved => 0.1,
         Step::SnapshotMarked => 1.0,
+        Step::TransferStarted => 0.01,
+        Step::TransferHandingOver | Step::TransferSettling | Step::TransferEnded => 0.03,
+        Step::SlotsReleased | Step::SlotsAdopted => 0.05,
+        Step::TransactionPrepared | Step::TransactionCommitted => 0.004,
         Step::MoveStarted | Step::MoveFinished | Step::MoveRolledBack => 0.12,
         Step::MoveCopying | Step::MoveInstalling | Step::MovePromoted | Step::MoveJoint => 0.15,
     }

@@ -46,7 +46,10 @@ pub(crate) fn is_cluster_settled(world: &World, clients: &Clients, faults: &Faul
             .groups()
             .iter()
             .all(|(group, record)| meta.is_in_place(*group, record));
-        meta.switch().is_none() && is_in_place && has_finished_rebalancing(world, &meta)
+        meta.switch().is_none()
+            && is_in_place
+            && meta.resharding().transfers.is_empty()
+            && has_finished_rebalancing(world, &meta)
     });
     is_settled && clients.are_idle() && !faults.is_replacing()
 }
@@ -117,6 +120,11 @@ fn describe(problem: &str, world: &World) -> String {
         let rebalancing = meta.rebalancing();
         details.push(format!("{:?} {:?}", rebalancing.plan, rebalancing.moves));
         details.push(format!("{:?}", progress(world)));
+        details.push(format!(
+            "{:?} {:?}",
+            meta.resharding().transfers,
+            crate::bank::shard_map(&meta).map(|map| map.ranges())
+        ));
         for (group, record) in meta.groups() {
             let (voters, learners) = (record.voter_replicas(), record.learner_replicas());
             let (leader, epoch, settled) = (record.leader, record.epoch, record.settled);
@@ -153,6 +161,17 @@ fn describe(problem: &str, world: &World) -> String {
                 members.learners,
                 report.halted.unwrap_or_default()
             ));
+            if let Some(state) = process
+                .applier
+                .state(report.group)
+                .filter(|state| world.bank_groups.contains(&state.group()))
+            {
+                let intents: Vec<_> = state.monitor().status().locks.transactions().collect();
+                details.push(format!(
+                    "    slots {:?} intents {intents:?}",
+                    state.shard().slots()
+                ));
+            }
         }
     }
     details.join("\n    ")

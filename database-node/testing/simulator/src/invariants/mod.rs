@@ -7,6 +7,7 @@ mod durability;
 mod failover;
 mod fencing;
 pub(crate) mod guarantee;
+pub(crate) mod handovers;
 mod idempotency;
 mod isolation;
 mod leaders;
@@ -17,6 +18,7 @@ pub(crate) mod panics;
 pub(crate) mod permits;
 pub(crate) mod redundancy;
 mod sessions;
+pub(crate) mod sharding;
 mod staleness;
 
 use std::collections::BTreeMap;

@@ -1,7 +1,8 @@
 //! Simulates the work and latency of disks and appliers.
 
-use pliantdb_cluster::Input;
 use pliantdb_cluster::applier::Task;
+use pliantdb_cluster::{EntryId, Incarnation, Input};
+use pliantdb_core::GroupId;
 use rand::RngExt;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -137,6 +138,9 @@ impl World {
             return self.crash(host);
         }
         if let Some(done) = done {
+            if let pliantdb_cluster::applier::TaskResult::Failed { group, error } = &done {
+                self.log(|| format!("a task of {group:?} failed on host {host}: {error}"));
+            }
             self.record_effects(host, &values, &done);
             self.observe_done(host, &done);
             self.step(host, Input::Done(done));
@@ -144,10 +148,26 @@ impl World {
         self.start_next_task(host);
     }
 
+    /// Whether a replica applied an entry in an earlier incarnation that the log up to `fork` lacks.
+    pub(crate) fn has_applied_beyond(&self, group: GroupId, incarnation: Incarnation, fork: EntryId) -> bool {
+        self.applied.iter().any(|((of, earlier, index), (term, ..))| {
+            *of == group && *earlier < incarnation && (*index > fork.index || *term > fork.term)
+        })
+    }
+
     /// Records the entries that a replica applies, and detects divergence.
     fn record_applied(&mut self, host: usize, task: &Task) {
-        let Task::Apply { group, entries } = task else {
-            return;
+        let (group, entries) = match task {
+            Task::Apply { group, entries } => (group, entries.as_slice()),
+            Task::HandOver {
+                group,
+                entry,
+                command,
+            } => {
+                self.log(|| format!("host {host} applies {command:?} in group {group}"));
+                (group, &[entry.clone().into()][..])
+            }
+            _ => return,
         };
         let process = self.hosts.get(host).and_then(|machine| machine.process.as_ref());
         let Some(incarnation) = process.and_then(|process| process.node.incarnation(*group)) else {

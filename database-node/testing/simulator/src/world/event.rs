@@ -70,6 +70,8 @@ pub enum SimEvent {
         /// The event is ignored if the route has set a newer timer.
         timer_id: u64,
     },
+    /// A task of the bank is woken.
+    Task(u64),
     /// A probe's timer fires.
     Probe { probe: usize },
     /// A node has taken a step.

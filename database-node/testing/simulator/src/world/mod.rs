@@ -13,7 +13,7 @@ mod observations;
 mod usage;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use pliantdb_cluster::node::{Event, NodeRequest, NodeResponse};
 use pliantdb_cluster::wire::{Envelope, Peer};
@@ -23,6 +23,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use xxhash_rust::xxh3::Xxh3;
 
+use crate::invariants::handovers::HandoverMonitor;
 use clock::MILLION;
 pub use clock::{Clock, ClockRate};
 use decisions::DecisionTracker;
@@ -87,13 +88,15 @@ pub struct World {
     applied: BTreeMap<(GroupId, Incarnation, u64), (u64, usize, u64)>,
     /// The log indexes at which replicas applied different entries.
     pub divergences: Vec<String>,
+    /// Every group that the bank's database has had.
+    pub bank_groups: BTreeSet<GroupId>,
     /// The executions of document writes.
     pub effects: Effects,
     /// The observations of moves.
     pub moves: Moves,
     /// The highest apply version that processes announce from their next start.
     pub max_apply_version: u16,
-    observations: Observations,
+    pub(crate) handovers: HandoverMonitor, observations: Observations,
     decision_tracker: DecisionTracker,
     drift_ppm: u32,
     timing: Timing,
@@ -131,7 +134,8 @@ impl World {
             node_events: Vec::new(),
             drifts: Vec::new(),
             applied: BTreeMap::new(),
-            divergences: Vec::new(),
+            divergences: Vec::new(), handovers: HandoverMonitor::default(),
+            bank_groups: BTreeSet::new(),
             effects: Effects::new(),
             moves: Moves::default(),
             max_apply_version: u16::MAX,
@@ -269,6 +273,7 @@ impl World {
             SimEvent::Step(observed) => (11, observed.host),
             SimEvent::FlushOutputs { host, .. } => (12, *host),
             SimEvent::Route { route, .. } => (13, *route as usize),
+            SimEvent::Task(task) => (14, *task as usize),
         };
         self.hash.update(&self.now.to_be_bytes());
         self.hash.update(&[kind, host as u8]);

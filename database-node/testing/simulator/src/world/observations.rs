@@ -90,7 +90,21 @@ impl World {
                 .map(|(_, before)| between(before, &meta))
                 .unwrap_or_default();
             let known = known.cloned();
-            self.observe_decisions(host, known.as_ref(), (applied, &meta));
+            let of_bank = meta.groups().iter().filter(|(_, record)| {
+                record
+                    .shard
+                    .as_ref()
+                    .is_some_and(|shard| shard.database.as_str() == crate::bank::NAME)
+            });
+            self.bank_groups.extend(of_bank.map(|(group, _)| *group));
+            if known
+                .as_ref()
+                .is_some_and(|(_, before)| before.resharding().transfers != meta.resharding().transfers)
+            {
+                self.log(|| format!("host {host} has the transfers {:?}", meta.resharding().transfers));
+            }
+            if let Some((_, before)) = &known { self.handovers.applied(before, (applied, &meta), &self.hosts, self.now); }
+self.observe_decisions(host, known.as_ref(), (applied, &meta));
             self.observations.meta.insert(host, (applied, meta));
             for (step, group) in steps {
                 self.observations.record(host, step, group, None);
@@ -116,6 +130,10 @@ impl World {
                 }
             }
         }
+    }
+
+    pub(crate) fn record_step(&mut self, host: usize, step: Step, group: GroupId) {
+        self.observations.record(host, step, Some(group), None);
     }
 
     /// Examines an outgoing envelope.
@@ -165,6 +183,14 @@ impl World {
                     self.observations
                         .record(host, Step::MoveInstalling, Some(*group), None);
                 }
+            }
+            TaskResult::HandedOver { group, released, .. } => {
+                let step = if released.is_some() {
+                    Step::SlotsReleased
+                } else {
+                    Step::SlotsAdopted
+                };
+                self.record_step(host, step, *group); self.handovers.handed_over(host, &self.hosts[host], *group);
             }
             TaskResult::Installed { group, .. } => {
                 self.observations

@@ -5,4 +5,5 @@
 mod replay;
 mod seeded_bugs;
 mod seeds;
+mod sharding;
 mod switching;

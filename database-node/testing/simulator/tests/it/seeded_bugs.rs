@@ -18,12 +18,19 @@ fn assert_detected(bug: SeededBug, seeds: u64) {
 }
 
 macro_rules! seeded_bug_tests {
-    ($($name:ident: $bug:ident in $seeds:literal),* $(,)?) => {$(
-        #[test]
-        fn $name() {
-            assert_detected(SeededBug::$bug, $seeds);
-        }
-    )*};
+    ($($name:ident: $bug:ident in $seeds:literal),* $(,)?) => {
+        $(
+            #[test]
+            fn $name() {
+                assert_detected(SeededBug::$bug, $seeds);
+            }
+        )*
+
+        // Fails to compile if a seeded bug has no test.
+        const _: fn(SeededBug) = |bug| match bug {
+            $(SeededBug::$bug)|* => {}
+        };
+    };
 }
 
 seeded_bug_tests! {
@@ -51,4 +58,11 @@ seeded_bug_tests! {
     detects_promotion_of_empty_target: PromoteEmptyTarget in 200,
     detects_retry_without_request_id: RetryWithoutId in 200,
     detects_forgotten_ambiguous_attempt: AmbiguityForgotten in 200,
+    detects_timestamps_shared_between_shards: SharedTimestamps in 60,
+    detects_adoption_with_old_clock: AdoptWithOldClock in 60,
+    detects_transfer_ending_before_flush: TransferEndsUnflushed in 60,
+    detects_write_that_ignores_locks: WriteIgnoresLocks in 60,
+    detects_commit_after_abort: CommitIgnoresAbort in 60,
+    detects_late_prepare_applied_again: LatePrepareApplied in 60,
+    detects_snapshot_that_ignores_intents: SnapshotIgnoresIntents in 60,
 }

@@ -1,0 +1,53 @@
+//! Runs the sharding scenario under fault injection.
+
+use pliantdb_simulator::run::ShardingEvent;
+use pliantdb_simulator::steps::Step;
+use pliantdb_simulator::{RunReport, Scenario, run};
+
+use crate::seeds::env_number;
+
+#[test]
+fn invariants_hold_during_splits_and_merges() {
+    // One of these seeds costs as much as several of the others.
+    let (first, count) = (
+        env_number("PLIANT_SEED", 1),
+        env_number("PLIANT_SEEDS", 1000).div_ceil(10),
+    );
+    let reports: Vec<RunReport> = (first..first + count)
+        .map(|seed| run(&Scenario::sharding(seed), None, false))
+        .collect();
+    for report in &reports {
+        assert!(
+            report.violations.is_empty(),
+            "{:#?}\nreplay with: e2e/soak --sharding --verbose --seeds 1 --seed {}",
+            report.violations,
+            report.seed
+        );
+    }
+    for (event, per_seed) in [
+        (ShardingEvent::Split, 2),
+        (ShardingEvent::Merge, 2),
+        (ShardingEvent::Commit, 100),
+        (ShardingEvent::Snapshot, 20),
+        (ShardingEvent::RecoveredIntent, 5),
+    ] {
+        let times: u64 = reports
+            .iter()
+            .filter_map(|report| report.sharding.get(&event))
+            .sum();
+        assert!(times >= per_seed * count, "{event:?} occurred only {times} times");
+    }
+    for step in Step::SHARDING {
+        let faults: u64 = reports
+            .iter()
+            .filter_map(|report| report.faults_after_step.get(&step))
+            .sum();
+        assert!(faults >= count / 20, "only {faults} faults after {step:?}");
+    }
+}
+
+#[test]
+fn sharding_seed_replays_exactly() {
+    let digest = || run(&Scenario::sharding(1), None, false).digest;
+    assert_eq!(digest(), digest());
+}
