@@ -37,7 +37,7 @@ enum ClusterCommand {
         #[command(flatten)]
         admin: AdminArgs,
     },
-    /// Show which nodes hold each shard, with its size and load
+    /// Show which nodes hold each shard, with its size and load, or split a shard
     Shards(shards::ShardsArgs),
     /// Create a single-use join token and print the command to run on the new node
     Join(join::JoinArgs),

@@ -45,8 +45,9 @@ pub(crate) enum PlacementCommand {
         #[arg(long)]
         create: bool,
 
-        /// With --create: the number of shards, from 1 to 64; more than one needs quorum mode [default: 1]
-        #[arg(long, value_name = "COUNT", requires = "create")]
+        /// The minimum number of shards, from 1 to 64. A new database starts with that many, which needs quorum mode
+        /// [default: 1, or the current minimum]
+        #[arg(long, value_name = "COUNT")]
         shards: Option<u16>,
 
         /// With --create: the number of slots, from the number of shards to 256 [default: 16, or 64 for more than 16 shards]
@@ -113,9 +114,12 @@ fn show(explanation: &Explanation, out: Output) -> Result<(), Failure> {
     } else {
         "no; see pliant-node cluster rebalance show"
     };
+    let minimum = explanation
+        .minimum_shards
+        .map(|minimum| format!(" (minimum {minimum})"));
     let shards = explanation
         .shards
-        .map(|shards| format!("shards       {shards}\n"));
+        .map(|shards| format!("shards       {shards}{}\n", minimum.unwrap_or_default()));
     let text = format!(
         "database     {}\n{}replicas     {}\nfilter       {}\nprefer       {}\nspread by    {}\nsatisfied    {satisfied}\n",
         explanation.database,

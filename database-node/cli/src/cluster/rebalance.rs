@@ -86,6 +86,10 @@ pub(crate) enum RebalanceCommand {
         #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
         repair_delay: Option<Duration>,
 
+        /// The size above which a shard is split, such as 1Gi; at least 64Ki
+        #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+        shard_size: Option<u64>,
+
         #[command(flatten)]
         admin: AdminArgs,
     },
@@ -163,6 +167,7 @@ pub(super) fn run(command: &RebalanceCommand, out: Output) -> Result<(), Failure
             bandwidth,
             max_concurrent_moves,
             repair_delay,
+            shard_size,
             admin,
         } => {
             let patch = SettingsPatch {
@@ -173,6 +178,7 @@ pub(super) fn run(command: &RebalanceCommand, out: Output) -> Result<(), Failure
                 bandwidth: *bandwidth,
                 max_concurrent_moves: *max_concurrent_moves,
                 repair_delay_seconds: repair_delay.map(|delay| delay.as_secs()),
+                shard_size: *shard_size,
             };
             let settings: Settings = parse_json(&admin.connect()?.send(
                 "PATCH",
@@ -266,12 +272,16 @@ fn move_row(change: &Move) -> Result<Row, Failure> {
 }
 
 fn describe_settings(settings: &Settings) -> String {
+    let shard_size = settings
+        .shard_size
+        .map(|bytes| format!(", shard size {}", display::bytes(bytes)));
     format!(
-        "Approval {:?}, bandwidth {}/s, at most {} moves at once, repair after {}",
+        "Approval {:?}, bandwidth {}/s, at most {} moves at once, repair after {}{}",
         settings.approval,
         display::bytes(settings.bandwidth),
         settings.max_concurrent_moves,
-        display::seconds(settings.repair_delay_seconds)
+        display::seconds(settings.repair_delay_seconds),
+        shard_size.unwrap_or_default()
     )
 }
 

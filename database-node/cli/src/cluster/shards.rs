@@ -1,7 +1,8 @@
 //! `pliant-node cluster shards`.
 
 use pliantdb_core::admin::display;
-use pliantdb_core::admin::shards::Shards;
+use pliantdb_core::admin::shards::{MinimumShards, Shards, Split};
+use serde_json::json;
 
 use super::connection::{AdminArgs, AdminClient, parse_json};
 use super::path_segment;
@@ -9,7 +10,11 @@ use crate::failure::Failure;
 use crate::output::{Output, Row};
 
 #[derive(Debug, clap::Args)]
+#[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct ShardsArgs {
+    #[command(subcommand)]
+    command: Option<ShardsCommand>,
+
     /// Show only this database
     #[arg(long, value_name = "NAME")]
     database: Option<String>,
@@ -18,8 +23,68 @@ pub(crate) struct ShardsArgs {
     admin: AdminArgs,
 }
 
+#[derive(Debug, clap::Subcommand)]
+enum ShardsCommand {
+    /// Split a shard now, and show the database's shards afterwards
+    #[command(
+        after_help = "The split needs quorum mode, but no permit. It raises the database's minimum number of shards, so \
+             that no merge undoes it. It is cancelled after 30 s if a replica is unreachable or lagging."
+    )]
+    Split {
+        /// The database
+        database: String,
+
+        /// The first slot of the new shard [default: the middle of the shard with the most slots]
+        #[arg(long, value_name = "SLOT")]
+        at: Option<u16>,
+
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Show or set a database's minimum number of shards
+    Minimum {
+        /// The database
+        database: String,
+
+        /// The new minimum, from 1 to 64. The next plan splits a database that has fewer shards
+        count: Option<u16>,
+
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+}
+
 pub(super) fn run(args: &ShardsArgs, out: Output) -> Result<(), Failure> {
-    let Shards { supervised, shards } = fetch(&args.admin.connect()?, args.database.as_deref())?;
+    match &args.command {
+        None => show(fetch(&args.admin.connect()?, args.database.as_deref())?, out),
+        Some(ShardsCommand::Split { database, at, admin }) => {
+            let path = format!("/databases/{}/shards/split", path_segment(database));
+            let response = admin
+                .connect()?
+                .send("POST", &path, Some(json!(Split { at: *at })))?;
+            show(parse_json(&response)?, out)
+        }
+        Some(ShardsCommand::Minimum {
+            database,
+            count,
+            admin,
+        }) => {
+            let path = format!("/databases/{}/shards", path_segment(database));
+            let body = count.map(|minimum| json!(MinimumShards { minimum }));
+            let method = if body.is_some() { "PUT" } else { "GET" };
+            let response: MinimumShards = parse_json(&admin.connect()?.send(method, &path, body)?)?;
+            out.result(
+                &format!(
+                    "the minimum number of shards of {database} is {}",
+                    response.minimum
+                ),
+                &response,
+            )
+        }
+    }
+}
+
+fn show(Shards { supervised, shards }: Shards, out: Output) -> Result<(), Failure> {
     if !supervised {
         out.note("The meta leader did not respond, so leaders, sizes and loads are unknown");
     }

@@ -1,6 +1,6 @@
 //! `pliant-node cluster status`.
 
-use pliantdb_core::admin::{ClusterStatus, Mode, NodeState, Switch, SwitchPhase};
+use pliantdb_core::admin::{ClusterStatus, Mode, NodeState, Switch, SwitchPhase, display};
 
 use crate::failure::Failure;
 use crate::output::{Output, Row};
@@ -121,6 +121,10 @@ fn describe_switch(switch: &Switch, status: &ClusterStatus) -> String {
 /// A one-line summary of what the cluster is waiting for.
 pub(super) fn describe_progress(status: &ClusterStatus) -> String {
     let mut text = format!("{} of {} groups settled", status.settled, status.groups);
+    if let Some(merges) = display::switch_merges(status) {
+        text.push_str("; ");
+        text.push_str(&merges);
+    }
     let is_unreachable =
         |seconds: Option<f64>| seconds.is_none_or(|seconds| seconds >= UNREACHABLE_AFTER_SECONDS);
     let unreachable = status
@@ -155,5 +159,20 @@ mod tests {
         let text = summary(&serde_json::from_value(status).unwrap());
         let expected = "in progress  to quorum, aborted and rolling back; 1 of 2 groups settled";
         assert!(text.contains(expected), "{text}");
+    }
+
+    #[test]
+    fn switch_to_one_leader_shows_remaining_merges() {
+        let database = json!({
+            "name": "shop", "leader": "a", "voters": [], "replicas": [], "settled": false, "forced": 0, "forcing": false,
+        });
+        let status = json!({
+            "cluster": "00", "node": "a", "mode": "Quorum", "leader": null, "survivesMinorities": false,
+            "supervised": true, "switch": {"id": 5, "to": "OneLeader", "leader": "a", "phase": "Running"},
+            "groups": 5, "settled": 3, "failover": {"policy": "Manual"}, "replicationFactor": 3, "applyVersion": 3,
+            "nodes": [], "databases": [database]
+        });
+        let text = describe_progress(&serde_json::from_value(status).unwrap());
+        assert_eq!(text, "3 of 5 groups settled; merging shards, 3 left");
     }
 }

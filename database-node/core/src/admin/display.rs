@@ -53,6 +53,16 @@ pub fn shard(database: &str, slots: Option<&str>) -> String {
     )
 }
 
+/// Describes the merges that a switch to one-leader mode still needs; `None` if there are none.
+#[must_use]
+pub fn switch_merges(status: &super::ClusterStatus) -> Option<String> {
+    let switch = status.switch.as_ref()?;
+    let is_leaving_quorum = status.mode == super::Mode::Quorum && switch.phase == super::SwitchPhase::Running;
+    // The switch ends with the meta group and one group per database.
+    let left = status.groups.saturating_sub(status.databases.len() + 1);
+    (is_leaving_quorum && left > 0).then(|| format!("merging shards, {left} left"))
+}
+
 /// The headings of [`shard_row`].
 pub const SHARD_HEADINGS: [&str; 8] = [
     "DATABASE", "SLOTS", "LEADER", "VOTERS", "LEARNERS", "SIZE", "WRITES/S", "STATE",

@@ -9,7 +9,8 @@
 //!
 //! `PUT …/placement` takes `?create=true`, which creates a missing database on the nodes that the rule selects, and
 //! `?dryRun=true`, which changes nothing and reports a refusal in [`Explanation::refusal`] instead of as an error.
-//! `?shards=` and `?slots=` set the layout of the new database. They are refused if an existing database differs.
+//! `?shards=` and `?slots=` set the layout of the new database. For an existing database, `shards` sets the
+//! minimum, and `slots` must match.
 
 use std::collections::BTreeMap;
 
@@ -47,6 +48,9 @@ pub struct Explanation {
     /// The number of slots. `None` in the same cases as `shards`.
     #[serde(default)]
     pub slots: Option<u16>,
+    /// The minimum number of shards. `None` if the database does not exist, and before apply version 3.
+    #[serde(default)]
+    pub minimum_shards: Option<u16>,
     /// The rule.
     pub placement: Placement,
     /// The replication factor in effect.

@@ -28,7 +28,7 @@ pub struct RebalanceStatus {
     pub history: Vec<Plan>,
     /// Moves that need no permit (repair, drains and replication-factor changes), running ones first.
     pub required_moves: Vec<Move>,
-    /// Databases that need a move for which no node qualifies.
+    /// Shards that need a move for which no node qualifies, or that are too large and cannot be split.
     pub blocked: Vec<Blocked>,
     /// The current transfer rate of all nodes together.
     pub bytes_per_second: u64,
@@ -63,6 +63,9 @@ pub struct Settings {
     pub max_concurrent_moves: u32,
     /// How long a node may be unreachable before its replicas are rebuilt on other nodes.
     pub repair_delay_seconds: u64,
+    /// The size in bytes above which a shard is split. `None` before apply version 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shard_size: Option<u64>,
 }
 
 /// A change of [`Settings`]. Omitted fields keep their value.
@@ -81,6 +84,9 @@ pub struct SettingsPatch {
     /// At least 10.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repair_delay_seconds: Option<u64>,
+    /// At least 65,536. Needs apply version 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shard_size: Option<u64>,
 }
 
 /// Whether a plan needs a permit.
@@ -174,13 +180,13 @@ pub struct PlannedNode {
     pub bytes_after: u64,
 }
 
-/// One change to the replicas or the leader of a shard.
+/// One change to the replicas, the leader or the slots of a shard.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Move {
     /// The database.
     pub database: DatabaseName,
-    /// The shard's slots, such as `4-7`. `None` if the database has one shard, or was deleted.
+    /// The shard's slots when the move starts, such as `4-7`. `None` if it is the whole database.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slots: Option<String>,
     /// What changes.
@@ -252,7 +258,7 @@ pub enum MoveState {
     Pending,
     /// The target is fetching a snapshot or catching up.
     Copying,
-    /// The membership or the leader is changing.
+    /// The membership or the leader is changing, or a split or merge is running.
     Finishing,
     /// Finished.
     Done,
@@ -262,7 +268,7 @@ pub enum MoveState {
     Failed,
 }
 
-/// A database that needs a move for which no node qualifies.
+/// A shard that needs a move for which no node qualifies, or that is too large and cannot be split.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Blocked {
     /// The database.

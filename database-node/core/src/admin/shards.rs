@@ -3,6 +3,9 @@
 //! | Method | Path | Request | Response |
 //! |---|---|---|---|
 //! | `GET` | `…/shards` (`?database=NAME`) | | [`Shards`] |
+//! | `GET` | `…/databases/{name}/shards` | | [`MinimumShards`] |
+//! | `PUT` | `…/databases/{name}/shards` | [`MinimumShards`] | [`MinimumShards`] |
+//! | `POST` | `…/databases/{name}/shards/split` | [`Split`] | [`Shards`] |
 
 use serde::{Deserialize, Serialize};
 
@@ -42,4 +45,21 @@ pub struct ShardStatus {
     /// Log entries per second, as a five-minute moving average that restarts from zero with each meta leader. `None`
     /// in one-leader mode.
     pub writes_per_second: Option<f64>,
+}
+
+/// The number of shards that a database has at least in quorum mode.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MinimumShards {
+    /// From 1 to 64, and at most the number of slots. The next plan splits a database that has fewer shards.
+    pub minimum: u16,
+}
+
+/// A request to split a shard now, without a permit. It raises the database's minimum to the new number of shards.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Split {
+    /// The first slot of the new shard. Defaults to the middle of the shard with the most slots.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at: Option<u16>,
 }

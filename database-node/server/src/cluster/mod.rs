@@ -6,6 +6,7 @@ mod leader_transfer;
 mod lost_writes;
 mod placement;
 mod rebalance;
+mod resharding;
 mod shards;
 mod status;
 

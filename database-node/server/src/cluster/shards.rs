@@ -18,28 +18,23 @@ pub(crate) struct RequestedLayout {
 }
 
 impl Cluster {
-    /// Checks that an existing database has the numbers that the request names, or that a missing one can be created.
+    /// Checks that an existing database has the requested slots and can have the requested shards, or
+    /// that a missing one can be created.
     pub(crate) fn check_layout(&self, database: &DatabaseName, requested: RequestedLayout) -> AdminResult {
         let (meta, layout) = (self.meta()?, requested.layout);
         let Some(current) = meta.layout(database) else {
             let checked = meta.check_layout(layout);
             return checked.map_err(|refusal| AdminError::Refused(refusal.to_string()));
         };
-        for (field, is_given, requested, current) in [
-            ("shards", requested.has_shards, layout.shards(), current.shards()),
-            (
-                "slots",
-                requested.has_slots,
-                layout.slots().get(),
-                current.slots().get(),
-            ),
-        ] {
-            if is_given && requested != current {
-                return Err(AdminError::Refused(format!(
-                    "{field} is {requested}, but the database {database} has {current}, which is fixed at creation; omit \
-                     {field}, or create another database"
-                )));
-            }
+        let (slots, current) = (layout.slots().get(), current.slots().get());
+        if requested.has_slots && slots != current {
+            return Err(AdminError::Refused(format!(
+                "slots is {slots}, but the database {database} has {current}, which is fixed at creation; omit slots, or \
+                 create another database"
+            )));
+        }
+        if requested.has_shards {
+            self.check_minimum_shards(database, "shards", layout.shards())?;
         }
         Ok(())
     }

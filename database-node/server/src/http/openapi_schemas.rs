@@ -120,7 +120,7 @@ fn databases() -> Value {
         "items": offered,
     });
     let shards = json!({
-        "description": "The number of shards, fixed at creation. More than one needs a cluster in quorum mode.",
+        "description": "The initial and minimum number of shards. More than one needs a cluster in quorum mode.",
         "type": "integer", "minimum": 1, "maximum": MAX_SHARDS, "default": 1,
     });
     let slots = json!({

@@ -15,7 +15,7 @@ use serde::Deserialize;
 
 use super::accounts::read;
 use super::cluster::{audited, cluster, query, require_admin};
-use super::shards::parse_layout;
+use super::shards::{parse_layout, set_minimum};
 use super::{Problem, problem};
 use crate::access::Caller;
 use crate::app::App;
@@ -38,7 +38,7 @@ pub(super) fn router() -> Router<Arc<App>> {
         .method_not_allowed_fallback(problem::method_not_allowed)
 }
 
-fn require_monitor(caller: &Caller) -> Result<(), Error> {
+pub(super) fn require_monitor(caller: &Caller) -> Result<(), Error> {
     caller.check_need(&Need::Action(Action::Monitor, Resource::Server))
 }
 
@@ -47,7 +47,7 @@ fn plan_id(text: &str) -> Result<u64, Problem> {
     text.parse().map_err(|_| Problem::invalid("id", text, detail))
 }
 
-fn database_name(text: &str) -> Result<DatabaseName, Problem> {
+pub(super) fn database_name(text: &str) -> Result<DatabaseName, Problem> {
     text.parse::<DatabaseName>()
         .map_err(|error| Problem::invalid("name", text, error.to_string()))
 }
@@ -171,6 +171,7 @@ async fn set_placement(
     let failure = result.as_ref().err().map(Error::invalid);
     caller.record("set placement", Some(name.as_str()), None, failure.as_ref());
     result?;
+    let mut is_new = false;
     if !exists {
         let result = app.databases.create(&name, requested.layout).await;
         caller.record(
@@ -180,7 +181,7 @@ async fn set_placement(
             result.as_ref().err(),
         );
         match result {
-            Ok(()) => {}
+            Ok(()) => is_new = true,
             // Another request created it, perhaps with another layout. Opening it makes this node catch up.
             Err(Error::Rejected(Rejection::DatabaseExists { .. })) => {
                 app.databases.open(name.clone(), None).await?;
@@ -188,6 +189,9 @@ async fn set_placement(
             }
             Err(error) => return Err(error.into()),
         }
+    }
+    if requested.has_shards && !is_new {
+        set_minimum(&app, &caller, &name, requested.layout.shards()).await?;
     }
     Ok(Json(cluster.explain_placement(&name, None).await?))
 }

@@ -249,6 +249,8 @@ fn explain(meta: &Meta, database: &DatabaseName, evaluation: &Evaluation) -> Exp
         database: database.clone(),
         shards: layout.map(Layout::shards),
         slots: layout.map(|layout| layout.slots().get()),
+        minimum_shards: (layout.is_some() && meta.require_sharding().is_ok())
+            .then(|| meta.minimum_shards(database)),
         placement: Placement {
             replication_factor: rule.replication_factor,
             filter: rule.filter,

@@ -5,7 +5,7 @@ mod status;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use pliantdb_cluster::meta::{MetaCommand, Permit, RebalanceCommand};
+use pliantdb_cluster::meta::{MIN_SHARD_SIZE, MetaCommand, Permit, RebalanceCommand, ReshardCommand};
 use pliantdb_core::admin::rebalance as admin;
 
 use super::changes::{AdminResult, from_change, invalid};
@@ -32,6 +32,14 @@ impl Cluster {
         &self,
         patch: admin::SettingsPatch,
     ) -> AdminResult<admin::Settings> {
+        // The shard size is a separate command, so it is checked before anything changes.
+        if let Some(bytes) = patch.shard_size {
+            if bytes < MIN_SHARD_SIZE {
+                let hint = format!("shardSize is {bytes} bytes; choose at least {MIN_SHARD_SIZE} (64Ki)");
+                return Err(invalid("shardSize", &bytes.to_string(), hint));
+            }
+            self.require_sharding()?;
+        }
         let command = RebalanceCommand::Configure {
             approval: patch.approval,
             bandwidth: patch.bandwidth,
@@ -39,6 +47,9 @@ impl Cluster {
             repair_delay_seconds: patch.repair_delay_seconds,
         };
         self.change_rebalancing(command).await?;
+        if let Some(bytes) = patch.shard_size {
+            self.reshard(ReshardCommand::SetShardSize(bytes)).await?;
+        }
         Ok(status::settings(&*self.meta()?))
     }
 
@@ -59,13 +70,18 @@ impl Cluster {
         let meta = self.meta()?;
         meta.require_rebalancing()
             .map_err(|refusal| AdminError::Refused(refusal.to_string()))?;
-        let changed = self
-            .member
-            .change_with_index(MetaCommand::Rebalance(command))
-            .await;
+        self.change_and_apply(MetaCommand::Rebalance(command))
+            .await
+            .map(drop)
+    }
+
+    /// Returns the meta log index at which the change is visible.
+    pub(super) async fn change_and_apply(&self, command: MetaCommand) -> AdminResult<u64> {
+        let meta = self.meta()?;
+        let changed = self.member.change_with_index(command).await;
         let (_, index) = changed.map_err(|error| from_change(error, &meta))?;
         self.wait_until_applied(index).await;
-        Ok(())
+        Ok(index)
     }
 
     async fn wait_until_applied(&self, index: u64) {

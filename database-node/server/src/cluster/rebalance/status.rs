@@ -1,6 +1,6 @@
 //! Builds the rebalancing status from the meta group's state and the meta leader's observations. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use pliantdb_cluster::meta::{Move, Permit, Plan, PlanEnd, RunningMove};
@@ -8,7 +8,7 @@ use pliantdb_cluster::node::RebalanceProgress;
 use pliantdb_cluster::{META, Meta, NodeId};
 use pliantdb_core::DatabaseName;
 use pliantdb_core::admin::display;
-use pliantdb_core::admin::rebalance::{self as admin, MoveReason, MoveState, Phase, PlannerState};
+use pliantdb_core::admin::rebalance::{self as admin, MoveKind, MoveReason, MoveState, Phase, PlannerState};
 
 /// The observations of a cluster that still writes apply version 1.
 pub(super) fn unavailable(meta: &Meta) -> RebalanceProgress {
@@ -38,6 +38,7 @@ pub(super) fn settings(meta: &Meta) -> admin::Settings {
         bandwidth: limits.bandwidth,
         max_concurrent_moves: limits.max_concurrent_moves,
         repair_delay_seconds: limits.repair_delay.as_secs(),
+        shard_size: meta.require_sharding().is_ok().then(|| meta.shard_size()),
     }
 }
 
@@ -118,14 +119,25 @@ impl Source<'_> {
         database: &DatabaseName,
         state: MoveState,
         running: Option<&RunningMove>,
-        plan: Option<&Plan>,
+        step: Option<(&Plan, usize)>,
     ) -> admin::Move {
         let name = |node: NodeId| {
             let current = self.meta.nodes().get(&node).map(|node| &node.name);
-            let planned = plan.and_then(|plan| plan.nodes.get(&node)).map(|node| &node.name);
+            let planned = step
+                .and_then(|(plan, _)| plan.nodes.get(&node))
+                .map(|node| &node.name);
             current.or(planned).cloned().unwrap_or_else(|| node.to_string())
         };
-        let is_open = state == MoveState::Pending && change.copy_target().is_some();
+        let current = self.meta.slot_range(change.group);
+        let slots = match step.and_then(|(plan, index)| self.meta.step_shard(plan.id, index)) {
+            Some(shard) => shard
+                .slots
+                .as_ref()
+                .map(|slots| display::slots(slots.start, slots.end - 1)),
+            None => current.clone(),
+        };
+        // Until an earlier split has run, the measured size is that of other slots.
+        let is_open = state == MoveState::Pending && change.copy_target().is_some() && slots == current;
         let measured = self.progress.sizes.get(&change.group).filter(|_| is_open);
         let bytes = measured.copied().unwrap_or(change.bytes);
         let (state, bytes_moved) = match (running, state) {
@@ -142,7 +154,7 @@ impl Source<'_> {
         };
         admin::Move {
             database: database.clone(),
-            slots: self.meta.slot_range(change.group),
+            slots,
             kind: change.kind,
             from: change.from.map(name),
             to: change.to.map(name),
@@ -166,7 +178,13 @@ impl Source<'_> {
                     .get(&index)
                     .filter(|_| end.is_none())
                     .cloned(),
-                ..self.describe_move(&step.change, &step.database, step.state, running, Some(plan))
+                ..self.describe_move(
+                    &step.change,
+                    &step.database,
+                    step.state,
+                    running,
+                    Some((plan, index)),
+                )
             }
         });
         let moves: Vec<admin::Move> = moves.collect();
@@ -185,7 +203,7 @@ impl Source<'_> {
                     failed.map(|change| display::shard(change.database.as_str(), change.slots.as_deref()));
                 let names: Vec<String> = names.collect();
                 let message = format!(
-                    "Moves of these databases failed and were rolled back: {}",
+                    "Moves, splits or merges of these databases failed and were rolled back: {}",
                     names.join(", ")
                 );
                 (Phase::Failed, Some(message))
@@ -222,18 +240,22 @@ impl Source<'_> {
         let is_running = moves
             .iter()
             .any(|change| matches!(change.state, MoveState::Copying | MoveState::Finishing));
-        // A shard's later moves wait for its first.
-        let pending = moves.iter().filter(|change| change.state == MoveState::Pending);
-        let blocked: Vec<&admin::Move> = pending
-            .clone()
-            .filter(|change| change.message.is_some())
-            .collect();
+        // A shard's later steps wait for its first, and those of a new shard wait for the split that creates it.
+        let (mut waiting, mut next) = (BTreeSet::new(), Vec::new());
+        for (index, (step, change)) in plan.steps.iter().zip(moves).enumerate() {
+            if change.state == MoveState::Pending {
+                if waiting.insert(step.change.group) {
+                    next.push(change);
+                }
+                waiting.extend(
+                    self.meta
+                        .step_shard(plan.id, index)
+                        .and_then(|shard| shard.recipient),
+                );
+            }
+        }
         let can_start = permit.is_some_and(|permit| permit.allows_start(now_ms))
-            && pending.clone().any(|change| {
-                blocked
-                    .iter()
-                    .all(|other| (&other.database, &other.slots) != (&change.database, &change.slots))
-            });
+            && next.iter().any(|change| change.message.is_none());
         let is_ahead = |permit: Permit| permit.allows_start(now_ms.max(permit.not_before_ms.unwrap_or(0)));
         let phase = match plan.started_ms {
             _ if plan.is_cancelled => Phase::Cancelled,
@@ -242,7 +264,7 @@ impl Source<'_> {
             None if permit.is_some_and(is_ahead) => Phase::Scheduled,
             None => Phase::Proposed,
         };
-        (phase, blocked.first().and_then(|change| change.message.clone()))
+        (phase, next.iter().find_map(|change| change.message.clone()))
     }
 }
 
@@ -258,17 +280,29 @@ fn reason(moves: &[admin::Move]) -> String {
         (MoveReason::ShardSize, "limit the size of shards"),
         (MoveReason::ShardLoad, "spread writes"),
         (MoveReason::ShardCount, "reach the minimum number of shards"),
-        (MoveReason::SmallShards, "merge small shards"),
+        (MoveReason::SmallShards, "combine small shards"),
         (MoveReason::Placement, "meet placement rules"),
         (MoveReason::ByteBalance, "even out data"),
         (MoveReason::LeaderBalance, "even out leaders"),
     ];
     let parts = goals.into_iter().filter_map(|(reason, goal)| {
-        match moves.iter().filter(|change| change.reason == reason).count() {
-            0 => None,
-            1 => Some(format!("1 move to {goal}")),
-            count => Some(format!("{count} moves to {goal}")),
-        }
+        let nouns = moves
+            .iter()
+            .filter(|change| change.reason == reason)
+            .map(|change| match change.kind {
+                MoveKind::Split => "split",
+                MoveKind::Merge => "merge",
+                _ => "move",
+            });
+        let counts = ["split", "move", "merge"].into_iter().filter_map(|noun| {
+            match nouns.clone().filter(|other| *other == noun).count() {
+                0 => None,
+                1 => Some(format!("1 {noun}")),
+                count => Some(format!("{count} {noun}s")),
+            }
+        });
+        let counts: Vec<String> = counts.collect();
+        (!counts.is_empty()).then(|| format!("{} to {goal}", counts.join(" and ")))
     });
     parts.collect::<Vec<_>>().join(", ")
 }
@@ -278,4 +312,33 @@ fn time(milliseconds: u64) -> String {
         .ok()
         .and_then(|milliseconds| Timestamp::from_millisecond(milliseconds).ok());
     time.unwrap_or(Timestamp::MAX).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn reason_counts_splits_moves_and_merges_per_goal() {
+        let steps = [
+            ("Split", "ShardSize"),
+            ("Split", "ByteBalance"),
+            ("Split", "ByteBalance"),
+            ("MoveReplica", "ByteBalance"),
+            ("Merge", "SmallShards"),
+        ];
+        let moves = steps.map(|(kind, reason)| {
+            let step = json!({
+                "database": "shop", "kind": kind, "reason": reason, "state": "Pending", "bytes": 0, "bytesMoved": 0,
+                "expectedSeconds": 0,
+            });
+            serde_json::from_value(step).unwrap()
+        });
+        assert_eq!(
+            reason(&moves),
+            "1 split to limit the size of shards, 1 merge to combine small shards, 2 splits and 1 move to even out data"
+        );
+    }
 }

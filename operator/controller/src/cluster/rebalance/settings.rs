@@ -35,6 +35,7 @@ pub fn read(spec: &PliantClusterSpec) -> Result<Settings, Vec<FieldError>> {
             bandwidth,
             max_concurrent_moves,
             repair_delay_seconds,
+            shard_size: None,
         }),
         (bandwidth, moves, delay) => {
             let fields = [
@@ -55,11 +56,17 @@ pub fn read(spec: &PliantClusterSpec) -> Result<Settings, Vec<FieldError>> {
 
 /// The request that changes `current` into `desired`, if they differ.
 pub(super) fn patch(desired: Settings, current: Settings) -> Option<SettingsPatch> {
-    (desired != current).then_some(SettingsPatch {
+    (desired
+        != Settings {
+            shard_size: None,
+            ..current
+        })
+    .then_some(SettingsPatch {
         approval: Some(desired.approval),
         bandwidth: Some(desired.bandwidth),
         max_concurrent_moves: Some(desired.max_concurrent_moves),
         repair_delay_seconds: Some(desired.repair_delay_seconds),
+        shard_size: None,
     })
 }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::view::View;
 use crate::ids::NodeId;
-use crate::meta::Move;
+use crate::meta::{Mode, Move};
 
 /// What only the meta leader knows about rebalancing. The rest is in [`crate::meta::Rebalancing`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -31,7 +31,7 @@ pub struct RebalanceProgress {
     pub bytes_per_second: u64,
     /// The required moves that have not started.
     pub required: Vec<Move>,
-    /// Databases for which no node qualifies.
+    /// Shards for which no node qualifies, or which cannot be split.
     pub blocked: Vec<Blocked>,
     /// Why steps of the plan cannot start under its permit, by index.
     pub obstacles: BTreeMap<usize, String>,
@@ -89,9 +89,7 @@ impl View<'_> {
         let is_current = rebalancer.planned.is_some_and(|(_, index)| index == applied);
         let is_blocked = !rebalancer.blocked_required.is_empty() || !rebalancer.blocked_placement.is_empty();
         let (state, message) = match self.planning_obstacle() {
-            _ if self.meta.switch().is_some() => {
-                (PlannerState::Waiting, "Waiting for the mode switch to finish")
-            }
+            _ if self.meta.switch().is_some() => return (PlannerState::Waiting, self.switch_message()),
             _ if !self.meta.is_planner_active() => (
                 PlannerState::Inactive,
                 "In one-leader mode, every node holds every database",
@@ -102,11 +100,29 @@ impl View<'_> {
             None if !rebalancer.is_balanced || !is_current => (PlannerState::Waiting, "Planning"),
             None if is_blocked => (
                 PlannerState::Waiting,
-                "Some databases need a move for which no node qualifies",
+                "Some shards need a move for which no node qualifies, or are too large and cannot be split",
             ),
             None => (PlannerState::Balanced, "The cluster is balanced"),
         };
         (state, message.to_owned())
+    }
+
+    fn switch_message(self) -> String {
+        let is_merging = self.meta.mode() == Mode::Quorum && self.meta.target_mode() != Mode::Quorum;
+        let Some(database) = self.meta.sharded_databases().next().filter(|_| is_merging) else {
+            return "Waiting for the mode switch to finish".to_owned();
+        };
+        let mut holders = self
+            .meta
+            .shards_of(database)
+            .flat_map(|(_, record, _)| record.replicas.keys());
+        match holders.find(|node| !self.is_reachable(**node)) {
+            Some(node) => format!(
+                "The mode switch waits for unreachable node {} to merge the shards of database {database}",
+                self.node_name(*node)
+            ),
+            None => format!("The mode switch is merging the shards of database {database}"),
+        }
     }
 
     fn obstacles(self) -> BTreeMap<usize, String> {
@@ -117,8 +133,21 @@ impl View<'_> {
         let (Some(plan), Some(permit)) = (&rebalancing.plan, self.meta.permit().filter(is_usable)) else {
             return BTreeMap::new();
         };
-        let waiting = plan.steps.iter().enumerate().filter(|(_, step)| {
-            step.state == MoveState::Pending && !rebalancing.moves.contains_key(&step.change.group)
+        // A step that follows a split cannot be judged by the shard's current size.
+        let has_planned_slots = |index: usize, group: GroupId| {
+            let planned = self
+                .meta
+                .step_shard(plan.id, index)
+                .and_then(|shard| shard.slots.clone());
+            let shard = self.meta.group(group).and_then(|record| record.shard.as_ref());
+            planned
+                .zip(shard)
+                .is_none_or(|(planned, shard)| planned == shard.slots())
+        };
+        let waiting = plan.steps.iter().enumerate().filter(|(index, step)| {
+            step.state == MoveState::Pending
+                && !rebalancing.moves.contains_key(&step.change.group)
+                && has_planned_slots(*index, step.change.group)
         });
         let obstacles = waiting.filter_map(|(index, step)| {
             Some((
