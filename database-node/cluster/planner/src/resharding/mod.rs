@@ -184,3 +184,6 @@ pub fn merges(cluster: &Cluster, database: &Database, shard_size: u64) -> Vec<Me
     }
     merges
 }
+
+#[cfg(test)]
+mod tests;

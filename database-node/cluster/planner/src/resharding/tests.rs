@@ -1,0 +1,176 @@
+use super::*;
+use crate::{Candidate, Node, Rule, Shard};
+
+const SIZE: u64 = 1 << 30;
+
+/// One database with 16 slots, and one shard per `(bytes, load)` on the first three nodes.
+fn fixture(nodes: u32, shards: &[(u64, u64)]) -> (Cluster, Database) {
+    let node = Node {
+        state: NodeState::Active,
+        free_bytes: None,
+    };
+    let candidates = (0..nodes).map(|node| Candidate {
+        is_eligible: true,
+        is_preferred: false,
+        domains: [0, node],
+    });
+    let shard = |&(bytes, load): &(u64, u64)| Shard {
+        rule: 0,
+        bytes,
+        load,
+        voters: vec![0, 1, 2],
+        leader: 0,
+        is_pinned: false,
+    };
+    let cluster = Cluster {
+        nodes: vec![node; nodes as usize],
+        rules: vec![Rule {
+            replicas: 3,
+            nodes: candidates.collect(),
+        }],
+        shards: shards.iter().map(shard).collect(),
+    };
+    let boundary = |index: usize| u16::try_from(index * 16 / shards.len()).unwrap();
+    let ranges = (0..shards.len()).map(|index| (index, boundary(index)..boundary(index + 1)));
+    (
+        cluster,
+        Database {
+            shards: ranges.collect(),
+            min_shards: 1,
+            max_shards: 16,
+        },
+    )
+}
+
+fn reasons((mut cluster, mut database): (Cluster, Database)) -> Vec<SplitReason> {
+    splits(&mut cluster, &mut database, SIZE)
+        .iter()
+        .map(|split| split.reason)
+        .collect()
+}
+
+fn merged((cluster, database): &(Cluster, Database)) -> Vec<(usize, usize)> {
+    merges(cluster, database, SIZE)
+        .iter()
+        .map(|merge| (merge.shard, merge.into))
+        .collect()
+}
+
+#[test]
+fn oversized_shard_is_halved_until_every_part_fits() {
+    assert_eq!(reasons(fixture(3, &[(SIZE, 0)])), []);
+    assert_eq!(reasons(fixture(3, &[(3 * SIZE, 0)])), [SplitReason::Size; 3]);
+    let (mut cluster, mut database) = fixture(3, &[(3 * SIZE, 0)]);
+    splits(&mut cluster, &mut database, SIZE);
+    assert_eq!(database.shards, [(0, 0..4), (3, 4..8), (1, 8..12), (2, 12..16)]);
+    assert!(
+        cluster
+            .shards
+            .iter()
+            .all(|shard| shard.bytes == 3 * SIZE / 4 && shard.voters == [0, 1, 2])
+    );
+}
+
+#[test]
+fn spare_nodes_split_a_database_down_to_a_sixteenth_of_the_shard_size() {
+    assert_eq!(reasons(fixture(5, &[(SIZE, 0)])), [SplitReason::Balance; 7]);
+    assert_eq!(reasons(fixture(5, &[(SIZE / 8, 0)])), [SplitReason::Balance]);
+    assert_eq!(reasons(fixture(5, &[(SIZE / 16, 0)])), []);
+    let mut filtered = fixture(5, &[(SIZE, 0)]);
+    for node in &mut filtered.0.rules[0].nodes[3..] {
+        node.is_eligible = false;
+    }
+    assert_eq!(reasons(filtered), []);
+}
+
+#[test]
+fn load_splits_stop_at_one_shard_per_node() {
+    assert_eq!(reasons(fixture(3, &[(0, SPLIT_LOAD)])), []);
+    assert_eq!(reasons(fixture(3, &[(0, SPLIT_LOAD + 16)])), [SplitReason::Load]);
+    assert_eq!(
+        reasons(fixture(3, &[(0, 100 * SPLIT_LOAD)])),
+        [SplitReason::Load; 2]
+    );
+}
+
+#[test]
+fn database_is_split_up_to_its_minimum() {
+    let mut small = fixture(3, &[(0, 0)]);
+    small.1.min_shards = 5;
+    assert_eq!(reasons(small), [SplitReason::Count; 4]);
+}
+
+#[test]
+fn splits_stop_at_single_slots_the_maximum_and_pinned_shards() {
+    for (max_shards, is_pinned, expected) in [(64, false, 15), (4, false, 3), (1, false, 0), (64, true, 0)] {
+        let mut huge = fixture(3, &[(100 * SIZE, 0)]);
+        (huge.1.max_shards, huge.0.shards[0].is_pinned) = (max_shards, is_pinned);
+        assert_eq!(reasons(huge).len(), expected);
+    }
+}
+
+#[test]
+fn neighbours_merge_at_a_quarter_of_the_thresholds() {
+    let (bytes, load) = (SIZE / 8, SPLIT_LOAD / 8);
+    assert_eq!(merged(&fixture(3, &[(bytes, load); 2])), [(1, 0)]);
+    assert_eq!(merged(&fixture(3, &[(bytes, load), (bytes + 1, load)])), []);
+    assert_eq!(merged(&fixture(3, &[(bytes, load), (bytes, load + 1)])), []);
+    assert_eq!(
+        merged(&fixture(3, &[(SIZE, 0), (0, 0), (0, 0), (0, 0)])),
+        [(2, 1)]
+    );
+}
+
+#[test]
+fn merges_keep_the_minimum_and_skip_pinned_shards() {
+    let mut small = fixture(3, &[(0, 0); 4]);
+    assert_eq!(merged(&small), [(1, 0), (3, 2)]);
+    small.1.min_shards = 3;
+    assert_eq!(merged(&small), [(1, 0)]);
+    small.0.shards[1].is_pinned = true;
+    assert_eq!(merged(&small), [(3, 2)]);
+}
+
+#[test]
+fn merge_first_moves_replicas_to_nodes_that_can_receive_them() {
+    let mut apart = fixture(4, &[(1024, 0); 2]);
+    apart.0.shards[1].voters = vec![0, 1, 3];
+    assert_eq!(merges(&apart.0, &apart.1, SIZE)[0].moves, [(3, 2)]);
+    let obstacles: [fn(&mut Cluster); 3] = [
+        |cluster| cluster.nodes[2].free_bytes = Some(2047),
+        |cluster| cluster.nodes[2].state = NodeState::Draining,
+        |cluster| cluster.rules[0].nodes[2].is_eligible = false,
+    ];
+    for obstacle in obstacles {
+        let mut blocked = apart.clone();
+        obstacle(&mut blocked.0);
+        assert_eq!(merged(&blocked), []);
+    }
+}
+
+#[test]
+fn planning_again_after_splits_gives_nothing() {
+    for nodes in [3, 4, 5, 9] {
+        for bytes in [0, SIZE / 15, SIZE / 3, SIZE + 1, 5 * SIZE, 100 * SIZE] {
+            for (load, min_shards) in [(0, 1), (0, 3), (SPLIT_LOAD + 1, 1), (7 * SPLIT_LOAD, 5)] {
+                let mut result = fixture(nodes, &[(bytes, load)]);
+                result.1.min_shards = min_shards;
+                splits(&mut result.0, &mut result.1, SIZE);
+                assert_eq!(merged(&result), [], "{result:?}");
+                assert_eq!(reasons(result), []);
+            }
+        }
+    }
+}
+
+#[test]
+fn merged_shard_is_not_split_again() {
+    for nodes in [3, 5] {
+        for bytes in [0, SIZE / 128, SIZE / 8] {
+            let load = SPLIT_LOAD / 8;
+            if !merged(&fixture(nodes, &[(bytes, load); 2])).is_empty() {
+                assert_eq!(reasons(fixture(nodes, &[(2 * bytes, 2 * load)])), []);
+            }
+        }
+    }
+}
