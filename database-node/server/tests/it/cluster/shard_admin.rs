@@ -1,4 +1,4 @@
-//! Creating and inspecting databases with several shards.
+//! Creating, inspecting and splitting databases with several shards.
 
 use std::collections::BTreeSet;
 
@@ -11,6 +11,14 @@ use crate::node::Node;
 fn shards(node: &Node, database: &str) -> Vec<Value> {
     let response = send(node, "GET", &format!("/shards?database={database}"), &Value::Null);
     response.json()["shards"].as_array().cloned().unwrap_or_default()
+}
+
+fn first_slots(node: &Node, database: &str) -> Vec<u64> {
+    Vec::from_iter(
+        shards(node, database)
+            .iter()
+            .filter_map(|shard| shard["firstSlot"].as_u64()),
+    )
 }
 
 #[test]
@@ -49,10 +57,24 @@ fn held_back_cluster_creates_only_default_layouts() {
         );
     }
     assert_eq!(a.put("/v1/shop", r#"{"shards": 1}"#).status, 201);
+
+    let settings = send(&a, "GET", "/rebalance", &Value::Null).json()["settings"].take();
+    assert!(
+        settings.is_object() && settings.get("shardSize").is_none(),
+        "{settings}"
+    );
+    for command in [
+        &["rebalance", "configure", "--shard-size", "1Mi"][..],
+        &["shards", "minimum", "shop", "2"],
+        &["shards", "split", "shop"],
+    ] {
+        assert!(refused(&a, command, 1).contains("PLIANT_MAX_APPLY_VERSION"));
+    }
+    text(&a, &["shards", "minimum", "shop", "1"]);
 }
 
 #[test]
-fn sharded_database_is_listed_once_and_blocks_one_leader_mode() {
+fn sharded_database_is_listed_once_and_merges_for_one_leader_mode() {
     let cluster = TestCluster::new();
     let [a, b, _c] = cluster.three();
     let response = b.put("/v1/shop", r#"{"shards": 3}"#);
@@ -85,10 +107,88 @@ fn sharded_database_is_listed_once_and_blocks_one_leader_mode() {
     assert_eq!(json(&b, &["shards", "--database", "default"])["lastSlot"], 15);
     assert!(refused(&b, &["shards", "--database", "nothing"], 1).contains("nothing"));
 
-    assert!(refused(&a, &["switch", "one-leader"], 1).contains("have several: shop"));
-    assert_eq!(a.send("DELETE", "/v1/shop", &[], "").status, 204);
-    assert_eq!(until(&a, is_settled)["groups"], 2);
-    text(&a, &["switch", "one-leader"]);
+    text(&a, &["switch", "one-leader", "--timeout", "2m"]);
+    assert_eq!(first_slots(&a, "shop"), [0]);
+    assert_eq!(json(&a, &["shards", "minimum", "shop"])["minimum"], 3);
+    text(&a, &["switch", "quorum"]);
+    until(&a, |_| shards(&a, "shop").len() == 3);
+}
+
+#[test]
+fn manual_split_returns_the_new_shards_and_raises_the_minimum() {
+    let cluster = TestCluster::new();
+    let [a, b, _c] = cluster.three();
+    assert!(refused(&b, &["shards", "split", "default"], 1).contains("only quorum mode"));
+    text(&a, &["rebalance", "configure", "--approval", "manual"]);
+    text(&a, &["switch", "quorum"]);
+    assert_eq!(text(&b, &["shards", "split", "default"]).lines().count(), 2);
+    text(&b, &["shards", "split", "default", "--at", "10"]);
+    text(&b, &["shards", "split", "default"]);
+    assert_eq!(first_slots(&b, "default"), [0, 4, 8, 10]);
+    assert_eq!(json(&b, &["shards", "minimum", "default"])["minimum"], 4);
+    for at in ["0", "8", "16"] {
+        assert!(refused(&b, &["shards", "split", "default", "--at", at], 1).contains("choose a slot"));
+    }
+    send(&b, "POST", "/databases/nothing/shards/split", &json!({})).problem(404, "unknown-database");
+    send(&b, "PUT", "/databases/default/shards", &json!({"minimum": 17})).invalid("minimum", "17");
+}
+
+#[test]
+fn manual_split_is_cancelled_while_a_replica_is_unreachable() {
+    let cluster = TestCluster::new();
+    let [a, _b, c] = cluster.three();
+    text(&a, &["switch", "quorum"]);
+    drop(c);
+    until(&a, |status| {
+        let mut nodes = status["nodes"].as_array().into_iter().flatten();
+        nodes.any(|node| node["silentSeconds"].as_f64() > Some(3.0))
+    });
+    let error = refused(&a, &["shards", "split", "default"], 1);
+    // The shard's leadership may still be moving off the lost node, in which case the split does not start.
+    assert!(
+        error.contains("unreachable: c") || error.contains("is being moved"),
+        "{error}"
+    );
+    assert_eq!(first_slots(&a, "default"), [0]);
+}
+
+#[test]
+fn plan_describes_splits_of_shards_that_do_not_exist_yet() {
+    let cluster = TestCluster::new();
+    let [a, _b, _c] = cluster.three();
+    let configure = |args: &[&'static str]| [&["rebalance", "configure"], args].concat();
+    assert_eq!(
+        json(&a, &configure(&["--approval", "manual"]))["shardSize"],
+        1 << 30
+    );
+    assert!(refused(&a, &configure(&["--shard-size", "63Ki"]), 3).contains("64Ki"));
+    assert_eq!(
+        json(&a, &configure(&["--shard-size", "1Mi"]))["shardSize"],
+        1 << 20
+    );
+    text(&a, &["switch", "quorum"]);
+    text(&a, &["shards", "minimum", "default", "4"]);
+
+    let plan = || send(&a, "GET", "/rebalance", &Value::Null).json()["plan"].take();
+    until(&a, |_| {
+        plan()["reason"]
+            .as_str()
+            .is_some_and(|reason| reason.starts_with("3 splits to reach"))
+    });
+    let proposed = plan();
+    assert_eq!(
+        (&proposed["phase"], &proposed["bytesTotal"]),
+        (&json!("Proposed"), &json!(0))
+    );
+    let splits = proposed["moves"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(|step| step["kind"] == "Split");
+    let slots = BTreeSet::from_iter(splits.map(|step| step["slots"].as_str()));
+    assert_eq!(slots, BTreeSet::from([None, Some("0-7"), Some("8-15")]));
+    text(&a, &["rebalance", "approve"]);
+    until(&a, |_| first_slots(&a, "default") == [0, 4, 8, 12]);
 }
 
 #[test]
@@ -111,7 +211,15 @@ fn placement_creates_shards_and_a_plan_names_each_shard_that_it_moves() {
     for unchanged in [&["--shards", "4"][..], &["--slots", "8"], &[]] {
         assert_eq!(json(&a, &set(unchanged))["shards"], 4);
     }
-    assert!(refused(&a, &set(&["--shards", "2"]), 1).contains("shards is 2, but the database shop has 4"));
+    assert!(refused(&a, &set(&["--slots", "16"]), 1).contains("slots is 16, but the database shop has 8"));
+    assert!(refused(&a, &set(&["--shards", "9"]), 3).contains("choose 1 to 8"));
+    for minimum in ["2", "4"] {
+        let changed = json(&a, &set(&["--shards", minimum]));
+        assert_eq!(
+            (changed["minimumShards"].to_string().as_str(), &changed["shards"]),
+            (minimum, &json!(4))
+        );
+    }
 
     until(&a, is_settled);
     let on_d = |shard: &&Value| shard["voters"].as_array().unwrap().contains(&json!("d"));

@@ -126,12 +126,14 @@ fn creation_needs_quorum_mode_without_a_switch() {
 }
 
 #[test]
-fn switch_to_one_leader_is_refused_until_sharded_databases_are_deleted() {
+fn switch_to_one_leader_waits_while_a_database_has_several_shards() {
     let mut cluster = with_orders(3, 2);
-    let refusal = cluster.refused(MetaCommand::Switch { to: one_leader(1) });
-    assert!(refusal.to_string().contains("have several: orders."), "{refusal}");
-    cluster.apply(MetaCommand::DeleteDatabase { name: orders() });
     cluster.switch(one_leader(1));
+    cluster.settle();
+    assert_eq!(cluster.meta.mode(), Mode::Quorum);
+    cluster.apply(MetaCommand::DeleteDatabase { name: orders() });
+    cluster.settle();
+    assert_eq!(cluster.meta.mode(), one_leader(1));
 }
 
 #[test]
