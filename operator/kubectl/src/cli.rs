@@ -60,7 +60,7 @@ enum Command {
     /// Explain where the replicas of a database go
     #[command(subcommand)]
     Placement(placement::Command),
-    /// Show which nodes hold each shard, with its size and load
+    /// Show which nodes hold each shard, with its size and load, or split a shard
     Shards(shards::ShardsArgs),
     /// Approve a pending operation, to start at once or in the next window
     Approve(decision::ApproveArgs),

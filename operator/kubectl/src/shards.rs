@@ -1,4 +1,4 @@
-//! `kubectl pliant shards`: shows which nodes hold each shard.
+//! `kubectl pliant shards`: shows which nodes hold each shard, and splits one.
 //!
 //! Sizes and loads change constantly, so no resource stores them. The command asks a node through `kubectl exec`.
 
@@ -12,21 +12,55 @@ use crate::objects;
 use crate::output::{Output, table};
 
 #[derive(Debug, clap::Args)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub(crate) struct ShardsArgs {
+    #[command(subcommand)]
+    command: Option<Command>,
+
     /// The PliantCluster
-    name: String,
+    #[arg(required = true)]
+    name: Option<String>,
 
     /// Show only this database, by its name in the cluster
     #[arg(long, value_name = "NAME")]
     database: Option<String>,
 }
 
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// Split a shard now, even outside a maintenance window, and show the database's shards afterwards
+    #[command(
+        after_help = "The split raises the database's minimum number of shards, so that no merge undoes it. If a \
+             PliantDatabase sets spec.shards, raise that too, because the operator restores it as the minimum."
+    )]
+    Split {
+        /// The PliantCluster
+        name: String,
+
+        /// The database, by its name in the cluster
+        database: String,
+
+        /// The first slot of the new shard [default: the middle of the shard with the most slots]
+        #[arg(long, value_name = "SLOT")]
+        at: Option<u16>,
+    },
+}
+
 pub(crate) async fn run(args: &ShardsArgs, access: &Access, out: Output) -> Result<(), Failure> {
-    let pod = access.ready_pod(&args.name).await?;
+    let mut arguments = vec!["--output".to_owned(), "json".to_owned()];
+    let name = if let Some(Command::Split { name, database, at }) = &args.command {
+        arguments.insert(0, "split".to_owned());
+        arguments.extend(at.map(|at| format!("--at={at}")));
+        arguments.extend(["--".to_owned(), database.clone()]);
+        name.as_str()
+    } else {
+        arguments.extend(args.database.iter().map(|name| format!("--database={name}")));
+        args.name.as_deref().unwrap_or_default()
+    };
+    let pod = access.ready_pod(name).await?;
     let mut kubectl = access.kubectl();
     kubectl.args(["exec", &pod, "--container", objects::CONTAINER, "--"]);
-    kubectl.args(["pliant-node", "cluster", "shards", "--output", "json"]);
-    kubectl.args(args.database.iter().map(|name| format!("--database={name}")));
+    kubectl.args(["pliant-node", "cluster", "shards"]).args(arguments);
     let output = kubectl
         .output()
         .map_err(|error| Failure::usage(format!("cannot run kubectl: {error}")))?;
@@ -56,7 +90,7 @@ fn field(stderr: &str, name: &str) -> Option<String> {
 }
 
 fn failure(pod: &str, code: Option<i32>, stderr: &str) -> Failure {
-    if stderr.contains("unrecognized subcommand") {
+    if stderr.contains("unrecognized subcommand") || stderr.contains("unexpected argument 'split'") {
         return Failure::failed(format!(
             "{pod} runs a version of PliantDB without shards; upgrade the cluster"
         ));

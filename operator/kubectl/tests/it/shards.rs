@@ -9,13 +9,17 @@ use crate::api::Api;
 use crate::run::{Output, Program};
 
 fn run(script: &str, arguments: &[&str]) -> Output {
+    run_command(script, &[&["shards", "shop"], arguments].concat())
+}
+
+fn run_command(script: &str, arguments: &[&str]) -> Output {
     let api = Api::with(&json!({}), Value::Null);
     api.put_node("shop-0", true, "");
     let tools = tempfile::tempdir().unwrap();
     let kubectl = tools.path().join("kubectl");
     fs::write(&kubectl, format!("#!/bin/sh\n{script}\n")).unwrap();
     fs::set_permissions(&kubectl, fs::Permissions::from_mode(0o755)).unwrap();
-    let mut program = Program::new(&api.address, &[&["shards", "shop"], arguments].concat());
+    let mut program = Program::new(&api.address, arguments);
     program.command().env("PATH", tools.path());
     program.start().wait()
 }
@@ -33,8 +37,16 @@ fn shards_are_printed_as_a_table_or_as_json() {
     assert_eq!(row, "orders 4-7 shop-0 shop-0,shop-1 - 2.0 KiB 1.5 settled");
     assert_eq!(
         run(&script, &["--database", "orders", "-o", "json"]).json(),
-        [shard]
+        std::slice::from_ref(&shard)
     );
+
+    let script =
+        format!("case \"$*\" in *'shards split --output json --at=4 -- orders') echo '{shard}';; esac");
+    let split = run_command(
+        &script,
+        &["shards", "split", "shop", "orders", "--at", "4", "-o", "json"],
+    );
+    assert_eq!(split.json(), [shard]);
 }
 
 #[test]
