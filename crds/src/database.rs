@@ -47,8 +47,8 @@ pub struct PliantDatabaseSpec {
     #[schemars(length(min = 1, max = 63), regex(pattern = r"^[A-Za-z0-9][A-Za-z0-9._-]*$"))]
     pub name: Option<String>,
 
-    /// The number of shards. More than one requires Quorum mode. The count is fixed when the database is created, and an
-    /// existing database must match it. If omitted, a new database gets one shard, and an existing one may have any count.
+    /// The initial and minimum number of shards. In OneLeader mode, a database has one shard, and the minimum applies from
+    /// the next switch to Quorum mode. If omitted, a new database starts with one shard, and an existing one keeps its minimum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 64))]
     pub shards: Option<i32>,

@@ -156,11 +156,11 @@ pub struct Decision {
 /// A kind of operation that can wait for a maintenance window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum OperationKind {
-    /// Replicas and leaders move to other nodes.
+    /// Replicas and leaders move to other nodes, and shards are split or merged.
     Rebalance,
-    /// A shard is split.
+    /// Has no effect: splits are part of Rebalance.
     Split,
-    /// Shards are merged.
+    /// Has no effect: merges are part of Rebalance.
     Merge,
     /// The mode changes.
     ModeSwitch,

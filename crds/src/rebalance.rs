@@ -33,6 +33,12 @@ pub struct Rebalance {
     #[serde(default = "default_repair_delay")]
     #[x_kube(validation = Rule::new("duration(self) >= duration('10s')").message("repairDelay must be at least 10s"))]
     pub repair_delay: Duration,
+
+    /// The size above which a shard is split in Quorum mode, before compression. At least 64Ki. Splits and merges are part
+    /// of rebalancing plans. Nodes that predate shards ignore this field.
+    #[serde(default = "default_shard_size")]
+    #[x_kube(validation = Rule::new("!quantity(self).isLessThan(quantity('64Ki'))").message("shardSize must be at least 64Ki"))]
+    pub shard_size: Quantity,
 }
 
 impl Default for Rebalance {
@@ -42,12 +48,17 @@ impl Default for Rebalance {
             bandwidth: default_bandwidth(),
             max_concurrent_moves: default_max_concurrent_moves(),
             repair_delay: default_repair_delay(),
+            shard_size: default_shard_size(),
         }
     }
 }
 
 fn default_bandwidth() -> Quantity {
     Quantity("32Mi".into())
+}
+
+fn default_shard_size() -> Quantity {
+    Quantity("1Gi".into())
 }
 
 fn default_max_concurrent_moves() -> i32 {
@@ -86,15 +97,15 @@ pub struct RebalanceSummary {
     /// The first 20 of those moves, running ones first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub required_moves: Vec<Move>,
-    /// The number of databases that need a move for which no node qualifies.
+    /// The number of shards that need a move for which no node qualifies, or that are too large and cannot be split.
     #[serde(default)]
     pub blocked_count: i64,
-    /// The first 20 of those databases.
+    /// The first 20 of those shards.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub blocked: Vec<BlockedDatabase>,
 }
 
-/// A database that needs a move for which no node qualifies.
+/// A database with a shard that needs a move for which no node qualifies, or that is too large and cannot be split.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 pub struct BlockedDatabase {
     /// The database.
@@ -247,16 +258,16 @@ impl RebalancePhase {
     }
 }
 
-/// One change to the replicas or the leader of a shard.
+/// One change to the replicas, the leader or the slots of a shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Move {
     /// The database.
     pub database: String,
-    /// The shard's slots, such as 4-7. Absent if the database has one shard.
+    /// The shard's slots when the move starts, such as 4-7. Absent if it is the whole database.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slots: Option<String>,
-    /// MoveReplica, AddReplica, RemoveReplica or TransferLeader.
+    /// MoveReplica, AddReplica, RemoveReplica, TransferLeader, Split or Merge.
     pub kind: String,
     /// The node that gives up its replica or the leadership.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -264,7 +275,8 @@ pub struct Move {
     /// The node that receives it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
-    /// Repair, Drain, ReplicationFactor, Placement, ByteBalance or LeaderBalance.
+    /// Repair, Drain, ReplicationFactor, Placement, ByteBalance, LeaderBalance, ShardSize, ShardLoad, ShardCount or
+    /// SmallShards.
     pub reason: String,
     /// Pending, Copying, Finishing, Done, Skipped or Failed.
     pub state: String,

@@ -270,6 +270,8 @@ pub enum ConditionType {
     ModeReached,
     /// A pending operation fits into no maintenance window. Present only if windows are defined.
     WindowTooShort,
+    /// A shard cannot be split further, or fits no node. Present only while it is true.
+    ShardsBlocked,
 }
 
 impl fmt::Display for ConditionType {

@@ -156,6 +156,8 @@ fn condition_event(condition: &Condition, before: &[Condition]) -> Option<Event>
             (Some(true), false) => EventType::Warning,
             (_, false) => return None,
         }
+    } else if condition.type_ == ConditionType::ShardsBlocked.to_string() {
+        EventType::Warning
     } else if condition.type_ == ConditionType::Degraded.to_string() {
         match (was_true, is_true) {
             (_, true) => EventType::Warning,

@@ -40,6 +40,11 @@ pub fn status(
 ) -> PliantClusterStatus {
     let before = cluster.status.clone().unwrap_or_default();
     let generation = cluster.metadata.generation;
+    let rebalance = match &observed.rebalance {
+        Some(report) => report.summary.clone(),
+        None => before.rebalance.clone(),
+    };
+    let blocked = rebalance.as_ref().and_then(super::rebalance::describe_blocked);
     let updates = [
         Some(ready(cluster, observed, result)),
         Some(progressing(cluster, observed, result)),
@@ -52,6 +57,12 @@ pub fn status(
             .cluster
             .as_ref()
             .and_then(|found| window_too_short(found, observed)),
+        blocked.map(|message| ConditionUpdate {
+            type_: ConditionType::ShardsBlocked,
+            status: true,
+            reason: "ShardsBlocked",
+            message,
+        }),
     ];
     let carried_over = before.conditions.iter().filter(|condition| {
         let planner_conditions = [ConditionType::ModeReached, ConditionType::WindowTooShort];
@@ -106,10 +117,7 @@ pub fn status(
         leader: members.leader,
         members: members.members,
         promotion,
-        rebalance: match &observed.rebalance {
-            Some(report) => report.summary.clone(),
-            None => before.rebalance,
-        },
+        rebalance,
         pending_operations: windows.pending,
         next_window: windows.next,
         last_window: windows.last,

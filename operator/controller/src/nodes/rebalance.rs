@@ -4,6 +4,7 @@ use hyper::{Method, StatusCode};
 use pliantdb_core::DatabaseName;
 use pliantdb_core::admin::placement::{Explanation, Placement, Topology};
 use pliantdb_core::admin::rebalance::{Permit, RebalanceStatus, SettingsPatch};
+use pliantdb_core::admin::shards::MinimumShards;
 use serde::de::DeserializeOwned;
 
 use super::client::{CHANGE_TIMEOUT, NO_BODY, NodeClient, READ_TIMEOUT, check_status, node_path, read};
@@ -104,6 +105,22 @@ impl NodeClient {
         );
         let path = format!("/databases/{database}/placement?create=true{shards}{slots}{dry_run}");
         read(&self.change(node, Method::PUT, &path, Some(placement)).await?)
+    }
+
+    /// Sets the minimum number of shards of an existing database.
+    ///
+    /// # Errors
+    /// [`NodeError::Refused`] if the database has too few slots.
+    pub async fn set_minimum_shards(
+        &self,
+        node: &Address,
+        database: &DatabaseName,
+        minimum: u16,
+    ) -> Result<(), NodeError> {
+        let path = format!("/databases/{database}/shards");
+        self.change(node, Method::PUT, &path, Some(&MinimumShards { minimum }))
+            .await
+            .map(drop)
     }
 
     /// Deletes a database. A missing database is not an error.

@@ -11,14 +11,27 @@ use crate::nodes::Layout;
 /// The apply version that introduced shards.
 const APPLY_VERSION: u16 = 3;
 
-/// The layout to request. It is empty if the spec asks for the defaults, so that older nodes accept the request.
-pub(super) fn requested(spec: &PliantDatabaseSpec) -> Layout {
-    let (shards, slots) = (spec.shards, spec.slots);
+/// The nodes' default number of slots for a database with more than 16 shards.
+const MANY_SLOTS: i32 = 64;
+
+/// The layout of a new database. It is empty for the defaults, so that older nodes accept the request.
+pub(super) fn requested(spec: &PliantDatabaseSpec, desired_mode: Mode) -> Layout {
+    let shards = spec.shards.filter(|_| desired_mode == Mode::Quorum);
+    // A database that starts with one shard still needs enough slots for its minimum.
+    let slots = spec
+        .slots
+        .or((spec.shards > Some(default_slots())).then_some(MANY_SLOTS));
     if shards.is_none_or(|shards| shards == 1) && slots.is_none_or(|slots| slots == default_slots()) {
         Layout::default()
     } else {
         Layout { shards, slots }
     }
+}
+
+/// The minimum number of shards to set, if the database has another than the spec.
+pub(super) fn changed_minimum(spec: &PliantDatabaseSpec, existing: &Explanation) -> Option<u16> {
+    let desired = u16::try_from(spec.shards?).ok()?;
+    (desired != existing.minimum_shards.unwrap_or(1)).then_some(desired)
 }
 
 fn default_slots() -> i32 {
@@ -30,22 +43,28 @@ pub(super) fn shard_count(existing: &Explanation) -> i32 {
     existing.shards.map_or(1, i32::from)
 }
 
-/// The outcome if an existing database differs from the spec.
+/// The outcome if the spec cannot be applied to an existing database.
 pub(super) fn mismatch(spec: &PliantDatabaseSpec, existing: &Explanation) -> Option<Outcome> {
     let (name, shards) = (&existing.database, shard_count(existing));
     let slots = existing.slots.map_or_else(default_slots, i32::from);
     let message = match (spec.shards, spec.slots) {
-        (Some(desired), _) if desired != shards => format!(
-            "spec.shards is {desired}, but the database {name} has {shards}, which is fixed at creation; set spec.shards to \
-             {shards}, or remove it"
-        ),
         (_, Some(desired)) if desired != slots => format!(
             "spec.slots is {desired}, but the database {name} has {slots}, which is fixed at creation; recreate this resource \
              without spec.slots"
         ),
+        (Some(2..), _) if existing.minimum_shards.is_none() => return Some(upgrade_required(spec)),
         _ => return None,
     };
     Some(Outcome::LayoutMismatch { shards, message })
+}
+
+fn upgrade_required(spec: &PliantDatabaseSpec) -> Outcome {
+    let message = format!(
+        "PliantCluster {}: spec.shards and spec.slots need apply version {APPLY_VERSION}: upgrade all nodes, and remove \
+         PLIANT_MAX_APPLY_VERSION from spec.podTemplate.env if it is set",
+        spec.cluster
+    );
+    Outcome::NotReady("UpgradeRequired", message)
 }
 
 /// The outcome if the database cannot be created now. `desired_mode` is the mode in the cluster's spec.
@@ -55,22 +74,12 @@ pub(super) fn creation_obstacle(
     status: &ClusterStatus,
 ) -> Option<Outcome> {
     let cluster = &spec.cluster;
-    if requested(spec) != Layout::default() && status.apply_version < APPLY_VERSION {
-        let message = format!(
-            "PliantCluster {cluster}: spec.shards and spec.slots need apply version {APPLY_VERSION}: upgrade all nodes, and \
-             remove PLIANT_MAX_APPLY_VERSION from spec.podTemplate.env if it is set"
-        );
-        return Some(Outcome::NotReady("UpgradeRequired", message));
+    if requested(spec, Mode::Quorum) != Layout::default() && status.apply_version < APPLY_VERSION {
+        return Some(upgrade_required(spec));
     }
-    let shards = spec.shards.filter(|shards| *shards > 1)?;
-    // Also while the cluster is still in quorum mode: the database would block the requested switch.
-    if desired_mode != Mode::Quorum {
-        let message = format!(
-            "spec.shards is {shards}, but only Quorum mode supports more than one; set spec.mode of the PliantCluster \
-             {cluster} to Quorum, or remove spec.shards"
-        );
-        return Some(Outcome::NotReady("QuorumRequired", message));
-    }
+    requested(spec, desired_mode)
+        .shards
+        .filter(|shards| *shards > 1)?;
     // A new cluster bootstraps in one-leader mode.
     (status.mode != admin::Mode::Quorum || status.switch.is_some()).then(|| {
         let message = format!(
@@ -107,7 +116,7 @@ mod tests {
         let sharded = spec(json!({"shards": 4}));
         let mut status = samples::status("shop-0", &["shop-0", "shop-1", "shop-2"]);
         status.apply_version = APPLY_VERSION;
-        assert_eq!(reason(&sharded, Mode::OneLeader, &status), Some("QuorumRequired"));
+        assert_eq!(reason(&sharded, Mode::OneLeader, &status), None);
         assert_eq!(
             reason(&spec(json!({"slots": 32})), Mode::OneLeader, &status),
             None
@@ -121,7 +130,14 @@ mod tests {
         assert_eq!(reason(&sharded, Mode::Quorum, &status), Some("WaitingForQuorum"));
         status.switch = None;
         assert_eq!(reason(&sharded, Mode::Quorum, &status), None);
-        assert_eq!(reason(&sharded, Mode::OneLeader, &status), Some("QuorumRequired"));
+        assert_eq!(reason(&sharded, Mode::OneLeader, &status), None);
+    }
+
+    #[test]
+    fn one_leader_mode_creates_one_shard_with_enough_slots_for_the_minimum() {
+        let layout = |shards: i32| requested(&spec(json!({"shards": shards})), Mode::OneLeader);
+        assert_eq!(layout(16), Layout::default());
+        assert_eq!((layout(17).shards, layout(17).slots), (None, Some(64)));
     }
 
     #[test]
@@ -136,11 +152,11 @@ mod tests {
         }
         let default = spec(json!({"shards": 1, "slots": 16}));
         assert_eq!(reason(&default, Mode::Quorum, &status), None);
-        assert_eq!(requested(&default), Layout::default());
+        assert_eq!(requested(&default, Mode::Quorum), Layout::default());
     }
 
     #[test]
-    fn existing_database_must_match_the_given_fields() {
+    fn existing_database_must_match_the_slots_and_follows_the_minimum() {
         let existing = json!({"database": "orders", "placement": {}, "replicationFactor": 3, "satisfied": true, "nodes": []});
         let mut existing: Explanation = serde_json::from_value(existing).expect("an explanation");
         let reported = |fields, existing: &Explanation| match mismatch(&spec(fields), existing) {
@@ -148,11 +164,21 @@ mod tests {
             _ => None,
         };
         assert_eq!(reported(json!({"shards": 1, "slots": 16}), &existing), None);
-        assert_eq!(reported(json!({"shards": 4}), &existing), Some(1));
+        assert_eq!(changed_minimum(&spec(json!({"shards": 1})), &existing), None);
+        assert!(matches!(
+            mismatch(&spec(json!({"shards": 4})), &existing),
+            Some(Outcome::NotReady("UpgradeRequired", _))
+        ));
+        existing.minimum_shards = Some(4);
+        let minimums = [json!({}), json!({"shards": 4}), json!({"shards": 2})];
+        assert_eq!(
+            minimums.map(|fields| changed_minimum(&spec(fields), &existing)),
+            [None, None, Some(2)]
+        );
         (existing.shards, existing.slots) = (Some(4), Some(32));
         assert_eq!(reported(json!({}), &existing), None);
         assert_eq!(reported(json!({"shards": 4}), &existing), None);
-        assert_eq!(reported(json!({"shards": 1}), &existing), Some(4));
+        assert_eq!(reported(json!({"shards": 1}), &existing), None);
         assert_eq!(reported(json!({"shards": 4, "slots": 16}), &existing), Some(4));
     }
 }

@@ -10,7 +10,7 @@ use kube::{Resource, ResourceExt};
 use pliant_crds::{DeletionPolicy, Mode, PliantCluster, PliantDatabase, PliantDatabaseSpec};
 use pliantdb_core::DatabaseName;
 use pliantdb_core::admin::ClusterStatus;
-use pliantdb_core::admin::placement::Placement;
+use pliantdb_core::admin::placement::{Explanation, Placement};
 use serde_json::json;
 
 use super::status::{Outcome, status};
@@ -21,7 +21,7 @@ use crate::cluster::error::{Error, is_not_found};
 use crate::cluster::steps::Nodes;
 use crate::cluster::{names, pods, rebalance};
 use crate::metrics::Verb;
-use crate::nodes::{Address, NodeClient, NodeError, NodeReport};
+use crate::nodes::{Address, Layout, NodeClient, NodeError, NodeReport};
 
 const KIND: &str = "PliantDatabase";
 /// Only the resource that manages a database has this finalizer, and only with the deletion policy `Delete`.
@@ -32,6 +32,15 @@ struct Connection {
     client: NodeClient,
     node: Address,
     status: Box<ClusterStatus>,
+}
+
+/// How a database compares with its spec.
+enum Checked {
+    /// The database exists and has the rule.
+    Applied(Explanation),
+    /// The rule can be set. The layout is empty unless the database must be created.
+    Applicable(Layout),
+    Blocked(Outcome),
 }
 
 pub(super) async fn reconcile(
@@ -98,9 +107,11 @@ async fn apply(
         Err((reason, message)) => return Ok(Outcome::NotReady(reason, message)),
     };
     let (client, node) = (&connection.client, &connection.node);
-    let current = match check(&connection, &database.spec, cluster.spec.mode, &name, &rule).await {
-        Ok(current @ (None | Some(Outcome::Applied(_)))) => current,
-        Ok(Some(refused)) => return Ok(refused),
+    let (spec, mode) = (&database.spec, cluster.spec.mode);
+    let (current, layout) = match check(&connection, spec, mode, &name, &rule).await {
+        Ok(Checked::Applied(current)) => (Some(current), Layout::default()),
+        Ok(Checked::Applicable(layout)) => (None, layout),
+        Ok(Checked::Blocked(refused)) => return Ok(refused),
         Err(error) => return Ok(failed(error)),
     };
     // Only an accepted resource may delete its database. The finalizer precedes the creation, so that deleting the
@@ -108,13 +119,17 @@ async fn apply(
     if deletes {
         set_finalizer(context, database, true).await?;
     }
-    Ok(match current {
-        Some(applied) => applied,
-        None => client
-            .set_placement(node, &name, &rule, layout::requested(&database.spec), false)
-            .await
-            .map_or_else(failed, Outcome::Applied),
-    })
+    let applied = async {
+        let explanation = match current {
+            Some(current) => current,
+            None => client.set_placement(node, &name, &rule, layout, false).await?,
+        };
+        if let Some(minimum) = layout::changed_minimum(spec, &explanation) {
+            client.set_minimum_shards(node, &name, minimum).await?;
+        }
+        Ok(explanation)
+    };
+    Ok(applied.await.map_or_else(failed, Outcome::Applied))
 }
 
 fn failed(error: NodeError) -> Outcome {
@@ -122,7 +137,7 @@ fn failed(error: NodeError) -> Outcome {
         NodeError::Refused(message) => Outcome::NotReady("Refused", message),
         error => Outcome::NotReady(
             "ClusterUnavailable",
-            format!("cannot set the placement; retrying: {error}"),
+            format!("cannot configure the database; retrying: {error}"),
         ),
     }
 }
@@ -147,33 +162,33 @@ fn desired(database: &PliantDatabase) -> Result<(DatabaseName, Placement), Strin
     Ok((name, rule))
 }
 
-/// Returns the outcome if the spec is already applied or cannot be applied now, and `None` if it can be.
 async fn check(
     connection: &Connection,
     spec: &PliantDatabaseSpec,
     desired_mode: Mode,
     name: &DatabaseName,
     rule: &Placement,
-) -> Result<Option<Outcome>, NodeError> {
+) -> Result<Checked, NodeError> {
     let Connection { client, node, status } = connection;
     let current = client.placement(node, name).await?;
     let obstacle = match &current {
         Some(current) => layout::mismatch(spec, current),
         None => layout::creation_obstacle(spec, desired_mode, status),
     };
-    if obstacle.is_some() {
-        return Ok(obstacle);
+    if let Some(obstacle) = obstacle {
+        return Ok(Checked::Blocked(obstacle));
     }
-    if let Some(current) = current
-        && current.placement == *rule
-    {
-        return Ok(Some(Outcome::Applied(current)));
-    }
+    let layout = match current {
+        Some(current) if current.placement == *rule => return Ok(Checked::Applied(current)),
+        Some(_) => Layout::default(),
+        None => layout::requested(spec, desired_mode),
+    };
     // Unlike an error response, a dry run explains a refusal node by node.
-    let trial = client
-        .set_placement(node, name, rule, layout::requested(spec), true)
-        .await?;
-    Ok(trial.refusal.is_some().then_some(Outcome::Refused(trial)))
+    let trial = client.set_placement(node, name, rule, layout, true).await?;
+    Ok(match trial.refusal {
+        Some(_) => Checked::Blocked(Outcome::Refused(trial)),
+        None => Checked::Applicable(layout),
+    })
 }
 
 /// Deletes the database if the resource asks for that. Returns the reason if the finalizer must stay.

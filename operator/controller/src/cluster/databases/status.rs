@@ -17,7 +17,7 @@ pub(super) enum Outcome {
     Applied(Explanation),
     /// The nodes refused the rule and changed nothing.
     Refused(Explanation),
-    /// The database has other shards or slots than the spec, so the rule was not applied.
+    /// The database has other slots than the spec, so the rule was not applied.
     LayoutMismatch { shards: i32, message: String },
     /// The rule was not applied, for this reason and with this message.
     NotReady(&'static str, String),

@@ -147,6 +147,14 @@ pub(super) fn await_switch(input: &PlannerInput<'_>, status: &ClusterStatus) -> 
     if super::is_switch_running(status) && switch.to != desired && status.mode == desired {
         return Some(Next::Do(abort_step(status)));
     }
+    if let Some(merges) = admin::display::switch_merges(status) {
+        let unreachable = status.nodes.iter().find(|node| !is_reachable(node));
+        let waiting = unreachable.map(|node| format!("; waiting for unreachable node {}", node.name));
+        return Some(Next::Wait(format!(
+            "switching to OneLeader: {merges}{}",
+            waiting.unwrap_or_default()
+        )));
+    }
     let (to, settled, groups) = (switch.to, status.settled, status.groups);
     Some(Next::Wait(match (switch.phase, &switch.leader) {
         (SwitchPhase::Aborting, _) => {

@@ -4,8 +4,10 @@
 //! - `hold`: cluster changes that take precedence over a plan
 //! - `permit`: the period in which a plan may run
 //! - `report`: the nodes' status in the terms of the custom resources
+//! - `blocked`: the message of the `ShardsBlocked` condition
 //! - `records`: the `PliantRebalance` objects and their events
 
+mod blocked;
 mod hold;
 mod permit;
 mod records;
@@ -28,6 +30,7 @@ use super::reconcile_result::ReconcileResult;
 use super::steps::Nodes;
 use super::{intervals, planner};
 use crate::nodes::{Address, NodeClient, NodeError};
+pub use blocked::describe as describe_blocked;
 use permit::Action;
 
 /// The apply version that introduced rebalancing and placement.
@@ -69,7 +72,7 @@ pub enum Digest {
         plan: Option<(u64, Phase)>,
         /// The number of required moves.
         required: usize,
-        /// The number of blocked databases.
+        /// The number of blocked shards.
         blocked: usize,
     },
 }

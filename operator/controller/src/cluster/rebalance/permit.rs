@@ -271,6 +271,16 @@ mod tests {
         })
     }
 
+    #[test]
+    fn plan_that_only_splits_waits_for_a_window() {
+        let mut plan = plan(1, &[0, 0]);
+        for step in &mut plan.moves {
+            (step.kind, step.from, step.to) = (pliantdb_core::admin::rebalance::MoveKind::Split, None, None);
+        }
+        let scheduling = scheduled(json!({"windows": [nightly()]}), &plan, "18T12:00");
+        assert_eq!((scheduling.grant, scheduling.window_too_short), (night(19), None));
+    }
+
     fn scheduled(maintenance: Value, plan: &Plan, now: &str) -> Scheduling {
         schedule(&cluster(json!({"maintenance": maintenance})), plan, None, at(now))
     }

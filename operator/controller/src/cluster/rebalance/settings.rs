@@ -28,20 +28,26 @@ pub fn read(spec: &PliantClusterSpec) -> Result<Settings, Vec<FieldError>> {
         Ok(_) => Err(format!("{} must be at least 10s", given.repair_delay)),
         Err(error) => Err(error.to_string()),
     };
-    match (bandwidth, moves, delay) {
-        (Ok(bandwidth), Ok(max_concurrent_moves), Ok(repair_delay_seconds)) => Ok(Settings {
+    let shard_size = match given.shard_size.milli() {
+        Ok(milli) if milli >= 65_536_000 => Ok(u64::try_from(milli / 1_000).unwrap_or(u64::MAX)),
+        Ok(_) => Err(format!("{} must be at least 64Ki", given.shard_size)),
+        Err(error) => Err(error.to_string()),
+    };
+    match (bandwidth, moves, delay, shard_size) {
+        (Ok(bandwidth), Ok(max_concurrent_moves), Ok(repair_delay_seconds), Ok(shard_size)) => Ok(Settings {
             // The spec's approval decides whether the operator sends a permit. The nodes always need one.
             approval: Approval::Manual,
             bandwidth,
             max_concurrent_moves,
             repair_delay_seconds,
-            shard_size: None,
+            shard_size: Some(shard_size),
         }),
-        (bandwidth, moves, delay) => {
+        (bandwidth, moves, delay, shard_size) => {
             let fields = [
                 ("bandwidth", bandwidth.err()),
                 ("maxConcurrentMoves", moves.err()),
                 ("repairDelay", delay.err()),
+                ("shardSize", shard_size.err()),
             ];
             let errors = fields.into_iter().filter_map(|(field, problem)| {
                 Some(FieldError {
@@ -55,18 +61,15 @@ pub fn read(spec: &PliantClusterSpec) -> Result<Settings, Vec<FieldError>> {
 }
 
 /// The request that changes `current` into `desired`, if they differ.
-pub(super) fn patch(desired: Settings, current: Settings) -> Option<SettingsPatch> {
-    (desired
-        != Settings {
-            shard_size: None,
-            ..current
-        })
-    .then_some(SettingsPatch {
+pub(super) fn patch(mut desired: Settings, current: Settings) -> Option<SettingsPatch> {
+    // Nodes that report no shard size would reject the whole request.
+    desired.shard_size = current.shard_size.and(desired.shard_size);
+    (desired != current).then_some(SettingsPatch {
         approval: Some(desired.approval),
         bandwidth: Some(desired.bandwidth),
         max_concurrent_moves: Some(desired.max_concurrent_moves),
         repair_delay_seconds: Some(desired.repair_delay_seconds),
-        shard_size: None,
+        shard_size: desired.shard_size,
     })
 }
 
@@ -86,6 +89,23 @@ mod tests {
         assert_eq!(
             (patch.bandwidth, patch.approval),
             (Some(1_536), Some(Approval::Manual))
+        );
+    }
+
+    #[test]
+    fn shard_size_is_sent_only_to_nodes_that_report_one() {
+        let mut nodes = samples::status(None).settings;
+        let desired = |spec| read(&samples::cluster(spec).spec).expect("valid");
+        let small = desired(json!({"rebalance": {"shardSize": "64Ki"}}));
+        assert_eq!(patch(small, nodes), None);
+        nodes.shard_size = Some(1 << 30);
+        assert_eq!(patch(desired(json!({})), nodes), None);
+        assert_eq!(patch(small, nodes).expect("a change").shard_size, Some(65_536));
+        let errors =
+            read(&samples::cluster(json!({"rebalance": {"shardSize": "63Ki"}})).spec).expect_err("invalid");
+        assert_eq!(
+            errors[0].to_string(),
+            "spec.rebalance.shardSize: 63Ki must be at least 64Ki"
         );
     }
 
