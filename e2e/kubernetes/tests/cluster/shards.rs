@@ -1,15 +1,16 @@
 //! Databases with several shards.
 
 use std::collections::BTreeSet;
+use std::process::Command;
 use std::time::Duration;
 
-use e2e::{Database, Namespace, TESTBED_LOCK, wait_for};
+use e2e::{Database, Namespace, TESTBED_LOCK, Testbed, run, wait_for};
 use serde_json::{Value, json};
 
 use crate::rebalancing::{apply, await_reason};
 
 #[test]
-fn sharded_database_is_created_with_its_cluster_and_blocks_one_leader_mode() {
+fn sharded_database_is_created_with_its_cluster_and_merges_for_one_leader_mode() {
     let _shared = TESTBED_LOCK.read();
     let namespace = Namespace::new("shards");
     let orders = |shards: u32, slots: u32| {
@@ -63,20 +64,94 @@ fn sharded_database_is_created_with_its_cluster_and_blocks_one_leader_mode() {
     );
 
     assert!(orders(3, 16).refused().contains("slots is immutable"));
+    let await_count = |count: usize| {
+        wait_for(
+            &format!("{count} shards"),
+            Duration::from_secs(90),
+            list,
+            |shards| shards.len() == count,
+        );
+    };
     orders(4, 12).ok();
-    let message = await_reason(&namespace, "orders", "Ready", "LayoutMismatch");
-    assert!(message.contains("set spec.shards to 3"), "{message}");
-    orders(3, 12).ok();
-    await_reason(&namespace, "orders", "Ready", "Applied");
+    await_count(4);
+    let table = cluster
+        .plugin(&["shards", "split", "db", "default", "--at", "4"])
+        .ok();
+    assert!(table.contains("0-3") && table.contains("4-15"), "{table}");
 
     cluster.change(&json!({"mode": "OneLeader"}));
-    let message = namespace.await_condition("db", "Degraded", "True", "ChangeRefused");
-    assert!(message.contains("have several: orders"), "{message}");
-    let message = namespace.await_condition("db", "ModeReached", "False", "Preflight");
-    assert!(message.contains("one shard per database"), "{message}");
+    await_count(1);
+    namespace.await_condition("db", "ModeReached", "True", "AsWanted");
     apply(&namespace, "second", &json!({"cluster": "db", "shards": 2})).ok();
-    await_reason(&namespace, "second", "Ready", "QuorumRequired");
-    cluster.change(&json!({"mode": "Quorum"}));
-    namespace.await_condition("db", "Degraded", "False", "AsExpected");
     await_reason(&namespace, "second", "Ready", "Applied");
+    assert_eq!(namespace.get("pliantdatabase", "second")["status"]["shards"], 1);
+    await_reason(&namespace, "orders", "Ready", "Applied");
+
+    cluster.change(&json!({"mode": "Quorum", "rebalance": {"shardSize": "64Ki"}}));
+    await_count(4);
+    for (body, path) in &paths {
+        assert_eq!(cluster.curl(&[], path).ok(), *body);
+    }
+
+    apply(&namespace, "narrow", &json!({"cluster": "db", "slots": 1})).ok();
+    await_reason(&namespace, "narrow", "Ready", "Applied");
+    let large = json!("x".repeat(100_000)).to_string();
+    cluster
+        .curl(&["-X", "PUT", "--json", &large], "narrow/things/large")
+        .ok();
+    let message = namespace.await_condition("db", "ShardsBlocked", "True", "ShardsBlocked");
+    assert!(
+        message.contains("Database narrow") && message.contains("cannot be split"),
+        "{message}"
+    );
+}
+
+/// Runs the guide's commands against a cluster in a namespace of its own.
+#[test]
+fn shards_guide_works_as_written() {
+    const GUIDE: &str = include_str!("../../../../docs/guide/shards.md");
+    const KUBECTL: &str = r#"e2e/kubectl "$@""#;
+
+    let _shared = TESTBED_LOCK.read();
+    let namespace = Namespace::new("shards-guide");
+    Database::create(
+        &namespace,
+        "quickstart",
+        &json!({"nodes": 3, "storage": {"size": "1Gi"}}),
+    );
+    let blocks = GUIDE.split("```sh\n").skip(1);
+    let commands: String = blocks.filter_map(|block| block.split("```").next()).collect();
+    assert!(commands.contains(KUBECTL), "the guide no longer defines kubectl");
+    let in_namespace = format!(r#"e2e/kubectl "$1" --namespace {} "${{@:2}}""#, namespace.name());
+    // The trap stops the transfers if a command fails.
+    let script = format!(
+        "trap 'rm -rf \"${{RUN:-}}\"' EXIT\n{}",
+        commands.replace(KUBECTL, &in_namespace)
+    );
+    let mut bash = Command::new("timeout");
+    bash.args(["330", "bash", "-euc", &script])
+        .current_dir(Testbed::root());
+    let output = run(&mut bash).ok();
+    println!("{output}");
+
+    let rows = Vec::from_iter(output.lines().map(|line| Vec::from_iter(line.split_whitespace())));
+    assert!(output.contains(" splits "), "the proposal has no splits");
+    let has_shard = |slots: &str| rows.iter().any(|row| row.starts_with(&["bank", slots]));
+    assert!(
+        has_shard("0-1") && has_shard("0-15"),
+        "the database did not split and merge"
+    );
+    let totals = Vec::from_iter(
+        rows.iter()
+            .filter(|row| row.iter().rev().nth(1) == Some(&"total")),
+    );
+    assert!(
+        matches!(totals[..], [first, counted, last] if first == last && *last == ["total", "5000"] && counted[1..] == last[..]),
+        "{totals:?}"
+    );
+    assert!(
+        totals[1][0].parse::<u32>().expect("a count") >= 20,
+        "too few transfers committed"
+    );
+    assert!(output.contains("every statement is unchanged"));
 }
