@@ -4,6 +4,8 @@
 //! Three nodes hold up to two shards. Raft is assumed correct: one step of the model stands for many Raft messages
 //! ([`shard`]). The meta group is a single history ([`meta`]). Its orders may reach a shard arbitrarily late, which
 //! models a stale supervisor. The results are in docs/decisions/0008-cluster-model.md.
+//!
+//! [`transfer`] is a separate model, of splits and merges.
 
 pub mod actions;
 pub mod bound;
@@ -17,6 +19,7 @@ pub mod scenarios;
 pub mod shard;
 pub mod state;
 mod symmetry;
+pub mod transfer;
 
 use stateright::{Model, Property};
 

@@ -2,6 +2,7 @@
 
 mod invariants;
 mod seeded_bugs;
+mod transfer;
 
 use std::collections::BTreeSet;
 
