@@ -8,6 +8,7 @@ use load::Failure;
 use crate::builds::Builds;
 use crate::nemesis::progress;
 use crate::plan::{Fault, Host};
+use crate::resharding::Resharding;
 use crate::testbed::clock::WallClock;
 use crate::testbed::control::{Control, Mode, StartMode, is_settled, leader};
 use crate::testbed::disk::Disk;
@@ -54,6 +55,8 @@ pub struct Cluster {
     /// The node that the current fault wiped. It differs from the planned node if that was the leader.
     wiped: Option<usize>,
     tokens: usize,
+    /// The requested splits and merges.
+    pub resharding: Resharding,
 }
 
 /// Logs a rejected admin request, which does not fail the run.
@@ -90,7 +93,9 @@ impl Cluster {
                 token_file.clone(),
             ))
         };
+        let namespaces = (0..config.nodes).map(|node| hosts.namespace_path(node)).collect();
         Ok(Self {
+            resharding: Resharding::new(namespaces, token.clone()),
             nodes: (0..config.nodes).map(node).collect::<Result<_, _>>()?,
             hosts,
             mode: config.mode,
@@ -300,6 +305,14 @@ impl Cluster {
                 fault,
                 self.on_any_node(|control| control.begin_switch(self.mode.other())),
             ),
+            Fault::Split => {
+                self.resharding.split();
+                Ok(())
+            }
+            Fault::Merge => {
+                self.resharding.merge();
+                Ok(())
+            }
         }
     }
 
@@ -325,7 +338,7 @@ impl Cluster {
             }
             Fault::Clock { node, .. } => self.node(*node)?.0.wall_clock.set_offset(0),
             Fault::Wipe(_) => self.rejoin_wiped(),
-            Fault::Restart { .. } | Fault::Promote(_) => Ok(()),
+            Fault::Restart { .. } | Fault::Promote(_) | Fault::Split | Fault::Merge => Ok(()),
             Fault::Drain(node) => {
                 let name = Host::Node(*node).to_string();
                 self.on_any_node(|control| control.undrain(&name))

@@ -4,6 +4,7 @@
 //! - [`plan`]: the fault schedule, generated up front from a seed by [`rng`]
 //! - [`testbed`]: hosts, network, disks, clocks and node processes
 //! - [`cluster`]: the set of nodes; [`builds`]: the binary each node runs; [`nemesis`]: executes the plan
+//! - [`resharding`]: requests splits and merges
 //! - [`clients`]: the workload; [`external`]: the same workload against an externally managed cluster
 //! - [`history`]: the recorded data; [`verify`]: the checks on it; [`report`]: the summary
 //!
@@ -18,6 +19,7 @@ pub mod history;
 pub mod nemesis;
 pub mod plan;
 pub mod report;
+pub mod resharding;
 pub mod rng;
 pub mod testbed;
 pub mod verify;

@@ -46,14 +46,14 @@ struct Arguments {
     /// Number of nodes.
     #[arg(long, default_value_t = 3)]
     nodes: usize,
-    /// Number of shards of the database. More than one needs quorum mode, and adds bank transfers to the workload.
+    /// Initial number of shards. More than one needs quorum mode, and adds bank transfers to the workload.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=64))]
     shards: u16,
     /// Number of reading and writing clients, spread over all protocols and nodes.
     #[arg(long, default_value_t = 6)]
     writers: u32,
     /// Faults to inject: kill, stop, cut, slow, lossy, disk, clock, wipe, restart, and the admin operations promote,
-    /// switch and drain. Defaults to all that a cluster of this size survives.
+    /// switch, drain, split and merge. Defaults to all that a cluster of this size survives.
     #[arg(long, value_delimiter = ',', value_name = "KIND,…")]
     faults: Option<Vec<Kind>>,
     /// Perform rolling restarts instead of injecting faults. No operation may fail.
@@ -148,8 +148,7 @@ fn plan_config(arguments: &Arguments, seed: u64) -> PlanConfig {
         let kinds = kinds.filter(|kind| arguments.nodes >= kind.min_nodes());
         // Quorum mode has no single leader to promote.
         let kinds = kinds.filter(|kind| arguments.mode == Mode::OneLeader || *kind != Kind::Promote);
-        // One-leader mode does not support shards.
-        let kinds = kinds.filter(|kind| arguments.shards == 1 || *kind != Kind::Switch);
+        let kinds = kinds.filter(|kind| arguments.shards > 1 || !kind.needs_shards());
         kinds.collect()
     };
     let other = arguments.other_binary.as_ref().filter(|_| !arguments.mixed);
@@ -178,19 +177,15 @@ fn run(arguments: &Arguments) -> Result<bool, Failure> {
     if arguments.mode == Mode::Quorum && arguments.nodes < 3 {
         return Err("--mode quorum needs at least --nodes 3".into());
     }
-    let switches = arguments
-        .faults
-        .iter()
-        .flatten()
-        .any(|kind| *kind == Kind::Switch);
-    if arguments.shards > 1
-        && (arguments.mode != Mode::Quorum || switches || arguments.other_binary.is_some())
-    {
-        let shards = arguments.shards;
+    if arguments.shards > 1 && (arguments.mode != Mode::Quorum || arguments.other_binary.is_some()) {
         return Err(format!(
-            "--shards {shards} needs --mode quorum, without the fault switch or a second binary"
+            "--shards {} needs --mode quorum, without a second binary",
+            arguments.shards
         )
         .into());
+    }
+    if arguments.shards == 1 && arguments.faults.iter().flatten().any(|kind| kind.needs_shards()) {
+        return Err("the faults split and merge need --shards 2 or more".into());
     }
     let auto_failover = arguments.failover == Failover::Automatic;
     if auto_failover && (arguments.mode != Mode::OneLeader || arguments.nodes < 3) {

@@ -105,6 +105,9 @@ impl Nemesis<'_> {
             self.shared.state.send_modify(|state| state.rounds += 1);
         }
         self.sleep_until(self.duration).await?;
+        if let Err(error) = self.cluster.resharding.finish() {
+            self.fail(&error.to_string());
+        }
         Ok(faults)
     }
 

@@ -55,11 +55,15 @@ pub enum Kind {
     Switch,
     /// Drains a node, then undrains it.
     Drain,
+    /// Splits a shard.
+    Split,
+    /// Lets the planner merge shards.
+    Merge,
 }
 
 impl Kind {
     /// All kinds, with their command-line names.
-    pub const ALL: [(&'static str, Self); 12] = [
+    pub const ALL: [(&'static str, Self); 14] = [
         ("kill", Self::Kill),
         ("stop", Self::Stop),
         ("cut", Self::Cut),
@@ -72,6 +76,8 @@ impl Kind {
         ("promote", Self::Promote),
         ("switch", Self::Switch),
         ("drain", Self::Drain),
+        ("split", Self::Split),
+        ("merge", Self::Merge),
     ];
 
     /// The smallest cluster that supports this kind.
@@ -79,9 +85,15 @@ impl Kind {
     pub fn min_nodes(self) -> usize {
         match self {
             Self::Wipe | Self::Promote => 2,
-            Self::Switch | Self::Drain => 3,
+            Self::Switch | Self::Drain | Self::Split | Self::Merge => 3,
             _ => 1,
         }
+    }
+
+    /// Whether this kind needs a database with several shards.
+    #[must_use]
+    pub fn needs_shards(self) -> bool {
+        matches!(self, Self::Split | Self::Merge)
     }
 }
 
@@ -155,6 +167,10 @@ pub enum Fault {
     Switch,
     /// Drains this node, then undrains it.
     Drain(usize),
+    /// Splits the widest shard. It is not undone.
+    Split,
+    /// Lowers the minimum number of shards. The merges follow, and may overlap later rounds.
+    Merge,
 }
 
 impl Fault {
@@ -174,7 +190,12 @@ impl Fault {
             Self::Kill(node) | Self::Stop(node) | Self::Wipe(node) => Some(*node),
             Self::Promote(node) | Self::Drain(node) => Some(*node),
             Self::Disk { node, .. } | Self::Clock { node, .. } | Self::Restart { node, .. } => Some(*node),
-            Self::Cut(_) | Self::Slow { .. } | Self::Lossy { .. } | Self::Switch => None,
+            Self::Cut(_)
+            | Self::Slow { .. }
+            | Self::Lossy { .. }
+            | Self::Switch
+            | Self::Split
+            | Self::Merge => None,
         }
     }
 }
@@ -222,6 +243,8 @@ impl fmt::Display for Fault {
             Self::Promote(_) => write!(f, "promote {node}"),
             Self::Switch => f.write_str("switch"),
             Self::Drain(_) => write!(f, "drain {node}"),
+            Self::Split => f.write_str("split"),
+            Self::Merge => f.write_str("merge"),
         }
     }
 }
@@ -324,7 +347,7 @@ pub fn plan(config: &PlanConfig) -> Vec<Round> {
         let steps = if config.is_rolling {
             vec![restart(rounds.len(), config)]
         } else {
-            steps(&mut rng, config)
+            steps(&mut rng, config, rounds.is_empty())
         };
         let round = Round { at, steps };
         at += round.duration() + COOLDOWN;
@@ -371,8 +394,10 @@ fn upgrade(rounds: &mut [Round], nodes: &[usize]) {
     }
 }
 
-fn steps(rng: &mut Rng, config: &PlanConfig) -> Vec<Step> {
-    let Some(kind) = rng.pick(&config.kinds) else {
+fn steps(rng: &mut Rng, config: &PlanConfig, is_first: bool) -> Vec<Step> {
+    // Every run that may split does so at least once.
+    let split = (is_first && config.kinds.contains(&Kind::Split)).then_some(Kind::Split);
+    let Some(kind) = split.or_else(|| rng.pick(&config.kinds)) else {
         return Vec::new();
     };
     let mut steps = vec![first_step(rng, kind, config)];
@@ -384,11 +409,12 @@ fn steps(rng: &mut Rng, config: &PlanConfig) -> Vec<Step> {
         .filter(|kind| *kind != Kind::Wipe)
         .collect();
     if kind != Kind::Wipe
-        && rng.percent(30)
+        && rng.percent(if kind.needs_shards() { 80 } else { 30 })
         && let Some(other) = rng.pick(&others)
     {
         let mut second = step(rng, other, config.nodes);
-        second.after = rng.millis(0, 3000);
+        // A split takes only a few ticks.
+        second.after = rng.millis(0, if kind == Kind::Split { 500 } else { 3000 });
         // Two faults on one process or link would undo each other.
         let is_independent = steps.iter().all(|first| {
             let same_node = first.fault.node().is_some() && first.fault.node() == second.fault.node();
@@ -491,10 +517,13 @@ fn step(rng: &mut Rng, kind: Kind, nodes: usize) -> Step {
         Kind::Promote => Fault::Promote(node),
         Kind::Switch => Fault::Switch,
         Kind::Drain => Fault::Drain(node),
+        Kind::Split => Fault::Split,
+        Kind::Merge => Fault::Merge,
     };
     // Mix durations below and above the system's timeouts.
     let duration = match kind {
         Kind::Restart => RESTART_DURATION,
+        Kind::Split | Kind::Merge => Duration::ZERO,
         Kind::Kill if rng.percent(40) => rng.millis(0, 300),
         _ if rng.percent(30) => rng.millis(300, 2000),
         _ => rng.millis(2000, 12_000),
@@ -595,8 +624,8 @@ mod tests {
             }
         }
         assert_eq!(links.len(), 12, "{links:?}");
-        // Eight kinds on each of three nodes, three kinds on links, and the switch.
-        assert_eq!(seen.len(), 8 * 3 + 4, "{seen:?}");
+        // Eight kinds on each of three nodes, three kinds on links, the switch, the split and the merge.
+        assert_eq!(seen.len(), 8 * 3 + 6, "{seen:?}");
     }
 
     #[test]

@@ -16,7 +16,7 @@ pub const QUIC_PORT: u16 = 6481;
 /// The port for node-to-node traffic.
 const NODES_PORT: u16 = 6482;
 /// The admin listener, reachable only from the node's own host.
-const ADMIN: &str = "127.0.0.1:6483";
+pub const ADMIN: &str = "127.0.0.1:6483";
 
 /// The replication mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
