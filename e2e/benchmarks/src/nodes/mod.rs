@@ -4,8 +4,9 @@
 //!
 //! `e2e/bench nodes` passes the part to run and the binaries, and lists the environment variables.
 //!
-//! `e2e/bench rebalance` and `e2e/bench shards` run the parts of those names, and list their variables.
+//! `e2e/bench rebalance` and `e2e/bench shards` run the other parts, and list their variables.
 
+mod admin;
 mod clients;
 mod cluster;
 mod documents;
@@ -13,6 +14,7 @@ mod etcd;
 mod failover;
 mod metrics;
 mod mongodb;
+mod open_loop;
 mod peer;
 mod profile;
 mod rebalance;
@@ -28,8 +30,8 @@ use load::Failure;
 use crate::data_directory;
 
 const USAGE: &str = "usage: benchmarks nodes quorum PLIANT-NODE GO-PROGRAMS POSTGRES-PROGRAMS, \
-     benchmarks nodes documents PLIANT-NODE GO-PROGRAMS MONGOD, \
-     or benchmarks nodes one-leader|failover|switch|rebalance|shards PLIANT-NODE";
+     benchmarks nodes documents|scale-out PLIANT-NODE GO-PROGRAMS MONGOD, \
+     or benchmarks nodes one-leader|failover|switch|rebalance|shards|stalls PLIANT-NODE";
 
 pub fn run(arguments: &[&str]) -> Result<(), Failure> {
     let (part, paths) = arguments.split_first().ok_or(USAGE)?;
@@ -45,6 +47,8 @@ pub fn run(arguments: &[&str]) -> Result<(), Failure> {
         ("switch", [node]) => switch::run(&runtime, node, directory),
         ("rebalance", [node]) => rebalance::run(&runtime, node, directory),
         ("shards", [node]) => shards::run(&runtime, node, directory),
+        ("stalls", [node]) => shards::stalls::run(&runtime, node, directory),
+        ("scale-out", [node, go, mongod]) => shards::scale_out::run(&runtime, node, go, mongod, directory),
         _ => Err(USAGE.into()),
     }?;
     for line in lines {

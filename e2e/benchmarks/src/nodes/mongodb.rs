@@ -1,4 +1,4 @@
-//! A local three-member MongoDB replica set.
+//! Local MongoDB replica sets, and the router of a sharded cluster.
 //!
 //! The cache and the oplog have their default sizes. The other settings remove work that MongoDB would do only because
 //! three members share a saturated machine. Unlike PliantDB's nodes, the members replicate without TLS.
@@ -14,50 +14,97 @@ use load::Failure;
 
 use super::peer::Members;
 
-const REPLICA_SET: &str = "bench";
-
-/// Three members. Dropping this kills them.
+/// A replica set. Dropping this kills its members.
 pub struct MongoDb {
+    name: &'static str,
     members: Members,
     addresses: Vec<String>,
 }
 
+/// A `mongos` process. Dropping this kills it.
+pub struct Mongos {
+    _process: Members,
+    address: String,
+}
+
+/// A `mongod` or `mongos` command that listens on a free port, and its address.
+fn server(program: &Path) -> Result<(Command, String), Failure> {
+    let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+    let mut command = Command::new(program);
+    command
+        .args(["--bind_ip", "127.0.0.1", "--nounixsocket"])
+        .args(["--port", &address.port().to_string()])
+        // At saturation, many operations exceed the default threshold of the slow query log.
+        .args(["--quiet", "--slowms", "10000"])
+        // Compression on loopback only costs CPU.
+        .args(["--networkMessageCompressors", "disabled"])
+        // The collector uses CPU while MongoDB is idle and PliantDB is measured.
+        .args(["--setParameter", "diagnosticDataCollectionEnabled=false"]);
+    Ok((command, address.to_string()))
+}
+
 impl MongoDb {
-    /// Starts the members in a new directory. The load program initiates the replica set.
+    /// Starts three members in a new directory. The load program initiates the replica set.
     pub fn start(mongod: &Path, directory: &Path) -> Result<Self, Failure> {
+        Self::start_set(mongod, directory, "bench", 3, &[])
+    }
+
+    /// Like [`MongoDb::start`], with a name, a number of members and further arguments.
+    pub fn start_set(
+        mongod: &Path,
+        directory: &Path,
+        name: &'static str,
+        count: usize,
+        arguments: &[&str],
+    ) -> Result<Self, Failure> {
         let (mut members, mut addresses) = (Members::default(), Vec::new());
-        for number in 1..=3 {
+        for number in 1..=count {
             let data = directory.join(format!("mongod-{number}"));
             std::fs::create_dir_all(&data)?;
-            let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
-            let mut command = Command::new(mongod);
+            let (mut command, address) = server(mongod)?;
             command
-                .args([
-                    "--replSet",
-                    REPLICA_SET,
-                    "--bind_ip",
-                    "127.0.0.1",
-                    "--nounixsocket",
-                ])
-                .args(["--port", &address.port().to_string(), "--dbpath"])
-                .arg(&data)
-                // At saturation, many operations exceed the default threshold of the slow query log.
-                .args(["--quiet", "--slowms", "10000"])
-                // Compression on loopback only costs CPU.
-                .args(["--networkMessageCompressors", "disabled"])
-                // The collector uses CPU while MongoDB is idle and PliantDB is measured.
-                .args(["--setParameter", "diagnosticDataCollectionEnabled=false"]);
+                .args(arguments)
+                .args(["--replSet", name, "--dbpath"])
+                .arg(&data);
             members.spawn(&mut command, &data.with_extension("log"))?;
-            addresses.push(address.to_string());
+            addresses.push(address);
         }
-        Ok(Self { members, addresses })
+        Ok(Self {
+            name,
+            members,
+            addresses,
+        })
     }
 
     pub fn url(&self) -> String {
-        format!("mongodb://{}/?replicaSet={REPLICA_SET}", self.addresses.join(","))
+        format!("mongodb://{}/?replicaSet={}", self.addresses.join(","), self.name)
+    }
+
+    /// The form in which `addShard` and `--configdb` take a replica set.
+    pub fn seed_list(&self) -> String {
+        format!("{}/{}", self.name, self.addresses.join(","))
     }
 
     pub fn pids(&self) -> Vec<u32> {
         self.members.pids()
+    }
+}
+
+impl Mongos {
+    pub fn start(mongos: &Path, directory: &Path, config: &MongoDb) -> Result<Self, Failure> {
+        let (mut command, address) = server(mongos)?;
+        let mut process = Members::default();
+        process.spawn(
+            command.args(["--configdb", &config.seed_list()]),
+            &directory.join("mongos.log"),
+        )?;
+        Ok(Self {
+            _process: process,
+            address,
+        })
+    }
+
+    pub fn url(&self) -> String {
+        format!("mongodb://{}", self.address)
     }
 }

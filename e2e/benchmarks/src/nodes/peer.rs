@@ -1,6 +1,7 @@
 //! The server processes of a peer, and the Go load programs in `e2e/peers/go`.
 
 use std::fs::File;
+use std::io::{BufRead, BufReader, read_to_string};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -50,18 +51,50 @@ impl LoadProgram {
         Self { path, arguments }
     }
 
-    /// Runs an operation to completion and returns its output.
-    pub fn run(&self, operation: &str, arguments: &[&str]) -> Result<String, Failure> {
-        let output = Command::new(&self.path)
+    fn command(&self, operation: &str, arguments: &[&str]) -> Command {
+        let mut command = Command::new(&self.path);
+        command
             .args(&self.arguments)
             .args(["-operation", operation])
-            .args(arguments)
+            .args(arguments);
+        command
+    }
+
+    /// Runs an operation to completion and returns its output.
+    pub fn run(&self, operation: &str, arguments: &[&str]) -> Result<String, Failure> {
+        let output = self
+            .command(operation, arguments)
             .output()
             .map_err(|error| format!("cannot start {}: {error}", self.path.display()))?;
         if output.status.success() {
             Ok(String::from_utf8(output.stdout)?)
         } else {
             Err(String::from_utf8_lossy(&output.stderr).into_owned().into())
+        }
+    }
+
+    /// Runs `work` beside an operation that prints a line after its warm-up, and ends when its input is closed. Returns the
+    /// result of `work` and the operation's remaining output.
+    pub fn run_during<T>(
+        &self,
+        operation: &str,
+        arguments: &[&str],
+        work: impl FnOnce() -> Result<T, Failure>,
+    ) -> Result<(T, String), Failure> {
+        let mut command = self.command(operation, arguments);
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let mut output = BufReader::new(child.stdout.take().ok_or("the load program has no output")?);
+        let has_started = output.read_line(&mut String::new())? > 0;
+        let result = has_started.then(work).transpose();
+        // This closes the input. The output fits into the pipe.
+        let status = child.wait()?;
+        match result? {
+            Some(result) if status.success() => Ok((result, read_to_string(output)?)),
+            _ => Err(format!(
+                "{} -operation {operation} ended with {status}",
+                self.path.display()
+            )
+            .into()),
         }
     }
 

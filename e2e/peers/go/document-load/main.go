@@ -1,5 +1,5 @@
-// Command document-load runs closed-loop document inserts or gets against PliantDB or a MongoDB replica set. Both get the
-// same IDs and documents, and both clients encode and decode every document.
+// Command document-load writes or reads documents in PliantDB or MongoDB. Both get the same IDs and documents, and both
+// clients encode and decode every document. It also sets up MongoDB's replica sets and shards.
 package main
 
 import (
@@ -11,12 +11,19 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.mongodb.org/mongo-driver/v2/bson"
+
 	"pliantdb/bench/peers/internal/closedloop"
 )
 
 // Documents take their text from a random offset in a string of this length, so that a batch does not compress to one
 // document.
 const corpusBytes = 4 << 20
+
+// The number of documents in one write of bulk-fill.
+const batchSize = 64
+
+const operations = "fill, bulk-fill, insert, get or overwrite; for MongoDB also initiate, initiate-empty, shard or add-shard"
 
 // A document's JSON has no ID, because PliantDB takes the ID from the URL.
 type document struct {
@@ -27,16 +34,21 @@ type document struct {
 type collection interface {
 	// insert fails if the ID exists. It returns when a majority has the document on disk.
 	insert(document) error
+	// load writes new documents in one request.
+	load([]document) error
+	overwrite(document) error
 	get(id string) (document, error)
 }
 
 var (
 	url          = flag.String("url", "", "http://LEADER for PliantDB, or mongodb://MEMBER,.../?replicaSet=NAME")
-	operation    = flag.String("operation", "insert", "initiate (the replica set), fill (what get reads), insert or get")
+	operation    = flag.String("operation", "insert", operations)
 	clients      = flag.Int("clients", 64, "number of concurrent clients")
-	milliseconds = flag.Int("milliseconds", 2000, "measurement duration in milliseconds")
+	milliseconds = flag.Int("milliseconds", 2000, "measurement duration in milliseconds; for overwrite, the warm-up")
 	documents    = flag.Int("documents", 20000, "number of documents that fill inserts and get reads")
 	size         = flag.Int("size", 256, "text size in bytes")
+	rate         = flag.Int("rate", 200, "writes per second of overwrite")
+	shard        = flag.String("shard", "", "NAME/MEMBER,... of the replica set that shard or add-shard adds")
 )
 
 func main() {
@@ -48,21 +60,38 @@ func main() {
 }
 
 func run() error {
-	if *operation == "initiate" {
-		return initiateReplicaSet(*url)
+	switch *operation {
+	case "initiate":
+		return initiateReplicaSet(*url, databaseName, bson.D{{Key: "create", Value: collectionName}})
+	case "initiate-empty":
+		// A replica set cannot become a shard if it has a database of the cluster.
+		return initiateReplicaSet(*url, "admin", bson.D{{Key: "appendOplogNote", Value: 1}, {Key: "data", Value: bson.M{"initiated": true}}})
+	case "shard":
+		return shardCollection(*url, *shard)
+	case "add-shard":
+		return addShardAndBalance(*url, *shard)
 	}
 	target, err := connect(*url, *clients)
 	if err != nil {
 		return err
 	}
 	corpus := closedloop.Text(corpusBytes + *size)
-	insert := func(id string) error {
-		return target.insert(document{ID: id, Text: corpus[rand.N(corpusBytes):][:*size]})
-	}
+	generate := func(id string) document { return document{ID: id, Text: corpus[rand.N(corpusBytes):][:*size]} }
+	insert := func(id string) error { return target.insert(generate(id)) }
 	duration := time.Duration(*milliseconds) * time.Millisecond
 	switch *operation {
 	case "fill":
 		return closedloop.Fill(*clients, *documents, func(_, number int) error { return insert(filledID(number)) })
+	case "bulk-fill":
+		return closedloop.Fill(*clients, (*documents+batchSize-1)/batchSize, func(_, index int) error {
+			var batch []document
+			for number := index * batchSize; number < min((index+1)*batchSize, *documents); number++ {
+				batch = append(batch, generate(filledID(number)))
+			}
+			return target.load(batch)
+		})
+	case "overwrite":
+		return runOpenLoop(*rate, duration, func() error { return target.overwrite(generate(filledID(rand.N(*documents)))) })
 	case "insert":
 		// IDs ascend like generated ObjectIds, which is the best case for MongoDB's B-tree. They start at the current
 		// time in nanoseconds, so no run repeats an earlier run's IDs.
@@ -82,7 +111,7 @@ func run() error {
 			return nil
 		})
 	}
-	return fmt.Errorf("unknown operation %q: use initiate, fill, insert or get", *operation)
+	return fmt.Errorf("unknown operation %q: use %s", *operation, operations)
 }
 
 func filledID(number int) string {

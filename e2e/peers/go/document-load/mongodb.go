@@ -47,14 +47,24 @@ func (db mongoDB) insert(doc document) error {
 	return err
 }
 
+func (db mongoDB) load(docs []document) error {
+	_, err := db.documents.InsertMany(context.Background(), docs)
+	return err
+}
+
+func (db mongoDB) overwrite(doc document) error {
+	_, err := db.documents.ReplaceOne(context.Background(), bson.M{"_id": doc.ID}, doc)
+	return err
+}
+
 func (db mongoDB) get(id string) (document, error) {
 	var doc document
 	err := db.documents.FindOne(context.Background(), bson.M{"_id": id}).Decode(&doc)
 	return doc, err
 }
 
-// initiateReplicaSet forms a replica set of the URL's hosts, and waits until all of them replicate.
-func initiateReplicaSet(url string) error {
+// initiateReplicaSet forms a replica set of the URL's hosts, and waits until all of them have replicated a first write.
+func initiateReplicaSet(url, database string, write bson.D) error {
 	ctx, cancel := context.WithTimeout(context.Background(), initiateTimeout)
 	defer cancel()
 	settings := options.Client().ApplyURI(url)
@@ -83,10 +93,11 @@ func initiateReplicaSet(url string) error {
 	if err := admin.RunCommand(ctx, bson.M{"replSetInitiate": config}).Err(); err != nil {
 		return fmt.Errorf("replSetInitiate: %w", err)
 	}
-	client, err := mongo.Connect(settings.SetWriteConcern(&writeconcern.WriteConcern{W: len(members)}))
+	client, err := mongo.Connect(settings)
 	if err != nil {
 		return err
 	}
 	// The write concern makes this wait until every secondary has finished its initial sync.
-	return client.Database(databaseName).CreateCollection(ctx, collectionName)
+	write = append(write, bson.E{Key: "writeConcern", Value: bson.M{"w": len(members)}})
+	return client.Database(database).RunCommand(ctx, write).Err()
 }

@@ -10,14 +10,15 @@ import (
 )
 
 type pliantDB struct {
-	client *http.Client
-	prefix string
+	client   *http.Client
+	database string
+	prefix   string
 }
 
 func connectPliantDB(url string, clients int) pliantDB {
 	// By default, net/http keeps only two idle connections per host, and most requests would open a new one.
 	transport := &http.Transport{MaxIdleConnsPerHost: clients, ResponseHeaderTimeout: time.Minute}
-	return pliantDB{client: &http.Client{Transport: transport}, prefix: url + "/v1/default/documents/"}
+	return pliantDB{client: &http.Client{Transport: transport}, database: url + "/v1/default", prefix: url + "/v1/default/documents/"}
 }
 
 func (db pliantDB) insert(doc document) error {
@@ -33,6 +34,32 @@ func (db pliantDB) insert(doc document) error {
 	// This makes the PUT an insert, with the same uniqueness check as MongoDB's.
 	request.Header.Set("If-None-Match", "*")
 	_, err = db.send(request, http.StatusCreated)
+	return err
+}
+
+func (db pliantDB) load(docs []document) error {
+	changes := make([]map[string]any, len(docs))
+	for i, doc := range docs {
+		changes[i] = map[string]any{"overwrite": map[string]any{"collection": "documents", "id": doc.ID, "body": doc}}
+	}
+	return db.write(http.MethodPost, db.database+"/_transaction", changes)
+}
+
+func (db pliantDB) overwrite(doc document) error {
+	return db.write(http.MethodPut, db.prefix+doc.ID, doc)
+}
+
+func (db pliantDB) write(method, url string, value any) error {
+	body, err := json.Marshal(value)
+	if err != nil {
+		return err
+	}
+	request, err := http.NewRequest(method, url, bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	request.Header.Set("Content-Type", "application/json")
+	_, err = db.send(request, http.StatusOK)
 	return err
 }
 

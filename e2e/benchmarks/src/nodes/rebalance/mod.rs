@@ -3,9 +3,6 @@
 //! The database `moving` starts on nodes 1 to 3. Its neighbour has replicas on nodes 1, 3 and 4, so it shares a node with both
 //! the removed replica and the new one.
 
-mod admin;
-mod workload;
-
 use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
@@ -16,9 +13,9 @@ use pliantdb_core::admin::rebalance::{MoveState, Phase, Plan};
 use tokio::runtime::Runtime;
 use tokio::time::{Instant, sleep};
 
+use crate::nodes::admin::Admin;
 use crate::nodes::cluster::{Cluster, Mode};
-use admin::Admin;
-use workload::{Writers, Writes};
+use crate::nodes::open_loop::{self, Writers, Writes};
 
 const MOVING: &str = "moving";
 const NEIGHBOUR: &str = "neighbour";
@@ -86,7 +83,7 @@ async fn measure(config: &Config, cluster: &Cluster, admin: &Admin) -> Result<Ve
     }
     let nodes: Vec<_> = cluster.http().into_iter().map(|(_, address)| address).collect();
     eprintln!("rebalance: loading {} MiB", config.bytes / MIB);
-    workload::fill(&nodes, MOVING, config.bytes, config.document_bytes).await?;
+    open_loop::fill(&nodes, MOVING, config.bytes, config.document_bytes).await?;
     cluster.wait_until_settled()?;
 
     let writers = [

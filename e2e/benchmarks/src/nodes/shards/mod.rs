@@ -4,6 +4,8 @@
 //! client library. Each round runs every job once, so that the two sides of a comparison alternate.
 
 mod database;
+pub mod scale_out;
+pub mod stalls;
 mod workload;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! The initial data and the foreground writes.
+//! Initial data, and foreground writes on a fixed schedule.
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -98,6 +98,12 @@ impl Writers {
 }
 
 impl Writes {
+    /// The longest latency of the writes that were due in a period.
+    pub fn longest_ms(&self, period: &Range<Instant>) -> Option<f64> {
+        let within = self.latencies.iter().filter(|(due, _)| period.contains(due));
+        Some(within.map(|(_, latency)| *latency).max()?.as_secs_f64() * 1000.0)
+    }
+
     /// The 99th percentile of the writes that were due in a period.
     pub fn p99_ms(&self, period: &Range<Instant>) -> Option<f64> {
         let within = self.latencies.iter().filter(|(due, _)| period.contains(due));
@@ -125,7 +131,7 @@ impl Client {
                 Ok(()) => writes.latencies.push((due, due.elapsed())),
                 Err(error) => {
                     if writes.failed == 0 {
-                        eprintln!("rebalance: a write to {} failed: {error}", self.database);
+                        eprintln!("a write to {} failed: {error}", self.database);
                     }
                     writes.failed += 1;
                 }

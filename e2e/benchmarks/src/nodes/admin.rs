@@ -1,16 +1,18 @@
-//! The rebalancing admin API of one node.
+//! The admin API of one node, for rebalancing and shards.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use load::Failure;
 use load::http::Connection;
-use pliantdb_core::admin::rebalance::{MoveKind, Plan, RebalanceStatus};
+use pliantdb_core::admin::rebalance::{MoveKind, Plan, PlannerState, RebalanceStatus};
+use pliantdb_core::admin::shards::Shards;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 /// How long a request is retried, and how long the planner may take to propose a move.
 const TIMEOUT: Duration = Duration::from_secs(60);
+const BALANCE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const BACKOFF: Duration = Duration::from_millis(200);
 
 pub struct Admin(SocketAddr);
@@ -46,6 +48,64 @@ impl Admin {
         self.request("PATCH", "/rebalance/settings", Some(settings))
             .await
             .map(drop)
+    }
+
+    /// Sets the bandwidth in bytes per second, and the number of concurrent moves.
+    pub async fn set_move_limits(&self, bandwidth: u64, moves: usize) -> Result<(), Failure> {
+        let settings = json!({"bandwidth": bandwidth, "maxConcurrentMoves": moves});
+        self.request("PATCH", "/rebalance/settings", Some(settings))
+            .await
+            .map(drop)
+    }
+
+    /// Waits until the planner has nothing to move and at least `nodes` nodes hold data. Returns the bytes of each node.
+    pub async fn wait_until_balanced(&self, nodes: usize) -> Result<Vec<u64>, Failure> {
+        let start = Instant::now();
+        loop {
+            let status = self.status().await?;
+            let sizes: Vec<u64> = status.nodes.iter().map(|node| node.bytes).collect();
+            if status.state == PlannerState::Balanced
+                && sizes.iter().filter(|bytes| **bytes > 0).count() >= nodes
+            {
+                return Ok(sizes);
+            }
+            if start.elapsed() > BALANCE_TIMEOUT {
+                return Err(format!(
+                    "timed out waiting for balance: {}",
+                    serde_json::to_string(&status)?
+                )
+                .into());
+            }
+            sleep(BACKOFF).await;
+        }
+    }
+
+    /// Splits a database's widest shard. Returns when the shard map has changed.
+    pub async fn split(&self, database: &str) -> Result<(), Failure> {
+        let path = format!("/databases/{database}/shards/split");
+        self.request("POST", &path, Some(json!({}))).await.map(drop)
+    }
+
+    /// Lets the planner merge all shards of a database, and waits until the shard map shows one.
+    pub async fn merge(&self, database: &str) -> Result<(), Failure> {
+        let path = format!("/databases/{database}/shards");
+        self.request("PUT", &path, Some(json!({"minimum": 1}))).await?;
+        let start = Instant::now();
+        loop {
+            let Shards { shards, .. } = serde_json::from_slice(&self.request("GET", "/shards", None).await?)?;
+            if shards
+                .iter()
+                .filter(|shard| shard.database.as_str() == database)
+                .count()
+                == 1
+            {
+                return Ok(());
+            }
+            if start.elapsed() > TIMEOUT {
+                return Err(format!("the shards of {database} were not merged: {shards:?}").into());
+            }
+            sleep(BACKOFF).await;
+        }
     }
 
     /// Places a database on all nodes except one, and creates it if necessary.

@@ -1,0 +1,95 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"time"
+
+	"go.mongodb.org/mongo-driver/v2/bson"
+	"go.mongodb.org/mongo-driver/v2/mongo"
+	"go.mongodb.org/mongo-driver/v2/mongo/options"
+)
+
+const (
+	namespace      = databaseName + "." + collectionName
+	balanceTimeout = 30 * time.Minute
+	pollInterval   = 500 * time.Millisecond
+)
+
+// addShard adds a replica set to the cluster of the mongos at url, and returns the admin database.
+func addShard(ctx context.Context, url, shard string) (*mongo.Database, error) {
+	client, err := mongo.Connect(options.Client().ApplyURI(url))
+	if err != nil {
+		return nil, err
+	}
+	admin := client.Database("admin")
+	if err := admin.RunCommand(ctx, bson.M{"addShard": shard}).Err(); err != nil {
+		return nil, fmt.Errorf("addShard %s: %w", shard, err)
+	}
+	return admin, nil
+}
+
+// shardCollection adds the first shard, and shards the collection by ranges of its ID. That is MongoDB's best case: a
+// hashed key would need a second index, and a migration would read its documents in random order.
+func shardCollection(url, shard string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), initiateTimeout)
+	defer cancel()
+	admin, err := addShard(ctx, url, shard)
+	if err != nil {
+		return err
+	}
+	return admin.RunCommand(ctx, bson.D{{Key: "shardCollection", Value: namespace}, {Key: "key", Value: bson.M{"_id": 1}}}).Err()
+}
+
+// addShardAndBalance adds a shard, and waits until the balancer has nothing left to move. It prints each shard's bytes as
+// a JSON array.
+func addShardAndBalance(url, shard string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), balanceTimeout)
+	defer cancel()
+	admin, err := addShard(ctx, url, shard)
+	if err != nil {
+		return err
+	}
+	for {
+		var status struct {
+			IsCompliant bool `bson:"balancerCompliant"`
+		}
+		if err := admin.RunCommand(ctx, bson.M{"balancerCollectionStatus": namespace}).Decode(&status); err != nil {
+			return fmt.Errorf("balancerCollectionStatus: %w", err)
+		}
+		if status.IsCompliant {
+			sizes, err := shardSizes(ctx, admin)
+			if err != nil {
+				return err
+			}
+			// The balancer may not have seen the new shard yet.
+			if len(sizes) > 1 {
+				return json.NewEncoder(os.Stdout).Encode(sizes)
+			}
+		}
+		time.Sleep(pollInterval)
+	}
+}
+
+// shardSizes returns the bytes of each shard that owns documents.
+func shardSizes(ctx context.Context, admin *mongo.Database) ([]int64, error) {
+	cursor, err := admin.Aggregate(ctx, []bson.M{
+		{"$shardedDataDistribution": bson.M{}},
+		{"$match": bson.M{"ns": namespace}},
+		{"$unwind": "$shards"},
+		{"$project": bson.M{"bytes": "$shards.ownedSizeBytes"}},
+		{"$match": bson.M{"bytes": bson.M{"$gt": 0}}},
+	})
+	if err != nil {
+		return nil, fmt.Errorf("$shardedDataDistribution: %w", err)
+	}
+	var shards []struct{ Bytes int64 }
+	err = cursor.All(ctx, &shards)
+	var sizes []int64
+	for _, shard := range shards {
+		sizes = append(sizes, shard.Bytes)
+	}
+	return sizes, err
+}
