@@ -49,8 +49,8 @@ pub enum FaultAction {
     /// Crash a host and restart it at once.
     PowerCycle(usize),
     /// Crash a host for long enough to force a failover.
-TakeDown(usize),
-/// Also cut these `(from, to)` links.
+    TakeDown(usize),
+    /// Also cut these `(from, to)` links.
     Cut(Vec<(usize, usize)>),
     /// Restore the rate of a host's monotonic clock.
     Clock(usize),
@@ -455,7 +455,8 @@ impl Faults {
             FaultAction::PowerCycle(_)
             | FaultAction::Cut(_)
             | FaultAction::Switch
-            | FaultAction::TakeDown(_) | FaultAction::Reshard
+            | FaultAction::TakeDown(_)
+            | FaultAction::Reshard
             | FaultAction::Force
                 if self.stopped => {}
             FaultAction::Switch => self.switch_randomly(world),
@@ -463,7 +464,7 @@ impl Faults {
             FaultAction::Rebalance => self.manage_rebalancing(world),
             FaultAction::Reshard => self.manage_shards(world),
             FaultAction::TakeDown(host) => self.take_down(world, host, 8 * SECOND..15 * SECOND),
-FaultAction::RaiseVersion => self.raise_version(world),
+            FaultAction::RaiseVersion => self.raise_version(world),
             FaultAction::WallClock(host) => {
                 if let Some(machine) = world.hosts.get_mut(host) {
                     machine.clock.wall_error_ms = 0;

@@ -427,7 +427,7 @@ impl Meta {
             }
         }
         self.abandon_moves();
-        self.reopen_transfers();
+        self.reopen_transfers(force);
         if let Some(leader) = force.leader {
             // The new leader must be active, even if it was draining.
             self.node(leader)?.state = NodeState::Active;

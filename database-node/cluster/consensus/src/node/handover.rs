@@ -300,10 +300,9 @@ impl<L: OrderedStore> Node<L> {
     }
 
     fn are_slots_durable(&self, id: GroupId) -> bool {
-        self.handovers
-            .shards
-            .get(&id)
-            .is_none_or(|local| local.changed_at <= self.apply.durable(id) || has(SeededBug::TransferEndsUnflushed))
+        self.handovers.shards.get(&id).is_none_or(|local| {
+            local.changed_at <= self.apply.durable(id) || has(SeededBug::TransferEndsUnflushed)
+        })
     }
 
     fn report_slots(&mut self, now: Now) {

@@ -242,13 +242,18 @@ impl State {
         Some(())
     }
 
-    /// `is_transferring` lets a move start only while the transfer settles. Committing the membership change replicates
+    /// `transfer_blocks` lets a move start only while the transfer settles. Committing the membership change replicates
     /// the log to the other voters.
     fn move_replica(&mut self, model: &Transfer, group: usize, node: usize) -> Option<()> {
         let may_start =
             self.phase == Phase::Settling || (self.phase == Phase::HandingOver && !self.is_frozen(model));
         require(may_start && !self.is_switching && self.moves[group] > 0 && self.nodes[node].runs(group))?;
         require((0..NODES).all(|other| other == node || self.may_lead(group, other)))?;
+        require(
+            group == RECIPIENT
+                || self.nodes[node].replicas[RECIPIENT].status == Status::Empty
+                || model.has(SeededBug::DonorMovesFirst),
+        )?;
         self.moves[group] -= 1;
         self.nodes[node].remove(group, Status::Empty);
         Some(())
@@ -274,7 +279,10 @@ impl State {
         require(!survivor.was_replaced || survivor.store.data.is_some())?;
         if std::mem::take(&mut survivor.has_stale_meta) {
             self.phase = Phase::Preparing;
-        } else if self.phase == Phase::Settling {
+        }
+        if self.phase == Phase::Settling
+            || (self.phase == Phase::Preparing && !model.has(SeededBug::CancelAfterForce))
+        {
             self.phase = Phase::HandingOver;
         }
         for group in GROUPS {

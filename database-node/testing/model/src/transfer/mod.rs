@@ -56,6 +56,10 @@ pub enum SeededBug {
     AcceptWithoutRelease,
     /// Memberships change during the handover.
     UnfrozenMembership,
+    /// The donor's replica leaves a node before the recipient's.
+    DonorMovesFirst,
+    /// A forced transfer stays in the phase that the survivor knows of.
+    CancelAfterForce,
 }
 
 impl Transfer {

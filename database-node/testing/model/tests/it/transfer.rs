@@ -96,69 +96,72 @@ fn changing_membership_during_the_handover_blocks_the_adoption() {
     }
 }
 
-/// Counterexamples to the implemented protocol. A fix must change the model, and empty the test's list of failures.
-mod known_flaws {
-    use super::*;
-
-    /// The survivor has the release, but its meta state lets it cancel the transfer.
-    #[test]
-    fn forced_recovery_with_stale_meta_cancels_after_the_release() {
-        for (base, failing) in [(SPLIT, &[NO_LOSS, SHARD_MAP][..]), (MERGE, &[SHARD_MAP])] {
-            check(
-                Transfer {
-                    stale_meta: true,
-                    force: true,
-                    ..base
-                },
-                failing,
-                &[],
-            );
-        }
-    }
-
-    /// The move removes a donor replica that has not applied the release, so the recipient's replica on that node halts.
-    #[test]
-    fn donor_move_while_settling_halts_a_majority_of_the_recipient() {
-        for base in [SPLIT, MERGE] {
-            check(
-                Transfer {
-                    moves: [1, 1],
-                    switch: true,
-                    force: true,
-                    ..base
-                },
-                &[TERMINATES],
-                &[DONE, REPLACED],
-            );
-        }
-    }
-
-    /// Each move deletes the slots on a node where the release is not durable.
-    #[test]
-    fn moving_every_donor_replica_while_settling_loses_data() {
+#[test]
+fn forced_recovery_with_stale_meta_must_not_cancel() {
+    for (base, failing) in [(SPLIT, &[NO_LOSS, SHARD_MAP][..]), (MERGE, &[SHARD_MAP])] {
+        let model = Transfer {
+            stale_meta: true,
+            force: true,
+            ..base
+        };
+        check(model, &[], &[DONE]);
         check(
             Transfer {
-                moves: [3, 0],
-                ..SPLIT
+                bug: Some(SeededBug::CancelAfterForce),
+                ..model
+            },
+            failing,
+            &[],
+        );
+    }
+}
+
+#[test]
+fn donor_must_move_after_the_recipient() {
+    for base in [SPLIT, MERGE] {
+        check(
+            Transfer {
+                moves: [1, 1],
+                switch: true,
+                force: true,
+                ..base
+            },
+            &[],
+            &[DONE, REPLACED],
+        );
+        check(
+            Transfer {
+                moves: [3, 3],
+                ..base
+            },
+            &[],
+            &[DONE, REPLACED],
+        );
+    }
+    check(
+        Transfer {
+            moves: [3, 0],
+            bug: Some(SeededBug::DonorMovesFirst),
+            ..SPLIT
+        },
+        &[NO_LOSS, TERMINATES],
+        &[],
+    );
+}
+
+/// A documented limit. A donor's snapshot from after the release deletes the slots, which the recipient's replica does not
+/// have yet.
+#[test]
+fn forced_recovery_after_a_donor_snapshot_loses_data() {
+    for base in [SPLIT, MERGE] {
+        check(
+            Transfer {
+                low_disk: true,
+                force: true,
+                ..base
             },
             &[NO_LOSS, TERMINATES],
             &[],
         );
-    }
-
-    /// A donor's snapshot from after the release deletes the slots, which the recipient's replica does not have yet.
-    #[test]
-    fn forced_recovery_after_a_donor_snapshot_loses_data() {
-        for base in [SPLIT, MERGE] {
-            check(
-                Transfer {
-                    low_disk: true,
-                    force: true,
-                    ..base
-                },
-                &[NO_LOSS, TERMINATES],
-                &[],
-            );
-        }
     }
 }

@@ -75,13 +75,7 @@ impl Faults {
     }
 
     /// Injects a fault after `host` has taken a step of a transfer or a transaction in `group`.
-    pub(super) fn inject_into_sharding(
-        &mut self,
-        world: &mut World,
-        
-        host: usize,
-        group: GroupId,
-    ) {
+    pub(super) fn inject_into_sharding(&mut self, world: &mut World, host: usize, group: GroupId) {
         let meta = world.known_meta();
         let voters = meta
             .iter()
@@ -122,7 +116,10 @@ impl Faults {
             delay = world.rng.random_range(5 * MS..1_500 * MS);
             for other in (0..world.hosts.len()).filter(|host| !voters.contains(host)) {
                 if world.rng.random_bool(0.5) {
-                    world.network.cut.extend(voters.iter().map(|victim| (*victim, other)));
+                    world
+                        .network
+                        .cut
+                        .extend(voters.iter().map(|victim| (*victim, other)));
                 }
             }
             world.log(|| format!("links cut: {:?}", world.network.cut));

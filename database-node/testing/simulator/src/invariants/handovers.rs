@@ -21,23 +21,38 @@ pub(crate) struct HandoverMonitor {
 
 impl HandoverMonitor {
     pub(crate) fn handed_over(&mut self, host: usize, machine: &Host, group: GroupId) {
-        self.batches.insert((host, machine.generation, group), machine.state.written());
+        self.batches
+            .insert((host, machine.generation, group), machine.state.written());
     }
 
     /// A node's meta state has advanced to log index `applied`.
-    pub(crate) fn applied(&mut self, before: &Meta, (applied, after): (u64, &Meta), hosts: &[Host], now: Time) {
+    pub(crate) fn applied(
+        &mut self,
+        before: &Meta,
+        (applied, after): (u64, &Meta),
+        hosts: &[Host],
+        now: Time,
+    ) {
         if applied <= self.checked {
             return;
         }
         self.checked = applied;
         let transfers = before.resharding().transfers.iter();
-        let ended = transfers.filter(|(id, transfer)| transfer.phase == TransferPhase::Settling && !after.resharding().transfers.contains_key(id));
+        let ended = transfers.filter(|(id, transfer)| {
+            transfer.phase == TransferPhase::Settling && !after.resharding().transfers.contains_key(id)
+        });
         for group in ended.flat_map(|(_, transfer)| transfer.groups()) {
             for (host, machine) in hosts.iter().enumerate() {
-                let is_member = before.group(group).zip(machine.node).is_some_and(|(record, node)| record.replicas.contains_key(&node));
+                let is_member = before
+                    .group(group)
+                    .zip(machine.node)
+                    .is_some_and(|(record, node)| record.replicas.contains_key(&node));
                 let batch = self.batches.get(&(host, machine.generation, group));
                 if is_member && batch.is_some_and(|batch| *batch > machine.state.durable()) {
-                    self.violation.get_or_insert(format!("a transfer of group {group} ended at {} ms, before host {host} had synced it", now / MS));
+                    self.violation.get_or_insert(format!(
+                        "a transfer of group {group} ended at {} ms, before host {host} had synced it",
+                        now / MS
+                    ));
                 }
             }
         }

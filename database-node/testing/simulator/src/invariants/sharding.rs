@@ -23,7 +23,13 @@ pub(crate) fn check(world: &World, ledger: &Ledger) -> Vec<Violation> {
     let Some(audit) = &ledger.audit else {
         return Vec::new();
     };
-    let mut results = vec![("every slot is in exactly one shard", check_slots(world)), ("a transfer ends only once it is durable", world.handovers.violation.clone().map_or(Ok(()), Err))];
+    let mut results = vec![
+        ("every slot is in exactly one shard", check_slots(world)),
+        (
+            "a transfer ends only once it is durable",
+            world.handovers.violation.clone().map_or(Ok(()), Err),
+        ),
+    ];
     if !has_lost_entries(world) {
         let checks: [(_, Check); 5] = [
             (

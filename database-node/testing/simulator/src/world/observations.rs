@@ -103,8 +103,11 @@ impl World {
             {
                 self.log(|| format!("host {host} has the transfers {:?}", meta.resharding().transfers));
             }
-            if let Some((_, before)) = &known { self.handovers.applied(before, (applied, &meta), &self.hosts, self.now); }
-self.observe_decisions(host, known.as_ref(), (applied, &meta));
+            if let Some((_, before)) = &known {
+                self.handovers
+                    .applied(before, (applied, &meta), &self.hosts, self.now);
+            }
+            self.observe_decisions(host, known.as_ref(), (applied, &meta));
             self.observations.meta.insert(host, (applied, meta));
             for (step, group) in steps {
                 self.observations.record(host, step, group, None);
@@ -190,7 +193,8 @@ self.observe_decisions(host, known.as_ref(), (applied, &meta));
                 } else {
                     Step::SlotsAdopted
                 };
-                self.record_step(host, step, *group); self.handovers.handed_over(host, &self.hosts[host], *group);
+                self.record_step(host, step, *group);
+                self.handovers.handed_over(host, &self.hosts[host], *group);
             }
             TaskResult::Installed { group, .. } => {
                 self.observations

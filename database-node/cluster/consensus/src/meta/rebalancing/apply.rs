@@ -246,7 +246,7 @@ impl Meta {
             .ok_or(MetaRejection::UnknownGroup(change.group))?;
         let is_busy = self.rebalancing.moves.contains_key(&change.group)
             || record.unconfirmed().is_some()
-            || self.is_transferring(change.group);
+            || self.transfer_blocks(&change);
         if record.epoch != as_of
             || is_busy
             || !self.is_planner_active()

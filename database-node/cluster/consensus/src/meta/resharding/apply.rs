@@ -8,7 +8,7 @@ use pliantdb_core::{DatabaseName, GroupId};
 use pliantdb_storage::group::Shard;
 
 use super::{MIN_SHARD_SIZE, ReshardCommand, StepShard, Transfer, TransferPhase, split_point};
-use crate::meta::{MAX_SHARDED_SLOTS, MAX_SHARDS, Meta, MetaRejection, Mode, Move, PlanEnd};
+use crate::meta::{Force, MAX_SHARDED_SLOTS, MAX_SHARDS, Meta, MetaRejection, Mode, Move, PlanEnd};
 
 type Applied<T = ()> = Result<T, MetaRejection>;
 
@@ -310,14 +310,17 @@ impl Meta {
     }
 
     /// A forced group may have lost its part of a handover, and must repeat it before new replicas join.
-    pub(in crate::meta) fn reopen_transfers(&mut self) {
-        for transfer in self
-            .resharding
-            .transfers
-            .values_mut()
-            .filter(|transfer| transfer.phase == TransferPhase::Settling)
-        {
-            transfer.phase = TransferPhase::HandingOver;
+    ///
+    /// A node that survives with both groups may also be further on than its meta state. Cancelling would then delete
+    /// released slots.
+    pub(in crate::meta) fn reopen_transfers(&mut self, force: &Force) {
+        for transfer in self.resharding.transfers.values_mut() {
+            let [donor, recipient] = transfer
+                .groups()
+                .map(|group| force.survivors.get(&group).map(|(replica, _)| replica.node()));
+            if transfer.phase == TransferPhase::Settling || (donor.is_some() && donor == recipient) {
+                transfer.phase = TransferPhase::HandingOver;
+            }
         }
     }
 

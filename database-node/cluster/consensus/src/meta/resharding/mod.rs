@@ -177,6 +177,20 @@ impl Meta {
             .is_some_and(|transfer| transfer.phase != TransferPhase::Settling)
     }
 
+    /// Whether a transfer keeps a move from starting. While it settles, the donor's replica leaves a node only after the
+    /// recipient's, which may still need it to get the slots.
+    #[must_use]
+    pub fn transfer_blocks(&self, change: &Move) -> bool {
+        let transfer = self
+            .transfer_of(change.group)
+            .filter(|transfer| transfer.donor == change.group);
+        let recipient = transfer.and_then(|transfer| self.group(transfer.recipient));
+        self.is_transferring(change.group)
+            || recipient
+                .zip(change.from)
+                .is_some_and(|(recipient, node)| recipient.replica_on(node).is_some())
+    }
+
     /// The latest epoch of a transfer's groups.
     #[must_use]
     pub fn epoch_of(&self, transfer: &Transfer) -> Epoch {

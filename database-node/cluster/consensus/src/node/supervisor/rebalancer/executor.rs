@@ -162,7 +162,7 @@ impl View<'_> {
         let mut seen: BTreeSet<_> = rebalancing.moves.keys().copied().collect();
         // Required moves need not wait for a transfer that is settling, because it may be waiting for them.
         let is_resharding = |change: &Move, step: Option<(u64, usize)>| match step {
-            None => self.meta.is_transferring(change.group),
+            None => self.meta.transfer_blocks(change),
             Some((plan, index)) => {
                 let recipient = self
                     .meta

@@ -313,12 +313,17 @@ impl View<'_> {
                 .saturating_add_signed(added)
                 .abs_diff(self.meta.groups().len())
                 > (plan.groups / 4).max(2);
-        let mut pending = plan.steps.iter().filter(|step| step.state == MoveState::Pending);
-        let is_stuck = pending.any(|step| {
+        let mut pending = plan
+            .steps
+            .iter()
+            .enumerate()
+            .filter(|(_, step)| step.state == MoveState::Pending);
+        let is_stuck = pending.any(|(index, step)| {
             let record = self.meta.group(step.change.group);
             step.change.to.is_some_and(|to| self.has_failed(to))
                 || record.is_some_and(|record| self.has_failed_voter(record))
-                || !self.has_space_for(&self.remeasured(step.change))
+                || (self.has_planned_slots(plan.id, index, step.change.group)
+                    && !self.has_space_for(&self.remeasured(step.change)))
         });
         // A cancelled plan stays, or its replacement would run without the user's approval.
         plan.is_cancelled || !(has_drifted || is_stuck)

@@ -133,21 +133,11 @@ impl View<'_> {
         let (Some(plan), Some(permit)) = (&rebalancing.plan, self.meta.permit().filter(is_usable)) else {
             return BTreeMap::new();
         };
-        // A step that follows a split cannot be judged by the shard's current size.
-        let has_planned_slots = |index: usize, group: GroupId| {
-            let planned = self
-                .meta
-                .step_shard(plan.id, index)
-                .and_then(|shard| shard.slots.clone());
-            let shard = self.meta.group(group).and_then(|record| record.shard.as_ref());
-            planned
-                .zip(shard)
-                .is_none_or(|(planned, shard)| planned == shard.slots())
-        };
+
         let waiting = plan.steps.iter().enumerate().filter(|(index, step)| {
             step.state == MoveState::Pending
                 && !rebalancing.moves.contains_key(&step.change.group)
-                && has_planned_slots(*index, step.change.group)
+                && self.has_planned_slots(plan.id, *index, step.change.group)
         });
         let obstacles = waiting.filter_map(|(index, step)| {
             Some((

@@ -63,6 +63,18 @@ impl<'a> View<'a> {
         self.supervisor.rebalancer.sizes.get(&group).copied()
     }
 
+    /// Whether a step's shard is as planned. One that awaits a split cannot be judged by its current size.
+    pub(super) fn has_planned_slots(self, plan: u64, step: usize, group: GroupId) -> bool {
+        let planned = self
+            .meta
+            .step_shard(plan, step)
+            .and_then(|shard| shard.slots.clone());
+        let shard = self.meta.group(group).and_then(|record| record.shard.as_ref());
+        planned
+            .zip(shard)
+            .is_none_or(|(planned, shard)| planned == shard.slots())
+    }
+
     /// A move with its latest size.
     pub(super) fn remeasured(self, change: Move) -> Move {
         let size = self.size(change.group).filter(|_| change.copy_target().is_some());
