@@ -171,6 +171,19 @@ impl<L: OrderedStore> Node<L> {
         }
     }
 
+    /// Whether a group must adopt slots that this node will never have, for example because its replica of the donor
+    /// skipped the release with a snapshot.
+    pub(super) fn cannot_propose_adoption(&self, id: GroupId) -> bool {
+        let transfer = self.meta().and_then(|meta| meta.transfer_of(id));
+        transfer.is_some_and(|transfer| {
+            let has_slots = |group| self.handovers.has_slots(group, &transfer.slots);
+            transfer.recipient == id
+                && transfer.phase == TransferPhase::HandingOver
+                && !self.handovers.released.contains_key(&id)
+                && !transfer.groups().into_iter().any(has_slots)
+        })
+    }
+
     /// Whether a message appends an adoption that this node could never apply.
     pub(super) fn lacks_adopted_slots(&self, message: &RaftMessage) -> bool {
         let (

@@ -592,7 +592,9 @@ impl<L: OrderedStore> Node<L> {
     }
 
     fn process_group(&mut self, now: Now, id: GroupId) {
-        let stopping = self.shutdown.stopping_nodes(id);
+        let mut stopping = self.shutdown.stopping_nodes(id);
+        // Like a node that shuts down, this one must leave the leadership to another voter.
+        stopping.includes_self |= self.cannot_propose_adoption(id);
         self.lease_state_dirty.insert(id);
         let Some(group) = self.groups.get_mut(&id) else {
             return;
