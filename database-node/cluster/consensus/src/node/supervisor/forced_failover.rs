@@ -131,14 +131,34 @@ impl Supervisor {
         let reported = self.replicas.get(&(group, forced.replica.node()));
         let reported = reported.filter(|report| report.replica == forced.replica);
         let is_usable = reported.is_some_and(|report| report.halted.is_none());
-        // See `align_survivors`.
+        // See `align_survivors`. The donor may still be forced on another node, so the recipient waits and then follows it.
         let donor = meta
             .transfer_of(group)
             .filter(|transfer| transfer.recipient == group && transfer.phase != TransferPhase::Preparing)
-            .and_then(|transfer| meta.group(transfer.donor)?.forced);
-        let is_aligned = donor.is_some_and(|donor| {
-            donor.epoch == forced.epoch && donor.replica.node() == forced.replica.node()
-        });
+            .and_then(|transfer| meta.group(transfer.donor))
+            .and_then(|donor| donor.forced.filter(|forced| donor.settled < forced.epoch))
+            .filter(|donor| meta.nodes().contains_key(&donor.replica.node()));
+        let is_aligned = donor.is_some_and(|donor| donor.replica.node() == forced.replica.node());
+        if donor.is_some_and(|donor| !donor.is_confirmed) || (is_aligned && !is_reachable) {
+            return None;
+        }
+        if let Some(donor) = donor.filter(|_| !is_aligned)
+            && !self.has_adopted(meta, group, forced.replica)
+            && let Some(replica) = record.superseded.get(&donor.replica.node()).copied()
+            && let Some(report) = self.replicas.get(&(group, replica.node()))
+            && report.replica == replica
+            && report.halted.is_none()
+            && report.last.index > 0
+        {
+            let is_retried = record.abandoned.contains(&report.incarnation);
+            return Some(MetaCommand::ForceAnother {
+                group,
+                epoch: forced.epoch,
+                replica,
+                fork: report.fork.filter(|_| is_retried).unwrap_or(report.last),
+                lost_leader: None,
+            });
+        }
         let is_exceeded = match survivor.and_then(|report| report.fork).filter(|_| !is_aligned) {
             Some(fork) => longest.is_some_and(|(last, _)| last > fork),
             None => false,

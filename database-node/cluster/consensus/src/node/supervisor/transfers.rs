@@ -105,6 +105,15 @@ impl Supervisor {
         })
     }
 
+    /// Whether a replica of a transfer's recipient has reported that it has the slots.
+    pub(super) fn has_adopted(&self, meta: &Meta, group: GroupId, replica: ReplicaId) -> bool {
+        let mut ids = meta.resharding().transfers.keys();
+        ids.any(|id| {
+            let report = self.transfers.reports.get(&(*id, group, replica.node()));
+            report.is_some_and(|report| report.replica == replica && report.has_slots)
+        })
+    }
+
     /// Makes the recipient of a transfer survive on the node where its donor does, unless its own survivor has adopted the
     /// slots. They exist only on nodes that have applied the release.
     pub(super) fn align_survivors(
