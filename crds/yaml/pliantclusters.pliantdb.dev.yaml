@@ -1725,6 +1725,18 @@ spec:
                     x-kubernetes-validations:
                     - message: repairDelay must be at least 10s
                       rule: duration(self) >= duration('10s')
+                  shardSize:
+                    default: 1Gi
+                    description: >-
+                      The size above which a shard is split in Quorum mode, before compression. At
+                      least 64Ki. Splits and merges are part of rebalancing plans. Nodes that predate
+                      shards ignore this field.
+                    maxLength: 24
+                    pattern: ^[0-9]{1,15}(\.[0-9]{1,3})?(m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: shardSize must be at least 64Ki
+                      rule: "!quantity(self).isLessThan(quantity('64Ki'))"
                 type: object
               replicationFactor:
                 default: 3
@@ -2410,9 +2422,11 @@ spec:
                 nullable: true
                 properties:
                   blocked:
-                    description: The first 20 of those databases.
+                    description: The first 20 of those shards.
                     items:
-                      description: A database that needs a move for which no node qualifies.
+                      description: >-
+                        A database with a shard that needs a move for which no node qualifies, or that
+                        is too large and cannot be split.
                       properties:
                         database:
                           description: The database.
@@ -2427,7 +2441,9 @@ spec:
                     type: array
                   blockedCount:
                     default: 0
-                    description: The number of databases that need a move for which no node qualifies.
+                    description: >-
+                      The number of shards that need a move for which no node qualifies, or that are
+                      too large and cannot be split.
                     format: int64
                     type: integer
                   message:
@@ -2445,7 +2461,7 @@ spec:
                   requiredMoves:
                     description: The first 20 of those moves, running ones first.
                     items:
-                      description: One change to the replicas or the leader of a database.
+                      description: One change to the replicas, the leader or the slots of a shard.
                       properties:
                         bytes:
                           description: The bytes to copy.
@@ -2463,14 +2479,22 @@ spec:
                           nullable: true
                           type: string
                         kind:
-                          description: MoveReplica, AddReplica, RemoveReplica or TransferLeader.
+                          description: MoveReplica, AddReplica, RemoveReplica, TransferLeader, Split or Merge.
                           type: string
                         message:
                           description: Why a pending move cannot start, and the fix.
                           nullable: true
                           type: string
                         reason:
-                          description: Repair, Drain, ReplicationFactor, Placement, ByteBalance or LeaderBalance.
+                          description: >-
+                            Repair, Drain, ReplicationFactor, Placement, ByteBalance, LeaderBalance,
+                            ShardSize, ShardLoad, ShardCount or SmallShards.
+                          type: string
+                        slots:
+                          description: >-
+                            The shard's slots when the move starts, such as 4-7. Absent if it is the whole
+                            database.
+                          nullable: true
                           type: string
                         state:
                           description: Pending, Copying, Finishing, Done, Skipped or Failed.

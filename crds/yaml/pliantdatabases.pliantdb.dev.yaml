@@ -20,6 +20,10 @@ spec:
       jsonPath: .spec.cluster
       name: Cluster
       type: string
+    - description: The number of shards
+      jsonPath: .status.shards
+      name: Shards
+      type: integer
     - description: The replication factor
       jsonPath: .status.replicationFactor
       name: Replicas
@@ -106,6 +110,25 @@ spec:
                 x-kubernetes-validations:
                 - message: replicationFactor must be 3, 5 or 7
                   rule: self in [3, 5, 7]
+              shards:
+                description: >-
+                  The initial and minimum number of shards. In OneLeader mode, a database has one
+                  shard, and the minimum applies from the next switch to Quorum mode. If omitted,
+                  a new database starts with one shard, and an existing one keeps its minimum.
+                format: int32
+                maximum: 64.0
+                minimum: 1.0
+                nullable: true
+                type: integer
+              slots:
+                description: >-
+                  The number of hash slots that the shards divide among them. Defaults to 16, or
+                  to 64 for more than 16 shards. Immutable.
+                format: int32
+                maximum: 256.0
+                minimum: 1.0
+                nullable: true
+                type: integer
             required:
             - cluster
             type: object
@@ -116,6 +139,12 @@ spec:
               rule: >-
                 has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name ==
                 oldSelf.name)
+            - message: "slots is immutable: create another PliantDatabase"
+              rule: >-
+                has(self.slots) == has(oldSelf.slots) && (!has(self.slots) || self.slots ==
+                oldSelf.slots)
+            - message: shards must not exceed slots, because every shard needs a slot
+              rule: "!has(self.shards) || !has(self.slots) || self.shards <= self.slots"
           status:
             description: The observed state of the database.
             nullable: true
@@ -188,7 +217,7 @@ spec:
                       type: string
                     hasReplica:
                       default: false
-                      description: Whether the node has a voting replica.
+                      description: Whether the node has a voting replica of any shard.
                       type: boolean
                     name:
                       description: The node name.
@@ -208,6 +237,11 @@ spec:
                 type: integer
               replicationFactor:
                 description: The effective replication factor.
+                format: int32
+                nullable: true
+                type: integer
+              shards:
+                description: The number of shards that the database has.
                 format: int32
                 nullable: true
                 type: integer

@@ -101,7 +101,7 @@ spec:
               moves:
                 description: "The moves, in order. A plan with more than 100 lists 100: running ones first, then failed and pending ones."
                 items:
-                  description: One change to the replicas or the leader of a database.
+                  description: One change to the replicas, the leader or the slots of a shard.
                   properties:
                     bytes:
                       description: The bytes to copy.
@@ -119,14 +119,22 @@ spec:
                       nullable: true
                       type: string
                     kind:
-                      description: MoveReplica, AddReplica, RemoveReplica or TransferLeader.
+                      description: MoveReplica, AddReplica, RemoveReplica, TransferLeader, Split or Merge.
                       type: string
                     message:
                       description: Why a pending move cannot start, and the fix.
                       nullable: true
                       type: string
                     reason:
-                      description: Repair, Drain, ReplicationFactor, Placement, ByteBalance or LeaderBalance.
+                      description: >-
+                        Repair, Drain, ReplicationFactor, Placement, ByteBalance, LeaderBalance,
+                        ShardSize, ShardLoad, ShardCount or SmallShards.
+                      type: string
+                    slots:
+                      description: >-
+                        The shard's slots when the move starts, such as 4-7. Absent if it is the whole
+                        database.
+                      nullable: true
                       type: string
                     state:
                       description: Pending, Copying, Finishing, Done, Skipped or Failed.
