@@ -223,6 +223,43 @@ fn cluster_restarts(fixture: &Fixture) {
     assert_eq!(status["mode"], "Quorum", "{status}");
     assert_writable(&nodes[2]);
     assert_rebalancing_state(fixture, &nodes[2]);
+    assert_splits(fixture, &nodes[1]);
+}
+
+/// Two splits in a row keep the release's data, and the results of idempotency keys.
+fn assert_splits(fixture: &Fixture, node: &Node) {
+    let increment_once = || {
+        for key in (0..32).map(|number| format!("key-{number}")) {
+            let path = format!("/v1/shop/_kv/once/{key}/_increment");
+            let sum = node.send("POST", &path, &[BEARER, ("Idempotency-Key", &key)], "{}");
+            assert_eq!(sum.json()["value"], 1, "{}", sum.body);
+        }
+    };
+    increment_once();
+    for at in [4, 12] {
+        let (path, body) = (
+            "/admin/v1/cluster/databases/shop/shards/split",
+            json!({"at": at}).to_string(),
+        );
+        let started = Instant::now();
+        // A split is refused until the apply version has risen and the shard has settled.
+        loop {
+            let response = node.admin_send("POST", path, &[BEARER], &body);
+            if response.status == 200 {
+                break;
+            }
+            assert!(started.elapsed() < Duration::from_secs(60), "{}", response.body);
+            sleep(Duration::from_millis(100));
+        }
+    }
+    increment_once();
+    for (path, recorded) in fixture
+        .reads("cluster")
+        .iter()
+        .filter(|(path, _)| path.starts_with("/v1/shop/"))
+    {
+        assert_read(node, path, recorded);
+    }
 }
 
 /// A cluster at apply version 1 upgrades with default rebalancing settings. A newer fixture keeps its settings.

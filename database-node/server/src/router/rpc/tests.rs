@@ -88,6 +88,13 @@ fn requests() -> Vec<Vec<u8>> {
         encoded(ForwardBatch {
             requests: vec![forward(Work::Schema).into()],
         }),
+        encoded(ReadShardSnapshot {
+            number: 300,
+            at: Timestamp::default(),
+            read: None,
+            lifetime: Duration::from_secs(2),
+        }),
+        encoded(ReleaseShardSnapshot { number: 300 }),
     ]
 }
 
@@ -138,6 +145,7 @@ fn responses() -> Vec<Vec<u8>> {
         })),
         output(Output::Collections(vec!["users".parse().unwrap()])),
         response::<ForwardBatch>(Ok(vec![output(Output::Defined).into()])),
+        response::<ReadShardSnapshot>(Ok(None)),
     ]
 }
 
