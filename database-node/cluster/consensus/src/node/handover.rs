@@ -123,8 +123,10 @@ impl<L: OrderedStore> Node<L> {
             self.handovers.released.get(&id).cloned().map(Handover::Adopt)
         } else {
             // Without a leader there, the released slots would be unavailable until an election.
-            let is_due =
-                self.handovers.has_slots(id, &transfer.slots) && self.leader(transfer.recipient).is_some();
+            // A forced donor may repeat its release after the adoption, on a node without the recipient.
+            let is_awaited =
+                self.leader(transfer.recipient).is_some() || transfer.phase == TransferPhase::Settling;
+            let is_due = is_awaited && self.handovers.has_slots(id, &transfer.slots);
             is_due.then(|| Handover::Release {
                 recipient: transfer.recipient,
                 slots: transfer.slots.clone(),

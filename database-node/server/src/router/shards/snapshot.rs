@@ -21,8 +21,9 @@ use super::{ShardOutput, ShardWork};
 use crate::executor::{MAX_PAGE_BYTES, too_large};
 use crate::router::{Replica, Router, rpc};
 
-/// How long a client's snapshot waits for view builds, as it does on a single shard.
-const VIEW_BUILD_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a client's snapshot waits for view builds. Longer than on a single shard, because even an empty view's build
+/// ends with a transaction over all shards.
+const VIEW_BUILD_TIMEOUT: Duration = Duration::from_secs(5);
 const VIEW_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// What a snapshot will be read for, which decides what each shard must do first.

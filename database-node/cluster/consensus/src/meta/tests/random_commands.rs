@@ -238,7 +238,9 @@ fn check_invariants(before: &Meta, meta: &Meta, assigned: &mut AssignedIds) {
             "the shards of {name} must cover its slots"
         );
     }
-    if meta.mode() == Mode::Quorum && meta.target_mode() != Mode::Quorum {
+    // Only a forced failover leaves quorum mode before the shards are merged.
+    let is_forced = meta.groups().values().any(|record| record.forced.is_some());
+    if before.mode() == Mode::Quorum && meta.mode() != Mode::Quorum && !is_forced {
         assert_eq!(meta.sharded_databases().count(), 0, "{meta:?}");
     }
 }
@@ -265,9 +267,10 @@ fn run(apply_version: u16, actions: &[Action]) {
             let outcome = cluster.try_apply(&command);
             // A state restored from its encoding must behave identically.
             let bytes = postcard::to_stdvec(&restored).unwrap();
-            let rebalancing = restored.rebalancing().clone();
+            let (rebalancing, resharding) = (restored.rebalancing().clone(), restored.resharding().clone());
             restored = postcard::from_bytes(&bytes).unwrap();
             restored.restore_rebalancing(rebalancing);
+            restored.restore_resharding(resharding);
             assert_eq!(restored.apply(&command, cluster.index), outcome);
             assert_eq!(&restored, &cluster.meta);
             assert_desired_is_current(&cluster.meta);
@@ -277,8 +280,10 @@ fn run(apply_version: u16, actions: &[Action]) {
             restored = cluster.meta.clone();
             assert_desired_is_current(&restored);
             check_invariants(&before.meta, &cluster.meta, &mut assigned);
+            let awaits_merges =
+                cluster.meta.target_mode() != Mode::Quorum && cluster.meta.sharded_databases().count() > 0;
             assert!(
-                cluster.meta.switch().is_none(),
+                cluster.meta.switch().is_none() || awaits_merges,
                 "a switch must complete once all groups settle"
             );
         }
