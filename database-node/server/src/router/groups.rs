@@ -126,10 +126,7 @@ impl Groups {
         }
         let mut held = group.database.write();
         // Checked under the lock, because `close` sets the flag before it clears the databases.
-        let before = std::mem::replace(
-            &mut *held,
-            database.filter(|_| !self.is_closed.load(Ordering::SeqCst)),
-        );
+        let before = std::mem::replace(&mut *held, database.filter(|_| !self.is_closed()));
         drop(held);
         drop(before);
     }
@@ -140,6 +137,10 @@ impl Groups {
         for (group, _) in self.local() {
             self.set_database(group.id, None);
         }
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::SeqCst)
     }
 
     /// The groups with a local replica.

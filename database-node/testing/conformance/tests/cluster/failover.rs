@@ -169,3 +169,18 @@ fn consistency_levels_hold_for_every_protocol_and_node() {
         }
     });
 }
+
+/// Background tasks retry in the same way, and would keep the data directory open meanwhile.
+#[test]
+fn stopped_node_does_not_retry_requests() {
+    let mut nodes = Nodes::start(Kind::Quorum);
+    let runtime = nodes.client_runtime().handle().clone();
+    let database = runtime
+        .block_on(nodes.local(0).create_database::<()>("counters"))
+        .unwrap();
+    nodes.stop(0);
+    let error = runtime
+        .block_on(async { database.key_value("n").increment(COUNTER, 1).await })
+        .unwrap_err();
+    assert!(error.to_string().contains("the node is shutting down"), "{error}");
+}
