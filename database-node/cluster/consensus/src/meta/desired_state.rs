@@ -59,6 +59,10 @@ impl Meta {
         let is_kept = group != META && self.is_planner_active() && !remaining.is_empty();
         let voters = match target_mode {
             _ if is_kept => remaining,
+            // A merge needs the same voters in both shards.
+            Mode::OneLeader { leader } if self.awaits_merge(record) => {
+                self.active().chain([leader]).collect()
+            }
             Mode::OneLeader { leader } if group != META => BTreeSet::from([leader]),
             Mode::OneLeader { leader } => {
                 self.choose(record, meta_voters(self.active().count()), Some(leader), load)
@@ -101,6 +105,16 @@ impl Meta {
             replicas,
             leader,
         }
+    }
+
+    /// Whether a group keeps a quorum during the switch to one-leader mode, because its database still has several shards.
+    /// Without one, losing the leader could tear a transaction across them.
+    fn awaits_merge(&self, record: &GroupRecord) -> bool {
+        let mut shards = record
+            .shard
+            .iter()
+            .flat_map(|shard| self.shards_of(&shard.database));
+        self.mode == Mode::Quorum && shards.nth(1).is_some()
     }
 
     /// Changes a group's desired voters and leader.

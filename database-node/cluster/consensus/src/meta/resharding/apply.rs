@@ -8,7 +8,7 @@ use pliantdb_core::{DatabaseName, GroupId};
 use pliantdb_storage::group::Shard;
 
 use super::{MIN_SHARD_SIZE, ReshardCommand, StepShard, Transfer, TransferPhase, split_point};
-use crate::meta::{Force, MAX_SHARDED_SLOTS, MAX_SHARDS, Meta, MetaRejection, Mode, Move, PlanEnd};
+use crate::meta::{Force, MAX_SHARDED_SLOTS, MAX_SHARDS, META, Meta, MetaRejection, Mode, Move, PlanEnd};
 
 type Applied<T = ()> = Result<T, MetaRejection>;
 
@@ -132,8 +132,9 @@ impl Meta {
             .shards_of(database)
             .find(|(_, _, shard)| shard.first_slot < at && at < shard.end_slot)
         else {
+            let last = self.layout(database).map_or(0, |layout| layout.slots().get() - 1);
             return invalid(format!(
-                "the slot to split at is {at}; choose a slot of database {database} that is not the first of its shard"
+                "the slot to split at is {at}; choose a slot of database {database} from 1 to {last} that is not the first of its shard"
             ));
         };
         if !self.is_idle(group) {
@@ -212,16 +213,9 @@ impl Meta {
         );
         let placement = (record.voters.clone(), record.leader);
         self.add_group_on(recipient, Some(empty), Some(placement));
-        self.resharding.transfers.insert(
-            id,
-            Transfer {
-                donor,
-                recipient,
-                slots,
-                phase: TransferPhase::Preparing,
-                step,
-            },
-        );
+        self.resharding
+            .transfers
+            .insert(id, Transfer::new(donor, recipient, slots, step));
     }
 
     fn start_merge(&mut self, donor: GroupId, recipient: GroupId, step: Option<(u64, usize)>, id: u64) {
@@ -230,16 +224,9 @@ impl Meta {
             .and_then(|record| record.shard.as_ref())
             .map(Shard::slots)
         {
-            self.resharding.transfers.insert(
-                id,
-                Transfer {
-                    donor,
-                    recipient,
-                    slots,
-                    phase: TransferPhase::Preparing,
-                    step,
-                },
-            );
+            self.resharding
+                .transfers
+                .insert(id, Transfer::new(donor, recipient, slots, step));
         }
     }
 
@@ -311,14 +298,20 @@ impl Meta {
 
     /// A forced group may have lost its part of a handover, and must repeat it before new replicas join.
     ///
-    /// A node that survives with both groups may also be further on than its meta state. Cancelling would then delete
-    /// released slots.
+    /// After unsafe recovery, a node that survives with both groups may also be further on than its meta state. Cancelling would
+    /// then delete released slots. With an intact meta log, a transfer keeps preparing, because its replicas may not have caught up.
     pub(in crate::meta) fn reopen_transfers(&mut self, force: &Force) {
+        let may_be_stale = force.survivors.contains_key(&META)
+            || self
+                .group(META)
+                .is_some_and(|record| record.incarnation.predecessor_count() > 0);
         for transfer in self.resharding.transfers.values_mut() {
             let [donor, recipient] = transfer
                 .groups()
                 .map(|group| force.survivors.get(&group).map(|(replica, _)| replica.node()));
-            if transfer.phase == TransferPhase::Settling || (donor.is_some() && donor == recipient) {
+            if transfer.phase == TransferPhase::Settling
+                || (may_be_stale && donor.is_some() && donor == recipient)
+            {
                 transfer.phase = TransferPhase::HandingOver;
             }
         }

@@ -128,6 +128,16 @@ impl Resharding {
 }
 
 impl Transfer {
+    fn new(donor: GroupId, recipient: GroupId, slots: Range<u16>, step: Option<(u64, usize)>) -> Self {
+        Self {
+            donor,
+            recipient,
+            slots,
+            phase: TransferPhase::Preparing,
+            step,
+        }
+    }
+
     #[must_use]
     pub fn groups(&self) -> [GroupId; 2] {
         [self.donor, self.recipient]

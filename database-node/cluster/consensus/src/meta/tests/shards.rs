@@ -131,6 +131,15 @@ fn switch_to_one_leader_waits_while_a_database_has_several_shards() {
     cluster.switch(one_leader(1));
     cluster.settle();
     assert_eq!(cluster.meta.mode(), Mode::Quorum);
+    let voters = |name: &str| {
+        Vec::from_iter(
+            cluster
+                .meta
+                .shards_of(&name.parse().unwrap())
+                .map(|(_, record, _)| record.voters.len()),
+        )
+    };
+    assert_eq!((voters("orders"), voters("shop")), (vec![3, 3], vec![1]));
     cluster.apply(MetaCommand::DeleteDatabase { name: orders() });
     cluster.settle();
     assert_eq!(cluster.meta.mode(), one_leader(1));
@@ -148,6 +157,31 @@ fn after_unsafe_recovery_the_leader_can_change_and_quorum_mode_can_return() {
         cluster.switch(mode);
         cluster.settle();
         assert_eq!(cluster.meta.mode(), mode);
+    }
+}
+
+#[test]
+fn only_unsafe_recovery_skips_the_preparation_of_a_transfer() {
+    for (is_meta_forced, phase) in [
+        (false, TransferPhase::Preparing),
+        (true, TransferPhase::HandingOver),
+    ] {
+        let mut cluster = with_orders(3, 1);
+        cluster.apply(MetaCommand::Reshard(ReshardCommand::Split {
+            database: orders(),
+            at: 8,
+        }));
+        let groups = cluster
+            .meta
+            .groups()
+            .iter()
+            .filter(|(group, _)| is_meta_forced || **group != META);
+        let survivors = Vec::from_iter(groups.map(|(group, record)| (*group, record.replicas[&node(1)])));
+        cluster.apply(MetaCommand::Force(
+            cluster.force(is_meta_forced.then_some(1), &survivors),
+        ));
+        let transfers = cluster.meta.resharding().transfers.values();
+        assert_eq!(Vec::from_iter(transfers.map(|transfer| transfer.phase)), [phase]);
     }
 }
 
