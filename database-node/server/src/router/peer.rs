@@ -43,17 +43,22 @@ impl Peer<'_> {
         })?;
         let node = self.attempt.target;
         // A batch leaves blocked writes and large responses to a retry, which is sent alone.
-        let response = if is_write
+        if is_write
             && self.attempt.is_first
             && self.attempt.is_repeatable
             && batch::accepts(self.router, node, &request)
         {
-            self.while_leader(batch::forward(self.router, self.group, node, request))
-                .await?
-        } else {
-            self.while_leader(self.router.peers.send(node, class, &request))
-                .await?
-        };
+            let response = self
+                .while_leader(batch::forward(self.router, self.group, node, request.clone()))
+                .await?;
+            match rpc::decode_response::<rpc::Forward>(&response) {
+                Err(failure) if failure == batch::send_alone() => {}
+                result => return result,
+            }
+        }
+        let response = self
+            .while_leader(self.router.peers.send(node, class, &request))
+            .await?;
         match rpc::decode_response::<rpc::Forward>(&response) {
             Err(failure) if has_fallback && rpc::is_unknown_request(&failure) => Err(outdated_node().into()),
             result => result,

@@ -11,14 +11,14 @@ use pliantdb_storage::shard::needs_coordination;
 use pliantdb_storage::{AsyncDatabase, StorageError, into_response};
 
 use super::remote_snapshot::CONFIRM_TIMEOUT;
-use super::{Group, Router, shard_of, target};
+use super::{Group, Router, batch, shard_of, target};
 use crate::work::{Output, RequestOptions, Served, Work};
 
 #[derive(Clone, Copy)]
 pub(crate) struct Replica<'r> {
     pub(super) router: &'r Arc<Router>,
     pub(super) group: &'r Arc<Group>,
-    /// Whether other requests wait for this one, so that it must not wait for a view build.
+    /// Whether other requests wait for this one, so that it must not wait for a view build or for other shards.
     pub(crate) is_batched: bool,
 }
 
@@ -114,6 +114,9 @@ impl Replica<'_> {
             let metadata = shard.metadata().map_err(|_| target::moved())?;
             needs_coordination(&operation, shard.entry(), &shard.slots(), &metadata)
         };
+        if is_coordinated && self.is_batched {
+            return Err(batch::send_alone());
+        }
         let result = if is_coordinated {
             self.coordinate(operation).await?
         } else {
