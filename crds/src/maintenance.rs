@@ -158,9 +158,9 @@ pub struct Decision {
 pub enum OperationKind {
     /// Replicas and leaders move to other nodes, and shards are split or merged.
     Rebalance,
-    /// Has no effect: splits are part of Rebalance.
+    /// Shards are split, in a plan that moves nothing. Rebalance includes this.
     Split,
-    /// Has no effect: merges are part of Rebalance.
+    /// Shards are merged, in a plan that moves nothing. Rebalance includes this.
     Merge,
     /// The mode changes.
     ModeSwitch,

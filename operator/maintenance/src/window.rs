@@ -114,7 +114,9 @@ impl Window {
 
     #[must_use]
     pub fn allows(&self, kind: OperationKind) -> bool {
+        let is_part_of_rebalance = matches!(kind, OperationKind::Split | OperationKind::Merge);
         self.allowed.contains(&kind)
+            || (is_part_of_rebalance && self.allowed.contains(&OperationKind::Rebalance))
     }
 
     pub fn allowed(&self) -> impl Iterator<Item = OperationKind> {

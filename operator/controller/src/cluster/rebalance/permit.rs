@@ -7,7 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use pliant_crds::{Approval, OperationKind, PliantCluster};
 use pliant_maintenance::{Maintenance, Opening};
 use pliantdb_core::admin::display;
-use pliantdb_core::admin::rebalance::{Move, MoveState, Permit, Phase, Plan};
+use pliantdb_core::admin::rebalance::{Move, MoveKind, MoveState, Permit, Phase, Plan};
 
 use super::{is_active, report};
 use crate::cluster::intervals;
@@ -167,7 +167,7 @@ fn in_windows(
     let from = deferred.map_or(now, |deferred| deferred.max(now));
     let openings = |from| {
         maintenance
-            .openings(Some(OperationKind::Rebalance), from)
+            .openings(Some(operation_kind(plan)), from)
             .take(MAX_OPENINGS)
     };
     let shortest = pending(plan).map(duration).min().unwrap_or_default();
@@ -197,6 +197,16 @@ fn in_windows(
     Scheduling {
         grant,
         window_too_short,
+    }
+}
+
+/// What a window must allow for the whole plan to run in it.
+fn operation_kind(plan: &Plan) -> OperationKind {
+    let has_only = |kind| plan.moves.iter().all(|step| step.kind == kind);
+    match (has_only(MoveKind::Split), has_only(MoveKind::Merge)) {
+        (true, false) => OperationKind::Split,
+        (false, true) => OperationKind::Merge,
+        _ => OperationKind::Rebalance,
     }
 }
 
@@ -272,13 +282,20 @@ mod tests {
     }
 
     #[test]
-    fn plan_that_only_splits_waits_for_a_window() {
+    fn plan_waits_for_a_window_that_allows_all_its_steps() {
         let mut plan = plan(1, &[0, 0]);
         for step in &mut plan.moves {
-            (step.kind, step.from, step.to) = (pliantdb_core::admin::rebalance::MoveKind::Split, None, None);
+            (step.kind, step.from, step.to) = (MoveKind::Split, None, None);
         }
-        let scheduling = scheduled(json!({"windows": [nightly()]}), &plan, "18T12:00");
-        assert_eq!((scheduling.grant, scheduling.window_too_short), (night(19), None));
+        let runs_in = |allowed: &str, plan: &Plan| {
+            let mut window = nightly();
+            window["allow"] = json!([allowed]);
+            scheduled(json!({"windows": [window]}), plan, "18T12:00").grant == night(19)
+        };
+        let kinds = ["Rebalance", "Split", "Merge"];
+        assert_eq!(kinds.map(|kind| runs_in(kind, &plan)), [true, true, false]);
+        plan.moves[1].kind = MoveKind::MoveReplica;
+        assert_eq!(kinds.map(|kind| runs_in(kind, &plan)), [true, false, false]);
     }
 
     fn scheduled(maintenance: Value, plan: &Plan, now: &str) -> Scheduling {
