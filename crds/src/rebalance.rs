@@ -83,7 +83,7 @@ pub enum Approval {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RebalanceSummary {
-    /// Unavailable (the nodes do not support rebalancing yet), Waiting, Planned or Balanced.
+    /// Unavailable (the nodes do not support rebalancing yet), Waiting, Planned, Balanced or Blocked.
     pub state: String,
     /// Explains the state.
     pub message: String,

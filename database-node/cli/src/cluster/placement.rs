@@ -111,6 +111,8 @@ fn show(explanation: &Explanation, out: Output) -> Result<(), Failure> {
     let placement = &explanation.placement;
     let satisfied = if explanation.satisfied {
         "yes"
+    } else if explanation.shards.is_none() {
+        "no; the database does not exist yet"
     } else {
         "no; see pliant-node cluster rebalance show"
     };

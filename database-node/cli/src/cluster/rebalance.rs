@@ -224,6 +224,7 @@ fn watch(admin: &AdminClient, timeout: Option<Duration>, out: Output) -> Result<
     let last = poller.poll(status, summary, |status| match status.state {
         PlannerState::Balanced | PlannerState::Inactive => Ok(Some(status.clone())),
         PlannerState::Unavailable => Err(Failure::new(Kind::Failed, &status.message)),
+        PlannerState::Blocked => Err(Failure::new(Kind::Failed, summary(status))),
         PlannerState::Waiting | PlannerState::Planned => Ok(None),
     })?;
     drop(poller);

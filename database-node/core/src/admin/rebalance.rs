@@ -49,6 +49,8 @@ pub enum PlannerState {
     Planned,
     /// Nothing needs to move.
     Balanced,
+    /// Nothing can move, but some shards are [`Blocked`].
+    Blocked,
 }
 
 /// How data moves.

@@ -2514,8 +2514,8 @@ spec:
                     type: array
                   state:
                     description: >-
-                      Unavailable (the nodes do not support rebalancing yet), Waiting, Planned or
-                      Balanced.
+                      Unavailable (the nodes do not support rebalancing yet), Waiting, Planned,
+                      Balanced or Blocked.
                     type: string
                 required:
                 - message

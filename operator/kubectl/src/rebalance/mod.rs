@@ -81,7 +81,11 @@ async fn watch(access: &Access, name: &str, out: Output) -> Result<(), Failure> 
                     "{plan} did not complete: its phase is {phase:?}"
                 )));
             }
-            None | Some((_, RebalancePhase::Superseded)) if view.is_idle() => return Ok(()),
+            None | Some((_, RebalancePhase::Superseded)) if view.is_idle() => {
+                return view
+                    .blocked()
+                    .map_or(Ok(()), |message| Err(Failure::failed(message)));
+            }
             _ => {}
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -56,6 +56,12 @@ impl View {
         !self.is_changing && !is_planning
     }
 
+    /// The planner's message, if only blocked shards are left.
+    pub(super) fn blocked(&self) -> Option<&str> {
+        let planner = self.planner.as_ref()?;
+        (planner.state == "Blocked").then_some(&planner.message)
+    }
+
     /// Without `all_moves`, only the moves in flight and those with a problem are listed.
     pub(super) fn text(&self, all_moves: bool) -> String {
         let mut parts = Vec::new();

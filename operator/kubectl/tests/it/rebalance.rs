@@ -83,6 +83,8 @@ fn watch_ignores_an_earlier_plan_and_exits_with_the_result_of_the_next() {
         (output.code, output.stdout.trim()),
         (Some(0), "planner   Balanced: a message")
     );
+    let output = cluster("Blocked", None).run(&["rebalance", "watch", "shop"]);
+    assert_eq!(output.code, Some(1), "{output:?}");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Creating, inspecting and splitting databases with several shards.
 
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
@@ -127,7 +128,7 @@ fn manual_split_returns_the_new_shards_and_raises_the_minimum() {
     assert_eq!(first_slots(&b, "default"), [0, 4, 8, 10]);
     assert_eq!(json(&b, &["shards", "minimum", "default"])["minimum"], 4);
     for at in ["0", "8", "16"] {
-        assert!(refused(&b, &["shards", "split", "default", "--at", at], 1).contains("choose a slot"));
+        assert!(refused(&b, &["shards", "split", "default", "--at", at], 1).contains("from 1 to 15"));
     }
     send(&b, "POST", "/databases/nothing/shards/split", &json!({})).problem(404, "unknown-database");
     send(&b, "PUT", "/databases/default/shards", &json!({"minimum": 17})).invalid("minimum", "17");
@@ -238,4 +239,62 @@ fn placement_creates_shards_and_a_plan_names_each_shard_that_it_moves() {
     assert_eq!(json(&a, &["placement", "explain", "shop"])["satisfied"], false);
     text(&a, &["drain", "d", "--timeout", "2m"]);
     assert_eq!(json(&a, &["placement", "explain", "shop"])["satisfied"], true);
+}
+
+#[test]
+fn watch_fails_when_an_oversized_shard_cannot_be_split() {
+    let cluster = TestCluster::new();
+    let [a, _b, _c] = cluster.three();
+    text(&a, &["switch", "quorum"]);
+    text(&a, &["rebalance", "configure", "--shard-size", "64Ki"]);
+    assert_eq!(a.put("/v1/shop", r#"{"slots": 1}"#).status, 201);
+    for number in 0..8 {
+        let response = a.put(
+            &format!("/v1/shop/items/{number}"),
+            &json!("x".repeat(32 << 10)).to_string(),
+        );
+        assert_eq!(response.status, 201, "{}", response.body);
+    }
+    until(&a, |_| {
+        send(&a, "GET", "/rebalance", &Value::Null).json()["state"] == "Blocked"
+    });
+    let error = refused(&a, &["rebalance", "watch"], 1);
+    assert!(error.contains("Database shop"), "{error}");
+}
+
+/// A node forwards some transactions and coordinates others. If the two shared a batch, each conflict between them would last
+/// until the coordinator gives up, and the clients would not finish.
+#[test]
+fn conflicting_forwarded_transactions_do_not_deadlock() {
+    let cluster = TestCluster::new();
+    let nodes = cluster.three();
+    text(&nodes[0], &["switch", "quorum"]);
+    assert_eq!(nodes[0].put("/v1/shop", r#"{"shards": 2}"#).status, 201);
+    let status = until(&nodes[0], is_settled);
+    let leader = |shard: usize| shards(&nodes[0], "shop")[shard]["leader"].take();
+    until(&nodes[0], |_| {
+        leader(0).is_string() && leader(1).is_string() && leader(0) != leader(1)
+    });
+    let entry = leader(1);
+    let entry = &nodes[names(&status).iter().position(|name| entry == *name).unwrap()];
+    let deadline = Instant::now() + Duration::from_secs(180);
+    std::thread::scope(|scope| {
+        for client in 0..6 {
+            scope.spawn(move || {
+                for round in 0..60 {
+                    // The first document decides which shard coordinates.
+                    let ids = (0..8).map(|number| format!("item-{}", (client + round + number) % 8));
+                    let writes = Value::from_iter(
+                        ids.map(|id| json!({"overwrite": {"collection": "items", "id": id, "body": round}})),
+                    );
+                    let response = entry.send("POST", "/v1/shop/_transaction", &[], &writes.to_string());
+                    assert_eq!(response.status, 200, "{}", response.body);
+                    assert!(
+                        Instant::now() < deadline,
+                        "client {client} is only at round {round}"
+                    );
+                }
+            });
+        }
+    });
 }

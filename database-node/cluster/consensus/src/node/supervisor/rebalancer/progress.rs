@@ -99,7 +99,7 @@ impl View<'_> {
             Some(obstacle) => return (PlannerState::Waiting, obstacle),
             None if !rebalancer.is_balanced || !is_current => (PlannerState::Waiting, "Planning"),
             None if is_blocked => (
-                PlannerState::Waiting,
+                PlannerState::Blocked,
                 "Some shards need a move for which no node qualifies, or are too large and cannot be split",
             ),
             None => (PlannerState::Balanced, "The cluster is balanced"),
