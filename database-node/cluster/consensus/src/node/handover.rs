@@ -186,6 +186,17 @@ impl<L: OrderedStore> Node<L> {
         })
     }
 
+    /// Whether this node's replica of the donor has yet to release the slots of a recipient. Installing the recipient's snapshot
+    /// would then halt that replica, and cost the group a copy until it is replaced.
+    pub(super) fn is_donor_behind(&self, recipient: GroupId) -> bool {
+        let transfer = self.meta().and_then(|meta| meta.transfer_of(recipient));
+        transfer.is_some_and(|transfer| {
+            transfer.recipient == recipient
+                && transfer.phase != TransferPhase::Preparing
+                && self.handovers.has_slots(transfer.donor, &transfer.slots)
+        })
+    }
+
     /// Whether a message appends an adoption that this node could never apply.
     pub(super) fn lacks_adopted_slots(&self, message: &RaftMessage) -> bool {
         let (

@@ -122,7 +122,7 @@ impl<L: OrderedStore> Node<L> {
             fetching.message = message;
             return None;
         }
-        if !self.may_fetch(now, id) {
+        if !self.may_fetch(now, id) || self.is_donor_behind(id) {
             return None;
         }
         let staged = self

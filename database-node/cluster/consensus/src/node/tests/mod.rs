@@ -4,6 +4,7 @@ mod batching;
 mod bootstrap;
 mod databases;
 mod forced_failover;
+mod handover;
 mod lease_state;
 mod outcomes;
 mod quiescence;
@@ -60,6 +61,8 @@ struct Cluster {
     starts: u64,
     sent: VecDeque<(usize, usize, Envelope)>,
     blocked_links: BTreeSet<(usize, usize)>,
+    /// A host that receives no Raft messages of one group.
+    blocked_group: Option<(usize, GroupId)>,
     /// The messages delivered since this was last cleared.
     delivered: Vec<Message>,
     /// The hosts that received a message above level 1.
@@ -94,6 +97,7 @@ impl Cluster {
             starts: 0,
             sent: VecDeque::new(),
             blocked_links: BTreeSet::new(),
+            blocked_group: None,
             delivered: Vec::new(),
             got_newer_message: BTreeSet::new(),
             versions: Vec::new(),
@@ -265,7 +269,8 @@ impl Cluster {
     }
 
     fn deliver(&mut self) {
-        while let Some((from, to, envelope)) = self.sent.pop_front() {
+        while let Some((from, to, mut envelope)) = self.sent.pop_front() {
+            envelope.messages.retain(|message| !matches!(message, Message::Raft(raft) if self.blocked_group == Some((to, raft.group))));
             if !self.blocked_links.contains(&(from, to)) && self.hosts[to].process.is_some() {
                 if envelope
                     .messages
