@@ -32,6 +32,8 @@ pub(crate) struct Group {
     pub(super) lease_reads: WaitingReads,
     pub(super) quorum_reads: WaitingReads,
     pub(super) forwarded_writes: Queue<QueuedWrite>,
+    /// Held while this node coordinates a schema change.
+    pub(super) schema_change: tokio::sync::Mutex<()>,
 }
 
 /// What responses have shown about a group.
@@ -53,6 +55,7 @@ impl Group {
             lease_reads: Queue::new(),
             quorum_reads: Queue::new(),
             forwarded_writes: Queue::new(),
+            schema_change: tokio::sync::Mutex::default(),
         }
     }
 

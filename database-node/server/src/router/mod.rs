@@ -53,7 +53,7 @@ pub(crate) use peers::Peers;
 pub(crate) use remote_snapshot::RemoteSnapshot;
 use replica::Replica;
 pub(crate) use shards::{ClusterSnapshot, Purpose, ShardOutput, ShardWork};
-use shards::{Coordinating, OpenSnapshot, shard_of, target};
+use shards::{Coordinating, OpenSnapshot, SchemaChange, shard_of, target};
 pub(crate) use snapshot_registry::SnapshotRegistry;
 
 /// Every read across shards holds one per shard while it runs.
@@ -267,8 +267,8 @@ impl Router {
         }
     }
 
-    /// Appends a prepared operation to a group's log, or to that of its first document or key. Returns once the local replica has
-    /// applied it.
+    /// Appends a prepared operation to a group's log, or to that of its first document or key. A schema change goes to the
+    /// first shard. Returns once the local replica has applied it.
     pub(crate) async fn propose(
         self: &Arc<Self>,
         group: &Arc<Group>,
@@ -276,7 +276,12 @@ impl Router {
     ) -> Result<Result<Outcome, Rejection>, Failure> {
         let choose = |catalog: &Catalog| {
             let map = catalog.map_of(group.id)?;
-            Some(operation_slot(map.entry, &operation).map_or(group.id, |slot| map.group_of(slot)))
+            let own = if SchemaChange::of(&operation).is_some() {
+                map.first
+            } else {
+                group.id
+            };
+            Some(operation_slot(map.entry, &operation).map_or(own, |slot| map.group_of(slot)))
         };
         let attempt = |home: Arc<Group>, attempt, _: &Catalog| {
             let operation = operation.clone();

@@ -37,6 +37,26 @@ impl Coordinating {
     }
 }
 
+/// An operation that locks every shard. Concurrent ones would keep aborting each other and block all writes meanwhile, so the
+/// first shard's leader runs them one at a time.
+pub(in crate::router) enum SchemaChange {
+    Definition,
+    /// The end of a view build. Every shard's leader proposes it again and again, so it is refused instead of queued.
+    BuildResult,
+}
+
+impl SchemaChange {
+    pub(in crate::router) fn of(operation: &Operation) -> Option<Self> {
+        match operation {
+            Operation::DefineSchema { .. } => Some(Self::Definition),
+            Operation::FailView { .. } | Operation::BuildView { is_last: true, .. } => {
+                Some(Self::BuildResult)
+            }
+            _ => None,
+        }
+    }
+}
+
 impl Replica<'_> {
     /// Commits an operation that involves other shards. It continues if the caller stops waiting, because it holds locks.
     pub(in crate::router) fn coordinate(
@@ -52,6 +72,15 @@ impl Replica<'_> {
     }
 
     async fn retry_conflicts(self, operation: Operation) -> Result<Result<Outcome, Rejection>, Failure> {
+        let lock = &self.group.schema_change;
+        let _exclusive = match SchemaChange::of(&operation) {
+            Some(SchemaChange::Definition) => Some(lock.lock().await),
+            Some(SchemaChange::BuildResult) => Some(
+                lock.try_lock()
+                    .map_err(|_| Error::Unavailable("another schema change is running".to_owned()))?,
+            ),
+            None => None,
+        };
         let (deadline, mut backoff) = (
             Instant::now() + CONFLICT_TIMEOUT,
             Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),

@@ -19,7 +19,7 @@ mod snapshot;
 pub(super) mod target;
 mod work;
 
-pub(super) use coordinator::Coordinating;
+pub(super) use coordinator::{Coordinating, SchemaChange};
 pub(crate) use snapshot::{ClusterSnapshot, OpenSnapshot, Purpose};
 pub(super) use work::shard_of;
 pub(crate) use work::{ShardOutput, ShardWork};
