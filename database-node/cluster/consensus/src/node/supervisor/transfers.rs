@@ -23,6 +23,8 @@ const MAX_LAG: u64 = 4_096;
 #[derive(Default)]
 pub(super) struct Transfers {
     first_seen: BTreeMap<u64, Instant>,
+    /// The index that every replica of the donor must apply before the handover.
+    catch_up_to: BTreeMap<u64, u64>,
     reports: BTreeMap<(u64, GroupId, NodeId), SlotReport>,
 }
 
@@ -42,7 +44,7 @@ impl Supervisor {
         })
     }
 
-    /// Whether every replica is up and current, so that the handover is quick and all of them can follow it through the log.
+    /// Whether every replica is up and current, so that the handover is quick.
     fn is_prepared(&self, meta: &Meta, id: u64, transfer: &Transfer, now: Instant) -> bool {
         let has_caught_up = |group: GroupId| {
             let Some((record, leader)) = meta
@@ -68,6 +70,27 @@ impl Supervisor {
         is_known && meta.are_colocated(transfer.groups()) && transfer.groups().into_iter().all(has_caught_up)
     }
 
+    /// Whether every replica of the donor will get the release through the log. One that skips it with a snapshot never has the
+    /// released slots, so a forced failover to its node would lose them.
+    ///
+    /// Nodes keep the donor's log once they know of the transfer. It is therefore enough to reach what any had applied by then.
+    fn can_follow_release(&mut self, meta: &Meta, id: u64, donor: GroupId) -> bool {
+        let applied = meta.group(donor).into_iter().flat_map(|record| {
+            let reports = record
+                .replicas
+                .values()
+                .map(|replica| self.replica(donor, *replica, record.incarnation));
+            reports.map(|report| report.map_or(0, |report| report.applied))
+        });
+        let applied: BTreeSet<u64> = applied.collect();
+        let target = self
+            .transfers
+            .catch_up_to
+            .entry(id)
+            .or_insert(applied.last().copied().unwrap_or(0));
+        applied.first() >= Some(target)
+    }
+
     fn next_transfer_command(
         &mut self,
         meta: &Meta,
@@ -76,6 +99,11 @@ impl Supervisor {
         now: Instant,
     ) -> Option<ReshardCommand> {
         let first_seen = *self.transfers.first_seen.entry(id).or_insert(now);
+        let is_prepared =
+            transfer.phase == TransferPhase::Preparing && self.is_prepared(meta, id, transfer, now);
+        if !is_prepared {
+            self.transfers.catch_up_to.remove(&id);
+        }
         let is_final = |group, has_slots| {
             self.slot_reports(meta, id, group)
                 .all(|report| report.is_some_and(|report| report.has_slots == has_slots && report.is_durable))
@@ -84,7 +112,7 @@ impl Supervisor {
             TransferPhase::Preparing if now.since(first_seen) >= PREPARE_TIMEOUT => {
                 return Some(ReshardCommand::Cancel { id });
             }
-            TransferPhase::Preparing => self.is_prepared(meta, id, transfer, now),
+            TransferPhase::Preparing => is_prepared && self.can_follow_release(meta, id, transfer.donor),
             TransferPhase::HandingOver => {
                 let is_confirmed = |group| {
                     meta.group(group)
@@ -172,6 +200,10 @@ impl<L: OrderedStore> Node<L> {
         supervisor
             .transfers
             .first_seen
+            .retain(|id, _| transfers.contains_key(id));
+        supervisor
+            .transfers
+            .catch_up_to
             .retain(|id, _| transfers.contains_key(id));
         supervisor
             .transfers

@@ -1,18 +1,40 @@
 //! Splits with a lagging node.
 
 use super::*;
-use crate::meta::{ReshardCommand, TransferPhase};
+use crate::meta::{ReshardCommand, Transfer, TransferPhase};
+
+fn split(cluster: &mut Cluster) {
+    cluster.change(MetaCommand::Reshard(ReshardCommand::Split {
+        database: "database-0".parse().unwrap(),
+        at: 2,
+    }));
+}
+
+fn transfer(cluster: &Cluster) -> Option<Transfer> {
+    cluster.node(0).meta().unwrap().transfer_of(GROUP).cloned()
+}
+
+#[test]
+fn handover_waits_for_a_replica_that_lacks_earlier_entries() {
+    let mut cluster = Cluster::quiescent(3, 1, true);
+    let leader = cluster.leader(GROUP).unwrap();
+    cluster.blocked_group = Some(((leader + 1) % 3, GROUP));
+    cluster.write(leader, GROUP);
+    split(&mut cluster);
+    cluster.advance(100);
+    assert_eq!(transfer(&cluster).unwrap().phase, TransferPhase::Preparing);
+    cluster.blocked_group = None;
+    cluster.until(100, |cluster| transfer(cluster).is_none());
+    assert_eq!(cluster.node(0).meta().unwrap().shards().count(), 2);
+}
 
 #[test]
 fn recipient_waits_for_a_lagging_donor_instead_of_being_replaced() {
     let mut cluster = Cluster::quiescent(3, 1, true);
     let lagging = (cluster.leader(GROUP).unwrap() + 1) % 3;
-    cluster.change(MetaCommand::Reshard(ReshardCommand::Split {
-        database: "database-0".parse().unwrap(),
-        at: 2,
-    }));
+    split(&mut cluster);
     cluster.blocked_group = Some((lagging, GROUP));
-    let transfer = |cluster: &Cluster| cluster.node(0).meta().unwrap().transfer_of(GROUP).cloned();
+
     cluster.until(100, |cluster| {
         transfer(cluster).is_some_and(|transfer| transfer.phase == TransferPhase::Settling)
     });
