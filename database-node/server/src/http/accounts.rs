@@ -7,7 +7,6 @@ use std::time::Duration;
 use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{delete, get, post, put};
 use axum::{Extension, Json};
 use pliantdb_core::access::{KeyOwner, Permission};
 use pliantdb_core::protocol::{
@@ -15,12 +14,14 @@ use pliantdb_core::protocol::{
 };
 use pliantdb_core::units::parse_positive_duration;
 use pliantdb_core::{ApiKeyName, Body, Error, RoleName, UserName};
+use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::openapi::schema::{self, Name};
+use super::openapi::{OpenApiRouter, bodies};
 use super::parameters::parse;
-use super::routes::{Content, DELETED, Operation, Success, created, ok};
 use super::{Problem, body};
 use crate::access::Caller;
 use crate::app::App;
@@ -28,179 +29,77 @@ use crate::connections::Peer;
 use crate::metrics::{self, Protocol};
 use crate::work::RequestOptions;
 
-const DONE: Success = Success {
-    status: 204,
-    description: "Success.",
-    content: Content::Nothing,
-};
+/// The only route here that needs no credentials.
+pub(super) fn login_route() -> OpenApiRouter {
+    let mut api = OpenApiRouter::new("accounts");
+    api.post("/v1/_login", log_in, "logIn")
+        .summary("Exchanges a user name and password for a session token.")
+        .anonymous()
+        .body::<Login>()
+        .ok::<bodies::Session>()
+        .errors(&[429]);
+    api
+}
 
-/// The only operation here that needs no credentials.
-pub(super) const LOGIN: Operation = Operation {
-    method: "post",
-    path: "/v1/_login",
-    id: "logIn",
-    tag: "accounts",
-    summary: "Exchanges a user name and password for a session token.",
-    handler: || post(log_in),
-    parameters: &[],
-    body: Some(("Login", true)),
-    successes: &[ok(Content::Json("Session"))],
-    problems: &[429],
-};
-
-/// The operations that require authentication.
-pub(super) const OPERATIONS: &[Operation] = &[
-    Operation {
-        method: "post",
-        path: "/v1/_logout",
-        id: "logOut",
-        tag: "accounts",
-        summary: "Ends the caller's session.",
-        handler: || post(log_out),
-        parameters: &[],
-        body: None,
-        successes: &[DELETED],
-        problems: &[422],
-    },
-    Operation {
-        method: "get",
-        path: "/v1/_whoami",
-        id: "whoAmI",
-        tag: "accounts",
-        summary: "Returns the caller's identity and permissions.",
-        handler: || get(who_am_i),
-        parameters: &[],
-        body: None,
-        successes: &[ok(Content::Json("WhoAmI"))],
-        problems: &[],
-    },
-    Operation {
-        method: "put",
-        path: "/v1/_password",
-        id: "changePassword",
-        tag: "accounts",
-        summary: "Changes the caller's password and ends all their sessions.",
-        handler: || put(change_password),
-        parameters: &[],
-        body: Some(("PasswordChange", true)),
-        successes: &[DONE],
-        problems: &[409, 422, 429, 507],
-    },
-    Operation {
-        method: "get",
-        path: "/v1/_users",
-        id: "listUsers",
-        tag: "accounts",
-        summary: "Lists all users.",
-        handler: || get(users),
-        parameters: &[],
-        body: None,
-        successes: &[ok(Content::Json("Users"))],
-        problems: &[],
-    },
-    Operation {
-        method: "put",
-        path: "/v1/_users/{name}",
-        id: "setUser",
-        tag: "accounts",
-        summary: "Creates or updates a user. Omitted fields are unchanged.",
-        handler: || put(set_user),
-        parameters: &[],
-        body: Some(("UserChange", true)),
-        successes: &[DONE],
-        problems: &[404, 409, 422, 507],
-    },
-    Operation {
-        method: "delete",
-        path: "/v1/_users/{name}",
-        id: "deleteUser",
-        tag: "accounts",
-        summary: "Deletes a user and their API keys.",
-        handler: || delete(delete_user),
-        parameters: &[],
-        body: None,
-        successes: &[DELETED],
-        problems: &[404, 409, 422, 507],
-    },
-    Operation {
-        method: "get",
-        path: "/v1/_roles",
-        id: "listRoles",
-        tag: "accounts",
-        summary: "Lists all roles and their permissions.",
-        handler: || get(roles),
-        parameters: &[],
-        body: None,
-        successes: &[ok(Content::Json("Roles"))],
-        problems: &[],
-    },
-    Operation {
-        method: "put",
-        path: "/v1/_roles/{name}",
-        id: "setRole",
-        tag: "accounts",
-        summary: "Creates or replaces a role.",
-        handler: || put(set_role),
-        parameters: &[],
-        body: Some(("RoleChange", true)),
-        successes: &[DONE],
-        problems: &[404, 409, 422, 507],
-    },
-    Operation {
-        method: "delete",
-        path: "/v1/_roles/{name}",
-        id: "deleteRole",
-        tag: "accounts",
-        summary: "Deletes a role that is not in use.",
-        handler: || delete(delete_role),
-        parameters: &[],
-        body: None,
-        successes: &[DELETED],
-        problems: &[404, 409, 422, 507],
-    },
-    Operation {
-        method: "get",
-        path: "/v1/_keys",
-        id: "listApiKeys",
-        tag: "accounts",
-        summary: "Lists all API keys, without their secrets.",
-        handler: || get(keys),
-        parameters: &[],
-        body: None,
-        successes: &[ok(Content::Json("ApiKeys"))],
-        problems: &[],
-    },
-    Operation {
-        method: "post",
-        path: "/v1/_keys",
-        id: "createApiKey",
-        tag: "accounts",
-        summary: "Creates an API key. Its secret is returned only in this response.",
-        handler: || post(create_key),
-        parameters: &[],
-        body: Some(("ApiKeyCreation", true)),
-        successes: &[created(Content::Json("ApiKeyCreated"))],
-        problems: &[404, 409, 422, 507],
-    },
-    Operation {
-        method: "delete",
-        path: "/v1/_keys/{name}",
-        id: "deleteApiKey",
-        tag: "accounts",
-        summary: "Deletes an API key.",
-        handler: || delete(delete_key),
-        parameters: &[],
-        body: None,
-        successes: &[DELETED],
-        problems: &[404, 409, 422, 507],
-    },
-];
+pub(super) fn routes() -> OpenApiRouter {
+    let mut api = OpenApiRouter::new("accounts");
+    api.post("/v1/_logout", log_out, "logOut")
+        .summary("Ends the caller's session.")
+        .status(204, "Deleted.")
+        .errors(&[422]);
+    api.get("/v1/_whoami", who_am_i, "whoAmI")
+        .summary("Returns the caller's identity and permissions.")
+        .ok::<bodies::WhoAmI>();
+    api.put("/v1/_password", change_password, "changePassword")
+        .summary("Changes the caller's password and ends all their sessions.")
+        .body::<ChangePassword>()
+        .status(204, "Success.")
+        .errors(&[409, 422, 429, 507]);
+    api.get("/v1/_users", users, "listUsers")
+        .summary("Lists all users.")
+        .ok::<bodies::Users>();
+    api.put("/v1/_users/{name}", set_user, "setUser")
+        .summary("Creates or updates a user. Omitted fields are unchanged.")
+        .body::<SetUser>()
+        .status(204, "Success.")
+        .errors(&[404, 409, 422, 507]);
+    api.delete("/v1/_users/{name}", delete_user, "deleteUser")
+        .summary("Deletes a user and their API keys.")
+        .status(204, "Deleted.")
+        .errors(&[404, 409, 422, 507]);
+    api.get("/v1/_roles", roles, "listRoles")
+        .summary("Lists all roles and their permissions.")
+        .ok::<bodies::Roles>();
+    api.put("/v1/_roles/{name}", set_role, "setRole")
+        .summary("Creates or replaces a role.")
+        .body::<SetRole>()
+        .status(204, "Success.")
+        .errors(&[404, 409, 422, 507]);
+    api.delete("/v1/_roles/{name}", delete_role, "deleteRole")
+        .summary("Deletes a role that is not in use.")
+        .status(204, "Deleted.")
+        .errors(&[404, 409, 422, 507]);
+    api.get("/v1/_keys", keys, "listApiKeys")
+        .summary("Lists all API keys, without their secrets.")
+        .ok::<bodies::ApiKeys>();
+    api.post("/v1/_keys", create_key, "createApiKey")
+        .summary("Creates an API key. Its secret is returned only in this response.")
+        .body::<CreateKey>()
+        .created::<bodies::ApiKeyCreated>()
+        .errors(&[404, 409, 422, 507]);
+    api.delete("/v1/_keys/{name}", delete_key, "deleteApiKey")
+        .summary("Deletes an API key.")
+        .status(204, "Deleted.")
+        .errors(&[404, 409, 422, 507]);
+    api
+}
 
 /// The body of `POST /v1/_login`.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Login {
     user: String,
+    #[schemars(with = "String")]
     password: Secret,
 }
 
@@ -238,10 +137,13 @@ async fn who_am_i(
 }
 
 /// The body of `PUT /v1/_password`.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "PasswordChange")]
 struct ChangePassword {
+    #[schemars(with = "String")]
     old: Secret,
+    #[schemars(with = "String", length(min = 8))]
     new: Secret,
 }
 
@@ -279,10 +181,13 @@ async fn users(
 }
 
 /// The body of `PUT /v1/_users/{name}`. Omitted fields are unchanged.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "UserChange")]
 struct SetUser {
+    #[schemars(with = "Option<String>", length(min = 8))]
     password: Option<Secret>,
+    #[schemars(with = "Option<BTreeSet<Name>>")]
     roles: Option<BTreeSet<RoleName>>,
     disabled: Option<bool>,
 }
@@ -331,9 +236,11 @@ async fn roles(
 }
 
 /// The body of `PUT /v1/_roles/{name}`.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "RoleChange")]
 struct SetRole {
+    #[schemars(with = "Vec<schema::Permission>")]
     permissions: Vec<Permission>,
 }
 
@@ -360,14 +267,19 @@ async fn delete_role(
 }
 
 /// An API key in a listing.
-#[derive(Serialize)]
-struct ListedKey {
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline, deny_unknown_fields, transform = schema::normalize)]
+pub(super) struct ListedKey {
+    #[schemars(with = "Name")]
     name: ApiKeyName,
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<Name>")]
     user: Option<UserName>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<BTreeSet<Name>>")]
     roles: Option<BTreeSet<RoleName>>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>", extend("format" = "date-time"))]
     expires: Option<jiff::Timestamp>,
 }
 
@@ -405,12 +317,17 @@ async fn keys(
 }
 
 /// The body of `POST /v1/_keys`.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(rename = "ApiKeyCreation")]
 struct CreateKey {
+    #[schemars(with = "Name")]
     name: ApiKeyName,
+    #[schemars(with = "Option<Name>")]
     user: Option<UserName>,
+    #[schemars(with = "Option<BTreeSet<Name>>")]
     roles: Option<BTreeSet<RoleName>>,
+    #[schemars(pattern("^[1-9][0-9]{0,5}(s|m|h)$"))]
     expires_in: Option<String>,
 }
 

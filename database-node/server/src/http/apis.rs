@@ -7,8 +7,33 @@ use pliantdb_core::{Body, Request as DatabaseRequest, Response as DatabaseRespon
 use serde_json::{Map, Value};
 
 use super::exchange::{Exchange, unexpected};
+use super::openapi::OpenApiRouter;
+use super::openapi::schema::AnyJson;
 use super::{Problem, body, parameters};
 use crate::request_memory::Reserved;
+
+pub(super) fn routes() -> OpenApiRouter {
+    let mut api = OpenApiRouter::new("apis");
+    api.get("/api/{name}", call_by_query, "callDefaultApiByQuery")
+        .summary("Calls a custom API of the database `default`. The query parameters are the fields of the request.")
+        .ok::<AnyJson>()
+        .errors(&[404, 422]);
+    api.post("/api/{name}", call, "callDefaultApi")
+        .summary("Calls a custom API of the database `default`.")
+        .body::<AnyJson>()
+        .ok::<AnyJson>()
+        .errors(&[404, 422]);
+    api.get("/api/{db}/{name}", call_by_query, "callApiByQuery")
+        .summary("Calls a custom API. The query parameters are the fields of the request.")
+        .ok::<AnyJson>()
+        .errors(&[404, 422]);
+    api.post("/api/{db}/{name}", call, "callApi")
+        .summary("Calls a custom API.")
+        .body::<AnyJson>()
+        .ok::<AnyJson>()
+        .errors(&[404, 422]);
+    api
+}
 
 /// `POST /api/{db}/{name}`: the request is the body.
 pub(super) async fn call(exchange: Exchange, request: Request) -> Result<Response, Problem> {

@@ -12,10 +12,12 @@ use pliantdb_core::{
     Request as DatabaseRequest, Response as DatabaseResponse,
 };
 use pliantdb_storage::Found;
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::conditions::{self, ReadCondition, etag};
 use super::exchange::{Exchange, unexpected};
+use super::openapi::schema;
 use super::{Problem, json, listing};
 use crate::executor::MAX_PAGE_BYTES;
 use crate::request_memory::{Reserved, SMALL, with_reservation};
@@ -31,9 +33,12 @@ const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC
 const READ_COPIES: usize = 2;
 
 /// The response body of a write.
-#[derive(Serialize)]
-struct Written {
+#[derive(Serialize, JsonSchema)]
+#[schemars(deny_unknown_fields)]
+pub(super) struct Written {
+    #[schemars(with = "schema::DocumentId")]
     id: DocumentId,
+    #[schemars(with = "schema::Revision")]
     revision: String,
 }
 

@@ -21,7 +21,6 @@ mod listing;
 mod messages;
 mod observe;
 mod openapi;
-mod openapi_schemas;
 mod parameters;
 mod patch;
 mod point;

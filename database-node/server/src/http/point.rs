@@ -102,22 +102,23 @@ async fn handle(
 
 #[cfg(test)]
 mod tests {
-    use super::super::routes::operations;
+    use super::super::openapi::operations;
     use super::*;
 
     #[test]
     fn takes_exactly_the_point_routes() {
         let mut taken = Vec::new();
-        for operation in operations() {
-            let method = operation.method.to_uppercase().parse().unwrap();
-            let Some((route, segments)) = parse(&method, &operation.path.replace(['{', '}'], "")) else {
+        for (path, method, id) in operations() {
+            let method = method.to_uppercase().parse().unwrap();
+            let Some((route, segments)) = parse(&method, &path.replace(['{', '}'], "")) else {
                 continue;
             };
-            assert_eq!(route, operation.path);
+            assert_eq!(route, path);
             assert!(segments.iter().all(|(name, value)| name == value));
-            taken.push(operation.id);
+            taken.push(id);
         }
-        assert_eq!(taken, ["getKey", "setKey", "getDocument", "putDocument"]);
+        taken.sort_unstable();
+        assert_eq!(taken, ["getDocument", "getKey", "putDocument", "setKey"]);
     }
 
     #[test]

@@ -223,14 +223,17 @@ impl Problem {
     }
 }
 
-/// The serialized form of a problem.
-#[derive(Serialize)]
-struct ProblemBody {
+/// An error response: what failed and how to fix it (RFC 9457).
+#[derive(Serialize, schemars::JsonSchema)]
+#[schemars(rename = "Problem", transform = super::openapi::schema::normalize)]
+pub(super) struct ProblemBody {
+    #[schemars(url)]
     r#type: String,
     title: &'static str,
     status: u16,
     detail: String,
     #[serde(flatten)]
+    #[schemars(with = "super::openapi::bodies::ProblemMembers")]
     members: Map<String, Value>,
 }
 
