@@ -1,0 +1,125 @@
+//! Describes the difference between two schemas, one line per change.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use super::{Status, ViewState};
+use crate::model::Model;
+use crate::schema::Schema;
+
+/// The parts of a model by their path, as JSON. A part that is empty has no details.
+fn parts(model: &Model) -> BTreeMap<String, String> {
+    fn json(value: &impl Serialize) -> String {
+        serde_json::to_string(value).unwrap_or_default()
+    }
+    let (definition, mut parts) = (&model.definition, BTreeMap::new());
+    parts.extend(definition.cors.iter().map(|cors| ("cors".to_owned(), json(cors))));
+    parts.extend(
+        definition
+            .migration
+            .iter()
+            .map(|migration| ("migration".to_owned(), json(migration))),
+    );
+    parts.extend(
+        definition
+            .endpoints
+            .iter()
+            .map(|(name, endpoint)| (format!("endpoints.{name}"), json(endpoint))),
+    );
+    for (name, collection) in &model.collections {
+        let (at, definition) = (format!("collections.{name}"), &collection.definition);
+        parts.insert(at.clone(), String::new());
+        parts.extend(
+            definition
+                .fields
+                .iter()
+                .map(|(name, field)| (format!("{at}.fields.{name}"), json(field))),
+        );
+        parts.extend(
+            definition
+                .relations
+                .iter()
+                .map(|(name, relation)| (format!("{at}.relations.{name}"), json(relation))),
+        );
+        parts.extend(
+            collection
+                .indexes
+                .iter()
+                .map(|index| (format!("{at} {index}"), String::new())),
+        );
+        parts.extend(
+            definition
+                .rule
+                .iter()
+                .map(|rule| (format!("{at}.rule"), json(rule))),
+        );
+        parts.extend(
+            definition
+                .description
+                .iter()
+                .map(|text| (format!("{at}.description"), json(text))),
+        );
+        parts.extend(definition.strict.then(|| (format!("{at}.strict"), String::new())));
+    }
+    parts
+}
+
+/// Empty if the new schema need not be installed.
+pub(super) fn describe(old: Option<&Schema>, new: &Schema, status: &Status) -> Vec<String> {
+    let (current, newest) = (new.current().version(), new.newest().version());
+    let mut changes: Vec<String> = match old.map(|old| (old.current().version(), old.newest().version())) {
+        None => Some(format!("declare version {current}")),
+        Some(versions) if versions == (current, newest) => None,
+        Some(_) if current != newest => Some(format!(
+            "open the migration from version {current} to {newest}; both are served until it is confirmed"
+        )),
+        Some((from, to)) if from == current => Some(format!(
+            "roll back to version {from}; values that only version {to} has are deleted"
+        )),
+        Some((from, to)) if from != to => Some(format!(
+            "confirm version {to}; version {from} is no longer served, and dropped fields are deleted"
+        )),
+        Some((from, _)) => Some(format!(
+            "replace version {from} with {current}, which also serves its clients"
+        )),
+    }
+    .into_iter()
+    .collect();
+    let (before, after) = (
+        old.map(|old| parts(old.newest())).unwrap_or_default(),
+        parts(new.newest()),
+    );
+    for (path, value) in &after {
+        match before.get(path) {
+            None => changes.push(format!("add {path}")),
+            Some(other) if other == value => {}
+            Some(other) if other.len() + value.len() < 160 => {
+                changes.push(format!("change {path} from {other} to {value}"));
+            }
+            Some(_) => changes.push(format!("change {path}")),
+        }
+    }
+    changes.extend(
+        before
+            .keys()
+            .filter(|path| !after.contains_key(*path))
+            .map(|path| format!("remove {path}")),
+    );
+    let failed = status
+        .indexes
+        .iter()
+        .filter(|index| index.state == ViewState::Failed);
+    let kept = failed
+        .map(|index| format!("collections.{} {}", index.collection, index.name))
+        .filter(|path| after.contains_key(path));
+    changes.extend(kept.map(|path| format!("rebuild {path}")));
+    if let Some((before, after)) = old
+        .and_then(|old| old.record.conversion.as_ref())
+        .zip(new.record.conversion.as_ref())
+        && before.until != after.until
+    {
+        changes.push("change when stored documents may be converted".to_owned());
+    }
+    changes
+}

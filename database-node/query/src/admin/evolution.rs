@@ -1,0 +1,237 @@
+//! The transitions between the records of a schema.
+
+use std::collections::BTreeMap;
+
+use pliantdb_core::Error;
+
+use super::{Failure, State, Status, ViewState};
+use crate::definition::Definition;
+use crate::error::{SchemaError, SchemaErrors, ensure};
+use crate::expression::syntax::with_large_stack;
+use crate::migration;
+use crate::schema::{Conversion, Record, Schema, Version};
+
+/// The record as the next generation must store it.
+fn successor(schema: &Schema, status: &Status) -> Record {
+    let conversion = schema
+        .record
+        .conversion
+        .clone()
+        .filter(|_| status.is_converting());
+    Record {
+        conversion: conversion.map(|conversion| Conversion {
+            since: conversion.since.or(Some(schema.generation())),
+            ..conversion
+        }),
+        ..schema.record.clone()
+    }
+}
+
+pub(super) fn apply(
+    old: Option<&Schema>,
+    status: &Status,
+    definition: Definition,
+) -> Result<Record, Failure> {
+    let version = definition.version;
+    let Some(old) = old else {
+        return Ok(Record {
+            current: Version {
+                definition,
+                epochs: BTreeMap::new(),
+                oldest: version,
+            },
+            next: None,
+            conversion: None,
+        });
+    };
+    let mut record = successor(old, status);
+    let current = record.current.definition.version;
+    if let Some(next) = &record.next {
+        let open = next.definition.version;
+        ensure(
+            version == open,
+            "version",
+            format_args!(
+                "it is {version}, but the migration from {current} to {open} is open; confirm it or roll it back first"
+            ),
+        )?;
+        let steps = |definition: &Definition| {
+            definition
+                .migration
+                .as_ref()
+                .map(|migration| migration.steps.clone())
+        };
+        let kinds = |definition: &Definition| {
+            let targets = old
+                .migrations
+                .iter()
+                .flat_map(|(name, migration)| migration.targets().map(move |target| (name, target)));
+            targets
+                .map(|(name, target)| Some(definition.collections.get(name)?.fields.get(target)?.kind))
+                .collect::<Vec<_>>()
+        };
+        let is_same =
+            steps(&definition) == steps(&next.definition) && kinds(&definition) == kinds(&next.definition);
+        ensure(
+            is_same,
+            "migration.steps",
+            "the steps of an open migration and the types of their fields cannot change; roll it back first",
+        )?;
+        let is_confirmed = definition
+            .migration
+            .as_ref()
+            .is_some_and(|migration| migration.confirmed);
+        record.next = Some(next_version(&record.current, definition)?);
+        return if is_confirmed {
+            confirm(record, status)
+        } else {
+            Ok(record)
+        };
+    }
+    ensure(
+        version >= current,
+        "version",
+        format_args!(
+            "it is {version}, but the database has version {current}; to go back, migrate to a version above {current}"
+        ),
+    )?;
+    if version == current {
+        let is_dropped =
+            |name| old.migrations.contains_key(name) && !definition.collections.contains_key(name);
+        ensure(
+            record.conversion.is_none() || !record.current.definition.collections.keys().any(is_dropped),
+            "collections",
+            "a collection cannot be removed while its documents are being converted; wait for the state Ready",
+        )?;
+        let steps = |definition: &Definition| {
+            definition
+                .migration
+                .as_ref()
+                .map(|migration| migration.steps.clone())
+                .unwrap_or_default()
+        };
+        let is_new =
+            !steps(&definition).is_empty() && steps(&definition) != steps(&record.current.definition);
+        ensure(
+            !is_new,
+            "version",
+            format_args!(
+                "it is still {version}, so the migration would not run; raise it to {}",
+                version.saturating_add(1)
+            ),
+        )?;
+        record.current.definition = definition;
+        return Ok(record);
+    }
+    ensure(
+        record.conversion.is_none(),
+        "version",
+        "the documents of the last migration are still being converted; wait for the state Ready",
+    )?;
+    let next = next_version(&record.current, definition)?;
+    if next.definition.migration.is_some() {
+        record.next = Some(next);
+    } else {
+        record.current = Version {
+            oldest: record.current.oldest,
+            ..next
+        };
+    }
+    Ok(record)
+}
+
+fn next_version(current: &Version, definition: Definition) -> Result<Version, SchemaErrors> {
+    let migrations = with_large_stack(|| migration::compile(&current.definition, &definition))?;
+    let errors = migration::check_compatible(&current.definition, &definition, &migrations);
+    if !errors.is_empty() {
+        return Err(SchemaErrors { errors });
+    }
+    let mut epochs = current.epochs.clone();
+    for (collection, migration) in &migrations {
+        epochs.entry(collection.clone()).or_default().extend(
+            migration
+                .targets()
+                .map(|target| (target.to_owned(), definition.version)),
+        );
+    }
+    Ok(Version {
+        oldest: definition.version,
+        epochs,
+        definition,
+    })
+}
+
+fn not_open() -> SchemaError {
+    SchemaError::new(
+        "migration",
+        "no migration is open; a confirmed one can only be undone by a migration to a higher version",
+    )
+}
+
+/// `None` if the migration had no steps.
+fn conversion(old: &Version, new: &Version, is_confirmed: bool) -> Option<Conversion> {
+    let migration = new
+        .definition
+        .migration
+        .as_ref()
+        .filter(|migration| migration.steps.values().any(|steps| !steps.is_empty()))?;
+    let fields_only = |version: &Version| Definition {
+        endpoints: BTreeMap::new(),
+        ..version.definition.clone()
+    };
+    Some(Conversion {
+        from: fields_only(old),
+        to: fields_only(new),
+        is_confirmed,
+        since: None,
+        until: migration.maintenance_window.then_some(0),
+    })
+}
+
+pub(super) fn confirm(mut record: Record, status: &Status) -> Result<Record, Failure> {
+    let next = record.next.take().ok_or_else(not_open)?;
+    if let Some(failed) = status
+        .indexes
+        .iter()
+        .find(|index| index.state == ViewState::Failed)
+    {
+        let message = format!(
+            "the {} of {} failed; fix the documents and apply again, or roll back",
+            failed.name, failed.collection
+        );
+        return Err(SchemaError::new("migration", message).into());
+    }
+    if status.state == State::Building {
+        return Err(Error::Unavailable("the migration cannot be confirmed while documents are being checked and indexed; retry when its state is Migrating".to_owned()).into());
+    }
+    let errors: Vec<_> = status.invalid.iter().filter_map(super::Check::loss).collect();
+    if !errors.is_empty() {
+        return Err(SchemaErrors { errors }.into());
+    }
+    Ok(Record {
+        conversion: conversion(&record.current, &next, true),
+        current: next,
+        next: None,
+    })
+}
+
+pub(super) fn roll_back(schema: &Schema) -> Result<Record, Failure> {
+    let Record { current, next, .. } = schema.record.clone();
+    Ok(Record {
+        conversion: conversion(&current, &next.ok_or_else(not_open)?, false),
+        current,
+        next: None,
+    })
+}
+
+pub(super) fn permit(schema: &Schema, status: &Status, until: Option<u64>) -> Result<Record, Failure> {
+    let mut record = successor(schema, status);
+    let idle = || {
+        SchemaError::new(
+            "migration",
+            "no documents are being converted; that starts when a migration is confirmed or rolled back",
+        )
+    };
+    record.conversion.as_mut().ok_or_else(idle)?.until = until;
+    Ok(record)
+}

@@ -1,0 +1,189 @@
+//! Changes and inspects a database's declared schema.
+//!
+//! ```text
+//!            apply a higher version           confirm
+//! Ready ───── with a migration ────► Migrating ───────► Converting ───► Ready (new version)
+//!                                        └─ rollback ─► Converting ───► Ready (old version)
+//! ```
+
+mod diff;
+mod evolution;
+mod inspection;
+mod report;
+mod status;
+
+use std::sync::Arc;
+
+use pliantdb_core::{Body, CollectionName, Error, Request, Response};
+use serde::{Deserialize, Serialize};
+
+pub use self::report::{Check, InvalidDocument, Report, Sample};
+pub use self::status::{Progress, State, Status, ViewState};
+use crate::definition::Definition;
+use crate::error::{SchemaError, SchemaErrors, ensure};
+use crate::schema::{Record, Schema};
+
+/// A built-in API that takes a [`Command`]. Its error is [`SchemaErrors`].
+pub const SCHEMA_API: &str = "pliantdb.schema";
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
+pub enum Command {
+    /// Applies a definition in YAML or JSON. Returns a [`Report`], as do the next three.
+    Apply { source: String, dry_run: bool },
+    /// Ends the open migration in favour of the new version.
+    Confirm,
+    /// Ends the open migration in favour of the old version.
+    Rollback,
+    /// Lets the conversion run until a time, in milliseconds since the Unix epoch, or to its end.
+    Convert { until: Option<u64> },
+    /// Returns the [`Status`].
+    Status,
+    /// Returns the [`Stored`] schema, or null.
+    Get,
+}
+
+/// A schema as it is sent to other nodes and to tools.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Stored {
+    pub generation: u64,
+    pub record: Record,
+}
+
+impl Stored {
+    #[must_use]
+    pub fn of(schema: &Schema) -> Self {
+        Self {
+            generation: schema.generation(),
+            record: schema.record().clone(),
+        }
+    }
+
+    /// # Errors
+    /// [`Error::Invalid`] if a later release wrote the record.
+    pub fn compile(&self) -> Result<Schema, Error> {
+        Schema::compile(&self.record, self.generation).map_err(|errors| {
+            Error::Invalid(format!(
+                "this release cannot use the database's schema; upgrade it ({errors})"
+            ))
+        })
+    }
+}
+
+/// A database. Its methods can fail with any [`Error`].
+#[allow(clippy::missing_errors_doc)]
+pub trait Host {
+    fn schema(&self) -> Result<Option<Arc<Schema>>, Error>;
+
+    fn execute(&self, request: Request) -> Result<Response, Error>;
+
+    fn has_rust_views(&self, collection: &CollectionName) -> Result<bool, Error>;
+
+    /// Replaces the schema of generation `base`, which is 0 if there is none. Fails with [`Schema::moved`] if it is another.
+    fn install(&self, base: u64, schema: &Schema) -> Result<(), Error>;
+}
+
+/// Why a command failed.
+#[derive(Debug, thiserror::Error)]
+pub enum Failure {
+    #[error(transparent)]
+    Refused(#[from] SchemaErrors),
+    #[error(transparent)]
+    Database(#[from] Error),
+}
+
+impl From<SchemaError> for Failure {
+    fn from(error: SchemaError) -> Self {
+        Self::Refused(error.into())
+    }
+}
+
+/// Runs a command as the API [`SCHEMA_API`] does.
+///
+/// # Errors
+/// The errors of `host`.
+pub fn call(host: &dyn Host, command: &Body) -> Result<Result<Body, Body>, Error> {
+    let command = command
+        .read()
+        .map_err(|error| Error::Invalid(format!("the request is not a schema command: {error}")))?;
+    let response = match command {
+        Command::Get => Body::of(&host.schema()?.as_deref().map(Stored::of)).map(Ok),
+        Command::Status => Body::of(&status(host)?).map(Ok),
+        command => match change(host, &command) {
+            Ok(report) => Body::of(&report).map(Ok),
+            Err(Failure::Refused(errors)) => Body::of(&errors).map(Err),
+            Err(Failure::Database(error)) => return Err(error),
+        },
+    };
+    response.map_err(Error::invalid)
+}
+
+/// Reports the builds, the migration and the invalid documents.
+///
+/// # Errors
+/// The errors of `host`.
+pub fn status(host: &dyn Host) -> Result<Status, Error> {
+    retry_if_moved(|| status::read(host, host.schema()?.as_deref()).map_err(Failure::from)).map_err(
+        |failure| match failure {
+            Failure::Database(error) => error,
+            Failure::Refused(errors) => Error::invalid(errors),
+        },
+    )
+}
+
+/// Runs a command that changes the schema.
+///
+/// # Errors
+/// [`Failure`]. The previous schema then keeps serving.
+pub fn change(host: &dyn Host, command: &Command) -> Result<Report, Failure> {
+    retry_if_moved(|| try_change(host, command))
+}
+
+fn retry_if_moved<T>(attempt: impl Fn() -> Result<T, Failure>) -> Result<T, Failure> {
+    for _ in 0..8 {
+        match attempt() {
+            Err(Failure::Database(error))
+                if error == Schema::moved() || matches!(error, Error::UnknownView { .. }) => {}
+            result => return result,
+        }
+    }
+    Err(Error::Busy.into())
+}
+
+fn try_change(host: &dyn Host, command: &Command) -> Result<Report, Failure> {
+    let old = host.schema()?;
+    let (old, status) = (old.as_deref(), status::read(host, old.as_deref())?);
+    let existing = || {
+        old.ok_or_else(|| SchemaError::new("schema", "the database has no declared schema; apply one first"))
+    };
+    let record = match command {
+        Command::Apply { source, .. } => evolution::apply(old, &status, Definition::parse(source)?)?,
+        Command::Confirm => evolution::confirm(existing()?.record.clone(), &status)?,
+        Command::Rollback => evolution::roll_back(existing()?)?,
+        Command::Convert { until } => evolution::permit(existing()?, &status, *until)?,
+        Command::Status | Command::Get => return Err(Error::unexpected_response().into()),
+    };
+    let new = Schema::compile(&record, u64::MAX)?;
+    for collection in new.migrations.keys().filter(|_| record.next.is_some()) {
+        ensure(
+            !host.has_rust_views(collection)?,
+            format_args!("migration.steps.{collection}"),
+            "the collection has views in Rust, which read the stored documents; replace them with indexes first",
+        )?;
+    }
+    let is_dry_run = matches!(command, Command::Apply { dry_run: true, .. });
+    let mut report = Report {
+        version: new.newest().version(),
+        changes: diff::describe(old, &new, &status),
+        warnings: new.newest().warnings.clone(),
+        ..Report::default()
+    };
+    if matches!(command, Command::Apply { .. }) {
+        inspection::run(host, (old, &status), &new, &mut report)?;
+    }
+    if !is_dry_run && !report.changes.is_empty() {
+        host.install(old.map_or(0, Schema::generation), &new)?;
+        report.applied = true;
+    }
+    Ok(report)
+}

@@ -1,0 +1,244 @@
+//! Compiled endpoints.
+
+mod reads;
+mod rules;
+mod steps;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use pliantdb_core::access::Action;
+use pliantdb_core::{ApiName, CollectionName};
+
+pub(crate) use self::reads::{Include, Node};
+use self::rules::Context;
+pub(crate) use self::steps::{Step, StepKind};
+use crate::call::RESERVED_PARAMETERS;
+use crate::definition;
+use crate::error::{At, SchemaError, ensure};
+use crate::filter::Condition;
+use crate::limits::{DEFAULT_LIMIT, MAX_ITEMS};
+use crate::model::Compiler;
+use crate::query::Query;
+use crate::route::Route;
+use crate::validation::check_fields;
+
+#[derive(Debug)]
+pub struct Endpoint {
+    pub(crate) name: ApiName,
+    pub(crate) version: u32,
+    pub(crate) definition: definition::Endpoint,
+    pub(crate) route: Option<Route>,
+    pub(crate) operation: Operation,
+    /// The conditions of the row rule that do not read the document.
+    pub(crate) caller_rule: Vec<Condition>,
+}
+
+#[derive(Debug)]
+pub(crate) enum Operation {
+    Documents(Node),
+    Aggregate(Arc<Query>),
+    Write(Vec<Step>),
+}
+
+pub(crate) fn check_limit(limit: Option<usize>, at: &str) -> Result<(), SchemaError> {
+    let limit = limit.unwrap_or(1);
+    ensure(
+        (1..=MAX_ITEMS).contains(&limit),
+        format_args!("{at}.limit"),
+        format_args!("it is {limit}, but must be 1 to {MAX_ITEMS}; callers get further pages with after"),
+    )
+}
+
+/// Refuses the first key that is set.
+pub(crate) fn refuse_keys<const N: usize>(
+    at: &str,
+    reason: &str,
+    keys: [(&str, bool); N],
+) -> Result<(), SchemaError> {
+    keys.into_iter().try_for_each(|(key, is_set)| {
+        ensure(
+            !is_set,
+            format_args!("{at}.{key}"),
+            format_args!("does not apply to {reason}; remove it"),
+        )
+    })
+}
+
+impl Endpoint {
+    pub(crate) fn compile(
+        compiler: &Compiler,
+        version: u32,
+        name: &ApiName,
+        definition: &definition::Endpoint,
+    ) -> Result<Self, SchemaError> {
+        let at = format!("endpoints.{name}");
+        let definition::Endpoint {
+            parameters,
+            access,
+            write,
+            ..
+        } = definition;
+        ensure(
+            !crate::is_reserved(name.as_str()),
+            &at,
+            "names that start with pliantdb. are reserved; choose another",
+        )?;
+        check_fields(parameters, &format!("{at}.parameters"), false)?;
+        for name in RESERVED_PARAMETERS {
+            ensure(
+                !parameters.contains_key(name),
+                format_args!("{at}.parameters.{name}"),
+                "the name is reserved for paging and versions; choose another",
+            )?;
+        }
+        ensure(
+            !access.anonymous || access.roles.is_empty(),
+            format_args!("{at}.access"),
+            "anonymous: true admits every caller, so roles has no effect; remove one of them",
+        )?;
+        ensure(
+            definition
+                .rate_limit
+                .as_ref()
+                .is_none_or(|limit| limit.requests > 0),
+            format_args!("{at}.rateLimit.requests"),
+            "it must be at least 1",
+        )?;
+        let budget = definition
+            .fallback
+            .as_ref()
+            .map(|fallback| fallback.scan.max_documents);
+        ensure(
+            budget != Some(0),
+            format_args!("{at}.fallback.scan.maxDocuments"),
+            "it must be at least 1",
+        )?;
+        check_limit(definition.limit, &at)?;
+
+        let first_written = write.first().and_then(|step| {
+            step.insert
+                .as_ref()
+                .or(step.update.as_ref())
+                .or(step.delete.as_ref())
+        });
+        let missing = || {
+            "set from to the collection to read, or write to a list of steps that insert, update or delete"
+                .to_owned()
+        };
+        let root = definition
+            .from
+            .as_ref()
+            .or(first_written)
+            .ok_or_else(missing)
+            .at(&at)?;
+        let root = compiler.collection(root).at(format_args!(
+            "{at}.{}",
+            if write.is_empty() { "from" } else { "write[0]" }
+        ))?;
+        let context = Context::new(compiler, &at, definition, root)?;
+        let is_aggregate = !definition.group_by.is_empty() || !definition.aggregate.is_empty();
+        let (include, select) = (
+            ("include", !definition.include.is_empty()),
+            ("select", !definition.select.is_empty()),
+        );
+        let operation = if !write.is_empty() {
+            refuse_keys(
+                &at,
+                "an endpoint that writes",
+                [
+                    ("from", definition.from.is_some()),
+                    ("where", definition.filter.is_some()),
+                    ("sort", !definition.sort.is_empty()),
+                    ("limit", definition.limit.is_some()),
+                    ("aggregate", is_aggregate),
+                    ("cache", definition.cache.is_some()),
+                    include,
+                    select,
+                ],
+            )?;
+            Operation::Write(steps::compile(&context, write)?)
+        } else if is_aggregate {
+            refuse_keys(&at, "an aggregate", [include, select])?;
+            Operation::Aggregate(reads::aggregate(&context, definition)?)
+        } else {
+            Operation::Documents(reads::documents(&context, definition)?)
+        };
+        let route = definition
+            .path
+            .as_deref()
+            .map(|path| Route::parse(path, parameters))
+            .transpose()
+            .at(format_args!("{at}.path"))?;
+        Ok(Self {
+            name: name.clone(),
+            version,
+            definition: definition.clone(),
+            route,
+            operation,
+            caller_rule: context.caller_rule()?,
+        })
+    }
+
+    #[must_use]
+    pub fn name(&self) -> &ApiName {
+        &self.name
+    }
+
+    /// The version of the model that declares it.
+    #[must_use]
+    pub fn version(&self) -> u32 {
+        self.version
+    }
+
+    #[must_use]
+    pub fn definition(&self) -> &definition::Endpoint {
+        &self.definition
+    }
+
+    #[must_use]
+    pub fn is_write(&self) -> bool {
+        matches!(self.operation, Operation::Write(_))
+    }
+
+    /// What a caller would need in order to do the same without the endpoint.
+    #[must_use]
+    pub fn actions(&self) -> BTreeSet<(Action, &CollectionName)> {
+        let reads = self
+            .queries()
+            .into_iter()
+            .map(|query| (Action::Read, &query.collection.name));
+        let Operation::Write(steps) = &self.operation else {
+            return reads.collect();
+        };
+        let action = |step: &Step| {
+            if matches!(step.kind, StepKind::Delete(_)) {
+                Action::Delete
+            } else {
+                Action::Write
+            }
+        };
+        reads
+            .chain(steps.iter().map(|step| (action(step), &step.collection.name)))
+            .collect()
+    }
+
+    /// The most items of a page.
+    pub(crate) fn limit(&self) -> usize {
+        self.definition
+            .limit
+            .unwrap_or(if matches!(self.operation, Operation::Aggregate(_)) {
+                MAX_ITEMS
+            } else {
+                DEFAULT_LIMIT
+            })
+    }
+
+    pub(crate) fn queries(&self) -> Vec<&Arc<Query>> {
+        match &self.operation {
+            Operation::Documents(node) => node.queries(),
+            Operation::Aggregate(query) => vec![query],
+            Operation::Write(steps) => steps.iter().filter_map(Step::query).collect(),
+        }
+    }
+}

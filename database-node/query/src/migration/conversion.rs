@@ -1,0 +1,44 @@
+//! Converts a value to another type.
+
+use pliantdb_core::Body;
+
+use crate::call::Arguments;
+use crate::definition::FieldType;
+use crate::expression::Expression;
+use crate::json::{self, Doc, Value};
+use crate::validation::has_type;
+
+#[derive(Debug)]
+pub(super) enum Converter {
+    Expression(Expression),
+    Builtin(FieldType),
+}
+
+impl Converter {
+    /// Returns `None` if the field is missing or cannot be converted.
+    pub(super) fn convert(&self, field: &str, doc: &Doc<'_>) -> Option<String> {
+        let json = doc.fields.get(field)?;
+        match self {
+            Self::Expression(expression) => expression.json(&Arguments::default(), doc).ok(),
+            Self::Builtin(kind) => builtin(json, *kind),
+        }
+    }
+}
+
+fn builtin(json: &str, kind: FieldType) -> Option<String> {
+    let converted = match (kind, Value::of(json)) {
+        (_, value) if has_type(kind, &value) => json.to_owned(),
+        (FieldType::Array, _) => json::array([json]),
+        (_, Value::Array(members)) => builtin(json::members(members).first()?, kind)?,
+        (FieldType::String, _) => json::quote(json),
+        (FieldType::Boolean, Value::Integer(number @ 0..=1)) => (number == 1).to_string(),
+        (_, Value::Bool(value)) => u8::from(value).to_string(),
+        (_, Value::String(text)) => match text.trim().parse::<i64>() {
+            Ok(number) => return builtin(&number.to_string(), kind),
+            Err(_) => Body::parse(text.trim().into()).ok()?.as_str().to_owned(),
+        },
+        (_, Value::Number(number)) => number.round().to_string(),
+        _ => return None,
+    };
+    has_type(kind, &Value::of(&converted)).then_some(converted)
+}

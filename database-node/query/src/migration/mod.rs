@@ -1,0 +1,286 @@
+//! Converts documents between two versions of a collection.
+//!
+//! Until a migration is confirmed, documents stay stored in the old shape, and the new shape is computed on every read.
+//! What a new client writes that the old shape cannot express is stored in one extra member, [`NEXT_MEMBER`].
+
+mod compile;
+mod conversion;
+
+use std::borrow::Cow;
+
+pub(crate) use self::compile::{check_compatible, compile};
+use self::conversion::Converter;
+use crate::call::Arguments;
+use crate::error::Violation;
+use crate::expression::Expression;
+use crate::json::{Doc, Object, Value};
+
+/// The new version's values that differ from those computed from the old document. A null removes a field.
+pub(crate) const NEXT_MEMBER: &str = "$pliantdb.next";
+
+/// The steps of one collection. They all read the same document, so their order does not matter.
+#[derive(Debug)]
+pub(crate) struct Migration(Vec<Step>);
+
+#[derive(Debug)]
+enum Step {
+    Rename {
+        from: String,
+        to: String,
+    },
+    /// `default` is what old clients see in a document that never had the field.
+    Drop {
+        field: String,
+        down: Option<Expression>,
+        default: Option<String>,
+    },
+    Add {
+        field: String,
+        default: Option<String>,
+    },
+    Compute {
+        field: String,
+        up: Expression,
+        lossy: bool,
+    },
+    ChangeType {
+        field: String,
+        up: Converter,
+        down: Converter,
+        lossy: bool,
+    },
+}
+
+impl Step {
+    /// The field of the old version that it removes or replaces.
+    fn source(&self) -> Option<&str> {
+        match self {
+            Self::Rename { from: field, .. } | Self::Drop { field, .. } | Self::ChangeType { field, .. } => {
+                Some(field)
+            }
+            Self::Add { .. } | Self::Compute { .. } => None,
+        }
+    }
+
+    /// The field of the new version that it writes.
+    fn target(&self) -> Option<&str> {
+        match self {
+            Self::Rename { to: field, .. }
+            | Self::Add { field, .. }
+            | Self::Compute { field, .. }
+            | Self::ChangeType { field, .. } => Some(field),
+            Self::Drop { .. } => None,
+        }
+    }
+}
+
+fn assign(object: &mut Object<'_>, name: &str, json: Option<impl Into<String>>) {
+    match json {
+        Some(json) => object.set(name, json.into()),
+        None => drop(object.remove(name)),
+    }
+}
+
+/// Splits a stored body into the old document and the new version's own values.
+fn split<'a>(id: &'a str, stored: &'a str) -> (Doc<'a>, Cow<'a, str>) {
+    let mut old = Doc::new(id, stored);
+    let next = old.fields.remove(NEXT_MEMBER).unwrap_or("{}".into());
+    (old, next)
+}
+
+fn join(mut old: Object<'_>, next: &Object<'_>) -> String {
+    if !next.is_empty() {
+        old.set(NEXT_MEMBER, next.to_json());
+    }
+    old.to_json()
+}
+
+/// A stored body in the old version.
+pub(crate) fn strip(stored: &str) -> Cow<'_, str> {
+    let fields = stored
+        .contains(NEXT_MEMBER)
+        .then(|| Object::parse(stored))
+        .flatten();
+    fields
+        .and_then(|mut fields| fields.remove(NEXT_MEMBER).map(|_| fields.to_json()))
+        .map_or(stored.into(), Cow::Owned)
+}
+
+impl Migration {
+    pub(crate) fn targets(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().filter_map(Step::target)
+    }
+
+    /// Computes the new document, and reports the values that it would lose.
+    fn up<'a>(&self, old: &Doc<'a>) -> (Doc<'a>, Vec<Violation>) {
+        let (mut new, mut losses) = (
+            Doc {
+                id: old.id,
+                fields: old.fields.clone(),
+            },
+            Vec::new(),
+        );
+        for source in self
+            .0
+            .iter()
+            .filter(|step| step.source() != step.target())
+            .filter_map(Step::source)
+        {
+            new.fields.remove(source);
+        }
+        for step in &self.0 {
+            let Some(target) = step.target() else { continue };
+            let mut lose = |message: String| losses.push(Violation::new(target, message));
+            let is_taken = new.fields.get(target).is_some();
+            match step {
+                Step::Rename { from, .. } => match old.fields.get_with_null(from) {
+                    Some(json) if !is_taken => new.fields.set(target, json.to_owned()),
+                    Some(json) if json != "null" => {
+                        lose(format!("exists already, so {from} cannot be renamed to it; remove one of them"));
+                        new.fields.set(from, json.to_owned());
+                    }
+                    _ => {}
+                },
+                Step::Add { default: Some(default), .. } if !is_taken => new.fields.set(target, default.clone()),
+                Step::Compute { up, lossy, .. } => match up.json(&Arguments::default(), old) {
+                    _ if is_taken && !lossy => lose("exists already, and would be overwritten; remove it, or set lossy: true".to_owned()),
+                    Ok(json) => assign(&mut new.fields, target, (json != "null").then_some(json)),
+                    Err(_) if *lossy || up.fields().all(|path| path.json(old) == "null") => {}
+                    Err(problem) => lose(format!("cannot be computed, because {problem}; fix the document or the expression, or set lossy: true")),
+                },
+                Step::ChangeType { up, lossy, .. } if is_taken => match up.convert(target, old) {
+                    Some(json) => new.fields.set(target, json),
+                    None if *lossy => drop(new.fields.remove(target)),
+                    None => lose("cannot be converted; fix the value, give the step an expression in up, or set lossy: true".to_owned()),
+                },
+                Step::Add { .. } | Step::ChangeType { .. } | Step::Drop { .. } => {}
+            }
+        }
+        (new, losses)
+    }
+
+    /// A stored body in the new version.
+    pub(crate) fn upgrade<'a>(&self, id: &'a str, stored: &'a str) -> Cow<'a, str> {
+        let (old, next) = split(id, stored);
+        let new = self.with_next(&old, &next);
+        let is_same = next == "{}" && new.fields == old.fields;
+        if is_same || !stored.trim_start().starts_with('{') {
+            stored.into()
+        } else {
+            new.fields.to_json().into()
+        }
+    }
+
+    fn with_next<'a>(&self, old: &Doc<'a>, next: &str) -> Doc<'a> {
+        let (mut new, _) = self.up(old);
+        for (name, json) in Object::parse(next).unwrap_or_default().iter() {
+            assign(&mut new.fields, name, (json != "null").then_some(json));
+        }
+        new
+    }
+
+    /// The values of a stored body that confirming would lose, although no step says so.
+    pub(crate) fn losses(&self, id: &str, stored: &str) -> Vec<Violation> {
+        let (old, next) = split(id, stored);
+        let (new, mut losses) = self.up(&old);
+        for step in &self.0 {
+            let Step::ChangeType {
+                field,
+                down,
+                lossy: false,
+                ..
+            } = step
+            else {
+                continue;
+            };
+            let Some(original) = old
+                .fields
+                .get(field)
+                .filter(|_| losses.iter().all(|loss| loss.field != *field))
+            else {
+                continue;
+            };
+            if !down
+                .convert(field, &new)
+                .is_some_and(|restored| is_equal(&restored, original))
+            {
+                losses.push(Violation::new(
+                    field,
+                    "loses information in the conversion; fix the value or the step, or set lossy: true",
+                ));
+            }
+        }
+        let next = Object::parse(&next).unwrap_or_default();
+        losses.retain(|loss| next.get_with_null(&loss.field).is_none());
+        losses
+    }
+
+    /// The stored body for a write in the old version, or `None` if it is the same. A value that a new client wrote is kept
+    /// unless this write changes what the value would be computed from.
+    pub(crate) fn store_old(&self, old: &Doc<'_>, previous: Option<&str>) -> Option<String> {
+        let (before, next) = split(old.id, previous?);
+        let mut next = Object::parse(&next).filter(|next| !next.is_empty())?;
+        let ((computed_before, _), (computed, _)) = (self.up(&before), self.up(old));
+        for name in next.iter().map(|(name, _)| name.to_owned()).collect::<Vec<_>>() {
+            if !is_equal(
+                computed.fields.get(&name).unwrap_or("null"),
+                computed_before.fields.get(&name).unwrap_or("null"),
+            ) {
+                next.remove(&name);
+            }
+        }
+        Some(join(old.fields.clone(), &next))
+    }
+
+    /// The stored body for a write in the new version. It keeps the dropped fields of the body that it replaces.
+    pub(crate) fn store_new(&self, new: &Doc<'_>, previous: Option<&str>) -> String {
+        let before = previous
+            .map(|previous| split(new.id, previous))
+            .map(|(old, next)| (self.with_next(&old, &next), old));
+        let stored = |field: &str| {
+            before
+                .as_ref()
+                .and_then(|(_, old)| old.fields.get_with_null(field))
+                .map(str::to_owned)
+        };
+        // The original stays as long as the new version's value is the same.
+        let restore = |field: &str, down: &dyn Fn(&Doc<'_>) -> Option<String>| match (down(new), &before) {
+            (value, Some((new_before, _))) if value == down(new_before) => stored(field),
+            (value, _) => value,
+        };
+        let mut old = Doc {
+            id: new.id,
+            fields: new.fields.clone(),
+        };
+        for target in self.targets() {
+            assign(&mut old.fields, target, stored(target));
+        }
+        for step in &self.0 {
+            let value = match step {
+                Step::Rename { to, .. } => new.fields.get_with_null(to).map(str::to_owned),
+                Step::Drop { field, down, default } => {
+                    let down = |doc: &Doc<'_>| down.as_ref()?.json(&Arguments::default(), doc).ok();
+                    restore(field, &down).or_else(|| default.clone().filter(|_| before.is_none()))
+                }
+                Step::ChangeType { field, down, .. } => restore(field, &|doc| down.convert(field, doc)),
+                Step::Add { .. } | Step::Compute { .. } => continue,
+            };
+            step.source()
+                .into_iter()
+                .for_each(|source| assign(&mut old.fields, source, value.as_deref()));
+        }
+        let ((computed, _), mut next) = (self.up(&old), Object::default());
+        for (name, _) in new.fields.iter().chain(computed.fields.iter()) {
+            if new.fields.get(name) != computed.fields.get(name) {
+                next.set(name, new.fields.get(name).unwrap_or("null"));
+            }
+        }
+        join(old.fields, &next)
+    }
+}
+
+fn is_equal(one: &str, other: &str) -> bool {
+    let parse = |json| serde_json::from_str::<serde_json::Value>(json).ok();
+    Value::of(one) == Value::of(other)
+        || (one.starts_with(['[', '{']) && parse(one).is_some_and(|one| Some(one) == parse(other)))
+}

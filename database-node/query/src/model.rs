@@ -1,0 +1,178 @@
+//! One compiled version of a schema.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use pliantdb_core::{ApiName, CollectionName, Error};
+
+use crate::collection::{Collection, Reference};
+use crate::definition::{Definition, Fields};
+use crate::endpoint::Endpoint;
+use crate::error::{At, SchemaError, SchemaErrors, choices, ensure};
+use crate::expression::Variables;
+use crate::filter::Condition;
+use crate::index::Epochs;
+use crate::path::{Shape, Warnings};
+use crate::query::Query;
+use crate::relation::Relation;
+use crate::route;
+
+#[derive(Debug)]
+pub struct Model {
+    pub(crate) definition: Definition,
+    pub(crate) collections: BTreeMap<CollectionName, Arc<Collection>>,
+    pub(crate) endpoints: BTreeMap<ApiName, Endpoint>,
+    queries: BTreeMap<String, Arc<Query>>,
+    pub(crate) warnings: Vec<String>,
+}
+
+/// What has been compiled so far.
+#[derive(Default)]
+pub(crate) struct Compiler {
+    collections: BTreeMap<CollectionName, Arc<Collection>>,
+    pub(crate) warnings: Warnings,
+}
+
+impl Compiler {
+    pub(crate) fn collection(&self, name: &CollectionName) -> Result<&Arc<Collection>, String> {
+        self.collections.get(name).ok_or_else(|| {
+            format!(
+                "the collection {name} is not declared; {}",
+                choices(self.collections.keys())
+            )
+        })
+    }
+
+    /// The row rule that a collection declares for all endpoints.
+    pub(crate) fn rule_of(&self, collection: &Collection) -> Result<Vec<Condition>, SchemaError> {
+        let Some(rule) = &collection.definition.rule else {
+            return Ok(Vec::new());
+        };
+        let doc = Some(Shape {
+            warnings: None,
+            ..collection.shape(&self.warnings)
+        });
+        Condition::parse_all(
+            rule,
+            Variables {
+                doc,
+                params: Some(&Fields::new()),
+            },
+        )
+        .at(format_args!("collections.{}.rule", collection.name))
+    }
+}
+
+/// Collects the values, or all errors.
+fn all<T, C: FromIterator<T>>(
+    results: impl Iterator<Item = Result<T, SchemaError>>,
+) -> Result<C, SchemaErrors> {
+    let mut errors = Vec::new();
+    let values = results
+        .filter_map(|result| result.map_err(|error| errors.push(error)).ok())
+        .collect();
+    if errors.is_empty() {
+        Ok(values)
+    } else {
+        Err(SchemaErrors { errors })
+    }
+}
+
+pub(crate) fn reference_query(collection: &Collection, reference: &Reference) -> String {
+    format!(
+        "collections.{}.fields.{}.references",
+        collection.name, reference.path
+    )
+}
+
+impl Model {
+    pub(crate) fn compile(
+        definition: &Definition,
+        epochs: &BTreeMap<CollectionName, Epochs>,
+    ) -> Result<Self, SchemaErrors> {
+        ensure(definition.version > 0, "version", "versions start at 1")?;
+        for origin in definition.cors.iter().flat_map(|cors| &cors.origins) {
+            let host = origin.strip_prefix("https://").or(origin.strip_prefix("http://"));
+            let is_origin = host.is_some_and(|host| {
+                !host.is_empty()
+                    && host
+                        .bytes()
+                        .all(|byte| byte.is_ascii_alphanumeric() || b".-:[]".contains(&byte))
+            });
+            ensure(
+                is_origin || origin == "*",
+                "cors.origins",
+                format_args!(
+                    "{origin:?} is not an origin; write one such as https://app.example.com, without a path, or \"*\""
+                ),
+            )?;
+        }
+        let collections = all(definition.collections.iter().map(|(name, collection)| {
+            let compiled = Collection::compile(
+                name,
+                collection,
+                definition,
+                epochs.get(name).unwrap_or(&Epochs::new()),
+            )?;
+            Ok((name.clone(), Arc::new(compiled)))
+        }))?;
+        let compiler = Compiler {
+            collections,
+            warnings: Warnings::default(),
+        };
+        all::<(), ()>(compiler.collections.values().map(|collection| {
+            compiler.rule_of(collection)?;
+            let mut relations = collection.definition.relations.iter();
+            relations.try_for_each(|(name, relation)| {
+                Relation::compile(&compiler, collection, name, relation).map(drop)
+            })
+        }))?;
+        let endpoints: BTreeMap<_, _> = all(definition.endpoints.iter().map(|(name, endpoint)| {
+            Ok((
+                name.clone(),
+                Endpoint::compile(&compiler, definition.version, name, endpoint)?,
+            ))
+        }))?;
+        route::check_unambiguous(&endpoints)?;
+
+        let references = compiler.collections.values().flat_map(|collection| {
+            collection.references.iter().map(move |reference| {
+                Arc::new(Query {
+                    join: Some(reference.path.clone()),
+                    ..Query::new(reference_query(collection, reference), collection)
+                })
+            })
+        });
+        let queries = endpoints
+            .values()
+            .flat_map(Endpoint::queries)
+            .cloned()
+            .chain(references);
+        let queries = queries.map(|query| (query.name.clone(), query)).collect();
+        Ok(Self {
+            definition: definition.clone(),
+            queries,
+            endpoints,
+            collections: compiler.collections,
+            warnings: compiler.warnings.into_vec(),
+        })
+    }
+
+    #[must_use]
+    pub fn version(&self) -> u32 {
+        self.definition.version
+    }
+
+    #[must_use]
+    pub fn definition(&self) -> &Definition {
+        &self.definition
+    }
+
+    pub fn endpoints(&self) -> impl Iterator<Item = &Endpoint> {
+        self.endpoints.values()
+    }
+
+    pub(crate) fn query(&self, name: &str) -> Result<&Arc<Query>, Error> {
+        self.queries.get(name).ok_or_else(Error::unexpected_response)
+    }
+}

@@ -1,0 +1,272 @@
+//! Rewrites a client's transaction for a declared schema: adds defaults, validates, converts between the versions of a
+//! migration, and appends the changes that keep references intact.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pliantdb_core::{
+    Body, Change, ChangeAction, CollectionName, Document, DocumentId, Error, Precondition, Rejection,
+    Response,
+};
+
+use crate::collection::not_an_object;
+use crate::error::{Violation, Violations};
+use crate::json::{Doc, Object};
+use crate::migration::NEXT_MEMBER;
+use crate::schema::Schema;
+use crate::select::{Read, ReadKind, Reader};
+use crate::validation::fill_defaults;
+
+/// A member of a written body that names the version of its shape. It is not stored.
+pub(crate) const VERSION_MEMBER: &str = "$schemaVersion";
+
+pub(crate) type Address = (CollectionName, DocumentId);
+
+/// What a rewrite added to a transaction.
+#[derive(Debug, Default)]
+pub struct Additions {
+    /// The number of the client's changes, or `None` if nothing was added.
+    own_count: Option<usize>,
+    /// A rejection names no collection, so both lists can match it.
+    own: Vec<(DocumentId, Precondition)>,
+    added: Vec<(DocumentId, Precondition)>,
+    is_verified: bool,
+}
+
+#[derive(Debug)]
+pub enum Conclusion {
+    Done(Result<Response, Error>),
+    /// An added precondition failed. Rewrite the transaction again, with a reader.
+    Conflict,
+}
+
+impl Additions {
+    /// Hides the added changes from the client.
+    #[must_use]
+    pub fn conclude(&self, result: Result<Response, Error>) -> Conclusion {
+        Conclusion::Done(match result {
+            Ok(Response::Transacted(mut outcomes)) => {
+                outcomes.truncate(self.own_count.unwrap_or(usize::MAX));
+                Ok(Response::Transacted(outcomes))
+            }
+            Err(Error::Rejected(Rejection::PreconditionFailed { ref id, wanted, .. }))
+                if self.added.contains(&(id.clone(), wanted))
+                    && !(self.is_verified && self.own.contains(&(id.clone(), wanted))) =>
+            {
+                return Conclusion::Conflict;
+            }
+            result => result,
+        })
+    }
+}
+
+/// A transaction that is being rewritten.
+pub(crate) struct Rewrite<'a> {
+    pub(crate) schema: &'a Schema,
+    reader: Option<&'a dyn Reader>,
+    pub(crate) changes: Vec<Change>,
+    /// The stored body of each declared document after the changes so far, or `None` if it is deleted.
+    pub(crate) written: BTreeMap<Address, Option<Body>>,
+    added: Vec<(DocumentId, Precondition)>,
+}
+
+fn precondition_of(action: &ChangeAction) -> Option<(DocumentId, Precondition)> {
+    match action {
+        ChangeAction::Insert { id, .. } => Some((id.clone()?, Precondition::Absent)),
+        ChangeAction::Put { id, precondition, .. }
+        | ChangeAction::Delete { id, precondition }
+        | ChangeAction::Check { id, precondition } => Some((id.clone(), *precondition)),
+    }
+}
+
+impl Schema {
+    /// Whether [`Schema::rewrite`] must read the database.
+    #[must_use]
+    pub fn needs_reader(&self, changes: &[Change]) -> bool {
+        changes.iter().any(|change| match change.action {
+            ChangeAction::Delete { .. } => self.referrers(&change.collection).next().is_some(),
+            ChangeAction::Put { .. } => self.open_migration(&change.collection).is_some(),
+            ChangeAction::Insert { .. } | ChangeAction::Check { .. } => false,
+        })
+    }
+
+    /// `new_id` returns the id of the insert at a position. With a reader, it also finds out which references are missing.
+    ///
+    /// # Errors
+    /// [`Error::OtherType`] for an invalid document, [`Error::Invalid`] for a restricted delete, and the errors of `reader`.
+    pub fn rewrite(
+        &self,
+        changes: Vec<Change>,
+        new_id: &dyn Fn(u32) -> DocumentId,
+        reader: Option<&dyn Reader>,
+    ) -> Result<(Vec<Change>, Additions), Error> {
+        let (own_count, own) = (
+            Some(changes.len()),
+            changes
+                .iter()
+                .filter_map(|change| precondition_of(&change.action))
+                .collect(),
+        );
+        let mut rewrite = Rewrite {
+            schema: self,
+            reader,
+            changes: Vec::with_capacity(changes.len()),
+            written: BTreeMap::new(),
+            added: Vec::new(),
+        };
+        let replaced = changes.iter().filter_map(|change| match &change.action {
+            ChangeAction::Put { id, .. } => self
+                .open_migration(&change.collection)
+                .map(|_| (change.collection.clone(), id.clone())),
+            _ => None,
+        });
+        let stored = rewrite.stored(replaced.collect())?;
+        for (position, mut change) in (0..).zip(changes) {
+            if self.owner(&change.collection).is_some() {
+                rewrite.change(&mut change, &stored, || new_id(position))?;
+            }
+            rewrite.changes.push(change);
+        }
+        rewrite.follow_deletes_and_check_references()?;
+        Ok((
+            rewrite.changes,
+            Additions {
+                own_count,
+                own,
+                added: rewrite.added,
+                is_verified: reader.is_some(),
+            },
+        ))
+    }
+
+    /// Validates a body, and returns it as it is stored. `previous` is the stored body that it replaces.
+    fn admit(
+        &self,
+        collection: &CollectionName,
+        id: &DocumentId,
+        body: &Body,
+        previous: Option<&Body>,
+    ) -> Result<Body, Error> {
+        let invalid = |violation: Violation| Violations::from(violation).into_error(collection, id);
+        let mut doc = Doc {
+            id: id.as_str(),
+            fields: Object::parse(body.as_str()).ok_or_else(|| invalid(not_an_object()))?,
+        };
+        if doc.fields.get_with_null(NEXT_MEMBER).is_some() {
+            return Err(invalid(Violation::new(
+                NEXT_MEMBER,
+                "is reserved for migrations; remove it",
+            )));
+        }
+        let version = doc.fields.remove(VERSION_MEMBER).map(|json| {
+            json.parse()
+                .map_err(|_| invalid(Violation::new(VERSION_MEMBER, "must be a version such as 1")))
+        });
+        let version = version.transpose()?;
+        let model = version
+            .map(|version| self.model(Some(version)))
+            .transpose()?
+            .filter(|model| model.collections.contains_key(collection));
+        let model = model
+            .or(self.owner(collection))
+            .ok_or_else(Error::unexpected_response)?;
+        let declared = model
+            .collections
+            .get(collection)
+            .ok_or_else(Error::unexpected_response)?;
+        let is_changed = fill_defaults(&declared.definition.fields, &mut doc.fields) || version.is_some();
+        let violations = declared.admit(&doc);
+        if !violations.is_empty() {
+            return Err(Violations(violations).into_error(collection, id));
+        }
+        let previous = previous.map(Body::as_str);
+        let stored = match self.open_migration(collection) {
+            Some(migration) if model.version() != self.current().version() => {
+                Some(migration.store_new(&doc, previous))
+            }
+            Some(migration) => migration.store_old(&doc, previous),
+            None => None,
+        };
+        match stored.or_else(|| is_changed.then(|| doc.fields.to_json())) {
+            // Defaults and migrations can nest a value more deeply.
+            Some(json) => Body::try_from(json).map_err(Error::invalid),
+            None => Ok(body.clone()),
+        }
+    }
+}
+
+impl<'a> Rewrite<'a> {
+    pub(crate) fn has_reader(&self) -> bool {
+        self.reader.is_some()
+    }
+
+    pub(crate) fn reader(&self) -> Result<&'a dyn Reader, Error> {
+        self.reader.ok_or_else(|| Error::invalid("this write must read related documents, so it cannot be prepared in advance; execute it as a request"))
+    }
+
+    /// Reads the documents that exist.
+    pub(crate) fn stored(&self, addresses: BTreeSet<Address>) -> Result<BTreeMap<Address, Document>, Error> {
+        let (mut by_collection, mut found) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
+        for (collection, id) in addresses {
+            by_collection.entry(collection).or_default().push(id);
+        }
+        for (collection, ids) in by_collection {
+            let partials = self.reader()?.read(&Read {
+                generation: self.schema.generation(),
+                kind: ReadKind::Stored(collection.clone(), ids),
+            })?;
+            let documents = partials
+                .into_iter()
+                .flat_map(|partial| partial.rows)
+                .flatten()
+                .map(|row| row.document);
+            found.extend(documents.map(|document| ((collection.clone(), document.id.clone()), document)));
+        }
+        Ok(found)
+    }
+
+    /// Appends a change that the client did not ask for.
+    pub(crate) fn add(&mut self, collection: CollectionName, action: ChangeAction) {
+        self.added.extend(precondition_of(&action));
+        self.changes.push(Change { collection, action });
+    }
+
+    fn change(
+        &mut self,
+        change: &mut Change,
+        stored: &BTreeMap<Address, Document>,
+        new_id: impl FnOnce() -> DocumentId,
+    ) -> Result<(), Error> {
+        let collection = &change.collection;
+        let (id, body) = match &mut change.action {
+            ChangeAction::Check { .. } => return Ok(()),
+            ChangeAction::Delete { id, .. } => (id.clone(), None),
+            ChangeAction::Insert { id, body } => {
+                let id = id.get_or_insert_with(new_id);
+                *body = self.schema.admit(collection, id, body, None)?;
+                (id.clone(), Some(body.clone()))
+            }
+            ChangeAction::Put {
+                id,
+                body,
+                precondition,
+            } => {
+                let address = (collection.clone(), id.clone());
+                let (earlier, current) = (self.written.get(&address), stored.get(&address));
+                let previous = earlier.map_or(current.map(|current| &current.body), Option::as_ref);
+                *body = self.schema.admit(collection, id, body, previous)?;
+                // The new body carries over the other version's fields, so it is only valid for the revision that was read.
+                let is_open = *precondition == Precondition::None
+                    || (*precondition == Precondition::Exists && current.is_some());
+                if earlier.is_none() && is_open && self.schema.open_migration(collection).is_some() {
+                    *precondition = current.map_or(Precondition::Absent, |current| {
+                        Precondition::Revision(current.revision)
+                    });
+                    self.added.push((id.clone(), *precondition));
+                }
+                (id.clone(), Some(body.clone()))
+            }
+        };
+        self.written.insert((collection.clone(), id), body);
+        Ok(())
+    }
+}
